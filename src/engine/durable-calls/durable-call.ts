@@ -268,7 +268,7 @@ class DurableCall {
     const { replay } = this.#parent;
     const { name } = this.#callOptions;
     if (replay) replay.onRetryProblem(reason, name);
-    else emitWarning(`task "${name}": this retry cannot tell whether it repeats a call. Give each call an id.`);
+    else emitWarning(`task "${name}": this retry cannot tell whether it repeats a call. Use replay: "strict".`);
   }
 
   #isStoredAhead(): boolean {
@@ -389,6 +389,8 @@ class DurableCall {
       const details = { reason: "order-changed", call: name, storedCall: storedName, position: this.#index };
       throw new AgentmaticError("FailedPrecondition", text, { details });
     }
+    // Without a checkpointer, the subgraphs before this call have run again, and only `strict` compares their outputs.
+    if (!this.#parent.replay && this.#parent.positions.subgraph) this.#report("replay-after-failure");
     this.#emitUpdate(result, true);
     return result;
   }

@@ -1,4 +1,4 @@
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { Agent, Command, entrypoint, MemorySaver, type NodeRunContext, tool } from "../../../../src/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
@@ -108,15 +108,29 @@ describe.each(setups)("in $title", (given) => {
   });
 });
 
-it("refuses a stale result under strict if no checkpointer keeps the subgraph", async () => {
-  let drafts = 0;
-  const write = entrypoint("write", () => ++drafts);
-  const retryPolicy = { initialInterval: 1, logWarning: false };
-  const graph = entrypoint({ name: "main", replay: "strict", retryPolicy }, async (_: unknown, ctx) => {
-    await ctx.task("review", String, await ctx.invoke(write, {}));
-    if (drafts === 1) throw new Error("Offline");
+describe("if no checkpointer keeps a subgraph", () => {
+  function reviewAndRetry(options: { replay?: "strict" }) {
+    let drafts = 0;
+    const write = entrypoint("write", () => ++drafts);
+    const retryPolicy = { initialInterval: 1, logWarning: false };
+    return entrypoint({ name: "main", retryPolicy, ...options }, async (_: unknown, ctx) => {
+      await ctx.task("review", String, await ctx.invoke(write, {}));
+      if (drafts === 1) throw new Error("Offline");
+    }).invoke({});
+  }
+
+  it("a strict graph refuses a stale result", async () => {
+    await expect(reviewAndRetry({ replay: "strict" })).rejects.toMatchObject({
+      details: { reason: "replay-subgraph-changed" },
+    });
   });
-  await expect(graph.invoke({})).rejects.toMatchObject({ details: { reason: "replay-subgraph-changed" } });
+
+  it("any other graph warns", async () => {
+    const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+    onTestFinished(() => warn.mockRestore());
+    await reviewAndRetry({});
+    expect(warn.mock.calls.join()).toMatch(/task "review".*strict/);
+  });
 });
 
 it("accepts a statement that a deploy has moved", async () => {
