@@ -74,7 +74,8 @@ describe("an agent that is connected without a version", () => {
         .build(),
     );
     await expect(agent.invoke("Hi", { threadId: "new" })).rejects.toMatchObject({ code: "StepLimit" });
-    expect(llm.calls).toHaveLength(2);
+    // The pinned run, which has no user message, may move to this deploy too.
+    expect(llm.calls.filter(({ prompt }) => prompt.some(({ role }) => role === "user"))).toHaveLength(2);
   });
 
   test("returns to the old version when a canary is withdrawn", async () => {
