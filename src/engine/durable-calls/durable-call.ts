@@ -268,7 +268,7 @@ class DurableCall {
     const { replay } = this.#parent;
     const { name } = this.#callOptions;
     if (replay) replay.onRetryProblem(reason, name);
-    else emitWarning(`task "${name}": this retry cannot tell whether it repeats a call. Use replay: "strict".`);
+    else emitWarning(`task "${name}": this retry may confuse calls. Use replay: "strict".`);
   }
 
   #isStoredAhead(): boolean {

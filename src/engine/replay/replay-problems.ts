@@ -50,11 +50,11 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "got the answer of a task that a release before 0.4 had finished. The thread has been repaired: retry the run, or invoke the graph with null.",
   "replay-order-changed": `was reached in another order than before, so this replay could confuse it with another call. ${bothFixes}`,
   "replay-path-changed":
-    "comes from another statement than the stored call at its position, so this replay could confuse them. The function has branched on something that has changed, such as a clock, a cache, an error of plain code or updated state. Give each call an id, or put that code in a task.",
+    "comes from another statement than the stored call at its position, so this replay could confuse them. Give each call an id, or put the code that chose the branch in a task.",
   "replay-subgraph-changed":
     "ran before a retry restarted a subgraph, whose data has changed, so this replay would give it a stale result or answer. Invoke the subgraph inside a task, which keeps its output.",
   "replay-both-paths":
-    "runs although an equal call ran after a failure, because other code calls it in this retry. If it must run only once, give both calls the same id.",
+    "runs in this retry, although other code made an equal call after a failure. To run it once, give both calls the same id.",
   "replay-ambiguous-call": `follows a question, and a replay cannot tell it from an earlier call of that name in another branch or a catch or finally block. ${questionFixes}`,
   "replay-question-changed": `asks another question than the one that was answered, so this replay may give it another's answer. ${bothFixes}`,
   "replay-answer-swapped": `was answered, but this replay reached another question in its place. ${bothFixes}`,
