@@ -14,7 +14,7 @@ export type ProcessRole = (typeof processRoles)[number];
 export interface BackgroundJob {
   /** May be called again, also with another role. */
   start(role: ProcessRole): void;
-  /** Stops the job permanently. A job of the runs service also waits for its poll in progress. */
+  /** Stops the job permanently. It waits for a poll in progress, but aborts a sweep. */
   close(): Promise<void>;
 }
 
@@ -29,10 +29,14 @@ export const jobIntervalsMs = {
   /** Once a minute, because the TTLs of single threads are set in minutes. */
   threadExpiry: 60_000,
   cleanup: 3_600_000,
+  scheduleMarkers: 3_600_000,
   /** A short TTL shortens these two intervals. */
   threadRetention: 3_600_000,
   runRetention: 3_600_000,
 } as const;
+
+/** The jobs that delete old data first look for work after this long, which keeps them out of a process's startup. */
+export const sweepStartDelayMs = 1_000;
 
 export type JobName = keyof typeof jobIntervalsMs;
 

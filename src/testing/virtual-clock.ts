@@ -10,6 +10,7 @@ import { prepareOutboundChecks } from "../run/residency/outbound/outbound-guard.
 import { loadMessageTracker } from "../sdk/agent/stream-text.ts";
 import { loadStoredThreads } from "../sdk/state-graph/compiled-graph.ts";
 import { loadRefusals } from "../sdk/state-graph/nested-invoke-config.ts";
+import { loadCleanupSweeps } from "../server/runs-service/cleanup-jobs.ts";
 import { loadRecordsApi } from "../server/runs-service/data/data-api.ts";
 import { loadItemStore } from "../server/runs-service/data/items-api.ts";
 import { loadThreadHistory } from "../server/runs-service/load-thread-history.ts";
@@ -202,6 +203,7 @@ async function preloadLazyModules(): Promise<void> {
     prepareOutboundChecks(),
     loadCacheSupport(),
     loadCleanupSupport(),
+    loadCleanupSweeps(),
     loadRefusals(),
     loadCroner(),
     loadItemStore(),

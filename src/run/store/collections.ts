@@ -29,6 +29,7 @@ export type CollectionName =
   | "residency"
   | "schedule"
   | "signal"
+  | "sweep"
   | "thread"
   | "threadsummary"
   | "timer"

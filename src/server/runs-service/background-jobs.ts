@@ -9,6 +9,7 @@ const firstRoles = {
   heldRuns: "application",
   waitRepair: "application",
   schedules: "recovery",
+  scheduleMarkers: "recovery",
   cleanup: "server",
   threadExpiry: "server",
   webhooks: "recovery",

@@ -1,51 +1,69 @@
 /**
- * Creates the jobs that delete expired memories, expired threads and the threads of stateless runs, and that finish deletions
- * which a crash interrupted.
+ * Creates the jobs that delete expired memories, threads and schedule markers and the threads of stateless runs, and that finish
+ * deletions which a crash interrupted.
  */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
-import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
+import { type BackgroundJob, jobIntervalsMs, sweepStartDelayMs } from "../../run/background-job.ts";
 import { documentName } from "../../run/store/collections.ts";
-import { deleteExpiredItems } from "../../storage/long-term-store/delete-expired-items.ts";
-import { finishThreadDeletions } from "../../storage/retention/delete-thread.ts";
+import { zoneStores } from "../../run/store/document-index.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { DueDocuments } from "../../storage/retention/due-documents.ts";
-import { Poller } from "../../util/poller.ts";
-import { deleteTemporaryThreads, expireIfUnused } from "./operations/delete-temporary-threads.ts";
+import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
+import { SweepJob, type SweepJobOptions } from "./sweep-job.ts";
 
-/** Searching for unindexed temporary threads reads every thread record on some stores, so it happens once a day. */
-const sweepsPerSearch = 24;
+export const loadCleanupSweeps: LazyModule<typeof import("./cleanup-sweeps.ts")> = lazyImport(
+  () => import("./cleanup-sweeps.ts"),
+);
 
 export function createCleanupJobs(
   coordinator: CoordinatorCore,
   data: () => DataApi,
-): Record<"cleanup" | "threadExpiry", BackgroundJob> {
+): Record<"cleanup" | "scheduleMarkers" | "threadExpiry", BackgroundJob> {
   const { saver, ports } = coordinator;
-  let sweeps = 0;
-  const cleanup = new Poller({
-    ports,
-    intervalMs: jobIntervalsMs.cleanup,
-    subject: "expired items and threads",
-    async poll(): Promise<undefined> {
-      await finishThreadDeletions(saver, ports.clock.wallMs());
-      await deleteExpiredItems(saver, ports.clock.wallMs());
-      if (sweeps++ % sweepsPerSearch === 0) await deleteTemporaryThreads(coordinator, data());
-    },
-  });
   const threadExpiry = new DueDocuments({
     documents: saver,
     collection: "thread",
     ports,
     intervalMs: jobIntervalsMs.threadExpiry,
     subject: "expired threads",
-    handle: ({ key }) => expireIfUnused(coordinator, data(), documentName(key)),
+    handle: async ({ key }) => (await loadCleanupSweeps()).expireIfUnused(coordinator, data(), documentName(key)),
   });
   return {
-    cleanup: withStartDelay(cleanup, jobIntervalsMs.cleanup),
-    threadExpiry: withStartDelay(threadExpiry, jobIntervalsMs.threadExpiry),
+    cleanup: sweepEachZone(coordinator, (store) => {
+      let sweeps = 0;
+      return {
+        key: "sweep/cleanup",
+        intervalMs: jobIntervalsMs.cleanup,
+        subject: "expired items and threads",
+        maySweepEarly: async () => (await loadCleanupSweeps()).isInZoneOf(coordinator, store),
+        async sweep(signal) {
+          const { sweepItemsAndThreads } = await loadCleanupSweeps();
+          await sweepItemsAndThreads(coordinator, data(), { store, signal, earlierSweeps: sweeps });
+          sweeps++;
+        },
+      };
+    }),
+    scheduleMarkers: sweepEachZone(coordinator, (store) => ({
+      key: "sweep/schedule-markers",
+      intervalMs: jobIntervalsMs.scheduleMarkers,
+      subject: "expired schedule markers",
+      sweep: async (signal) => (await loadCleanupSweeps()).sweepScheduleMarkers(store, ports.clock.wallMs(), signal),
+    })),
+    threadExpiry: { start: () => threadExpiry.start(sweepStartDelayMs), close: () => threadExpiry.close() },
   };
 }
 
-function withStartDelay(poller: Poller | DueDocuments, delayMs: number): BackgroundJob {
-  return { start: () => poller.start(delayMs), close: () => poller.close() };
+function sweepEachZone(
+  { saver, ports }: CoordinatorCore,
+  describe: (store: Saver) => Omit<SweepJobOptions, "store" | "ports">,
+): BackgroundJob {
+  const jobs = zoneStores(saver).map((store) => new SweepJob({ ...describe(store), store, ports }));
+  return {
+    start() {
+      for (const job of jobs) job.start();
+    },
+    close: async () => void (await Promise.all(jobs.map((job) => job.close()))),
+  };
 }

@@ -74,7 +74,6 @@ import { FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { lostEventsError } from "../../storage/feed/lost-events-error.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
 import {
-  expireUnscheduledMarkers,
   isDeletedTick,
   isStartedTickGone,
   readDeletionMarkers,
@@ -166,9 +165,9 @@ export class RunsService implements RunsApi {
       ports,
       zones: async () => [...(documents.zones?.keys() ?? new Set(["", (await documents.identity()).zone]))],
       prepareTick: async (schedule, tickId) => {
-        const markers = await readDeletionMarkers(documents, schedule, tickId, ports, () =>
-          this.#schedules.expireMarkersNow(),
-        );
+        // An application that has stored a schedule fires ticks too, and so leaves markers.
+        this.#jobs.scheduleMarkers?.start("application");
+        const markers = await readDeletionMarkers(documents, schedule, tickId, ports);
         if (!markers) return undefined;
         return async (request) => {
           // The schedule only has to advance.
@@ -176,7 +175,6 @@ export class RunsService implements RunsApi {
           await this.#submit(request, { deletionMarkers: withAdmissionId(markers, tickId, ports) });
         };
       },
-      expireMarkers: () => expireUnscheduledMarkers(documents, ports.clock.wallMs()),
       beforePut: (view) => enforcer.checkSchedule(view),
     });
     const route = (webhook: Webhook) => this.#chainWebhooks.route(webhook);

@@ -30,7 +30,6 @@ import { findDocument, findLinkedDocuments } from "../../storage/retention/decla
 import { DueDocuments } from "../../storage/retention/due-documents.ts";
 import { IndexRepair } from "../../storage/retention/index-repair.ts";
 import { oneOffTickId } from "../../storage/retention/unscheduled-threads.ts";
-import { Poller } from "../../util/poller.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
 import { nextTickMs } from "./next-tick.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
@@ -45,8 +44,6 @@ export interface SchedulesOptions {
   readonly zones?: () => Promise<readonly string[]>;
   /** Returns the function that submits a due run in place of `runs.submit`, or undefined to skip the tick. */
   readonly prepareTick?: (schedule: StoredDocument, tickId: string) => Promise<SubmitTick | undefined>;
-  /** Deletes the expired markers of ticks. It is called hourly. */
-  readonly expireMarkers?: () => Promise<void>;
   /** May throw to reject a valid schedule before it is stored. */
   readonly beforePut?: (schedule: ScheduleView) => Promise<void>;
 }
@@ -60,7 +57,6 @@ export class Schedules implements BackgroundJob {
   readonly #due: DueDocuments;
   /** The repair that requests wait for, which must not load other owners' schedules. */
   readonly #repair: IndexRepair;
-  readonly #markerExpiry: Poller;
   #recordsRejections = false;
 
   constructor(options: SchedulesOptions) {
@@ -81,31 +77,17 @@ export class Schedules implements BackgroundJob {
       repair: new IndexRepair(schedulePrefix, ports),
       handle: (document) => this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
     });
-    this.#markerExpiry = new Poller({
-      ports,
-      intervalMs: jobIntervalsMs.cleanup,
-      subject: "expired schedule markers",
-      poll: async () => void (await options.expireMarkers?.()),
-    });
   }
 
   /** Only a server records a rejected tick. Another process leaves it due, since it may lack the graph or webhook settings. */
   start(role: ProcessRole = "server"): void {
     this.#recordsRejections ||= role === "server";
     this.#due.start();
-    this.#markerExpiry.start(jobIntervalsMs.cleanup);
-  }
-
-  /** Starts the hourly sweep early, because this process may not live for an hour. */
-  expireMarkersNow(): void {
-    this.#markerExpiry.pollNow();
   }
 
   async close(): Promise<void> {
     this.#repair.close();
-    // A tick in progress may still start a sweep.
     await this.#due.close();
-    await this.#markerExpiry.close();
   }
 
   /** Creates or replaces a schedule. Throws `InvalidArgument` for an invalid field. */
@@ -141,7 +123,6 @@ export class Schedules implements BackgroundJob {
     });
     this.#recordsRejections = true;
     this.#due.onWritten(stored.nextMs);
-    this.#markerExpiry.start(jobIntervalsMs.cleanup);
     return withoutResume(stored);
   }
 

@@ -152,6 +152,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
   queue: { owner: "cluster" },
   // A quota holds only the IDs of unfinished runs, under a hashed name. Erasure removes both in `eraseFromQuotas`.
   quota: { owner: "cluster" },
+  sweep: { owner: "cluster" },
   unscheduled: { owner: "cluster" },
 };
 

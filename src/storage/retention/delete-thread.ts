@@ -44,7 +44,7 @@ import {
   removeDocument,
 } from "./declared-documents.ts";
 import { listRunIds } from "./list-run-ids.ts";
-import { expireUnscheduledMarkers, markThreadUnscheduled, markTickDeleted } from "./unscheduled-threads.ts";
+import { markThreadUnscheduled, markTickDeleted } from "./unscheduled-threads.ts";
 
 /** Options for `deleteThread`. */
 export interface DeleteThreadOptions {
@@ -173,7 +173,6 @@ export async function deleteChildThread(
 
 /** Finishes the deletions that a crash cut short after their commit point. Whatever was written since is kept. */
 export async function finishThreadDeletions(saver: Saver, nowMs: number): Promise<void> {
-  await expireUnscheduledMarkers(saver, nowMs);
   await sweepDocuments(saver, markerPrefix, async (marker) => {
     const threadId = documentName(marker.key);
     const { atMs, companionHead } = readVersionedDocument(marker, markerFormat);

@@ -39,7 +39,7 @@ import { eraseFromQuotas } from "./erase-from-quotas.ts";
 import { findMentions } from "./find-mentions.ts";
 import { listUndecryptableDocuments } from "./list-undecryptable-documents.ts";
 import { SubjectRecords } from "./subject-records.ts";
-import { markSubjectUnscheduled } from "./unscheduled-threads.ts";
+import { expireUnscheduledMarkers, markSubjectUnscheduled } from "./unscheduled-threads.ts";
 
 /** The tenant or person whose data `erase` deletes. */
 export type ErasureSubject = DataSubject;
@@ -130,6 +130,8 @@ class Erasure {
     const [saver, records] = [this.#saver, this.#records];
     const { clock, ids } = this.#ports;
     if (!this.#options.cancel) await this.#assertNoUnfinishedRuns();
+    // If no process fires schedules any more, their stale activity marker would make this erasure leave a marker for good.
+    await expireUnscheduledMarkers(saver, clock.wallMs());
     await finishThreadDeletions(saver, clock.wallMs());
     // Schedules go first, so that they start no more runs. One may have started a run since the threads were listed.
     await this.#eraseDocuments(

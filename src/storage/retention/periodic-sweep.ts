@@ -12,26 +12,24 @@ export interface SweepOptions {
   readonly ports?: Ports;
 }
 
+export type SweepSubject = "threads" | "runs";
+
 const minIntervalMs = 1_000;
 
 /** The scheduling that thread expiry and run expiry share. Any number of processes may sweep one store. */
 export abstract class PeriodicSweep {
   protected readonly ports: Ports;
   protected readonly ttlMs: number;
-  readonly #subject: "threads" | "runs";
+  readonly #subject: SweepSubject;
   readonly #intervalMs: number;
   #poller: Poller | undefined;
 
   /** @throws `InvalidArgument` if a duration is not positive. */
-  constructor(subject: "threads" | "runs", { ttlMs, everyMs, ports = systemPorts }: SweepOptions) {
+  constructor(subject: SweepSubject, { ttlMs, everyMs, ports = systemPorts }: SweepOptions) {
     this.ports = ports;
     this.ttlMs = checkDurationMs("ttlMs", ttlMs);
     this.#subject = subject;
-    const maxIntervalMs = subject === "threads" ? jobIntervalsMs.threadRetention : jobIntervalsMs.runRetention;
-    this.#intervalMs = checkDurationMs(
-      "everyMs",
-      everyMs ?? Math.min(maxIntervalMs, Math.max(minIntervalMs, ttlMs / 10)),
-    );
+    this.#intervalMs = checkDurationMs("everyMs", everyMs ?? defaultSweepIntervalMs(subject, ttlMs));
   }
 
   /** Sweeps once, and resolves with the number of deletions. Rejects with the store's error. */
@@ -43,7 +41,7 @@ export abstract class PeriodicSweep {
       ports: this.ports,
       intervalMs: this.#intervalMs,
       subject: `expired ${this.#subject}`,
-      poll: () => this.#sweepAndLog(),
+      poll: () => sweepAndLog(this, this.#subject, this.ports),
     });
     this.#poller.start(this.#intervalMs);
   }
@@ -53,11 +51,16 @@ export abstract class PeriodicSweep {
     void this.#poller?.close();
     this.#poller = undefined;
   }
+}
 
-  async #sweepAndLog(): Promise<undefined> {
-    const deleted = await this.sweep();
-    if (deleted > 0) this.ports.logger.log("info", `Deleted expired ${this.#subject}`, { [this.#subject]: deleted });
-  }
+export function defaultSweepIntervalMs(subject: SweepSubject, ttlMs: number): number {
+  const maxIntervalMs = subject === "threads" ? jobIntervalsMs.threadRetention : jobIntervalsMs.runRetention;
+  return Math.min(maxIntervalMs, Math.max(minIntervalMs, ttlMs / 10));
+}
+
+export async function sweepAndLog(expiry: PeriodicSweep, subject: SweepSubject, { logger }: Ports): Promise<undefined> {
+  const deleted = await expiry.sweep();
+  if (deleted > 0) logger.log("info", `Deleted expired ${subject}`, { [subject]: deleted });
 }
 
 export function checkDurationMs(field: string, value: number): number {

@@ -14,7 +14,6 @@ import { deleteChildRuns, deleteHistoryDocuments, deleteRunDocuments } from "./d
 import { claimIdsOf, loadDeletableClaims } from "./hosted-graph-history.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
 import { withoutRefresh } from "./ttl-refreshing-saver.ts";
-import { expireUnscheduledMarkers } from "./unscheduled-threads.ts";
 
 /** Options for `RunExpiry`. */
 export type RunExpiryOptions = SweepOptions;
@@ -62,8 +61,6 @@ export class RunExpiry extends PeriodicSweep {
       deleted += await this.#sweepThread(spec.threadId, beforeMs);
       if (deleted >= maxDeletionsPerSweep) break;
     }
-    // Each deleted run of a schedule has left a marker.
-    if (deleted > 0) await expireUnscheduledMarkers(this.#saver, this.ports.clock.wallMs());
     return deleted;
   }
 

@@ -46,22 +46,17 @@ const activityRefreshMs = 60 * 60 * 1000;
 /** Far longer than another coordinator takes to adopt a run. */
 const markerLifetimeMs = 24 * 60 * 60 * 1000;
 
-/**
- * Returns the markers to store with the schedule's due run, or undefined if the schedule has changed or gone.
- *
- * @param onActivityRenewed Is called for at most one tick an hour, among all processes that share the store.
- */
+/** Returns the markers to store with the schedule's due run, or undefined if the schedule has changed or gone. */
 export async function readDeletionMarkers(
   saver: Saver,
   schedule: StoredDocument,
   tickId: string,
   ports: MarkerPorts,
-  onActivityRenewed: () => void,
 ): Promise<DeletionMarkers | undefined> {
   const scheduleId = documentName(schedule.key);
   const store = storeOf(saver, scheduleId);
   const { dueMs = 0, threadId = scheduledRunId(scheduleId, dueMs), owners = [] } = factsOf(schedule);
-  if (await recordActivity(store, ports)) onActivityRenewed();
+  await recordActivity(store, ports);
   // Erasing a tenant covers every ID with its prefix, unless a person has the same name.
   const tenants = [scheduleId, threadId]
     .flatMap((id) => tenantPrefixOf(id) ?? [])
@@ -224,13 +219,11 @@ async function dateMarker(store: Saver, key: DocumentKey, nowMs: number): Promis
   }
 }
 
-/** Returns true if this call has replaced an old activity marker. */
-function recordActivity(store: Saver, ports: MarkerPorts): Promise<boolean> {
+function recordActivity(store: Saver, ports: MarkerPorts): Promise<void> {
   return retryOnConflict(async () => {
     const marker = await findDocument(store, activityKey);
-    if (marker && decodeMarker(marker).atMs >= ports.clock.wallMs() - activityRefreshMs) return false;
+    if (marker && decodeMarker(marker).atMs >= ports.clock.wallMs() - activityRefreshMs) return;
     await writeMarker(store, activityKey, marker?.version, ports);
-    return marker !== undefined;
   });
 }
 

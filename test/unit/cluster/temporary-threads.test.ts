@@ -31,7 +31,7 @@ test.each(["a scan", "an index"])("deletes only the finished threads of stateles
   const search = data.searchThreads.bind(data);
   vi.spyOn(data, "searchThreads").mockImplementation((query) => search(query.limit ? { ...query, limit: 1 } : query));
   const sweep = async () => {
-    await deleteTemporaryThreads(coordinator, data);
+    await deleteTemporaryThreads(coordinator, data, saver, new AbortController().signal);
     return (await data.searchThreads({ metadata: { owner: "mia" } })).threads.map(({ threadId }) => threadId).sort();
   };
   for (const threadId of ["done", "sleeping", "delayed"])

@@ -14,16 +14,30 @@ import {
   ttlKey,
 } from "../../../run/store/thread-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import { abortableSaver } from "../../../storage/retention/abortable-saver.ts";
 import { findLinkedDocuments, isPendingWork, replaceDocument } from "../../../storage/retention/declared-documents.ts";
 import { readActiveWaits } from "../../../storage/waits/read-wait-status.ts";
 import { loadThreadHistory } from "../load-thread-history.ts";
 
+type VisitThread = (threadId: string) => Promise<void>;
+
 const pageSize = 1_000;
 
 /** Searches for temporary threads, because those of releases before 0.3 are not in the due-time index. */
-export function deleteTemporaryThreads(coordinator: CoordinatorCore, data: DataApi): Promise<void> {
-  const visit = (threadId: string) => expireIfUnused(coordinator, data, threadId);
-  return visitTemporaryThreads(coordinator.saver, data, idleBeforeMs(coordinator), visit);
+export function deleteTemporaryThreads(
+  coordinator: CoordinatorCore,
+  data: DataApi,
+  store: Saver,
+  signal: AbortSignal,
+): Promise<void> {
+  const visit = (threadId: string) => {
+    signal.throwIfAborted();
+    return expireIfUnused(coordinator, data, threadId);
+  };
+  // Without an index, a search would also read every run.
+  return coordinator.saver.searchIndex
+    ? searchTemporaryThreads(data, idleBeforeMs(coordinator), visit)
+    : scanTemporaryThreads(abortableSaver(store, signal), idleBeforeMs(coordinator), visit);
 }
 
 /** Applies a thread's TTL unless a run, a wait, a delayed run or a webhook still needs it. */
@@ -59,21 +73,16 @@ function idleBeforeMs({ ports }: CoordinatorCore): number {
   return Math.max(0, Math.floor(ports.clock.wallMs() - temporaryThreadIdleMs));
 }
 
+function scanTemporaryThreads(store: Saver, beforeMs: number, visit: VisitThread): Promise<void> {
+  return sweepDocuments(store, threadRecordPrefix, async (document) => {
+    const { metadata, createdAtMs } = decodeThreadRecord(document);
+    if (metadata[temporaryKey] === true && createdAtMs < beforeMs)
+      await visit(document.key.slice(threadRecordPrefix.length));
+  });
+}
+
 /** Visits every page, because the first may hold only threads that are still in use. */
-async function visitTemporaryThreads(
-  saver: Saver,
-  data: DataApi,
-  beforeMs: number,
-  visit: (threadId: string) => Promise<void>,
-): Promise<void> {
-  if (!saver.searchIndex) {
-    // Without an index, a search would also read every run.
-    return await sweepDocuments(saver, threadRecordPrefix, async (document) => {
-      const { metadata, createdAtMs } = decodeThreadRecord(document);
-      if (metadata[temporaryKey] === true && createdAtMs < beforeMs)
-        await visit(document.key.slice(threadRecordPrefix.length));
-    });
-  }
+async function searchTemporaryThreads(data: DataApi, beforeMs: number, visit: VisitThread): Promise<void> {
   const query = { metadata: { [temporaryKey]: true }, untilMs: beforeMs, limit: pageSize };
   let after: string | undefined;
   do {

@@ -5,7 +5,7 @@ import { MemorySaver, type Saver } from "../../../../src/mod.ts";
 import type { RunsApi } from "../../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { hasRunsOrState } from "../../../../src/storage/checkpoint/has-runs-or-state.ts";
-import { finishThreadDeletions } from "../../../../src/storage/retention/delete-thread.ts";
+import { expireUnscheduledMarkers } from "../../../../src/storage/retention/unscheduled-threads.ts";
 import { deleteThread, encrypted, erase, KeyRing } from "../../../../src/storage/savers.ts";
 import { portsAt, seedRun } from "../../../support/data-api.ts";
 import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
@@ -109,7 +109,7 @@ describe.each([
     await cluster.settle(runs.putSchedule(schedule(threadId)));
     await cluster.advance(1_000);
     expect(await saver.listRuns({ limit: 2 })).toMatchObject([{ state: { status: "succeeded" } }]);
-    await finishThreadDeletions(saver, Date.now() + 2 * 86_400_000);
+    await expireUnscheduledMarkers(saver, Date.now() + 2 * 86_400_000);
     expect(await saver.listDocuments({ prefix: "unscheduled/", limit: 1 })).toEqual([]);
   });
 });
@@ -146,7 +146,7 @@ test("the audit record of an erased person's tick expires if its coordinator die
   const { saver } = await tick(meanwhile, "t", calls.indexOf("admit"), "eu-west-1");
   const listRecords = () => saver.listDocuments({ prefix: "evidence/", limit: 2 });
   expect(await listRecords()).toHaveLength(1);
-  await finishThreadDeletions(saver, Date.now() + 2 * 86_400_000);
+  await expireUnscheduledMarkers(saver, Date.now() + 2 * 86_400_000);
   expect(await listRecords()).toEqual([]);
 });
 
