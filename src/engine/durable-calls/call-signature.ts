@@ -2,7 +2,7 @@
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { CallHistory } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
-import type { PrecedingFailure } from "./calls-after-failures.ts";
+import type { PrecedingFailure } from "../replay/retries/calls-after-failures.ts";
 
 /** A `delayed` call followed plain I/O, an `overlapping` one began while another was running, and a `concurrent` one did both. */
 export type CallTiming = "delayed" | "overlapping" | "concurrent";

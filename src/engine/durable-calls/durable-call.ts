@@ -9,6 +9,12 @@ import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
+import {
+  childFailureSuffix,
+  ignoresArguments,
+  type PrecedingFailure,
+  precedingFailure,
+} from "../replay/retries/calls-after-failures.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
 import type { RetryProblem, Slot } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
@@ -24,12 +30,6 @@ import {
   type StoredCall,
   type StoredSignatures,
 } from "./call-signature.ts";
-import {
-  childFailureSuffix,
-  ignoresArguments,
-  type PrecedingFailure,
-  precedingFailure,
-} from "./calls-after-failures.ts";
 import { FailureReplay, restartsSubgraphs, saveOrStopRun } from "./failure-replay.ts";
 import type { CallFailure, FailureTracker } from "./failure-tracker.ts";
 

@@ -7,7 +7,6 @@
 import type { AgentmaticError } from "../../errors.ts";
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { type CallSignature, hashArguments } from "../durable-calls/call-signature.ts";
-import type { CodePath } from "../durable-calls/calls-after-failures.ts";
 import { markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
@@ -28,9 +27,10 @@ import { ObservedPromise } from "./observed-promise.ts";
 import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
-import { RestartedCalls } from "./restarted-calls.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
-import { describeFailureBefore } from "./waits-after-failures.ts";
+import type { CodePath } from "./retries/calls-after-failures.ts";
+import { RestartedCalls } from "./retries/restarted-calls.ts";
+import { describeFailureBefore } from "./retries/waits-after-failures.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
 const signalWait = { kind: "wait", name: "waitForSignal" } as const;

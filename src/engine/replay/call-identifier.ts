@@ -15,11 +15,11 @@ import { BorrowedPositions } from "./borrowed-positions.ts";
 import { TaskCaches } from "./caches/task-caches.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
-import { DisplacedTasks, type FailedBranches } from "./displaced-tasks.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
-import { SubgraphsAfterFailures } from "./subgraphs-after-failures.ts";
-import { skipWaitsAfterFailures } from "./waits-after-failures.ts";
+import { DisplacedTasks, type FailedBranches } from "./retries/displaced-tasks.ts";
+import { SubgraphsAfterFailures } from "./retries/subgraphs-after-failures.ts";
+import { skipWaitsAfterFailures } from "./retries/waits-after-failures.ts";
 
 export type Identity = CallIdentity<TaskAttempt>;
 

@@ -10,12 +10,12 @@
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
-import { describeFrame, readCallerFrames } from "../durable-calls/call-statements.ts";
-import type { CodePath } from "../durable-calls/calls-after-failures.ts";
 import { tracesShowBranches } from "../durable-calls/stack-trace.ts";
 import type { Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { describeFrame, readCallerFrames } from "./call-statements.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
+import type { CodePath } from "./retries/calls-after-failures.ts";
 
 const maxSiteFrames = 6;
 

@@ -3,8 +3,8 @@
  * concurrent, their order is stored before the task's next call. Sequential calls cause no such write.
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { RestartedCalls } from "./restarted-calls.ts";
 import { childKey, failedSuffix, isChildKey, type PendingResults, ResultOrder } from "./result-order.ts";
+import type { RestartedCalls } from "./retries/restarted-calls.ts";
 
 /** A result that has been read, and can be passed to the function without delay. */
 export interface Delivery {

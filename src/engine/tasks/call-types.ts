@@ -1,6 +1,6 @@
 /** What a task attempt and the replay layer (`src/engine/replay`) tell each other about a call. */
 import type { CallSignature, StoredCall } from "../durable-calls/call-signature.ts";
-import type { CallCode } from "../durable-calls/calls-after-failures.ts";
+import type { CallCode } from "../replay/retries/calls-after-failures.ts";
 
 /** Each kind has its own sequence of positions. Questions count as waits. */
 export type CallKind = "task" | "subgraph" | "wait";

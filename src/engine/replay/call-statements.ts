@@ -1,6 +1,6 @@
 /** Describes the statements on a call's stack in a form that can be stored, and compared in another process. */
 import { hash } from "../../util/string-hash.ts";
-import { type RuntimeFrame, readFrames } from "./stack-trace.ts";
+import { type RuntimeFrame, readFrames } from "../durable-calls/stack-trace.ts";
 
 export interface Statement {
   /** A hash of the file's content. */

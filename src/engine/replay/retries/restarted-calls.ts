@@ -5,12 +5,12 @@
  * A function in a subgraph therefore stores its calls and the order of their results when it ends. They are stored with the
  * outermost node, whose pending writes outlive the subgraph. The restart follows that order, and so repeats the order of calls.
  */
-import { hash } from "../../util/string-hash.ts";
-import { hashArguments } from "../durable-calls/call-signature.ts";
-import type { CallIdentity, Slot } from "../tasks/call-types.ts";
-import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { Call, CallName, ReplayProblems } from "./replay-problems.ts";
-import { StoredList } from "./stored-list.ts";
+import { hash } from "../../../util/string-hash.ts";
+import { hashArguments } from "../../durable-calls/call-signature.ts";
+import type { CallIdentity, Slot } from "../../tasks/call-types.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import type { Call, CallName, ReplayProblems } from "../replay-problems.ts";
+import { StoredList } from "../stored-list.ts";
 
 interface LoggedCall extends CallName {
   readonly slot: Slot;

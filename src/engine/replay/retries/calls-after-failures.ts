@@ -7,8 +7,9 @@
  *
  * Only the code shows the difference, so a call after a failure is stored with the statements that led to it.
  */
-import { hash } from "../../util/string-hash.ts";
-import { type Callee, identifyFunction } from "../graph/nodes/function-identity.ts";
+import { hash } from "../../../util/string-hash.ts";
+import { branchOf, captureTrace, readFrames, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
+import { type Callee, identifyFunction } from "../../graph/nodes/function-identity.ts";
 import {
   decodeStatements,
   encodeStatements,
@@ -16,8 +17,7 @@ import {
   isInSameFunction,
   isSameStatement,
   type Statement,
-} from "./call-statements.ts";
-import { branchOf, captureTrace, readFrames, tracesShowBranches } from "./stack-trace.ts";
+} from "../call-statements.ts";
 
 export interface CodePath {
   /** See `CallFailure.occurrence`. */

@@ -2,12 +2,12 @@
  * Keeps the answer to a question in a `catch` block from the next question, if a retry no longer enters that block. The same holds
  * for waits. Like a task, each is stored with the failure that it followed, and is then recognized by its arguments and code.
  */
-import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
-import { hashArguments } from "../durable-calls/call-signature.ts";
-import { type CodePath, ignoresArguments, precedingFailure } from "../durable-calls/calls-after-failures.ts";
-import { resolveInterruptId } from "../interrupts/interrupt.ts";
-import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { Call, ReplayProblems } from "./replay-problems.ts";
+import type { QuestionSignature } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { resolveInterruptId } from "../../interrupts/interrupt.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+import { type CodePath, ignoresArguments, precedingFailure } from "./calls-after-failures.ts";
 
 /** Returns what to add to the signature of a question or wait. */
 export function describeFailureBefore(
