@@ -1,6 +1,7 @@
 /** Deterministic time, timers, randomness and IDs for tests. */
 
 import { loadCleanupSupport } from "../engine/cleanup/load-cleanup-support.ts";
+import { loadReplay } from "../engine/execution/strict-scope.ts";
 import { Breakers } from "../engine/policy/circuit-breaker.ts";
 import { loadCacheSupport } from "../engine/tasks/apply-policies.ts";
 import { loadInboxRestore } from "../engine/waits/durable-wait-manager.ts";
@@ -196,7 +197,7 @@ async function preloadLazyModules(): Promise<void> {
     import("../sdk/state-graph/local-child-host.ts"),
     import("../sdk/state-graph/ephemeral-children.ts"),
     import("../sdk/state-graph/report-gap.ts"),
-    import("../engine/replay/attempt-replay.ts"),
+    loadReplay(),
     import("../sdk/state-graph/create-private-saver.ts"),
     import("../engine/policy/rate-limit/limit-registry.ts"),
     import("../run/residency/langchain/check-langchain-model.ts"),

@@ -2,7 +2,6 @@
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { CallHistory } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
-import type { PrecedingFailure } from "../replay/retries/calls-after-failures.ts";
 
 /** A `delayed` call followed plain I/O, an `overlapping` one began while another was running, and a `concurrent` one did both. */
 export type CallTiming = "delayed" | "overlapping" | "concurrent";
@@ -27,10 +26,40 @@ export interface CallSignature extends CallHistory {
   readonly isUnfinished?: true;
 }
 
+/** The code that made a call after a failure. */
+export interface CodePath {
+  /** See `CallFailure.occurrence`. */
+  readonly occurrence: string;
+  /**
+   * Set if that failure led to the call.
+   * - `failed`: the failed branch awaits the call, as a `catch` block does.
+   * - `callback`: the same, but a `then` or `catch` callback hides the callers.
+   * - `unknown`: it may be a limiter's next call, which a retry can rightly reach through other code.
+   */
+  branch?: "failed" | "callback" | "unknown";
+  /** A hash of the source of the task's function. */
+  readonly source: string;
+  /** See `identifyFunction`. */
+  readonly functionId?: string;
+  /** See `branchOf`. */
+  readonly members: string;
+  /** See `encodeStatements`. */
+  readonly statements: string;
+}
+
+/** Identifies a call made after a failure: the ID of the last failed call, a hash of this call's arguments, and (from 0.4) its code. */
+export type PrecedingFailure = readonly [failed: string, args: string, path?: CodePath];
+
 export interface StoredCall extends CallSignature {
   readonly name: string;
   readonly result: unknown;
   readonly after?: PrecedingFailure;
+}
+
+/** A task of an earlier attempt that has finished, has failed or is still running. */
+export interface EarlierCall {
+  readonly name: string;
+  readonly after?: PrecedingFailure | undefined;
 }
 
 export interface StartedCall {

@@ -21,6 +21,8 @@ export class CallTimingTracker {
   isDelayed = false;
   callCount = 0;
   #microtasksLeft = 0;
+  /** Whether the next call, which was postponed, had followed plain I/O. */
+  #wasDelayed: boolean | undefined;
 
   get isFirstCall(): boolean {
     return this.callCount === 1;
@@ -28,9 +30,20 @@ export class CallTimingTracker {
 
   onCall(): void {
     this.callCount++;
-    this.isDelayed = !this.turnEnd;
+    this.isDelayed = this.#wasDelayed ?? !this.turnEnd;
+    this.#wasDelayed = undefined;
     if (this.isDelayed) this.onPlainIo();
     this.extendTurn();
+  }
+
+  /** Returns a function that makes the call later, but with the timing that it has now. */
+  postpone<T>(call: () => T): () => T {
+    const isDelayed = !this.turnEnd;
+    this.extendTurn();
+    return () => {
+      this.#wasDelayed = isDelayed;
+      return call();
+    };
   }
 
   onResult(turn: string): void {

@@ -4,19 +4,12 @@ import { AgentmaticError, errorValue } from "../../errors.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
-import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import { createEvent, isStreamed } from "../events/stream-events.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
-import {
-  childFailureSuffix,
-  ignoresArguments,
-  type PrecedingFailure,
-  precedingFailure,
-} from "../replay/retries/calls-after-failures.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
-import type { RetryProblem, Slot } from "../tasks/call-types.ts";
+import type { Slot } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import { runInTaskContext } from "../tasks/current-attempt.ts";
 import type { ContextTask, DurableCalls, IdentifiedCall, TaskAttempt } from "../tasks/task-attempt.ts";
@@ -25,13 +18,13 @@ import { tagCallError } from "../tasks/wrap-node-errors.ts";
 import {
   type CallSignature,
   callIdPattern,
+  type EarlierCall,
   emptySignatures,
-  hashArguments,
   type StoredCall,
   type StoredSignatures,
 } from "./call-signature.ts";
 import { FailureReplay, restartsSubgraphs, saveOrStopRun } from "./failure-replay.ts";
-import type { CallFailure, FailureTracker } from "./failure-tracker.ts";
+import type { FailureTracker } from "./failure-tracker.ts";
 
 export interface DurableCallOptions {
   readonly scope: RunScope;
@@ -41,8 +34,6 @@ export interface DurableCallOptions {
   readonly failureTracker: FailureTracker;
   readonly trace: TraceContext | undefined;
 }
-
-type EarlierCall = Pick<CallFailure, "name" | "after">;
 
 /** A task that makes more calls than this is assumed to be in an endless loop. */
 const maxCallsPerTask = 10_000;
@@ -95,8 +86,7 @@ export class CallResults {
   /** Remembers a call, and returns the data to store for it. */
   encode(id: string, call: StoredCall): Uint8Array {
     const data = encodeValue(call, `task "${call.name}"`);
-    this.remember(id, () => decodeValue(data) as StoredCall);
-    this.#addSignature(id, call);
+    this.remember(id, call, () => decodeValue(data) as StoredCall);
     return data;
   }
 
@@ -111,9 +101,10 @@ export class CallResults {
     timings.add(timing);
   }
 
-  remember(id: string, read: () => StoredCall): void {
+  remember(id: string, call: StoredCall, read: () => StoredCall = () => call): void {
     this.#recent ??= new Map();
     this.#recent.set(id, read);
+    if (call.key || call.timing) this.#addSignature(id, call);
     this.#addToParent(id);
   }
 }
@@ -158,7 +149,6 @@ class DurableCall {
   readonly #args: readonly unknown[];
   readonly #parent: TaskAttempt;
   readonly #index: Slot;
-  readonly #after: PrecedingFailure | undefined;
   #id: string;
   readonly #isStreamed: boolean;
 
@@ -176,14 +166,11 @@ class DurableCall {
     this.#args = args;
     this.#id = callOptions.sharedId ?? `${parent.taskId}/${index}`;
     this.#isStreamed = isStreamed(options.scope, options.location);
-    // An ID identifies the call whatever precedes it.
-    const failed = (callOptions.id ?? callOptions.sharedId) ? undefined : parent.failures.lastId;
-    this.#after = failed === undefined ? undefined : precedingFailure(failed, hashArguments(args), callOptions.code);
   }
 
   async run(work: () => unknown): Promise<unknown> {
     const { scope, results, failureTracker } = this.#options;
-    const { name } = this.#callOptions;
+    const { name, after } = this.#callOptions;
     if (++this.#parent.taskCount > maxCallsPerTask) {
       throw new AgentmaticError(
         "ResourceExhausted",
@@ -198,15 +185,15 @@ class DurableCall {
       catcher: this.#parent,
       location: this.#writeLocation(),
       name,
-      after: this.#after,
+      after,
     });
     // A stored failure takes precedence over a result, which a timed-out attempt may have stored afterwards.
     const failure = failureReplay.replay();
     if (failure) throw tagCallError((await failure).thrown, name);
     if (stored) return this.#replay(stored);
-    if (this.#after) {
+    if (after) {
       results.startedAfterFailure ??= new Map();
-      results.startedAfterFailure.set(this.#id, { name, after: this.#after });
+      results.startedAfterFailure.set(this.#id, { name, after });
     }
     if (failureReplay.ready) await failureReplay.ready;
     const backpressure = scope.backpressure();
@@ -243,42 +230,9 @@ class DurableCall {
 
   #isTakenByOtherCall(): boolean {
     const { results, failureTracker } = this.#options;
-    const { name, code } = this.#callOptions;
     const earlier =
       failureTracker.findCaught(this.#id) ?? results.find(this.#id) ?? results.startedAfterFailure?.get(this.#id);
-    if (!earlier?.after) return false;
-    const [failed, args, path] = earlier.after;
-    // The mismatch is then reported, because a new ID would repeat a finished task.
-    if (earlier.name !== name && failed.endsWith(childFailureSuffix) && this.#isStoredAhead()) return false;
-    const isEqual = earlier.name === name && args === hashArguments(this.#args);
-    const comparison = path && code?.compare(path, isEqual && code.isDescribedBy(this.#args, path));
-    const mayRepeat =
-      isEqual || failed === this.#after?.[0] || (earlier.name === name && ignoresArguments(failed, comparison));
-    if (comparison === "other" && isEqual && !code!.hasOtherSource(path!)) this.#report("replay-both-paths");
-    if (comparison === "other" || !mayRepeat) return true;
-    const hasChanged = !isEqual && comparison === "same" && failed !== this.#after?.[0];
-    if (comparison !== "unknown" && comparison !== "unproven" && !hasChanged) return false;
-    // An execution before a deploy may have told the two apart.
-    if (earlier.name !== name || results.find(`${this.#id}+`)?.name === name) return true;
-    this.#report("replay-after-failure");
-    return false;
-  }
-
-  #report(reason: RetryProblem): void {
-    const { replay } = this.#parent;
-    const { name } = this.#callOptions;
-    if (replay) replay.onRetryProblem(reason, name);
-    else emitWarning(`task "${name}": this retry may confuse calls. Use replay: "strict".`);
-  }
-
-  #isStoredAhead(): boolean {
-    const { name, code } = this.#callOptions;
-    for (let index = Number(this.#index) + 1; ; index++) {
-      const stored = this.#options.results.find(`${this.#parent.taskId}/${index}`);
-      const path = stored?.after?.[2];
-      if (!path) return false;
-      if (stored.name === name && code?.compare(path) !== "other") return true;
-    }
+    return earlier !== undefined && this.#callOptions.isOtherCall?.(earlier, this.#id) === true;
   }
 
   /**
@@ -295,7 +249,7 @@ class DurableCall {
 
   async #execute(work: () => unknown): Promise<unknown> {
     const { scope, location, results } = this.#options;
-    const { name, signature } = this.#callOptions;
+    const { name, signature, after, policies } = this.#callOptions;
     const parent = this.#parent;
     const { resumedCount } = parent;
     let lastAttempt: TaskAttempt | undefined;
@@ -309,7 +263,7 @@ class DurableCall {
         parent,
         usedResumeValue: () => parent.resumedCount > resumedCount,
       },
-      this.#callOptions.policies,
+      policies,
       async (retryAttempt, timeout) => {
         if (lastAttempt) {
           await lastAttempt.abandon();
@@ -318,6 +272,7 @@ class DurableCall {
         const attempt = this.#startAttempt(retryAttempt);
         lastAttempt = attempt;
         attempt.timeout = timeout;
+        attempt.canBeRetried ||= Boolean(policies.retry?.length);
         try {
           return await attempt.runSuspendable(() => runInTaskContext(attempt.context, work));
         } catch (thrown) {
@@ -330,9 +285,9 @@ class DurableCall {
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     if (first) return first.result;
-    const call: StoredCall = { name, result, ...signature, ...(this.#after && { after: this.#after }) };
+    const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
     if (scope.journal.persists) await this.#save(call);
-    else results.remember(this.#id, () => call);
+    else results.remember(this.#id, call);
     this.#emitUpdate(result, false);
     return result;
   }
@@ -389,8 +344,6 @@ class DurableCall {
       const details = { reason: "order-changed", call: name, storedCall: storedName, position: this.#index };
       throw new AgentmaticError("FailedPrecondition", text, { details });
     }
-    // Without a checkpointer, the subgraphs before this call have run again, and only `strict` compares their outputs.
-    if (!this.#parent.replay && this.#parent.positions.subgraph) this.#report("replay-after-failure");
     this.#emitUpdate(result, true);
     return result;
   }

@@ -10,7 +10,7 @@ import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
-import type { PrecedingFailure } from "../replay/retries/calls-after-failures.ts";
+import type { PrecedingFailure } from "./call-signature.ts";
 import type { CallFailure, FailureTracker } from "./failure-tracker.ts";
 import { originalError } from "./stored-error.ts";
 

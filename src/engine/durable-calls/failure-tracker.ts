@@ -3,7 +3,7 @@
 import { AgentmaticError, type ErrorValue, errorValue, fromErrorValue } from "../../errors.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
-import type { PrecedingFailure } from "../replay/retries/calls-after-failures.ts";
+import type { PrecedingFailure } from "./call-signature.ts";
 import { restoreError, type StoredError, storeError } from "./stored-error.ts";
 
 /** A task's stored error. If `attempts` is 0, the error is only informational and the node runs again. */

@@ -100,6 +100,7 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
     maxSteps: options.maxSteps,
     maxStepsPlan: plan,
     ...(plan.replay === "strict" && { isStrict: true, openReplay: await loadReplay() }),
+    loadReplay,
     ports,
     cancellation,
     journal: new NoopJournal(),

@@ -23,7 +23,7 @@ import type { StoredQuestion } from "../interrupts/stored-questions.ts";
 import type { StoredApproval } from "../interrupts/tool-approval-positions.ts";
 import type { Journal } from "../persistence/checkpoint-journal.ts";
 import type { Documents } from "../policy/rate-limit/shared-limit.ts";
-import type { Replay } from "../tasks/call-types.ts";
+import type { OpenReplay } from "../tasks/call-types.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import type { CancellationScope } from "./cancellation-scope.ts";
 
@@ -48,7 +48,9 @@ export interface RunScope extends ScopedRun {
   /** Each open or answered interrupt, by ID. Absent if the run is not stored. */
   readonly questions?: ReadonlyMap<string, StoredQuestion>;
   /** Returns the `Replay` of a `TaskAttempt`. Absent if the run is neither stored nor strict. */
-  readonly openReplay?: (<Attempt>(attempt: Attempt) => Replay<Attempt>) | undefined;
+  readonly openReplay?: OpenReplay | undefined;
+  /** Gives any other run that function, for the attempts that have a retry policy. */
+  readonly loadReplay?: () => OpenReplay | Promise<OpenReplay>;
   /** Whether this graph, or one that invoked it, has `replay: "strict"`. */
   readonly isStrict?: boolean | undefined;
   /** If present, what a strict graph would refuse is reported. Unless this returns `handled`, it is logged as a warning. */

@@ -1,12 +1,13 @@
+import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
+import type { OpenReplay } from "../tasks/call-types.ts";
 import type { RunScope } from "./run-scope-types.ts";
 
-/** Calls `run` with a scope that enforces `replay: "strict"`. A run without a checkpointer loads the replay layer only for this. */
+/** Calls `run` with a scope that enforces `replay: "strict"`. */
 export function withStrictReplay<T>(scope: RunScope, run: (strict: RunScope) => Promise<T>): Promise<T> {
   if (scope.openReplay) return run({ ...scope, isStrict: true });
-  return loadReplay().then((openReplay) => run({ ...scope, isStrict: true, openReplay }));
+  return Promise.resolve(loadReplay()).then((openReplay) => run({ ...scope, isStrict: true, openReplay }));
 }
 
-export async function loadReplay(): Promise<RunScope["openReplay"]> {
-  const { replayOf } = await import("../replay/attempt-replay.ts");
-  return replayOf as RunScope["openReplay"];
-}
+export const loadReplay: LazyModule<OpenReplay> = lazyImport(
+  async () => (await import("../replay/attempt-replay.ts")).replayOf as OpenReplay,
+);

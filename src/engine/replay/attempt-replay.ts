@@ -6,12 +6,12 @@
 
 import type { AgentmaticError } from "../../errors.ts";
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
-import { type CallSignature, hashArguments } from "../durable-calls/call-signature.ts";
+import { type CallSignature, type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
 import { markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
-import type { Outcome, Replay, RetryProblem } from "../tasks/call-types.ts";
+import type { CallRequest, Outcome, Replay } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import { hasAsyncContext } from "../tasks/current-attempt.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
@@ -28,8 +28,9 @@ import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
-import type { CodePath } from "./retries/calls-after-failures.ts";
+import { CallCode } from "./retries/calls-after-failures.ts";
 import { RestartedCalls } from "./retries/restarted-calls.ts";
+import { describeTaskAfterFailure } from "./retries/tasks-after-failures.ts";
 import { describeFailureBefore } from "./retries/waits-after-failures.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
@@ -76,7 +77,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #questions: QuestionCheck;
   readonly #divergence: DivergenceCheck;
   readonly #pauseHandlers: PauseHandlers;
-  /** Present in a stored subgraph. */
+  /** Present in a subgraph. */
   readonly #restarted: RestartedCalls | undefined;
   /** The signal waits that received a signal after they had lost a race. */
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
@@ -92,8 +93,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#pauseHandlers = new PauseHandlers(attempt);
     this.#questions = new QuestionCheck(attempt, this.#problems);
     this.#divergence = new DivergenceCheck(attempt, this.#problems, this.outer ? this.outer.#divergence : undefined);
-    if (attempt.root.outer && attempt.options.scope.journal.persists)
-      this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
+    if (attempt.root.outer) this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
     this.sequencer = new ResultSequencer(attempt, this.#restarted, {
       onTurn: (turn) => {
         this.#identifier.late.onTurn(turn);
@@ -143,9 +143,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return undefined;
   }
 
-  call<T>(call: Call, start: (identity: Identity) => Promise<T>): Promise<T> {
+  call<T>(request: CallRequest<TaskAttempt>, start: (identity: Identity) => Promise<T>): Promise<T> {
     const refusal = this.admit();
     if (refusal) return refusal;
+    const call = this.#withCode(request);
     if (this.#attempt.timing.isDelayed && call.id === undefined) this.sequencer.onDelayedCall();
     const result = ObservedPromise.create<T>(() => this.#onAwaited(pending));
     const pending: PendingCall<T> = {
@@ -173,11 +174,12 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return result;
   }
 
-  ask<T>(call: Call, start: (identity: Identity) => T): T {
+  ask<T>(request: CallRequest<TaskAttempt>, start: (identity: Identity) => T): T {
     const attempt = this.#attempt;
     const refusal = this.#problems.error ?? this.ending.refuseQuestion();
     if (refusal) throw refusal;
     this.#onCall();
+    const call = this.#withCode(request);
     // A question returns to the code that asked it.
     if (call.code?.path?.branch) call.code.path.branch = "failed";
     const identity = this.#identifier.identifyQuestion(call);
@@ -212,12 +214,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#keyReader ??= taskId;
     if (this.#keyReader !== taskId)
       this.#problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
-  }
-
-  onRetryProblem(reason: RetryProblem, name: string): void {
-    if (this.sequencer.isOver) return;
-    if (reason === "replay-after-failure") this.#problems.failOrWarn(reason, { kind: "task", name });
-    else this.#problems.warnOfBothPaths({ kind: "task", name });
   }
 
   onStart(): void {
@@ -256,8 +252,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   /** A strict graph restarts completed subgraphs only if the last one's output may have caused the error, and nothing stored depends on it. */
   #keepsSubgraphs(thrown: unknown): boolean {
-    if (!this.#problems.isStrict) return false;
+    if (!this.#problems.isStrict || !this.#attempt.options.scope.journal.persists) return false;
     return this.#divergence.dependsOnLastSubgraph || this.#attempt.failures.causesOf(thrown).length > 0;
+  }
+
+  #withCode(request: CallRequest<TaskAttempt>): Call {
+    const { hasFullTrace, trace, run } = request;
+    return hasFullTrace ? { ...request, code: new CallCode(this.#attempt, trace!, run) } : request;
   }
 
   /** Sets `CodePath.branch` once the code that awaits the call is known, and before the call is stored. */
@@ -372,6 +373,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (!history) return identity;
     return {
       ...identity,
+      ...describeTaskAfterFailure(call, identity, this.#problems),
       signature: { ...identity.signature, ...cache, ...history },
       verify: (stored) => {
         identity.verify?.(stored);
@@ -460,7 +462,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Reports the problems that show only when the function returns. */
   #checkReturn(): void {
     this.#identifier.late.onReturned();
-    for (const name of this.#identifier.passedEqualTasks) this.onRetryProblem("replay-both-paths", name);
+    for (const name of this.#identifier.passedEqualTasks) this.#problems.warnOfBothPaths({ kind: "task", name });
     this.#pauseHandlers.onReturned(this.#problems);
     for (const [name, children] of this.unrepeatedChildren ?? [])
       if (children.size > 0) this.#problems.warn("replay-call-changed", { kind: "child", name });

@@ -189,8 +189,8 @@ export class CallIdentifier {
 
   #matcherFor({ kind }: Call): CallMatcher | undefined {
     const attempt = this.#attempt;
-    const { scope, calls } = attempt.options;
-    if (kind === "wait" || this.#problems.isStrict || !scope.journal.persists || attempt.isOver) return undefined;
+    const { calls } = attempt.options;
+    if (kind === "wait" || this.#problems.isStrict || attempt.isOver) return undefined;
     if (this.#matchers[kind]) return this.#matchers[kind];
     const subgraphs = this.#subgraphSequenceId();
     const [id, otherId] = kind === "task" ? [attempt.taskId, subgraphs] : [subgraphs, attempt.taskId];

@@ -3,6 +3,7 @@
  * decides between calls that are otherwise equal, and a runtime without such stack traces leaves them undecided.
  */
 import { hash } from "../../util/string-hash.ts";
+import type { CodePath } from "../durable-calls/call-signature.ts";
 import {
   branchOf,
   captureTrace,
@@ -11,7 +12,6 @@ import {
   readFrames,
   tracesShowBranches,
 } from "../durable-calls/stack-trace.ts";
-import type { CodePath } from "./retries/calls-after-failures.ts";
 
 /** A hash of the function's name and file, and a position. A frame that is suspended at an `await` has no column. */
 export type Frame = readonly [label: string, line: number, column?: number];

@@ -9,13 +9,13 @@
  */
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
+import type { CodePath } from "../durable-calls/call-signature.ts";
 import { hashArguments } from "../durable-calls/call-signature.ts";
 import { tracesShowBranches } from "../durable-calls/stack-trace.ts";
 import type { Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { describeFrame, readCallerFrames } from "./call-statements.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
-import type { CodePath } from "./retries/calls-after-failures.ts";
 
 const maxSiteFrames = 6;
 
@@ -58,7 +58,7 @@ export class DivergenceCheck {
   /** Call this for each task and question. */
   describe(call: Call): CallHistory {
     const subgraphs = this.#subgraphs;
-    const site = call.trace && encodeSite(call.trace);
+    const site = call.id === undefined && call.trace && encodeSite(call.trace);
     if (this.#ownSubgraphs && !isKeyedTask(call)) this.dependsOnLastSubgraph = true;
     return { ...(site && { site }), ...(subgraphs && { subgraphs }) };
   }

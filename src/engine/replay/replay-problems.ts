@@ -5,8 +5,13 @@ import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { CallRequest } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import type { CallCode } from "./retries/calls-after-failures.ts";
 
-export type Call = CallRequest<TaskAttempt>;
+export interface Call extends CallRequest<TaskAttempt> {
+  /** Present if the call has a full trace. */
+  readonly code?: CallCode;
+}
+
 export type CallName = Pick<Call, "kind" | "name">;
 type NamedCall = CallName | { readonly kind: "child"; readonly name: string };
 

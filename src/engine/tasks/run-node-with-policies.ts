@@ -61,6 +61,7 @@ export async function runNodeWithPolicies(task: Task, options: NodeRunOptions): 
       if (lastAttempt) await lastAttempt.fail();
       const attempt = nextAttempt(retryAttempt);
       attempt.timeout = timeout;
+      attempt.canBeRetried ||= Boolean(node.retry?.length);
       if (node.cache) return await runCacheableTask(plan, snapshot, task, attempt);
       const { result } = await runTask(plan, snapshot, task, attempt);
       return { result };

@@ -25,7 +25,6 @@ import { InvalidResumeValue } from "../interrupts/resume-validation.ts";
 import { interruptId } from "../interrupts/resume-values.ts";
 import { lateApprovalIndex, type StoredApproval } from "../interrupts/tool-approval-positions.ts";
 import type { TimeoutScope } from "../policy/timeout.ts";
-import { CallCode } from "../replay/retries/calls-after-failures.ts";
 import { checkpointIdPrefix } from "../state/in-memory-snapshot.ts";
 import { originalTaskId, subgraphNamespaces } from "../subgraphs/namespaces.ts";
 import type { CallIdentity, CallKind, CallRequest, Outcome, Replay, Slot } from "./call-types.ts";
@@ -36,7 +35,7 @@ export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler">
   readonly node: { readonly name: string };
 };
 
-export type IdentifiedCall = CallOptions & Pick<Identity, "sharedId" | "signature" | "verify"> & Pick<Call, "code">;
+export type IdentifiedCall = CallOptions & Omit<Identity, "owner" | "slot">;
 
 type Call = CallRequest<TaskAttempt>;
 type Identity = CallIdentity<TaskAttempt>;
@@ -85,6 +84,7 @@ export interface TaskAttemptOptions {
 
 /** The frames of the engine, and the few that `divergence-check.ts` stores. */
 const siteFrames = 10;
+const fullTraceFrames = 40;
 
 /** The attempt whose function is executing synchronously. */
 let executing: TaskAttempt | undefined;
@@ -100,7 +100,9 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   timeout: TimeoutScope | undefined;
   /** Set if the attempt has streamed tokens that must be withdrawn when it is abandoned. */
   retractMessages: (() => void) | undefined;
-  /** Set on first use. Absent in a run that is neither stored nor strict, until the attempt has children. */
+  /** Whether this attempt, or one that encloses it, has a retry policy. */
+  canBeRetried: boolean;
+  /** Set on first use. An attempt that cannot be repeated needs it only for children. */
   replay: Replay<TaskAttempt> | undefined;
   readonly timing: CallTimingTracker = new CallTimingTracker();
   /** The next position of each kind of call. */
@@ -122,6 +124,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   taskCount = 0;
   /** How many of `children` have not settled. */
   runningChildren = 0;
+  /** Set while a run that is not stored loads the replay layer. Calls and the function's outcome wait for it. */
+  #loadingReplay: Promise<void> | undefined;
   #thrown: unknown;
   /** Rejects the innermost call of `runSuspendable`. */
   #reject: ((thrown: unknown) => void) | undefined;
@@ -138,6 +142,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   constructor(options: TaskAttemptOptions, createContext: (attempt: TaskAttempt) => Context) {
     this.options = options;
+    this.canBeRetried = this.outer?.canBeRetried === true;
     this.context = createContext(this);
   }
 
@@ -252,7 +257,11 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Lets the engine's own sequential code make a call after plain I/O, as a tool call does after parsing its input. */
   continueInOrder(): void {
-    if (this.options.scope.openReplay) this.timing.extendTurn();
+    if (this.#needsReplay) this.timing.extendTurn();
+  }
+
+  get #needsReplay(): boolean {
+    return this.canBeRetried || this.options.scope.openReplay !== undefined;
   }
 
   /** See `RunScope.callerTools`. */
@@ -345,14 +354,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return this.caller.#call(call, ({ owner, slot, ...checks }) => {
       // A retry may have reached the same call, which must not run twice.
       if (owner.#abandoned || this.#abandoned) return Promise.reject(attemptEndedError());
-      return owner.options.calls.call(
-        owner.options,
-        owner,
-        slot,
-        { ...options, ...checks, code: call.code },
-        args,
-        () => run(...args),
-      );
+      return owner.options.calls.call(owner.options, owner, slot, { ...options, ...checks }, args, () => run(...args));
     });
   }
 
@@ -378,22 +380,38 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #request(kind: CallKind, name: string, args: readonly unknown[], id: unknown, run?: Callee): Call {
     if (id !== undefined && (typeof id !== "string" || id === ""))
       throw invalid(`${kind === "wait" ? name : `${kind} "${name}"`}: id`, "must be a non-empty string");
-    const { failures, options } = this.caller;
+    const { caller } = this;
+    const { failures, options } = caller;
     const mayRepeatByPosition = !id && (options.retryAttempt > 1 || !options.location.fresh);
-    const code = failures.lastId || mayRepeatByPosition ? new CallCode(failures, run) : undefined;
-    const trace = !id && options.scope.openReplay ? (code?.trace ?? captureTrace(siteFrames)) : undefined;
-    return { kind, name, args, id, run, code, trace, contextOwner: this };
+    const hasFullTrace = caller.#needsReplay && (failures.lastId !== undefined || mayRepeatByPosition);
+    const isTraced = hasFullTrace || (caller.#needsReplay && !id);
+    const trace = isTraced ? captureTrace(hasFullTrace ? fullTraceFrames : siteFrames) : undefined;
+    return { kind, name, args, id, run, trace, hasFullTrace, contextOwner: this };
   }
 
   #call<T>(call: Call, start: (identity: Identity) => Promise<T>): Promise<T> {
-    return this.#openReplay()?.call(call, start) ?? this.trackChild(start(this.#identify(call)));
+    if (!this.#openReplay() && this.canBeRetried) this.#loadingReplay ??= this.#loadReplay();
+    if (!this.#loadingReplay) return this.replay?.call(call, start) ?? this.trackChild(start(this.#identify(call)));
+    const result = this.#loadingReplay.then(this.timing.postpone(() => this.#call(call, start)));
+    result.catch(() => undefined);
+    return result;
   }
 
   #openReplay(): Replay<TaskAttempt> | undefined {
     return this.replay ?? this.options.scope.openReplay?.(this);
   }
 
-  /** Identifies a call of a run that only a retry can repeat. */
+  /** Returns a promise unless the module is already loaded. */
+  #loadReplay(): Promise<void> | undefined {
+    const open = (openReplay: RunScope["openReplay"]): undefined => {
+      this.#loadingReplay = undefined;
+      openReplay?.(this);
+    };
+    const loaded = this.options.scope.loadReplay?.();
+    return loaded instanceof Promise ? loaded.then(open) : open(loaded);
+  }
+
+  /** Identifies a call that nothing can repeat. */
   #identify(call: Call): Identity {
     const slot = call.id === undefined ? this.takePosition(call) : this.takeLabel(call);
     if (slot === undefined) throw invalid("id", "was already used by an earlier call of this name");
@@ -524,11 +542,12 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     try {
       result = this.#execute(run);
     } catch (thrown) {
-      if (!this.replay) throw thrown;
+      if (!this.replay && !this.#loadingReplay) throw thrown;
       result = Promise.reject(thrown);
     }
     const isOutermost = !this.#reject;
-    const settle = (outcome: Outcome) => {
+    const settle = (outcome: Outcome): Outcome | Promise<Outcome> => {
+      if (this.#loadingReplay) return this.#loadingReplay.then(() => settle(outcome));
       if (!this.replay && isOutermost) this.timing.endTurn();
       return this.replay?.settle(outcome) ?? outcome;
     };

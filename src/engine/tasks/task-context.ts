@@ -262,8 +262,10 @@ export class TaskContext implements NodeContext, ChildRunContext {
     return this.isOver && isCutOff(this.#attempt);
   }
   /** See `TaskAttempt.startPart`. */
-  part(attempt: number): PartContext {
-    return this.#attempt.startPart(attempt, (part) => new PartContext(part)).context;
+  part(attempt: number, canBeRetried = true): PartContext {
+    const part = this.#attempt.startPart(attempt, (started) => new PartContext(started));
+    part.canBeRetried ||= canBeRetried;
+    return part.context;
   }
 
   #childRunMethod(method: ChildRunMethod): (...args: unknown[]) => Promise<never> {

@@ -7,9 +7,12 @@
  *
  * Only the code shows the difference, so a call after a failure is stored with the statements that led to it.
  */
+
 import { hash } from "../../../util/string-hash.ts";
-import { branchOf, captureTrace, readFrames, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
+import type { CodePath, PrecedingFailure } from "../../durable-calls/call-signature.ts";
+import { branchOf, readFrames, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import { type Callee, identifyFunction } from "../../graph/nodes/function-identity.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import {
   decodeStatements,
   encodeStatements,
@@ -19,59 +22,29 @@ import {
   type Statement,
 } from "../call-statements.ts";
 
-export interface CodePath {
-  /** See `CallFailure.occurrence`. */
-  readonly occurrence: string;
-  /**
-   * Set if that failure led to the call.
-   * - `failed`: the failed branch awaits the call, as a `catch` block does.
-   * - `callback`: the same, but a `then` or `catch` callback hides the callers.
-   * - `unknown`: it may be a limiter's next call, which a retry can rightly reach through other code.
-   */
-  branch?: "failed" | "callback" | "unknown";
-  /** A hash of the source of the task's function. */
-  readonly source: string;
-  /** See `identifyFunction`. */
-  readonly functionId?: string;
-  /** See `branchOf`. */
-  readonly members: string;
-  /** See `encodeStatements`. */
-  readonly statements: string;
-}
-
-/** Identifies a call made after a failure: the ID of the last failed call, a hash of this call's arguments, and (from 0.4) its code. */
-export type PrecedingFailure = readonly [failed: string, args: string, path?: CodePath];
-
 /**
  * A `replayed` call follows the same failure as the stored one, so its code does not matter. An `unproven` one looks the same, but
  * its callers are hidden. An `unknown` one differs in a way that a repeated call may too.
  */
 export type Comparison = "replayed" | "same" | "unproven" | "unknown" | "other";
 
-/** See `FailureLog`. */
-interface AttemptFailures {
-  readonly currentOccurrence: string | undefined;
-  readonly lastOccurrence: string | undefined;
-  hasOccurred(occurrence: string): boolean;
-}
-
 /** Ends the ID of a failed child run. */
 export const childFailureSuffix = "~child";
 
-const maxFrames = 40;
 /** A longer trace may have been cut off, since the frames of the engine and of `Promise.all` also count towards the limit. */
 const maxCompleteStatements = 24;
 
 /** The code that is making a call. */
 export class CallCode {
-  readonly trace: Error = captureTrace(maxFrames);
+  readonly trace: Error;
   /** Undefined unless the call follows a failure. */
   readonly path: CodePath | undefined;
-  readonly #failures: AttemptFailures;
+  readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
   #encoded: string | undefined;
 
-  constructor(failures: AttemptFailures, run: Callee | undefined) {
+  constructor({ failures }: TaskAttempt, trace: Error, run: Callee | undefined) {
+    this.trace = trace;
     this.#failures = failures;
     this.#run = run;
     const occurrence = failures.currentOccurrence ?? failures.lastOccurrence;

@@ -8,12 +8,11 @@
  * limiter's next call and the calls after `Promise.allSettled`, which follow whichever result comes. A task that was passed keeps its
  * position for a later, equal call.
  */
-import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
 import { branchOf, readFrames, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { StoredList } from "../stored-list.ts";
-import type { CodePath } from "./calls-after-failures.ts";
 
 export interface FailedBranches {
   /** See `ResultOrder.hasRetriedBranch`. */

@@ -2,12 +2,12 @@
  * A retry restarts a subgraph with its answers and idempotency keys. Those of a subgraph in a `catch` block must not go to another
  * subgraph, which takes its position if the retry no longer enters that block.
  */
-import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
 import type { Slot } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { StoredList } from "../stored-list.ts";
-import type { CodePath, Comparison } from "./calls-after-failures.ts";
+import type { Comparison } from "./calls-after-failures.ts";
 
 /** A subgraph that followed a failure, or that took the position of such a subgraph. */
 interface EarlierSubgraph {

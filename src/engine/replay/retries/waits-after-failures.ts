@@ -3,11 +3,11 @@
  * for waits. Like a task, each is stored with the failure that it followed, and is then recognized by its arguments and code.
  */
 import type { QuestionSignature } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
-import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
 import { resolveInterruptId } from "../../interrupts/interrupt.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
-import { type CodePath, ignoresArguments, precedingFailure } from "./calls-after-failures.ts";
+import { ignoresArguments, precedingFailure } from "./calls-after-failures.ts";
 
 /** Returns what to add to the signature of a question or wait. */
 export function describeFailureBefore(

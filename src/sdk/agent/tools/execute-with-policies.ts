@@ -67,7 +67,7 @@ function executeWithRetries(
   const { ports, signal, deadlineMs, heartbeat } = context;
   const runAttempt = async (attempt: number): Promise<unknown> => {
     if (sharedLimit) await acquirePermit(sharedLimit, context);
-    const part = (context as TaskContext).part(attempt);
+    const part = (context as TaskContext).part(attempt, retryPolicy !== undefined);
     const run = async () => runSuspendable(part, () => tool.execute(input as never, toolContext.forAttempt(part)));
     const work = () => asyncContext()?.run(part, run) ?? run();
     try {
