@@ -37,6 +37,8 @@ export interface CodePath {
    * - `unknown`: it may be a limiter's next call, which a retry can rightly reach through other code.
    */
   branch?: "failed" | "callback" | "unknown";
+  /** Set if the function was awaiting the code that made the call, and had done no plain I/O. */
+  readonly isAwaited?: true;
   /** A hash of the source of the task's function. */
   readonly source: string;
   /** See `identifyFunction`. */

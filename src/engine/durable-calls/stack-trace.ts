@@ -50,6 +50,11 @@ export function readFrames(trace: Error): readonly RuntimeFrame[] {
   return frames;
 }
 
+/** Whether the trace shows a chain of `await`s from the function of a node or task. */
+export function isAwaitedByFunction(trace: Error): boolean {
+  return readAllFrames(trace).some((frame) => frame.getFunctionName() === "awaitAttemptFunction");
+}
+
 /** Lists the members of `Promise.all`, `allSettled` or `any` that a trace passes through, innermost first. */
 export function branchOf(frames: readonly RuntimeFrame[]): string {
   return frames

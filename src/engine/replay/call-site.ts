@@ -7,6 +7,7 @@ import type { CodePath } from "../durable-calls/call-signature.ts";
 import {
   branchOf,
   captureTrace,
+  isAwaitedByFunction,
   type RuntimeFrame,
   readAllFrames,
   readFrames,
@@ -48,10 +49,7 @@ export class CallSite {
 
   /** Given the awaiters of a call and its own trace, finds out whether the code that made it waits for it. See `CodePath.branch`. */
   findBranchOf(trace: Error): NonNullable<CodePath["branch"]> {
-    if (!tracesShowBranches()) {
-      const isComplete = readAllFrames(trace).some((frame) => frame.getFunctionName() === "awaitAttemptFunction");
-      return isComplete ? "failed" : "unknown";
-    }
+    if (!tracesShowBranches()) return isAwaitedByFunction(trace) ? "failed" : "unknown";
     const [awaiters, callers] = [readFrames(this.#error), readFrames(trace)];
     const [branch, callerBranch] = [branchOf(awaiters), branchOf(callers)];
     const outermost = callers.at(-1);

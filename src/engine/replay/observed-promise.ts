@@ -19,7 +19,17 @@ const wonRaces: WeakMap<object, object> = new WeakMap();
 /** The `onRejected` callback of a failed member, by its `onFulfilled`. Only the members of `Promise.race` share both. */
 const failedRaces: WeakMap<object, Callback> = new WeakMap();
 
-export class ObservedPromise<T> extends Promise<T> {
+/**
+ * A base class whose instance is the given native promise. V8's stack traces show who awaits a `then` callback only if that `then`
+ * has created a native promise.
+ */
+function adoptPromise(promise: Promise<unknown>): Promise<unknown> {
+  return Object.setPrototypeOf(promise, new.target.prototype);
+}
+
+const AdoptedPromise: new <T>(promise: Promise<T>) => Promise<T> = adoptPromise as never;
+
+export class ObservedPromise<T> extends AdoptedPromise<T> {
   resolve!: (value: T) => void;
   reject!: (reason: unknown) => void;
   /** Like the callback of `create`, but also called after the promise has settled. */
@@ -35,14 +45,15 @@ export class ObservedPromise<T> extends Promise<T> {
   /** The derived promises whose callbacks have returned this one. The runtime subscribes once for each of them. */
   readonly #adopters: ObservedPromise<unknown>[] = [];
   /** Set while the built-in `then` reads `constructor` to choose the class of its result. */
-  #derivedClass: unknown;
+  #isDeriving = false;
 
   static {
-    // Answering `Promise` also makes `await` take as many microtasks as for a native promise.
     // biome-ignore lint/complexity/noThisInStatic: a bundler may assign the class's name only after this block
-    Object.defineProperty(this.prototype, "constructor", {
+    const prototype = Object.setPrototypeOf(this.prototype, Promise.prototype);
+    // Answering `Promise` also makes `await` take as many microtasks as for a native promise.
+    Object.defineProperty(prototype, "constructor", {
       get(this: object): unknown {
-        return #original in this ? (this.#derivedClass ?? this.#onConstructorRead()) : Promise;
+        return #original in this && !this.#isDeriving ? this.#onConstructorRead() : Promise;
       },
     });
   }
@@ -53,10 +64,8 @@ export class ObservedPromise<T> extends Promise<T> {
    * @param onAwaited Called whenever code begins to wait for the pending promise, or for one derived from it.
    */
   static create<T>(onAwaited: () => void): ObservedPromise<T> {
-    let settlers!: Pick<ObservedPromise<T>, "resolve" | "reject">;
-    const promise = new ObservedPromise<T>((resolve, reject) => {
-      settlers = { resolve, reject };
-    });
+    const settlers = Promise.withResolvers<T>();
+    const promise = new ObservedPromise(settlers.promise);
     promise.#onAwaited = onAwaited;
     promise.builtInResolve = settlers.resolve;
     promise.resolve = (value) => {
@@ -95,7 +104,7 @@ export class ObservedPromise<T> extends Promise<T> {
 
   /** Lets the engine follow the promise without counting as a waiter. */
   whenSettled(callback: () => void): void {
-    void this.#derive(Promise, callback, callback);
+    void this.#derive(callback, callback);
   }
 
   // biome-ignore lint/suspicious/noThenProperty: overriding `then` is how the promise is observed
@@ -108,7 +117,7 @@ export class ObservedPromise<T> extends Promise<T> {
     this.#report();
     if (isBuiltInResolver(onFulfilled)) {
       const onFailed = (reason: unknown) => isGraphInterrupt(reason) || failedRaces.set(onFulfilled!, onRejected);
-      void this.#derive(Promise, () => wonRaces.has(onFulfilled!) || wonRaces.set(onFulfilled!, this), onFailed);
+      void this.#derive(() => wonRaces.has(onFulfilled!) || wonRaces.set(onFulfilled!, this), onFailed);
     }
     const noteAdoption = (value: T) => {
       const next = onFulfilled!(value);
@@ -116,20 +125,16 @@ export class ObservedPromise<T> extends Promise<T> {
       return next;
     };
     const onValue = typeof onFulfilled === "function" ? noteAdoption : undefined;
-    const derived: ObservedPromise<unknown> = this.#derive(
-      ObservedPromise,
-      onValue,
-      onRejected,
-    ) as ObservedPromise<unknown>;
+    const derived: ObservedPromise<unknown> = new ObservedPromise(this.#derive(onValue, onRejected));
     derived.#original = this.#original;
     this.#subscriptions.push({ onFulfilled, onRejected, derived });
     return derived as Promise<Fulfilled | Rejected>;
   }
 
-  #derive(derivedClass: unknown, onFulfilled: Callback, onRejected: Callback): Promise<unknown> {
-    this.#derivedClass = derivedClass;
+  #derive(onFulfilled: Callback, onRejected: Callback): Promise<unknown> {
+    this.#isDeriving = true;
     const derived = super.then(onFulfilled as () => unknown, onRejected as () => unknown);
-    this.#derivedClass = undefined;
+    this.#isDeriving = false;
     return derived;
   }
 

@@ -10,7 +10,7 @@
 
 import { hash } from "../../../util/string-hash.ts";
 import type { CodePath, PrecedingFailure } from "../../durable-calls/call-signature.ts";
-import { branchOf, readFrames, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
+import { branchOf, isAwaitedByFunction, readFrames, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import { type Callee, identifyFunction } from "../../graph/nodes/function-identity.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import {
@@ -41,12 +41,14 @@ export class CallCode {
   readonly path: CodePath | undefined;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
+  readonly #hasPlainIo: boolean;
   #encoded: string | undefined;
 
-  constructor({ failures }: TaskAttempt, trace: Error, run: Callee | undefined) {
+  constructor({ failures, timing }: TaskAttempt, trace: Error, run: Callee | undefined) {
     this.trace = trace;
     this.#failures = failures;
     this.#run = run;
+    this.#hasPlainIo = timing.hasPlainIo;
     const occurrence = failures.currentOccurrence ?? failures.lastOccurrence;
     if (!occurrence) return;
     const functionId = identifyFunction(run);
@@ -54,6 +56,7 @@ export class CallCode {
       occurrence,
       ...(functionId && { functionId }),
       ...(failures.currentOccurrence && { branch: "unknown" as const }),
+      ...(this.#isAwaited && { isAwaited: true as const }),
       source: hash(String(run)),
       members: branchOf(readFrames(this.trace)),
       statements: this.#encode(),
@@ -67,7 +70,7 @@ export class CallCode {
 
   compareCode(stored: CodePath, isEqualCall: boolean): Comparison {
     const hasOtherSource = this.hasOtherSource(stored);
-    const comparison = compareStatements(decodeStatements(this.#encode()), stored, hasOtherSource);
+    const comparison = compareStatements(decodeStatements(this.#encode()), stored, hasOtherSource, this.#isAwaited);
     if (!isEqualCall) return comparison;
     if (hasOtherSource) return comparison === "unproven" ? "same" : comparison;
     // A program may make one call on both paths, and rely on its running once.
@@ -87,6 +90,10 @@ export class CallCode {
     return functionId !== undefined && functionId === identifyFunction(this.#run);
   }
 
+  get #isAwaited(): boolean {
+    return !this.#hasPlainIo && isAwaitedByFunction(this.trace);
+  }
+
   #encode(): string {
     this.#encoded ??= encodeStatements(this.trace);
     return this.#encoded;
@@ -94,7 +101,12 @@ export class CallCode {
 }
 
 /** The result is `other` only if unchanged code shows that, so a deploy repeats no finished task. */
-function compareStatements(own: readonly Statement[], path: CodePath, hasOtherSource: boolean): Comparison {
+function compareStatements(
+  own: readonly Statement[],
+  path: CodePath,
+  hasOtherSource: boolean,
+  isAwaited: boolean,
+): Comparison {
   const stored = decodeStatements(path.statements);
   const ownHas = (relation: (a: Statement, b: Statement) => boolean, statement: Statement) =>
     own.some((each) => relation(each, statement));
@@ -108,12 +120,14 @@ function compareStatements(own: readonly Statement[], path: CodePath, hasOtherSo
     const mayBeAwaited = own.some(
       (each, ownDepth) => isCallAndAwait(each, missing) && (ownDepth === depth || each.line === missing.line),
     );
-    // The code that awaits another branch may be anywhere.
-    const isCaller = isHandler || !missing.isSuspended;
+    // The code that awaits another branch may be anywhere. A retry replays such a branch before the failed call has ended, though,
+    // so the function cannot yet be awaiting it from a later statement.
+    const isRequired = isHandler || (missing.isSuspended && isAwaited && path.isAwaited);
+    const isCaller = isRequired || !missing.isSuspended;
     // Bun shows a function that has made a tail call only in optimized code.
     const mayBeTailCall = !tracesShowBranches() && stored[depth + 1]?.isSuspended === false;
     const isLeftOut =
-      (isHandler && !mayBeTailCall) || hasOtherSource
+      (isRequired && !mayBeTailCall) || hasOtherSource
         ? isUnchanged || ownHas(isInSameScript, missing)
         : ownHas(isAlternative, missing);
     if (isCaller && isLeftOut && (hasOtherSource || !mayBeAwaited)) return "other";
