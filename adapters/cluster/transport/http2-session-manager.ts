@@ -3,7 +3,7 @@
 import type { ClientHttp2Session, ClientHttp2Stream, OutgoingHttpHeaders } from "node:http2";
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
-import { outsideRun } from "../../../src/run/residency/ambient-run.ts";
+import { withoutAmbientRun } from "../../../src/run/residency/ambient-run.ts";
 import { certificateRegions } from "../../host/auth/certificate-region.ts";
 import type { ClientTls } from "../../host/auth/tls.ts";
 import { SessionPool } from "../../host/network/http2-session-pool.ts";
@@ -71,7 +71,7 @@ export class SessionManager extends SessionPool {
     // Node omits the brackets around an IPv6 address in `:authority`, which servers reject.
     const allHeaders = { ...headers, ":authority": this.#host };
     // Runs share the connection, and the server applies their rules. Only a pinned process's guard checks it.
-    const stream = await outsideRun(() => super.request(method, path, allHeaders));
+    const stream = await withoutAmbientRun(() => super.request(method, path, allHeaders));
     const session = stream.session as ClientHttp2Session | undefined;
     this.#regionsByPath.set(path, (session?.socket as SocketWithRegions | undefined)?.[regionsKey] ?? []);
     if (session) trackAbandonedBytes(session, stream, () => session.close());

@@ -15,7 +15,12 @@ import {
   signCallingRun,
 } from "../../../src/run/auth/calling-run.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
-import { type AmbientRun, ambientRun, outsideRun, withAmbientRun } from "../../../src/run/residency/ambient-run.ts";
+import {
+  type AmbientRun,
+  ambientRun,
+  withAmbientRun,
+  withoutAmbientRun,
+} from "../../../src/run/residency/ambient-run.ts";
 import { keepUndiciContext } from "../../../src/run/residency/outbound/keep-undici-context.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { readEnvironmentVariable } from "../../../src/util/optional-runtime-apis.ts";
@@ -102,7 +107,7 @@ function interceptSdk(server: OwnServer | undefined): void {
     const run = ambientRun();
     return (url: string | URL, init?: RequestInit) => {
       const send = () => sendForSdk(server, override ?? fetch, url, init);
-      return run ? withAmbientRun(run, send) : outsideRun(send);
+      return run ? withAmbientRun(run, send) : withoutAmbientRun(send);
     };
   };
   const set = (value: typeof fetch) => {
@@ -133,7 +138,7 @@ async function sendForSdk(
   };
   if (server.parentPid === undefined) return await request();
   // The parent is in this worker's region, so the outbound guard has nothing to check.
-  return await outsideRun(request).catch((thrown: unknown) =>
+  return await withoutAmbientRun(request).catch((thrown: unknown) =>
     // An orphaned worker is draining. If the node never ends, its run is handed off instead of failing.
     process.ppid === server.parentPid ? Promise.reject(thrown) : new Promise<never>(() => {}),
   );

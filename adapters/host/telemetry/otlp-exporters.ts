@@ -9,7 +9,7 @@ import { OTLPTraceExporter as JsonTraceExporter } from "@opentelemetry/exporter-
 import { OTLPTraceExporter as ProtobufTraceExporter } from "@opentelemetry/exporter-trace-otlp-proto";
 import { type MetricReader, PeriodicExportingMetricReader } from "@opentelemetry/sdk-metrics";
 import * as sdk from "@opentelemetry/sdk-trace";
-import { outsideRun } from "../../../src/run/residency/ambient-run.ts";
+import { withoutAmbientRun } from "../../../src/run/residency/ambient-run.ts";
 import type { Env } from "../config/environment.ts";
 import { otlpProtocol } from "./otel-env.ts";
 
@@ -76,7 +76,7 @@ interface Exporter<Items> {
 function reportFailures<Items>(exporter: Exporter<Items>, onError: OnExportError): void {
   const exportBatch = exporter.export.bind(exporter);
   // A batch holds the spans of many runs, but its timer starts in the async context of one.
-  const send: typeof exportBatch = (items, done) => outsideRun(() => exportBatch(items, done));
+  const send: typeof exportBatch = (items, done) => withoutAmbientRun(() => exportBatch(items, done));
   exporter.export = (items, done) =>
     send(items, (result) => {
       if (result.error) onError(result.error);

@@ -2,7 +2,7 @@
 
 import { invalid } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
-import { outsideRun } from "../../../src/run/residency/ambient-run.ts";
+import { withoutAmbientRun } from "../../../src/run/residency/ambient-run.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { closedError } from "./errors.ts";
 import { type Reply, ReplyError, type ScriptCall, type TrafficClass, type Transport } from "./transport-interface.ts";
@@ -73,7 +73,7 @@ export class RestTransport implements Transport {
     while (this.#requests < maxConcurrentRequests && this.#waiting.length > 0) {
       const batch = this.#take();
       this.#requests += 1;
-      void outsideRun(() => this.#sendBatch(batch)).then(() => {
+      void withoutAmbientRun(() => this.#sendBatch(batch)).then(() => {
         this.#requests -= 1;
         this.#pump();
       });

@@ -3,7 +3,7 @@
 import type { ListObjectsV2CommandInput, ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
-import { outsideRun } from "../../../src/run/residency/ambient-run.ts";
+import { withoutAmbientRun } from "../../../src/run/residency/ambient-run.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { socketUrl } from "../../../src/run/residency/outbound/socket-url.ts";
 import { defaultMaxCommitBytes } from "../../../src/storage/checkpoint/size-limits.ts";
@@ -323,7 +323,7 @@ export class BucketClient {
       if (this.#lastTimeoutMs - Math.max(sinceMs, this.#lastResponseMs) >= timeoutMs)
         throw timeoutError(operation, timeoutMs);
       return this.#withTimeout(operation, bytes, (signal, extendTimeout) =>
-        outsideRun(() => request(client, sdk, signal, extendTimeout)),
+        withoutAmbientRun(() => request(client, sdk, signal, extendTimeout)),
       );
     });
   }

@@ -59,7 +59,7 @@ export interface StoredCall extends CallSignature {
 }
 
 /** A task of an earlier attempt that has finished, has failed or is still running. */
-export interface EarlierCall {
+export interface EarlierCall extends Pick<CallSignature, "turn"> {
   readonly name: string;
   readonly after?: PrecedingFailure | undefined;
 }

@@ -37,7 +37,7 @@ import { RunChildren } from "../children/run-children.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { runAttributes, runIdAttributes } from "../events/tracing-span-attributes.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import type { Interrupt } from "../graph/nodes/node-context.ts";
+import { type Interrupt, outsideNode } from "../graph/nodes/node-context.ts";
 import type { StoredQuestion } from "../interrupts/stored-questions.ts";
 import type { StoredApproval } from "../interrupts/tool-approval-positions.ts";
 import { openJournal } from "../persistence/buffered-journals.ts";
@@ -235,7 +235,12 @@ class RunAttempt {
 
   run(): Promise<RunEnd> {
     const lookups = createStoreLookups(this.#options.saver, this.#scope);
-    return enterAmbientRun(this.#scope, this.#options, () => this.#span.around(() => this.#run()), lookups);
+    return enterAmbientRun(
+      this.#scope,
+      this.#options,
+      () => outsideNode(() => this.#span.around(() => this.#run())),
+      lookups,
+    );
   }
 
   async #run(): Promise<RunEnd> {

@@ -154,7 +154,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       result,
       onStarted: [],
       history: call.kind === "task" ? this.#divergence.describe(call) : undefined,
-      signature: call.kind === "wait" ? this.#describeWait(call) : undefined,
+      signature:
+        call.kind === "wait" ? { ...this.#describeWait(call), ...this.#divergence.describeSite(call) } : undefined,
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     this.#pauseHandlers.onCall(call);
@@ -319,6 +320,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (isNewTask && this.ending.handsOff()) return;
     if (isNewTask && !attempt.options.calls.failureTracker.findCaught(pending.taskId!))
       this.#identifier.checkLegacyAnswer();
+    if (pending.signature) this.#checkWait(call, identity, pending.signature);
     const isRepeatable = pending.point && typeof identity.slot === "number";
     const checked =
       pending.taskId &&
@@ -366,6 +368,12 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       },
     );
     for (const step of pending.onStarted) step();
+  }
+
+  #checkWait(call: Call, identity: Identity, signature: QuestionSignature): void {
+    const id = resolveInterruptId(this.#attempt.locateInterrupt(call, identity));
+    const stored = this.#attempt.options.scope.questions?.get(id)?.signature;
+    if (stored) this.#divergence.check(call, identity.slot, signature, stored);
   }
 
   /** Adds what a later replay checks to a task's signature, and checks the stored task against it. */

@@ -1,6 +1,6 @@
 /**
  * Enforces the rule that a function branches only on its input and on stored results. A position identifies a call only while that
- * holds, so a task or question is stored with what led to it:
+ * holds, so a task, question or wait is stored with what led to it:
  *
  * - Its statement. Plain code that throws in one execution only, or a random branch, brings another statement to that position.
  * - The outputs of earlier subgraphs. A retry restarts them, and may then pair a new draft with the old draft's approval.
@@ -9,21 +9,11 @@
  */
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
-import type { CodePath } from "../durable-calls/call-signature.ts";
-import { hashArguments } from "../durable-calls/call-signature.ts";
-import { tracesShowBranches } from "../durable-calls/stack-trace.ts";
+import { type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
 import type { Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import { describeFrame, readCallerFrames } from "./call-statements.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
-
-const maxSiteFrames = 6;
-
-/**
- * Marks a frame whose change proves nothing, and is therefore only a warning. The caller of a callback may be a wrapper, such as a
- * tracer, that rightly reaches it in several ways. On Bun any caller may be one, since its traces omit tail calls.
- */
-const inconclusive = "?";
+import { compareStoredSites, encodeSite } from "./stored-site.ts";
 
 type Signature = Pick<QuestionSignature, keyof CallHistory | "after" | "hash">;
 
@@ -58,9 +48,14 @@ export class DivergenceCheck {
   /** Call this for each task and question. */
   describe(call: Call): CallHistory {
     const subgraphs = this.#subgraphs;
-    const site = call.id === undefined && call.trace && encodeSite(call.trace);
     if (this.#ownSubgraphs && !isKeyedTask(call)) this.dependsOnLastSubgraph = true;
-    return { ...(site && { site }), ...(subgraphs && { subgraphs }) };
+    return { ...this.describeSite(call), ...(subgraphs && { subgraphs }) };
+  }
+
+  /** Call this for each wait, whose result does not depend on a subgraph's output. */
+  describeSite({ id, trace }: Call): CallHistory {
+    const site = id === undefined && trace && encodeSite(trace);
+    return site ? { site } : {};
   }
 
   /** Call this before a call gets a stored result or answer. */
@@ -76,9 +71,9 @@ export class DivergenceCheck {
     const path = stored.after?.[2] as CodePath | undefined;
     // A retried failure rightly changes the code that follows it (`calls-after-failures.ts`).
     if (path && !this.#attempt.failures.hasOccurred(path.occurrence)) return;
-    const moved = own.site && stored.site && findMovedFrame(own.site, stored.site);
-    if (moved?.startsWith(inconclusive)) this.#problems.warn("replay-path-changed", call);
-    else if (moved) this.#problems.failOrWarn("replay-path-changed", call);
+    const change = own.site && stored.site && compareStoredSites(own.site, stored.site);
+    if (change === "possible") this.#problems.warn("replay-path-changed", call);
+    else if (change) this.#problems.failOrWarn("replay-path-changed", call);
   }
 
   #followsChangedSubgraph(own: Signature, stored: Signature): boolean {
@@ -105,32 +100,4 @@ function isKeyedTask({ kind, id }: Call): boolean {
 /** The digest does not depend on the order of its parts. */
 function addToDigest(digest: number, hashed: string): number {
   return digest ^ Number.parseInt(hashed.slice(0, 8), 16);
-}
-
-/**
- * Lists the running functions as `function:position`. A function's hash covers its file's content, so a deploy changes it.
- * Libraries are left out, and so are suspended functions, which may await a branch from anywhere.
- */
-function encodeSite(trace: Error): string {
-  const encoded: string[] = [];
-  let mayBeWrapper = !tracesShowBranches();
-  for (const [depth, frame] of readCallerFrames(trace).slice(0, maxSiteFrames).entries()) {
-    if (frame.isAsync?.() || frame.getFileName()?.includes("node_modules")) continue;
-    const { script, name, start, line, column } = describeFrame(frame);
-    // The first anonymous function is the method of `ctx`, and Bun does not tell the others apart.
-    if (!name && (depth === 0 || !tracesShowBranches())) continue;
-    // Deno does not say where a function starts.
-    const label = hash(script + (start || name || depth)).slice(0, 6);
-    encoded.push(`${mayBeWrapper ? inconclusive : ""}${label}:${line}.${column}`);
-    mayBeWrapper ||= !name;
-  }
-  return encoded.join(" ");
-}
-
-/** Returns a frame whose function is at another statement in the stored site. */
-function findMovedFrame(own: string, stored: string): string | undefined {
-  const [ownFrames, storedFrames] = [own.split(" "), stored.split(" ")];
-  const functionOf = (frame: string) => frame.split(":")[0];
-  const moved = new Set(storedFrames.filter((frame) => !ownFrames.includes(frame)).map(functionOf));
-  return ownFrames.find((frame) => !storedFrames.includes(frame) && moved.has(functionOf(frame)));
 }

@@ -20,7 +20,7 @@ export class QuestionCheck {
 
   /** Call this before the interrupt with this ID returns or throws. */
   check(call: Call, id: string, asked: QuestionSignature): void {
-    const { resumeValues, questions } = this.#attempt.options.scope;
+    const { resumeValues, questions, journal } = this.#attempt.options.scope;
     const answered = resumeValues.has(id) ? questions?.get(id)?.signature : undefined;
     // In a restarted subgraph, another member of a `Promise.all` may finish last.
     const isRestarted = this.#attempt.firstTaskId !== this.#attempt.taskId;
@@ -29,7 +29,9 @@ export class QuestionCheck {
     if (answered?.hash === asked.hash) return;
     if (this.#displaced.has(asked.hash)) this.#problems.fail("replay-answer-swapped", call);
     if (isRestarted && answered?.hash) this.#displaced.add(answered.hash);
-    if (answered?.hash === undefined || !(this.#attempt.timing.hasPlainIo || answered.turn === plainIoTurn)) return;
+    if (answered?.hash === undefined) return;
+    // A subgraph with `checkpointer: false` runs its tasks again, so they count as plain I/O.
+    if (!this.#attempt.timing.hasPlainIo && answered.turn !== plainIoTurn && (journal.persists || !asked.turn)) return;
     this.#displaced.add(answered.hash);
     this.#problems.failOrWarn("replay-question-changed", call);
   }

@@ -29,6 +29,7 @@ export type ReplayProblem =
   | "replay-path-changed"
   | "replay-subgraph-changed"
   | "replay-both-paths"
+  | "replay-closure-kept"
   | "replay-ambiguous-call"
   | "replay-question-changed"
   | "replay-answer-swapped"
@@ -60,6 +61,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "ran before a retry restarted a subgraph, whose data has changed, so this replay would give it a stale result or answer. Invoke the subgraph inside a task, which keeps its output.",
   "replay-both-paths":
     "runs in this retry, although other code made an equal call after a failure. To run it once, give both calls the same id.",
+  "replay-closure-kept":
+    "ran after a failure, and keeps its result in this retry. If it uses the failed call's outcome, pass that as an argument. Otherwise give it an id.",
   "replay-ambiguous-call": `follows a question, and a replay cannot tell it from an earlier call of that name in another branch or a catch or finally block. ${questionFixes}`,
   "replay-question-changed": `asks another question than the one that was answered, so this replay may give it another's answer. ${bothFixes}`,
   "replay-answer-swapped": `was answered, but this replay reached another question in its place. ${bothFixes}`,

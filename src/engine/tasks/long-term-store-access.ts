@@ -32,7 +32,7 @@ export function createTaskStore(scope: RunScope, task: TaskAttempt): LongTermSto
       task.caller.timing.onPlainIo();
     }
   };
-  return storeForRun(scope, guard, checkWriter);
+  return storeForRun(scope, guard, checkWriter, (embed) => task.inRun(embed));
 }
 
 /**

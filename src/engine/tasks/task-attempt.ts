@@ -2,6 +2,7 @@
 
 import { invalid } from "../../errors.ts";
 import { hashJson } from "../../run/request/metadata.ts";
+import { type AmbientRun, ambientRun, restoreAmbientRun } from "../../run/residency/ambient-run.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import type { StartedCall, StoredCall, StoredSignatures } from "../durable-calls/call-signature.ts";
 import { CallTimingTracker } from "../durable-calls/call-timing.ts";
@@ -120,12 +121,15 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   onContinued: (() => void) | undefined;
   /** How many of `children` had started when the attempt began to pause. Later ones ask their questions after the resume. */
   reportedChildren: number | undefined;
+  /** Lets an agent repeat a stored call from another statement, which a replay would otherwise report. */
+  omitsNextSite = false;
   /** How many durable calls the attempt has made. */
   taskCount = 0;
   /** How many of `children` have not settled. */
   runningChildren = 0;
   /** Set while a run that is not stored loads the replay layer. Calls and the function's outcome wait for it. */
   #loadingReplay: Promise<void> | undefined;
+  readonly #ambientRun: AmbientRun | undefined = ambientRun();
   #thrown: unknown;
   /** Rejects the innermost call of `runSuspendable`. */
   #reject: ((thrown: unknown) => void) | undefined;
@@ -383,18 +387,27 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     const { caller } = this;
     const { failures, options } = caller;
     const mayRepeatByPosition = !id && (options.retryAttempt > 1 || !options.location.fresh);
-    const hasFullTrace = caller.#needsReplay && (failures.lastId !== undefined || mayRepeatByPosition);
-    const isTraced = hasFullTrace || (caller.#needsReplay && !id);
+    const needsSite = caller.#needsReplay && !this.omitsNextSite;
+    this.omitsNextSite = false;
+    const hasFullTrace = needsSite && (failures.lastId !== undefined || mayRepeatByPosition);
+    const isTraced = hasFullTrace || (needsSite && !id && kind !== "subgraph");
     const trace = isTraced ? captureTrace(hasFullTrace ? fullTraceFrames : siteFrames) : undefined;
     return { kind, name, args, id, run, trace, hasFullTrace, contextOwner: this };
   }
 
   #call<T>(call: Call, start: (identity: Identity) => Promise<T>): Promise<T> {
     if (!this.#openReplay() && this.canBeRetried) this.#loadingReplay ??= this.#loadReplay();
-    if (!this.#loadingReplay) return this.replay?.call(call, start) ?? this.trackChild(start(this.#identify(call)));
-    const result = this.#loadingReplay.then(this.timing.postpone(() => this.#call(call, start)));
+    const startInRun = (identity: Identity) => this.inRun(() => start(identity));
+    const make = () => this.replay?.call(call, startInRun) ?? this.trackChild(startInRun(this.#identify(call)));
+    if (!this.#loadingReplay) return make();
+    const result = this.#loadingReplay.then(this.timing.postpone(make));
     result.catch(() => undefined);
     return result;
+  }
+
+  /** Gives work that was started through `ctx` the residency rule and owner of this run, in whichever async context it was asked for. */
+  inRun<T>(body: () => T): T {
+    return restoreAmbientRun(this.#ambientRun, body);
   }
 
   #openReplay(): Replay<TaskAttempt> | undefined {

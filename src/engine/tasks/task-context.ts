@@ -271,7 +271,8 @@ export class TaskContext implements NodeContext, ChildRunContext {
   #childRunMethod(method: ChildRunMethod): (...args: unknown[]) => Promise<never> {
     return (...args) => {
       const { childRuns } = this.#options.scope;
-      if (childRuns) return childRuns.call(this.#attempt.caller, method, args) as Promise<never>;
+      const { caller } = this.#attempt;
+      if (childRuns) return caller.inRun(() => childRuns.call(caller, method, args)) as Promise<never>;
       const text = `${method}: this run cannot have children. On a cluster, give the workers and coordinators a shared store.`;
       return Promise.reject(new AgentmaticError("Unsupported", text));
     };

@@ -35,7 +35,9 @@ interface AsyncStorage {
 
 // A graph module may bring its own copy of this package, which must see the same run.
 const key = Symbol.for("agentmatic.ambient-run");
-const globals = globalThis as { [key]?: AsyncStorage | undefined };
+/** The storage of the run that `outsideRun` has left. */
+const leftKey = Symbol.for("agentmatic.left-run");
+const globals = globalThis as Partial<Record<typeof key | typeof leftKey, AsyncStorage | undefined>>;
 
 /** Returns the run whose code is executing. Work that the run left behind, such as a timer, still belongs to it. */
 export function ambientRun(): AmbientRun | undefined {
@@ -60,6 +62,23 @@ export function withAmbientRun<T>(run: AmbientRun, body: () => T): T {
  * outsideRun(() => setInterval(refreshExchangeRates, 60_000));
  */
 export function outsideRun<T>(body: () => T): T {
+  const run = ambientRun();
+  if (!run) return body();
+  globals[leftKey] ??= createStorage();
+  return globals[leftKey]!.run(run, () => withoutAmbientRun(body));
+}
+
+/**
+ * Calls `body` as part of `run`, unless that run's own code has left it through `outsideRun`. A queue that several runs share may
+ * execute one run's job in the async context of another.
+ */
+export function restoreAmbientRun<T>(run: AmbientRun | undefined, body: () => T): T {
+  const current = ambientRun() ?? globals[leftKey]?.getStore();
+  return current === run ? body() : globals[key]!.run(run, body);
+}
+
+/** Like `outsideRun`, for the package's own work. */
+export function withoutAmbientRun<T>(body: () => T): T {
   return ambientRun() ? globals[key]!.run(undefined, body) : body();
 }
 

@@ -1,7 +1,7 @@
 /** Gives the runs and schedules that a node creates through a runs API the residency rule and owner of its own run. */
 import { type Call, forward, forwardStream, interceptCalls, runOptionsOf } from "../api/middleware.ts";
 import type { NewRunOptions, RuledRuns, RunsApi } from "../api/runs-api.ts";
-import { type AmbientRun, ambientRun, outsideRun } from "./ambient-run.ts";
+import { type AmbientRun, ambientRun, withoutAmbientRun } from "./ambient-run.ts";
 import { withInheritedOwner } from "./inherit-owner.ts";
 import { expandRule, intersectAllRules } from "./rule.ts";
 import { Zones } from "./zones.ts";
@@ -10,7 +10,7 @@ export function inheritInRunsApi<Runs extends RunsApi | RuledRuns>(runs: Runs): 
   const inheriting = interceptCalls({
     unary(call) {
       const parent = ambientRun();
-      return parent ? outsideRun(() => forwardAsChild(runs, call, parent)) : forward(runs, call);
+      return parent ? withoutAmbientRun(() => forwardAsChild(runs, call, parent)) : forward(runs, call);
     },
     stream: (call) => forwardStream(runs, call),
   });

@@ -6,6 +6,7 @@ import {
   currentContextOrNone,
   type Nestable,
   type NodeContext,
+  outsideNode,
   type SubgraphState,
 } from "../../engine/graph/nodes/node-context.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../../engine/graph/state/channels.ts";
@@ -26,7 +27,7 @@ import { checkCount, checkObject } from "../../run/request/field-validators.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
 import type { SignalOptions, SignalReceipt } from "../../run/request/signal-request.ts";
-import { ambientRun, outsideRun } from "../../run/residency/ambient-run.ts";
+import { ambientRun, withoutAmbientRun } from "../../run/residency/ambient-run.ts";
 import { checkStoreRegion } from "../../run/residency/enforcement-points.ts";
 import {
   readDefaultRule,
@@ -495,10 +496,10 @@ export class CompiledGraph<
     const parent = ambientRun();
     const owned = parent ? withInheritedOwner(await parent.resolveOwner(), request) : request;
     // The runner's connections and timers serve later runs too.
-    return await outsideRun(async () => {
+    return await withoutAmbientRun(async () => {
       const runner = this.#runner ?? (await this.#openRunner());
       if (this.#cluster && this.#ports.clock.monotonicMs() >= this.#nextAgentCheckMs) void this.#checkAgents();
-      return runner.start(owned, signal, control);
+      return outsideNode(() => runner.start(owned, signal, control));
     });
   }
 

@@ -5,7 +5,7 @@ import { type LocalChildListener, LocalRunner } from "../../engine/local/local-r
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
-import { outsideRun } from "../../run/residency/ambient-run.ts";
+import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";
 import { allowsRegion, expandRule } from "../../run/residency/rule.ts";
 import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
 import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
@@ -72,7 +72,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   }
 
   onLogChanged(parent: ParentRef): void {
-    void outsideRun(() => this.#supervisor.sync(parent, "log"));
+    void withoutAmbientRun(() => this.#supervisor.sync(parent, "log"));
   }
 
   async isWithdrawn(spec: RunSpec): Promise<boolean> {

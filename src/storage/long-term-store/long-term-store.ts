@@ -43,6 +43,8 @@ export interface LongTermStoreOptions extends Pick<ItemScope, "tenant" | "user" 
   readonly index?: EmbeddingIndex | undefined;
   /** Throws if data may not be sent to the embedding model's region. */
   readonly checkRegion?: (region: string | undefined) => void;
+  /** Calls the embedding model in the async context of the run that owns this store. */
+  readonly inRun?: (<T>(embed: () => T) => T) | undefined;
 }
 
 /** Options for `LongTermStore.put`. */
@@ -141,16 +143,18 @@ export class LongTermStore {
   }
 
   async #embed(texts: string[], purpose: "document" | "query"): Promise<number[][]> {
-    const { index, checkRegion } = this.#options;
+    const { index, checkRegion, inRun = (body) => body() } = this.#options;
     if (!index) {
       const message = "query: semantic search needs an embedding model. Set it with withIndex() or the index option.";
       throw new AgentmaticError("Unsupported", message);
     }
     checkRegion?.(index.region);
     const embed = () => index.embed(texts, purpose);
-    // A store that the application opened itself knows no rule, but a run may still be its caller.
-    const rule = ambientRun()?.residency;
-    const vectors = await (rule && allowsRegion(rule, index.region ?? "") ? withDeclaredRegion(embed) : embed());
+    const vectors = await inRun(() => {
+      // A store that the application opened itself knows no rule, but a run may still be its caller.
+      const rule = ambientRun()?.residency;
+      return rule && allowsRegion(rule, index.region ?? "") ? withDeclaredRegion(embed) : embed();
+    });
     if (!texts.every((_, at) => vectors[at]?.length))
       throw invalid("index.embed", "must return one vector for each text");
     return texts.map((_, at) => Array.from(vectors[at]!));

@@ -30,6 +30,7 @@ export function storeForRun(
   run: StoreRun,
   guard: StoreCallGuard = (call) => call(),
   checkWriter?: () => Promise<void>,
+  inRun?: <T>(embed: () => T) => T,
 ): LongTermStore {
   const { saver, ports, threadId, residency, metrics = noMetrics } = run;
   // An item that a run reads can end up in its state, so its own rule must be at least as strict as the item's.
@@ -70,5 +71,5 @@ export function storeForRun(
     if (region === undefined && isGuardEnforced()) return;
     checkOutboundCall(residency, "The embedding model", region, metrics);
   };
-  return new LongTermStore(items, { zone: zoneOf(threadId), checkRegion });
+  return new LongTermStore(items, { zone: zoneOf(threadId), checkRegion, inRun });
 }

@@ -3,7 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import type { ModelCallSink, ObservedModelCall } from "../../run/api/model-call.ts";
-import { outsideRun } from "../../run/residency/ambient-run.ts";
+import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";
 import { logNames, type RunSpec } from "../../run/run-record.ts";
 import type { DocumentKey } from "../../run/store/collections.ts";
 import { deleteByKey, isUnreadable, putIfAbsent } from "../../run/store/document-scans-and-updates.ts";
@@ -53,7 +53,7 @@ export class ModelCallWriter implements ModelCallSink {
       const callId = this.#ports.ids.next();
       this.#pendingChars += chars;
       // The outbound guard must not take the store's requests for the run's own.
-      const write = outsideRun(() => this.#writeWhileRunExists(callId, sections))
+      const write = withoutAmbientRun(() => this.#writeWhileRunExists(callId, sections))
         .catch((thrown) => this.#handleFailure(thrown))
         .finally(() => {
           this.#pendingChars -= chars;

@@ -14,10 +14,11 @@ const programCount = Number(process.env.AGENTMATIC_TEST_PROGRAMS || defaultCount
 
 const retryPolicy = { maxAttempts: 50, initialInterval: 10, backoffFactor: 1, logWarning: false };
 
-function generateSource(random: () => number, isMapped: boolean): string {
+function generateSource(random: () => number, isMapped: boolean, isStored: boolean): string {
   const pick = <T>(choices: readonly T[]) => choices[Math.floor(random() * choices.length)]!;
   const task = pick(["task", "closure"]);
-  const kinds = [task, task, task, pick(Object.keys(plainCalls)), pick(Object.keys(plainCalls))];
+  const others = Object.keys(plainCalls).filter((kind) => isStored || kind !== "ask");
+  const kinds = [task, task, task, pick(others), pick(others)];
   let count = 0;
   const call = () => `${pick(kinds)}("${random() < 0.2 ? "flaky" : "s"}${count++}")`;
   const step = (depth: number): string =>
@@ -64,13 +65,13 @@ const plainCalls = {
 };
 
 /** Returns a description of the program's failure, if it has one. */
-async function check(seed: number): Promise<string | undefined> {
+async function check(seed: number, isStored = true): Promise<string | undefined> {
   const random = generator(seed);
-  const text = generateSource(random, seed % 4 === 0);
+  const text = generateSource(random, seed % 4 === 0, isStored);
   const expected = { output: await run(text, { ...plainCalls, withAlert: String }) };
   const isStrict = seed % 3 === 0;
   let crashes: Crash[] = [];
-  for (let round = 0; round < 2; round++) {
+  for (let round = 0; round < (isStored ? 2 : 1); round++) {
     const world = new World(seed + round, crashes, { onStored() {} });
     const effects: string[] = [];
     let hasSwappedAlerts = false;
@@ -120,7 +121,13 @@ async function check(seed: number): Promise<string | undefined> {
     });
     const build = ({ saver, ports }: SimulatedProcess) =>
       entrypoint(
-        { name: "main", checkpointer: saver, ports, retryPolicy, ...(isStrict && { replay: "strict" as const }) },
+        {
+          name: "main",
+          ...(isStored && { checkpointer: saver }),
+          ports,
+          retryPolicy,
+          ...(isStrict && { replay: "strict" as const }),
+        },
         async (_input: unknown, ctx) => ({ output: await run(text, callsOf(ctx)) }),
       );
     const answers = Array.from({ length: 20 }, () => Math.floor(random() * 6));
@@ -148,12 +155,18 @@ test.each([
   expect(await check(seed)).toBeUndefined();
 });
 
-test("a retry gives each branch its own results", { timeout: 120_000 + programCount * 500 }, async () => {
-  const failures: string[] = [];
-  for (let seed = firstSeed; seed < firstSeed + programCount; seed++) {
-    const failure = await check(seed);
-    if (failure) failures.push(failure);
-  }
-  const shortest = failures.sort((a, b) => a.length - b.length).slice(0, 10);
-  expect(failures.length, shortest.join("\n\n")).toBe(0);
-});
+const timeout = 120_000 + programCount * 500;
+
+test.each([true, false])(
+  "a retry gives each branch its own results (checkpointer: %s)",
+  { timeout },
+  async (isStored) => {
+    const failures: string[] = [];
+    for (let seed = firstSeed; seed < firstSeed + programCount; seed++) {
+      const failure = await check(seed, isStored);
+      if (failure) failures.push(failure);
+    }
+    const shortest = failures.sort((a, b) => a.length - b.length).slice(0, 10);
+    expect(failures.length, shortest.join("\n\n")).toBe(0);
+  },
+);

@@ -315,6 +315,11 @@ export function currentContextOrNone(): NodeContext | undefined {
   return globals[key]?.get() as NodeContext | undefined;
 }
 
+/** Keeps the current node from work that serves other runs too, such as a scheduler's timer. */
+export function outsideNode<T>(body: () => T): T {
+  return currentContextOrNone() ? globals[key]!.run(undefined, body) : body();
+}
+
 /**
  * Pauses the run until a caller resumes it, then returns the resume value. See {@link NodeContext.interrupt}.
  *

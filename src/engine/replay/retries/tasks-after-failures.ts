@@ -34,10 +34,15 @@ function isOtherCall(
   if (!hasSameName && failed.endsWith(childFailureSuffix) && isStoredAhead(call, identity)) return false;
   const isEqual = hasSameName && args === hashArguments(call.args);
   const hasFailedAgain = failed === identity.after?.[0];
-  const comparison = path && code?.compare(path, isEqual && code.isDescribedBy(call.args, path));
+  const isDescribed = path && code?.isDescribedBy(call.args, path);
+  const comparison = path && code?.compare(path, isEqual && isDescribed);
   const mayRepeat = isEqual || hasFailedAgain || (hasSameName && ignoresArguments(failed, comparison));
   if (comparison === "other" && isEqual && !code!.hasOtherSource(path!)) problems.warnOfBothPaths(call);
   if (comparison === "other" || !mayRepeat) return true;
+  // The call of an independent branch follows the same result as before, and comes before the failed call has ended.
+  const followsOutcome =
+    path?.branch || identity.owner.runningChildren === 0 || (earlier.turn && earlier.turn !== identity.signature?.turn);
+  if (comparison === "same" && !isDescribed && followsOutcome) problems.warnOncePerNode("replay-closure-kept", call);
   const hasChanged = !isEqual && comparison === "same" && !hasFailedAgain;
   if (comparison !== "unknown" && comparison !== "unproven" && !hasChanged) return false;
   // An execution before a deploy may have told the two apart.

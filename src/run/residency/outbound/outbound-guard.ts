@@ -3,7 +3,7 @@ import { AgentmaticError } from "../../../errors.ts";
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
 import type { ResidencyRule } from "../../run-record.ts";
-import { outsideRun } from "../ambient-run.ts";
+import { withoutAmbientRun } from "../ambient-run.ts";
 import { isLangChainLoaded } from "../langchain/langchain-presence.ts";
 import { guardFetch } from "./guard-fetch.ts";
 import { guardNativeClients } from "./guard-native-clients.ts";
@@ -49,7 +49,7 @@ export function prepareOutboundChecks(): Promise<void> | undefined {
   const needs = [installOutboundGuard(), isLangChainLoaded()] as const;
   const key = needs.join();
   if (!needs.includes(true) || preparations.has(key)) return preparations.get(key);
-  const preparing = outsideRun(async () => {
+  const preparing = withoutAmbientRun(async () => {
     const { guardSharedClients } = await import("./guard-shared-clients.ts");
     await guardSharedClients(needs[0]);
     preparations.set(key, undefined);
@@ -69,7 +69,9 @@ const exemptViews: WeakMap<object, object> = new WeakMap();
 export function exemptFromGuard<Store extends object>(store: Store): Store {
   const get = (_: Store, name: string | symbol) => {
     const member: unknown = Reflect.get(store, name);
-    return typeof member === "function" ? (...args: unknown[]) => outsideRun(() => member.apply(store, args)) : member;
+    return typeof member === "function"
+      ? (...args: unknown[]) => withoutAmbientRun(() => member.apply(store, args))
+      : member;
   };
   if (!exemptViews.has(store)) exemptViews.set(store, new Proxy(store, { get }));
   return exemptViews.get(store) as Store;

@@ -1,6 +1,6 @@
 /** Lists the hosts that a run contacts in its audit record, and logs the ones that break its residency rule. */
 import { emitWarning } from "../../../util/optional-runtime-apis.ts";
-import { type AmbientRun, outsideRun } from "../ambient-run.ts";
+import { type AmbientRun, withoutAmbientRun } from "../ambient-run.ts";
 import type { OutboundEvent } from "../audit/audit-record.ts";
 
 export interface OutboundContact extends Pick<OutboundEvent, "event" | "region"> {
@@ -26,7 +26,7 @@ export function recordOutboundEvent(run: AmbientRun, given: OutboundContact): Pr
   const key = keyOf(contact);
   if (!writes.has(key)) {
     // The store and the logger may open connections, which must not count as the run's own.
-    outsideRun(() => {
+    withoutAmbientRun(() => {
       writes.set(key, writeAuditEntry(run, contact));
       if (contact.event !== "contacted") logViolation(run, contact);
     });

@@ -117,8 +117,8 @@ async function resumeApproval(
   const fromFunction = typeof tool.approval === "function" || typeof first?.result === "boolean";
   // Replaying the approval function's stored result keeps the tool's own durable calls at their positions.
   if (first?.name === approvalCall && fromFunction) {
-    // This takes the callers off the stack. A replay would report them, since the stored call came through `needsApproval`.
-    await undefined;
+    // The stored call came from another statement, in `needsApproval`.
+    context.taskAttempt.omitsNextSite = true;
     await context.task(approvalCall, () => true);
   }
   return await executeIfApproved(tool, rawInput, toolContext, context);

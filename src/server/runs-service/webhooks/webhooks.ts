@@ -12,7 +12,7 @@ import type { RunResult, RunsApi, RunView } from "../../../run/api/runs-api.ts";
 import { type BackgroundJob, jobIntervalsMs } from "../../../run/background-job.ts";
 import { withoutStacks } from "../../../run/errors/serialize-error-cause.ts";
 import { withoutZone } from "../../../run/ids.ts";
-import { outsideRun } from "../../../run/residency/ambient-run.ts";
+import { withoutAmbientRun } from "../../../run/residency/ambient-run.ts";
 import { outboundSettings } from "../../../run/residency/outbound/outbound-settings.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
 import { allowsRegion } from "../../../run/residency/rule.ts";
@@ -203,7 +203,7 @@ export class Webhooks implements BackgroundJob {
     const isInside =
       !residency ||
       allowsRegion(residency, regions[hostOf(url)] ?? outboundSettings().hosts.regionOf(new URL(url)) ?? "");
-    const problem = await outsideRun(() =>
+    const problem = await withoutAmbientRun(() =>
       this.#send(url, replaced ? `${runId}~replaced` : runId, replaced ? asReplaced(result) : result, isInside),
     );
     if (this.#closing.signal.aborted && problem !== undefined) return;

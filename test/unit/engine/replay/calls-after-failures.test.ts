@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { AgentmaticError, entrypoint, interrupt, MemorySaver, type NodeRunContext, task } from "../../../../src/mod.ts";
-import { inBranches, type Outside, runProgram, setups } from "./program.ts";
+import { inBranches, lacksV8Traces, type Outside, runProgram, setups } from "./program.ts";
 
 type Mail = (text: string) => Promise<unknown>;
 
@@ -20,6 +20,10 @@ const mailers: Record<string, (ctx: NodeRunContext, send: Outside["effect"]) => 
     await ctx.task("look up", () => "Ada");
     return ctx.task("mail", () => send(text));
   },
+  ...(!lacksV8Traces && {
+    "then callback": (ctx, send) => (text) =>
+      ctx.task("look up", () => "Ada").then(() => ctx.task("mail", () => send(text))),
+  }),
   "nested task": (ctx, send) => (text) => ctx.task("notify", () => ctx.task("mail", () => send(text))),
 };
 
@@ -54,8 +58,11 @@ describe.each(setups)("a retry of $title", (given) => {
           setup,
         );
         expect(report).toMatchObject({ output: [last, "yes"], effects: ["failed", last] });
-        const mayWarn = !setup.isStrict && kind !== "argument";
-        expect(report.warnings).toEqual(mayWarn ? ["replay-both-paths"] : []);
+        const closureWarnings = [
+          errors[1] === "Offline" && "replay-closure-kept",
+          !setup.isStrict && "replay-both-paths",
+        ];
+        expect(report.warnings).toEqual(kind === "argument" ? [] : closureWarnings.filter(Boolean));
       }
     });
   });
@@ -180,7 +187,34 @@ describe.each(setups)("a retry of $title", (given) => {
         await ctx.task("unlock", () => effect("unlock"));
       }
     }, setup);
-    expect(report).toMatchObject({ output: "receipt", effects: ["unlock"], warnings: [] });
+    expect(report).toMatchObject({ output: "receipt", effects: ["unlock"], warnings: ["replay-closure-kept"] });
+  });
+
+  it.each(Object.entries(mailers))("tells the calls of a %s apart after Promise.allSettled", async (_kind, mailer) => {
+    const charge = failing("Offline");
+    const report = await runProgram(async function main(ctx, { io, effect }) {
+      const mail = mailer(ctx, effect);
+      const [paid] = await Promise.allSettled([ctx.task("pay", charge), ctx.task("reserve", io, 50)]);
+      if (paid.status === "fulfilled") return await mail("paid");
+      await mail("failed");
+      throw paid.reason;
+    }, setup);
+    expect(report).toMatchObject({ output: "paid", effects: ["failed", "paid"] });
+  });
+
+  it("runs a branch once that both paths await", async () => {
+    const charge = failing("Offline");
+    const report = await runProgram((ctx, { io, effect }) => {
+      const audit = (async () => {
+        await ctx.task("read", io, 50);
+        return await ctx.task("audit", () => effect("audit"));
+      })();
+      return checkOut(
+        () => ctx.task("pay", charge),
+        () => audit,
+      );
+    }, setup);
+    expect(report).toMatchObject({ output: "audit", effects: ["audit"] });
   });
 
   it("reports one function with the same arguments on both paths", async () => {
@@ -241,17 +275,14 @@ describe.each(setups)("a retry of $title", (given) => {
   );
 });
 
-it.each(["closure", "argument", "nested task"])(
-  "tells the calls of a %s apart without a checkpointer",
-  async (kind) => {
-    const charge = failing("Offline");
-    const graph = entrypoint(
-      { name: "main", retryPolicy: { initialInterval: 1, logWarning: false } },
-      (_: unknown, ctx) => checkOut(() => ctx.task("pay", charge), mailers[kind]!(ctx, String)),
-    );
-    expect(await graph.invoke({})).toBe("paid");
-  },
-);
+it.each(Object.keys(mailers))("tells the calls of a %s apart without a checkpointer", async (kind) => {
+  const charge = failing("Offline");
+  const graph = entrypoint(
+    { name: "main", retryPolicy: { initialInterval: 1, logWarning: false } },
+    (_: unknown, ctx) => checkOut(() => ctx.task("pay", charge), mailers[kind]!(ctx, String)),
+  );
+  expect(await graph.invoke({})).toBe("paid");
+});
 
 it("keeps a strict graph's subgraph when the run is continued after a wrapped error", async () => {
   let seats = 0;

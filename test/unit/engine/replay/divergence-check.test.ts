@@ -48,6 +48,19 @@ describe.each(setups)("in $title", (given) => {
       expect(report).toMatchObject(pathChanged);
     });
 
+    it("is reported there behind a helper that awaits first", async () => {
+      const report = await runProgram(async function main(ctx, { execution }) {
+        async function greet(text: string) {
+          await Promise.resolve();
+          return await call(ctx, text);
+        }
+        if (execution === 0) await greet("Good morning");
+        else await greet("Good evening");
+        ctx.interrupt("Done?");
+      }, setup);
+      expect(report).toMatchObject(pathChanged);
+    });
+
     it("is not refused inside a tracer that samples", async () => {
       const report = await runProgram(async (ctx, { execution }) => {
         function trace(work: () => unknown) {
@@ -80,6 +93,24 @@ describe.each(setups)("in $title", (given) => {
       const isStale = changes && !setup.isStrict;
       expect(report).toMatchObject(isStale ? reported("replay-subgraph-changed") : { output: "draft 1", warnings: [] });
     });
+  });
+
+  it("reports a wait that a replay reaches from another branch", async () => {
+    const report = await runProgram(async function main(ctx, { execution }) {
+      if (execution === 0) await ctx.sleep(5_000);
+      else await ctx.sleep(60_000);
+    }, setup);
+    expect(report).toMatchObject(pathChanged);
+  });
+
+  it.skipIf(lacksV8Traces)("reports a task that a replay reaches through another handler", async () => {
+    const report = await runProgram(async (ctx, { execution }) => {
+      const refund = () => ctx.task("act", () => "refund");
+      const ship = () => ctx.task("act", () => "ship");
+      await (execution === 0 ? refund : ship)();
+      ctx.interrupt("Done?");
+    }, setup);
+    expect(report).toMatchObject(pathChanged);
   });
 
   it("never silently gives a restarted subgraph's new draft the old approval", async () => {
@@ -129,7 +160,7 @@ describe("if no checkpointer keeps a subgraph", () => {
     const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
     onTestFinished(() => warn.mockRestore());
     await reviewAndRetry({});
-    expect(warn.mock.calls.join()).toMatch(/task "review".*strict/);
+    expect(warn.mock.calls.join()).toMatch(/task "review".*restarted a subgraph/);
   });
 });
 

@@ -27,6 +27,8 @@ export type Program = (ctx: NodeRunContext, outside: Outside) => unknown;
 
 export interface Setup {
   readonly isStrict?: boolean;
+  /** Runs without a checkpointer. */
+  readonly isEphemeral?: boolean;
   /** Runs the program as the node of a `StateGraph`, after `install()`. Default: as an entrypoint, without it. */
   readonly isInstalledNode?: boolean;
   /** Each is sent 100 ms after the one before. */
@@ -83,7 +85,7 @@ export async function runProgram(program: Program, setup: Setup = {}): Promise<R
   };
   const options = {
     name: "main",
-    checkpointer: new MemorySaver(),
+    ...(!setup.isEphemeral && { checkpointer: new MemorySaver() }),
     ports,
     ...(setup.isStrict && { replay: "strict" as const }),
   };

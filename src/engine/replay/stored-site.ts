@@ -1,0 +1,96 @@
+/** The innermost statements of a call, in a form that is short enough to store with every task. */
+import { hash } from "../../util/string-hash.ts";
+import { isAwaitedByFunction, tracesShowBranches } from "../durable-calls/stack-trace.ts";
+import { describeFrame, readCallerFrames } from "./call-statements.ts";
+
+const maxFrames = 6;
+
+/** Ends a site whose chain of `await`s reaches the function of the node or task. */
+const completeMark = ";";
+
+interface Frame {
+  readonly text: string;
+  /** A hash of the file's content, which a deploy changes. */
+  readonly script: string;
+  /** Identifies the function, and includes `script`. */
+  readonly owner: string;
+  readonly isSuspended: boolean;
+  /**
+   * Whether a change of this frame proves nothing. The caller of a callback may be a wrapper, such as a tracer, that rightly reaches
+   * it in several ways. On Bun any caller may be one, since its traces omit tail calls.
+   */
+  readonly mayBeWrapper: boolean;
+}
+
+/** Lists the frames outside libraries as `script:function:position:flags`. */
+export function encodeSite(trace: Error): string {
+  const encoded: string[] = [];
+  let mayBeWrapper = !tracesShowBranches();
+  for (const [depth, frame] of readCallerFrames(trace).slice(0, maxFrames).entries()) {
+    if (frame.getFileName()?.includes("node_modules")) continue;
+    const { script, name, start, line, column, isSuspended } = describeFrame(frame);
+    // The first anonymous function is the method of `ctx`, and Bun does not tell the others apart.
+    if (!name && (depth === 0 || !tracesShowBranches())) continue;
+    // Deno does not say where a function starts.
+    const label = hash(String(start || name || depth)).slice(0, 5);
+    encoded.push(
+      `${script.slice(0, 6)}:${label}:${line}.${column}:${isSuspended ? "s" : ""}${mayBeWrapper ? "?" : ""}`,
+    );
+    mayBeWrapper ||= !name;
+  }
+  return encoded.join(" ") + (tracesShowBranches() && isAwaitedByFunction(trace) ? completeMark : "");
+}
+
+/** Says how sure it is that unchanged code has taken another path. Returns undefined if nothing suggests that. */
+export function compareStoredSites(ownSite: string, storedSite: string): "certain" | "possible" | undefined {
+  if (ownSite === storedSite) return undefined;
+  const [own, stored] = [decodeSite(ownSite), decodeSite(storedSite)];
+  const moved = findMovedFrame(own, stored) ?? findOtherCaller(own, stored);
+  if (moved) return moved.mayBeWrapper ? "possible" : "certain";
+  const areComplete = ownSite.endsWith(completeMark) && storedSite.endsWith(completeMark);
+  return areComplete && (lacksAwaiter(own, stored) || lacksAwaiter(stored, own)) ? "possible" : undefined;
+}
+
+function decodeSite(site: string): Frame[] {
+  return site
+    .replace(completeMark, "")
+    .split(" ")
+    .filter(Boolean)
+    .map((text) => {
+      const [script = "", label, , flags = ""] = text.split(":");
+      return {
+        text,
+        script,
+        owner: script + label,
+        isSuspended: flags.includes("s"),
+        mayBeWrapper: flags.includes("?"),
+      };
+    });
+}
+
+/** Returns a frame whose function is at another statement in the stored site. An `await` has another column than its call. */
+function findMovedFrame(own: readonly Frame[], stored: readonly Frame[]): Frame | undefined {
+  const isIn = (frames: readonly Frame[], frame: Frame) => frames.some(({ text }) => text === frame.text);
+  const isAlternative = (a: Frame, b: Frame) =>
+    a.owner === b.owner && a.isSuspended === b.isSuspended && a.mayBeWrapper === b.mayBeWrapper;
+  return own.find(
+    (frame) => !isIn(stored, frame) && stored.some((other) => isAlternative(frame, other) && !isIn(own, other)),
+  );
+}
+
+/** Returns the innermost frame that differs, if the stored site has another function of the same file there. */
+function findOtherCaller(own: readonly Frame[], stored: readonly Frame[]): Frame | undefined {
+  const depth = own.findIndex(({ text }, index) => text !== stored[index]?.text);
+  const [frame, other] = [own[depth], stored[depth]];
+  // A limiter starts its jobs from several functions, and a suspended trace omits those that do not await.
+  if (!frame || !other || frame.mayBeWrapper || frame.isSuspended || other.isSuspended) return undefined;
+  return frame.script === other.script ? { ...frame, mayBeWrapper: depth > 0 } : undefined;
+}
+
+/** A function that has returned a helper's promise is missing from the trace, unlike one that awaits it. */
+function lacksAwaiter(frames: readonly Frame[], others: readonly Frame[]): boolean {
+  const isIn = (list: readonly Frame[], frame: Frame) => list.some(({ owner }) => owner === frame.owner);
+  return (
+    frames.every((frame) => isIn(others, frame)) && others.some((other) => other.isSuspended && !isIn(frames, other))
+  );
+}
