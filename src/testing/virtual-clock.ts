@@ -1,6 +1,7 @@
 /** Deterministic time, timers, randomness and IDs for tests. */
 
 import { loadCleanupSupport } from "../engine/cleanup/load-cleanup-support.ts";
+import { loadStateUpdates } from "../engine/execution/load-state-updates.ts";
 import { loadReplay } from "../engine/execution/strict-scope.ts";
 import { Breakers } from "../engine/policy/circuit-breaker.ts";
 import { loadCacheSupport } from "../engine/tasks/apply-policies.ts";
@@ -198,6 +199,7 @@ async function preloadLazyModules(): Promise<void> {
     import("../sdk/state-graph/ephemeral-children.ts"),
     import("../sdk/state-graph/report-gap.ts"),
     loadReplay(),
+    loadStateUpdates(),
     import("../sdk/state-graph/create-private-saver.ts"),
     import("../engine/policy/rate-limit/limit-registry.ts"),
     import("../run/residency/langchain/check-langchain-model.ts"),

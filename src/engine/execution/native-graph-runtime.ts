@@ -34,7 +34,6 @@ import { isCommandFromRun, toCommandFields, withdrawCommand } from "../persisten
 import { mergePendingWrites } from "../persistence/pending-writes.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
-import { applyStateUpdate, findLastWriter } from "../state/apply-state-update.ts";
 import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.ts";
 import { checkIncompleteCopy } from "../state/incomplete-copy.ts";
 import { commandToInput, prepareCommandWrites } from "../state/prepare-input-command.ts";
@@ -47,6 +46,7 @@ import { runEndedError } from "./cancellation-scope.ts";
 import { GraphLoop, type LoopResult } from "./graph-loop.ts";
 import type { GraphRuntime, RuntimeContext } from "./graph-runtime-interface.ts";
 import { asInfrastructureCall } from "./infrastructure-error.ts";
+import { loadStateUpdates } from "./load-state-updates.ts";
 import type { RunScope } from "./run-scope-types.ts";
 
 export class NativeRuntime implements GraphRuntime {
@@ -344,7 +344,7 @@ export class NativeRuntime implements GraphRuntime {
     const snapshot: Snapshot = { ...from, checkpointId: formatCheckpointId(runId, from.step) };
     const writes = buildForkWrites(stored, answers, runId, snapshot.checkpointId);
     this.#indexResumeValues(writes);
-    const asNode = findLastWriter(this.#context.plan, stored);
+    const asNode = (await loadStateUpdates()).findLastWriter(this.#context.plan, stored);
     await this.#loop.commitSnapshot({ snapshot, changed: [], asNode }, "fork", writes);
     return undefined;
   }
@@ -352,6 +352,7 @@ export class NativeRuntime implements GraphRuntime {
   /** Applies a state update, which commits one checkpoint and finishes the run. */
   async #update(stored: StoredCheckpoint | undefined): Promise<LoopResult> {
     const edit = parseStateUpdate(this.#context.input());
+    const { applyStateUpdate } = await loadStateUpdates();
     return await applyStateUpdate(edit, stored, this.#loop, this.#scope, this.#context.plan);
   }
 

@@ -1,5 +1,5 @@
 /**
- * Describes state update requests. Kept apart from `apply-state-update.ts`, which is loaded only for checkpointed runs.
+ * Describes state update requests. Kept apart from `apply-state-update.ts`, which is loaded on first use.
  */
 
 import { invalid } from "../../errors.ts";
