@@ -19,10 +19,13 @@ export async function sweepItemsAndThreads(
   data: DataApi,
   { store, signal, earlierSweeps }: { store: Saver; signal: AbortSignal; earlierSweeps: number },
 ): Promise<void> {
-  const { clock } = coordinator.ports;
+  const { clock, logger } = coordinator.ports;
   const saver = abortableSaver(store, signal);
   await finishThreadDeletions(saver, clock.wallMs());
-  await deleteExpiredItems(saver, clock.wallMs());
+  const zone = await findForeignZone(coordinator, store);
+  if (zone === undefined) await deleteExpiredItems(saver, clock.wallMs());
+  else if (earlierSweeps === 0)
+    logger.log("warn", "Only a server in the store's zone deletes its expired memories; run one there", { zone });
   if (earlierSweeps % sweepsPerSearch === 0) await deleteTemporaryThreads(coordinator, data, store, signal);
 }
 
@@ -34,4 +37,13 @@ export function sweepScheduleMarkers(store: Saver, nowMs: number, signal: AbortS
 export async function isInZoneOf({ enforcer: { zones, region } }: CoordinatorCore, store: Saver): Promise<boolean> {
   const [here, there] = [region, (await store.identity()).region].map((name) => zones.zoneOf(name) ?? name);
   return there === "" || here === there;
+}
+
+/** Returns the store's zone if this process has a region outside it. */
+async function findForeignZone(
+  { enforcer: { zones, region } }: CoordinatorCore,
+  store: Saver,
+): Promise<string | undefined> {
+  const zone = zones.zoneOf((await store.identity()).region);
+  return region === "" || zones.zoneOf(region) === zone ? undefined : zone;
 }

@@ -21,7 +21,7 @@ export interface SweepJobOptions extends Pick<PollerOptions, "intervalMs" | "sub
   readonly ports: Ports;
   /** The signal aborts when the job is closed. */
   readonly sweep: (signal: AbortSignal) => Promise<void>;
-  /** Resolves with false if this process must leave overdue sweeps to others. */
+  /** Resolves with false if this process must leave overdue sweeps, and the due time, to others. */
   readonly maySweepEarly?: () => Promise<boolean>;
 }
 
@@ -53,7 +53,7 @@ export class SweepJob implements BackgroundJob {
   }
 
   async #poll(): Promise<number | undefined> {
-    const { store, key, ports, intervalMs, sweep } = this.#options;
+    const { store, key, ports, intervalMs, sweep, maySweepEarly } = this.#options;
     const { signal } = this.#closing;
     const untilTurnMs = this.#firstTurnMs! - ports.clock.monotonicMs();
     // Usually another process has won the write. If the store is failing, the sweep at this process's turn reports that.
@@ -61,6 +61,7 @@ export class SweepJob implements BackgroundJob {
     if (waitMs > 0) return Math.min(waitMs, untilTurnMs);
     try {
       await sweep(signal);
+      if ((await maySweepEarly?.()) === false) return undefined;
       // Losing this write costs only another sweep.
       await this.#postpone(await readDocumentVersion(store, key), intervalMs, 0).catch(() => {});
     } catch (thrown) {

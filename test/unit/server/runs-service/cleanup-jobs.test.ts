@@ -126,6 +126,15 @@ test.each([1, 2])("with %i zones, only a server in a store's zone reads its memo
   expect(scansOf("item/")).toBe(1);
 });
 
+test("a long-lived server in another zone leaves the memories to one in the store's zone", async () => {
+  const { ports, serve, scansOf } = setUp(new MemorySaver({ region: "eu-west-1" }));
+  await serve({ region: "us-east-1", lifeMs: hourMs + minuteMs });
+  expect(scansOf("item/")).toBe(0);
+  expect(ports.lines.filter(({ level }) => level === "warn")).toMatchObject([{ fields: { zone: "eu" } }]);
+  await serve({ region: "eu-central-1" });
+  expect(scansOf("item/")).toBe(1);
+});
+
 test("the due time outlasts its encryption key", async () => {
   const { ports, store, serve, putExpiringItem, count } = setUp();
   const withKey = (id: string) => encrypted(store, { keys: KeyRing.parse(`${id}:${btoa(id.repeat(32))}`) });
