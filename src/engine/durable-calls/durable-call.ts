@@ -25,6 +25,7 @@ import {
 } from "./call-signature.ts";
 import { FailureReplay, restartsSubgraphs, saveOrStopRun } from "./failure-replay.ts";
 import type { FailureTracker } from "./failure-tracker.ts";
+import { snapshotCall } from "./snapshot-call.ts";
 
 export interface DurableCallOptions {
   readonly scope: RunScope;
@@ -249,7 +250,7 @@ class DurableCall {
 
   async #execute(work: () => unknown): Promise<unknown> {
     const { scope, location, results } = this.#options;
-    const { name, signature, after, policies } = this.#callOptions;
+    const { name, signature, signatureReady, after, policies } = this.#callOptions;
     const parent = this.#parent;
     const { resumedCount } = parent;
     let lastAttempt: TaskAttempt | undefined;
@@ -281,13 +282,14 @@ class DurableCall {
         }
       },
     );
+    if (signatureReady) await signatureReady;
     scope.cancellation.throwIfStopped();
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     if (first) return first.result;
     const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
     if (scope.journal.persists) await this.#save(call);
-    else results.remember(this.#id, call);
+    else results.remember(this.#id, call, parent.canBeRetried ? snapshotCall(call) : undefined);
     this.#emitUpdate(result, false);
     return result;
   }

@@ -31,6 +31,7 @@ import { ResultSequencer } from "./result-sequencer.ts";
 import { CallCode } from "./retries/calls-after-failures.ts";
 import { RestartedCalls } from "./retries/restarted-calls.ts";
 import { describeTaskAfterFailure } from "./retries/tasks-after-failures.ts";
+import { mayRestartUnstored, UnstoredSubgraphCheck } from "./retries/unstored-subgraph-check.ts";
 import { describeFailureBefore } from "./retries/waits-after-failures.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
@@ -77,10 +78,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #questions: QuestionCheck;
   readonly #divergence: DivergenceCheck;
   readonly #pauseHandlers: PauseHandlers;
-  /** Present in a subgraph. */
+  /** Present in a stored subgraph. */
   readonly #restarted: RestartedCalls | undefined;
+  readonly #unstored: UnstoredSubgraphCheck | undefined;
   /** The signal waits that received a signal after they had lost a race. */
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
+  /** The code of each call with a full trace, by the turn that its result starts. */
+  readonly #codeByTurn: Map<string, CallCode> = new Map();
   #waitCount = 0;
   /** The ID of the first task that has read this attempt's idempotency key. */
   #keyReader: string | undefined;
@@ -91,9 +95,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
     this.#pauseHandlers = new PauseHandlers(attempt);
-    this.#questions = new QuestionCheck(attempt, this.#problems);
+    this.#questions = new QuestionCheck(attempt, this.#problems, this.outer ? this.outer.#questions : undefined);
     this.#divergence = new DivergenceCheck(attempt, this.#problems, this.outer ? this.outer.#divergence : undefined);
-    if (attempt.root.outer) this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
+    if (mayRestartUnstored(attempt)) this.#unstored = new UnstoredSubgraphCheck(attempt, this.#problems);
+    if (attempt.root.outer && attempt.options.scope.journal.persists)
+      this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
     this.sequencer = new ResultSequencer(attempt, this.#restarted, {
       onTurn: (turn) => {
         this.#identifier.late.onTurn(turn);
@@ -159,8 +165,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     this.#pauseHandlers.onCall(call);
+    this.#unstored?.onCall(call, this.sequencer.hadRivals || this.#identifier.late.isPastQuestion);
     if (call.code?.path?.branch && call.id === undefined) this.#checkBranch(result, call.code.path, call.code.trace);
     try {
+      if (call.kind === "wait" && this.#attempt.options.scope.waits) this.onPositionUsed();
       const startAs = (identity: Identity) => {
         this.#restarted?.onCall(call, identity);
         pending.point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
@@ -183,6 +191,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const call = this.#withCode(request);
     // A question returns to the code that asked it.
     if (call.code?.path?.branch) call.code.path.branch = "failed";
+    this.#unstored?.onCall(call, this.sequencer.hadRivals);
+    this.onPositionUsed();
     const identity = this.#identifier.identifyQuestion(call);
     this.#restarted?.onCall(call, identity);
     const signature = {
@@ -215,6 +225,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#keyReader ??= taskId;
     if (this.#keyReader !== taskId)
       this.#problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
+  }
+
+  onPositionUsed(): void {
+    this.#unstored?.onPositionUsed();
+    this.outer?.onPositionUsed();
   }
 
   onStart(): void {
@@ -253,13 +268,15 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   /** A strict graph restarts completed subgraphs only if the last one's output may have caused the error, and nothing stored depends on it. */
   #keepsSubgraphs(thrown: unknown): boolean {
-    if (!this.#problems.isStrict || !this.#attempt.options.scope.journal.persists) return false;
+    if (!this.#problems.isStrict) return false;
     return this.#divergence.dependsOnLastSubgraph || this.#attempt.failures.causesOf(thrown).length > 0;
   }
 
   #withCode(request: CallRequest<TaskAttempt>): Call {
     const { hasFullTrace, trace, run } = request;
-    return hasFullTrace ? { ...request, code: new CallCode(this.#attempt, trace!, run) } : request;
+    return hasFullTrace
+      ? { ...request, code: new CallCode(this.#attempt, trace!, run, this.#codeByTurn.get(this.#attempt.timing.turn)) }
+      : request;
   }
 
   /** Sets `CodePath.branch` once the code that awaits the call is known, and before the call is stored. */
@@ -329,6 +346,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const index = attempt.children?.length ?? 0;
     const { resumedCount } = attempt;
     this.sequencer.onCalled(key);
+    if (call.code) this.#codeByTurn.set(key, call.code);
     this.#restarted?.onStarted(call, identity.slot, key);
     const isLate = this.#identifier.late.isPastQuestion;
     let occurrence = call.code?.path?.branch && call.code.path.occurrence;

@@ -49,7 +49,9 @@ export class DivergenceCheck {
   describe(call: Call): CallHistory {
     const subgraphs = this.#subgraphs;
     if (this.#ownSubgraphs && !isKeyedTask(call)) this.dependsOnLastSubgraph = true;
-    return { ...this.describeSite(call), ...(subgraphs && { subgraphs }) };
+    const argumentHash =
+      this.#problems.isStrict && call.kind === "task" && !call.id && call.args.length > 0 && hashArguments(call.args);
+    return { ...this.describeSite(call), ...(argumentHash && { argumentHash }), ...(subgraphs && { subgraphs }) };
   }
 
   /** Call this for each wait, whose result does not depend on a subgraph's output. */
@@ -72,7 +74,8 @@ export class DivergenceCheck {
     // A retried failure rightly changes the code that follows it (`calls-after-failures.ts`).
     if (path && !this.#attempt.failures.hasOccurred(path.occurrence)) return;
     const change = own.site && stored.site && compareStoredSites(own.site, stored.site);
-    if (change === "possible") this.#problems.warn("replay-path-changed", call);
+    if (change === "possible" && own.hash === stored.hash && own.argumentHash === stored.argumentHash)
+      this.#problems.warn("replay-path-changed", call);
     else if (change) this.#problems.failOrWarn("replay-path-changed", call);
   }
 

@@ -11,9 +11,11 @@ export class QuestionCheck {
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   /** The questions whose answers went to a changed question. */
-  readonly #displaced: Set<string | undefined> = new Set();
+  readonly #displaced: Set<string | undefined>;
 
-  constructor(attempt: TaskAttempt, problems: ReplayProblems) {
+  constructor(attempt: TaskAttempt, problems: ReplayProblems, outer: QuestionCheck | undefined) {
+    // Without checkpoints, the tasks that ask can change places too.
+    this.#displaced = outer && !attempt.options.scope.journal.persists ? outer.#displaced : new Set();
     this.#attempt = attempt;
     this.#problems = problems;
   }
@@ -28,10 +30,8 @@ export class QuestionCheck {
       this.#problems.fail("replay-order-changed", call);
     if (answered?.hash === asked.hash) return;
     if (this.#displaced.has(asked.hash)) this.#problems.fail("replay-answer-swapped", call);
-    if (isRestarted && answered?.hash) this.#displaced.add(answered.hash);
-    if (answered?.hash === undefined) return;
-    // A subgraph with `checkpointer: false` runs its tasks again, so they count as plain I/O.
-    if (!this.#attempt.timing.hasPlainIo && answered.turn !== plainIoTurn && (journal.persists || !asked.turn)) return;
+    if ((isRestarted || !journal.persists) && answered?.hash) this.#displaced.add(answered.hash);
+    if (answered?.hash === undefined || !(this.#attempt.timing.hasPlainIo || answered.turn === plainIoTurn)) return;
     this.#displaced.add(answered.hash);
     this.#problems.failOrWarn("replay-question-changed", call);
   }

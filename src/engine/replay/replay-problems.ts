@@ -28,6 +28,7 @@ export type ReplayProblem =
   | "replay-order-changed"
   | "replay-path-changed"
   | "replay-subgraph-changed"
+  | "replay-subgraph-unstored"
   | "replay-both-paths"
   | "replay-closure-kept"
   | "replay-ambiguous-call"
@@ -59,6 +60,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "comes from another statement than the stored call at its position, so this replay could confuse them. Give each call an id, or put the code that chose the branch in a task.",
   "replay-subgraph-changed":
     "ran before a retry restarted a subgraph, whose data has changed, so this replay would give it a stale result or answer. Invoke the subgraph inside a task, which keeps its output.",
+  "replay-subgraph-unstored":
+    "is in a subgraph without checkpoints, so a replay could give it the idempotency key or answer of another call. Give each call an id, or use a checkpointer.",
   "replay-both-paths":
     "runs in this retry, although other code made an equal call after a failure. To run it once, give both calls the same id.",
   "replay-closure-kept":

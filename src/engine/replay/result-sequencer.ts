@@ -39,6 +39,8 @@ export class ResultSequencer {
   children: ChildResults | undefined;
   /** The number of results so far. */
   deliveredCount = 0;
+  /** Whether another result could have come before the latest one. */
+  hadRivals = false;
   /** Whether the latest result is the failure of one of several branches. */
   isHandlingFailure = false;
   readonly #attempt: TaskAttempt;
@@ -164,8 +166,8 @@ export class ResultSequencer {
       this.isHandlingFailure = this.#order.hasFailedBranch && next.key.endsWith(failedSuffix);
       this.#deliver(delivery, isChild);
       const hasRivals = this.#undelivered > 0 || (!isChild && this.children?.hasUndelivered);
-      const isConcurrent = hasRivals || this.children?.hasUndelivered === true;
-      this.#restarted?.onDelivered(isChild ? childKey : withoutOutcome(next.key), isConcurrent);
+      this.hadRivals = hasRivals || this.children?.hasUndelivered === true;
+      this.#restarted?.onDelivered(isChild ? childKey : withoutOutcome(next.key), this.hadRivals);
       if ((hasRivals || this.#order.hasFailedBranch) && !next.isStored) this.#storeOrderWithNextCall();
     }
     this.#isRunning = false;

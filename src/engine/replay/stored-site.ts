@@ -46,7 +46,8 @@ export function compareStoredSites(ownSite: string, storedSite: string): "certai
   if (ownSite === storedSite) return undefined;
   const [own, stored] = [decodeSite(ownSite), decodeSite(storedSite)];
   const moved = findMovedFrame(own, stored) ?? findOtherCaller(own, stored);
-  if (moved) return moved.mayBeWrapper ? "possible" : "certain";
+  // A suspended function may be awaiting a branch that it started earlier, or a callback that has left the trace.
+  if (moved) return moved.mayBeWrapper || moved.isSuspended ? "possible" : "certain";
   const areComplete = ownSite.endsWith(completeMark) && storedSite.endsWith(completeMark);
   return areComplete && (lacksAwaiter(own, stored) || lacksAwaiter(stored, own)) ? "possible" : undefined;
 }

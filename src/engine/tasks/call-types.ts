@@ -36,6 +36,8 @@ export interface CallIdentity<Attempt> {
   /** Replaces the ID that the owner and slot give a task, if another task made the call first (`shared-calls.ts`). */
   readonly sharedId?: string;
   readonly signature?: CallSignature;
+  /** Set if `signature` is filled in later. */
+  readonly signatureReady?: Promise<void>;
   readonly after?: PrecedingFailure | undefined;
   /** Whether the task with this ID handled a failure that has not recurred, so that this call needs another ID. */
   readonly isOtherCall?: (earlier: EarlierCall, id: string) => boolean;
@@ -52,6 +54,8 @@ export interface Replay<Attempt> {
   ask<T>(request: CallRequest<Attempt>, start: (identity: CallIdentity<Attempt>) => T): T;
   /** Called when one of the attempt's tasks gets the attempt's idempotency key instead of its own. */
   onKeyRead(task: Attempt): void;
+  /** Called when one of the attempt's tasks or subgraphs reads an idempotency key, which depends on the position of that call. */
+  onPositionUsed(): void;
   /** Called before a function of the attempt starts: the node, an edge or a tool. */
   onStart(): void;
   /** Takes what that function returned or threw, and returns what counts as its outcome. */

@@ -127,7 +127,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   taskCount = 0;
   /** How many of `children` have not settled. */
   runningChildren = 0;
-  /** Set while a run that is not stored loads the replay layer. Calls and the function's outcome wait for it. */
+  /** Set while a run that is not stored loads the replay layer. Results and the function's outcome wait for it. */
   #loadingReplay: Promise<void> | undefined;
   readonly #ambientRun: AmbientRun | undefined = ambientRun();
   #thrown: unknown;
@@ -398,9 +398,20 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #call<T>(call: Call, start: (identity: Identity) => Promise<T>): Promise<T> {
     if (!this.#openReplay() && this.canBeRetried) this.#loadingReplay ??= this.#loadReplay();
     const startInRun = (identity: Identity) => this.inRun(() => start(identity));
-    const make = () => this.replay?.call(call, startInRun) ?? this.trackChild(startInRun(this.#identify(call)));
-    if (!this.#loadingReplay) return make();
-    const result = this.#loadingReplay.then(this.timing.postpone(make));
+    if (this.#loadingReplay) return this.#callWhileLoading(call, startInRun, this.#loadingReplay);
+    return this.replay?.call(call, startInRun) ?? this.trackChild(startInRun(this.#identify(call)));
+  }
+
+  /** The call starts at once, because its function may read variables that are about to change. The replay adopts it later. */
+  #callWhileLoading<T>(call: Call, start: (identity: Identity) => Promise<T>, loading: Promise<void>): Promise<T> {
+    const signature = {};
+    const work = start({ ...this.#identify(call), signature, signatureReady: loading });
+    work.catch(() => undefined);
+    const adopt = (identity: Identity) => {
+      Object.assign(signature, identity.signature);
+      return work;
+    };
+    const result = loading.then(this.timing.postpone(() => this.replay!.call(call, adopt)));
     result.catch(() => undefined);
     return result;
   }
@@ -416,8 +427,11 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
 
   /** Returns a promise unless the module is already loaded. */
   #loadReplay(): Promise<void> | undefined {
+    const positions = { ...this.positions };
     const open = (openReplay: RunScope["openReplay"]): undefined => {
-      this.#loadingReplay = undefined;
+      // The replay gives the calls since then the same identities again.
+      Object.assign(this.positions, positions);
+      this.#labels = this.#loadingReplay = undefined;
       openReplay?.(this);
     };
     const loaded = this.options.scope.loadReplay?.();

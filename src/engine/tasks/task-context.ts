@@ -105,6 +105,7 @@ export class TaskContext implements NodeContext, ChildRunContext {
     const { caller } = this.#attempt;
     const owner = this.#options.scope.isStrict || caller.options.hasId ? caller : this.#attempt;
     if (owner.taskId !== caller.taskId) owner.replay?.onKeyRead(caller);
+    (owner.options.whole ?? owner).outer?.replay?.onPositionUsed();
     return `${thread}/${owner.firstTaskId}`;
   }
   get idempotencyUuid(): string {

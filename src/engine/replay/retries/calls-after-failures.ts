@@ -39,12 +39,22 @@ export class CallCode {
   readonly trace: Error;
   /** Undefined unless the call follows a failure. */
   readonly path: CodePath | undefined;
+  /** Whether the latest comparison found that the code has not left the stored path. */
+  isOnStoredPath = false;
+  readonly #followsStoredPath: boolean;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
   readonly #hasPlainIo: boolean;
   #encoded: string | undefined;
 
-  constructor({ failures, timing }: TaskAttempt, trace: Error, run: Callee | undefined) {
+  /** @param previous The code of the call whose result the function is reacting to. */
+  constructor(
+    { failures, timing }: TaskAttempt,
+    trace: Error,
+    run: Callee | undefined,
+    previous: CallCode | undefined,
+  ) {
+    this.#followsStoredPath = previous?.isOnStoredPath === true;
     this.trace = trace;
     this.#failures = failures;
     this.#run = run;
@@ -70,7 +80,12 @@ export class CallCode {
 
   compareCode(stored: CodePath, isEqualCall: boolean): Comparison {
     const hasOtherSource = this.hasOtherSource(stored);
-    const comparison = compareStatements(decodeStatements(this.#encode()), stored, hasOtherSource, this.#isAwaited);
+    const own = decodeStatements(this.#encode());
+    const found = compareStatements(own, stored, hasOtherSource, this.#isAwaited);
+    // A helper whose earlier call was repeated may have been started once, and only be awaited from another statement now.
+    const mayContinue = this.#followsStoredPath && !hasOtherSource && differsOnlyInAwaiters(own, stored);
+    this.isOnStoredPath = found === "same" || mayContinue;
+    const comparison = found === "other" && mayContinue ? "unknown" : found;
     if (!isEqualCall) return comparison;
     if (hasOtherSource) return comparison === "unproven" ? "same" : comparison;
     // A program may make one call on both paths, and rely on its running once.
@@ -98,6 +113,12 @@ export class CallCode {
     this.#encoded ??= encodeStatements(this.trace);
     return this.#encoded;
   }
+}
+
+function differsOnlyInAwaiters(own: readonly Statement[], { statements }: CodePath): boolean {
+  return decodeStatements(statements).every(
+    (stored) => stored.isSuspended || own.some((each) => isSameStatement(each, stored)),
+  );
 }
 
 /** The result is `other` only if unchanged code shows that, so a deploy repeats no finished task. */

@@ -55,10 +55,8 @@ export class RestartedCalls {
     this.#attempt = attempt;
     this.#problems = problems;
     this.#wake = wake;
-    // Without a checkpointer, a subgraph also restarts if its caller has cut it off, so that this function may never end.
-    if (!this.#outermost.options.scope.journal.persists) attempt.signal.addEventListener("abort", this.#store);
-    const log = attempt.firstTaskId === this.#invocation ? undefined : this.#logs.items.at(-1);
-    if (!log || log.taskId === this.#invocation) return;
+    const log = attempt.firstTaskId === attempt.taskId ? undefined : this.#logs.items.at(-1);
+    if (!log || log.taskId === attempt.taskId) return;
     this.#unclaimed = new Set(log.calls);
     this.#order = [...log.order];
   }
@@ -121,22 +119,14 @@ export class RestartedCalls {
 
   /** Call this when the function has returned or failed. Its outcome waits for the write. */
   onFinished(): void {
+    const { taskId, failures, isOver } = this.#attempt;
     this.#stopTimer();
-    this.#attempt.signal.removeEventListener("abort", this.#store);
-    if (!this.#attempt.isOver) this.#store();
-  }
-
-  readonly #store = (): void => {
     if (!this.#unclaimed) this.#addSuffixes();
-    if (!this.#needsLog) return;
+    if (!this.#needsLog || isOver) return;
     this.#needsLog = false;
-    const log = {
-      taskId: this.#invocation,
-      calls: [...this.#calls.values()],
-      order: this.#needsOrder ? [...this.#order] : [],
-    };
-    this.#attempt.failures.waitBeforeNextCall(this.#logs.append([log]));
-  };
+    const log = { taskId, calls: [...this.#calls.values()], order: this.#needsOrder ? [...this.#order] : [] };
+    failures.waitBeforeNextCall(this.#logs.append([log]));
+  }
 
   /** A task that took the position of a skipped `catch` block's task has a suffixed ID, which the restart cannot derive. */
   #addSuffixes(): void {
@@ -173,22 +163,11 @@ export class RestartedCalls {
     return this.#order.indexOf(this.#firstKey(key));
   }
 
-  /** Differs between the invocations of the subgraph. Without checkpoints, their tasks have the same IDs. */
-  get #invocation(): string {
-    const { taskId, options } = this.#attempt;
-    const restart = !options.scope.journal.persists && options.location.original?.failureCount;
-    return restart ? `${taskId}~${restart}` : taskId;
-  }
-
-  get #outermost(): TaskAttempt {
-    let attempt = this.#attempt;
-    while (attempt.outer) attempt = attempt.outer;
-    return attempt;
-  }
-
   get #logs(): StoredList<CallLog> {
     const { firstTaskId, options } = this.#attempt;
-    return StoredList.open(this.#outermost, `calls-${hash(`${firstTaskId}/${options.whole ? "part" : ""}`)}`);
+    let outermost = this.#attempt;
+    while (outermost.outer) outermost = outermost.outer;
+    return StoredList.open(outermost, `calls-${hash(`${firstTaskId}/${options.whole ? "part" : ""}`)}`);
   }
 }
 

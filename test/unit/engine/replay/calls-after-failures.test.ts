@@ -202,6 +202,22 @@ describe.each(setups)("a retry of $title", (given) => {
     expect(report).toMatchObject({ output: "paid", effects: ["failed", "paid"] });
   });
 
+  it("does not repeat a helper that starts after the failure, and that both paths await", async () => {
+    const charge = failing("Offline");
+    const report = await runProgram(async (ctx, { effect }) => {
+      async function audit() {
+        await ctx.task("draft", effect, "draft");
+        await ctx.task("send", () => effect("send"));
+      }
+      const [paid] = await Promise.allSettled([ctx.task("pay", charge)]);
+      const auditing = audit();
+      if (paid.status === "fulfilled") return await auditing;
+      await auditing;
+      throw paid.reason;
+    }, setup);
+    expect(report.effects).toEqual(["draft", "send"]);
+  });
+
   it("runs a branch once that both paths await", async () => {
     const charge = failing("Offline");
     const report = await runProgram((ctx, { io, effect }) => {

@@ -16,6 +16,10 @@ describe.each(setups)("in $title", (given) => {
   const pathChanged = lacksV8Traces ? { warnings: ["replay-path-changed"] } : reported("replay-path-changed");
 
   describe.each(Object.entries(calls))("a %s", (kind, call) => {
+    /** A doubtful change of path is refused only if the arguments have changed too. */
+    const doubted = kind === "closure" ? { warnings: ["replay-path-changed"] } : reported("replay-path-changed");
+    const callChanged = lacksV8Traces ? doubted : pathChanged;
+
     function mailAfterParsing(hasIds: boolean) {
       let reply = "broken";
       return runProgram(async function main(ctx) {
@@ -31,7 +35,7 @@ describe.each(setups)("in $title", (given) => {
     }
 
     it("is reported if plain code threw in the first attempt only", async () => {
-      expect(await mailAfterParsing(false)).toMatchObject(pathChanged);
+      expect(await mailAfterParsing(false)).toMatchObject(callChanged);
     });
 
     it("is right there with an id", async () => {
@@ -45,7 +49,7 @@ describe.each(setups)("in $title", (given) => {
         else await call(ctx, "Good evening");
         ctx.interrupt("Done?");
       }, setup);
-      expect(report).toMatchObject(pathChanged);
+      expect(report).toMatchObject(callChanged);
     });
 
     it("is reported there behind a helper that awaits first", async () => {
@@ -58,7 +62,7 @@ describe.each(setups)("in $title", (given) => {
         else await greet("Good evening");
         ctx.interrupt("Done?");
       }, setup);
-      expect(report).toMatchObject(pathChanged);
+      expect(report).toMatchObject(doubted);
     });
 
     it("is not refused inside a tracer that samples", async () => {

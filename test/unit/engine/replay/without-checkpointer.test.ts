@@ -48,25 +48,34 @@ describe.each(setups)("$title without a checkpointer", (given) => {
     expect(report.output).toEqual(["Ada", "Bo"]);
   });
 
-  it.each(["its caller", "itself", "a sibling"])(
-    "keeps the keys of a subgraph that restarts because of %s",
-    async (culprit) => {
-      const keys: Record<string, Set<string>> = { Ada: new Set(), Bo: new Set() };
-      const report = await runProgram(async (ctx, { execution, io, lookUp }) => {
-        const failIn = (place: string) => execution === 0 && place === culprit && Promise.reject(new Error("Offline"));
-        const pay = entrypoint("pay", (name: string, inner) => void keys[name]!.add(inner.idempotencyKey));
-        const payAll = entrypoint("pay-all", async (_: unknown, inner) => {
-          await inBranches((name, index) => inner.task("look up", lookUp, index).then(() => inner.invoke(pay, name)));
-          await failIn("itself");
-          await inner.task("report", io, 60_000);
-        });
-        await Promise.all([ctx.invoke(payAll, {}), ctx.task("check", () => io(100).then(() => failIn("a sibling")))]);
-        await failIn("its caller");
-        return execution;
-      }, setup);
-      expect([report.output, keys.Ada!.size, keys.Bo!.size]).toEqual([1, 1, 1]);
-    },
-  );
+  it("gives a retry the result as the task returned it", async () => {
+    const client = { close() {} };
+    const report = await runProgram(async (ctx, { execution }) => {
+      const [cart, opened] = [await ctx.task("cart", () => ({ total: 100 })), await ctx.task("open", () => client)];
+      cart.total += 10;
+      if (execution === 0) throw new Error("Offline");
+      return [cart.total, opened === client];
+    }, setup);
+    expect(report.output).toEqual([110, true]);
+  });
+
+  it.each([true, false])("keeps or reports the keys of a restarted subgraph's branches (IDs: %s)", async (hasIds) => {
+    const payments = new Set<string>();
+    const report = await runProgram(async (ctx, { execution, lookUp }) => {
+      const pay = entrypoint("pay", (name: string, inner) => void payments.add(name + inner.idempotencyKey));
+      const payAll = entrypoint("pay-all", (_: unknown, inner) =>
+        inBranches((name, index) =>
+          inner.task("look up", lookUp, index).then(() => inner.invoke(pay, name, hasIds ? { id: name } : {})),
+        ),
+      );
+      await ctx.invoke(payAll, {});
+      if (execution === 0) throw new Error("Offline");
+      return payments.size;
+    }, setup);
+    const reason = "replay-subgraph-unstored";
+    const reported = setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] };
+    expect(report).toMatchObject(hasIds ? { output: 2, warnings: [] } : reported);
+  });
 });
 
 it("gives each branch its own result in the retry of a tool", async () => {
@@ -91,7 +100,7 @@ it.each(setups)("$title refuses swapped answers in a subgraph with checkpointer:
   const report = await runProgram((ctx, { lookUp }) => {
     const ask = async (_: unknown, inner: NodeRunContext) => ({
       answers: await inBranches((name, index) =>
-        inner.task("look up", lookUp, index).then(() => inner.interrupt(name)),
+        inner.task("look up", lookUp, index).then(() => inner.task("ask", () => inner.interrupt(name))),
       ),
     });
     const builder = new StateGraph({ answers: Annotation<unknown> }).addNode("ask", ask).addEdge(START, "ask");
@@ -110,6 +119,16 @@ describe("before the replay layer has loaded", () => {
     const pay = payAndFailOnce();
     const graph = (await importAfresh())({ name: "main", retryPolicy }, (_: unknown, ctx) => pay(ctx));
     expect(await graph.invoke({})).toEqual(["Ada", "Bo"]);
+  });
+
+  it("a task starts before its caller continues", async () => {
+    const graph = (await importAfresh())({ name: "main", retryPolicy }, (_: unknown, ctx) => {
+      const batch = ["Ada"];
+      const sent = ctx.task({ name: "send", id: "first" }, () => batch.join());
+      batch.length = 0;
+      return sent;
+    });
+    expect(await graph.invoke({})).toBe("Ada");
   });
 
   it("a task starts although nothing awaits it", async () => {

@@ -1,0 +1,35 @@
+/**
+ * A subgraph without checkpoints runs all its calls again after a pause, crash or retry, and has no record of their order. A call that
+ * follows one of several branches, a failure or an open question may then take another call's position. That matters only if a key
+ * or an answer depends on the position, so it is reported then, and already in the first execution.
+ */
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+
+export function mayRestartUnstored({ root: { outer }, options: { scope } }: TaskAttempt): boolean {
+  return outer !== undefined && !scope.journal.persists && (outer.canBeRetried || scope.saver !== undefined);
+}
+
+export class UnstoredSubgraphCheck {
+  readonly #attempt: TaskAttempt;
+  readonly #problems: ReplayProblems;
+  /** The first call whose position a restart may change. */
+  #movable: Call | undefined;
+
+  constructor(attempt: TaskAttempt, problems: ReplayProblems) {
+    this.#attempt = attempt;
+    this.#problems = problems;
+  }
+
+  /** @param mayBeOvertaken Whether another branch could have continued first. */
+  onCall(call: Call, mayBeOvertaken: boolean): void {
+    if (call.id === undefined && (mayBeOvertaken || this.#attempt.failures.lastId !== undefined))
+      this.#movable ??= call;
+  }
+
+  onPositionUsed(): void {
+    if (!this.#movable) return;
+    if (this.#problems.isStrict) this.#problems.fail("replay-subgraph-unstored", this.#movable);
+    this.#problems.warnOncePerNode("replay-subgraph-unstored", this.#movable);
+  }
+}
