@@ -91,7 +91,6 @@ import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
 import { prepareRetryRequest } from "./operations/prepare-retry-request.ts";
-import { readThreadHistory, readThreadState } from "./operations/read-thread-state.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
 import { joinedEvent, runResult, runView, withOutcome } from "./response-views.ts";
@@ -384,6 +383,7 @@ export class RunsService implements RunsApi {
     const { threadId, checkpointId } = request;
     checkId("threadId", threadId);
     await this.#coordinator.enforcer.checkThread(threadId);
+    const { readThreadState } = await loadRecordsApi();
     const state = await readThreadState(this.#coordinator, request);
     if (state) return state;
     throw new AgentmaticError(
@@ -399,6 +399,7 @@ export class RunsService implements RunsApi {
     checkId("threadId", threadId);
     checkCount("limit", limit, 1, maxPageSize);
     await this.#coordinator.enforcer.checkThread(threadId);
+    const { readThreadHistory } = await loadRecordsApi();
     return await readThreadHistory(this.#coordinator, { ...request, limit });
   }
 

@@ -8,8 +8,9 @@ import { searchRuns } from "./search-runs.ts";
 import { searchThreads } from "./search-threads.ts";
 import { createThread, getThread, patchThread, removeThread } from "./thread-records.ts";
 
-// No run needs this either, so it is loaded on first use with this module.
 export { prepareFork } from "../operations/prepare-thread-fork.ts";
+// No run needs this either, so it is loaded on first use with this module.
+export { readThreadHistory, readThreadState } from "../operations/read-thread-state.ts";
 
 type RecordsApi = Required<InspectionApi> &
   Pick<DataApi, "searchRuns" | "searchThreads" | "createThread" | "getThread" | "patchThread" | "deleteThread">;
