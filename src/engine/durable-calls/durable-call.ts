@@ -25,7 +25,6 @@ import {
 } from "./call-signature.ts";
 import { FailureReplay, restartsSubgraphs, saveOrStopRun } from "./failure-replay.ts";
 import type { FailureTracker } from "./failure-tracker.ts";
-import { snapshotCall } from "./snapshot-call.ts";
 
 export interface DurableCallOptions {
   readonly scope: RunScope;
@@ -289,7 +288,7 @@ class DurableCall {
     if (first) return first.result;
     const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
     if (scope.journal.persists) await this.#save(call);
-    else results.remember(this.#id, call, parent.canBeRetried ? snapshotCall(call) : undefined);
+    else results.remember(this.#id, call);
     this.#emitUpdate(result, false);
     return result;
   }

@@ -82,16 +82,20 @@ export class FailureLog {
   }
 
   /** Makes the attempt's next call wait for a write that has already started. */
-  waitBeforeNextCall(write: Promise<void>): void {
-    this.#persisting = Promise.all([this.#persisting, write]);
-    // There may be no next call. A store failure ends the run attempt anyway.
-    this.#persisting.catch(() => undefined);
+  waitBeforeNextCall(write: Promise<unknown>): void {
+    const persisting = Promise.all([this.#persisting, write]);
+    this.#persisting = persisting;
+    // Later tasks start synchronously again. A store failure ends the run attempt anyway, and there may be no next call.
+    const onStored = () => {
+      if (this.#persisting === persisting) this.#persisting = undefined;
+    };
+    persisting.then(onStored, () => undefined);
   }
 
   /** Stores only the order of results. Returns undefined if there is no new order. */
   persistOrder(): Promise<unknown> | undefined {
     if (!this.#storeOrder) return undefined;
-    this.#persisting = Promise.all([this.#persisting, this.#storeOrder()]);
+    this.waitBeforeNextCall(this.#storeOrder());
     this.#storeOrder = undefined;
     return this.#persisting;
   }
@@ -102,7 +106,7 @@ export class FailureLog {
     if (this.#handled < this.#failures.length) {
       const unstored = this.#failures.slice(this.#handled).filter(({ wasStored }) => !wasStored);
       this.#handled = this.#failures.length;
-      this.#persisting = Promise.all([this.#persisting, ...unstored.map(({ store }) => store(true))]);
+      this.waitBeforeNextCall(Promise.all(unstored.map(({ store }) => store(true))));
     }
     return this.#persisting;
   }
@@ -182,9 +186,8 @@ export class FailureReplay {
 
   constructor(options: FailureReplayOptions) {
     this.#options = options;
-    this.ready = options.catcher.failures.persist();
-    // A replayed call never awaits `ready`. A store failure ends the run attempt anyway.
-    this.ready?.catch(() => undefined);
+    const persisting = options.catcher.failures.persist();
+    this.ready = options.scope.journal.persists ? persisting : undefined;
   }
 
   /** Returns the stored failure to rethrow, or `undefined` if the call should run. */

@@ -13,7 +13,7 @@ import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-conte
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
 import type { CallRequest, Outcome, Replay } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
-import { hasAsyncContext } from "../tasks/current-attempt.ts";
+import { currentAttempt, hasAsyncContext } from "../tasks/current-attempt.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import { AttemptEnding, type AwaitedChildRuns } from "./attempt-ending.ts";
@@ -23,6 +23,7 @@ import { CallIdentifier, type Identity } from "./call-identifier.ts";
 import type { Starting } from "./call-matcher.ts";
 import { CallSite, traceAwaiters } from "./call-site.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
+import { checkUnstoredResult, rememberUnstoredResult, watchArguments } from "./mutation-checks.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
@@ -31,7 +32,7 @@ import { ResultSequencer } from "./result-sequencer.ts";
 import { CallCode } from "./retries/calls-after-failures.ts";
 import { RestartedCalls } from "./retries/restarted-calls.ts";
 import { describeTaskAfterFailure } from "./retries/tasks-after-failures.ts";
-import { mayRestartUnstored, UnstoredSubgraphCheck } from "./retries/unstored-subgraph-check.ts";
+import { hasFixedSlot, mayRestartUnstored, UnstoredSubgraphCheck } from "./retries/unstored-subgraph-check.ts";
 import { describeFailureBefore } from "./retries/waits-after-failures.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
@@ -85,6 +86,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   /** The code of each call with a full trace, by the turn that its result starts. */
   readonly #codeByTurn: Map<string, CallCode> = new Map();
+  readonly #inheritedContext: unknown = currentAttempt();
   #waitCount = 0;
   /** The ID of the first task that has read this attempt's idempotency key. */
   #keyReader: string | undefined;
@@ -165,10 +167,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     this.#pauseHandlers.onCall(call);
+    this.#checkContext(call);
     this.#unstored?.onCall(call, this.sequencer.hadRivals || this.#identifier.late.isPastQuestion);
     if (call.code?.path?.branch && call.id === undefined) this.#checkBranch(result, call.code.path, call.code.trace);
     try {
-      if (call.kind === "wait" && this.#attempt.options.scope.waits) this.onPositionUsed();
+      if (call.kind === "wait" && this.#attempt.options.scope.waits) this.#onKeyOrAnswer(call.id !== undefined);
       const startAs = (identity: Identity) => {
         this.#restarted?.onCall(call, identity);
         pending.point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
@@ -192,7 +195,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     // A question returns to the code that asked it.
     if (call.code?.path?.branch) call.code.path.branch = "failed";
     this.#unstored?.onCall(call, this.sequencer.hadRivals);
-    this.onPositionUsed();
+    this.#onKeyOrAnswer(call.id !== undefined);
     const identity = this.#identifier.identifyQuestion(call);
     this.#restarted?.onCall(call, identity);
     const signature = {
@@ -227,9 +230,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       this.#problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
   }
 
-  onPositionUsed(): void {
-    this.#unstored?.onPositionUsed();
-    this.outer?.onPositionUsed();
+  onPositionUsed(inner: TaskAttempt): void {
+    this.#onKeyOrAnswer(hasFixedSlot(inner));
+  }
+
+  #onKeyOrAnswer(isFixed: boolean): void {
+    if (!isFixed) this.#unstored?.onPositionUsed();
+    this.outer?.onPositionUsed(this.#attempt);
   }
 
   onStart(): void {
@@ -270,6 +277,15 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #keepsSubgraphs(thrown: unknown): boolean {
     if (!this.#problems.isStrict) return false;
     return this.#divergence.dependsOnLastSubgraph || this.#attempt.failures.causesOf(thrown).length > 0;
+  }
+
+  /** Only the async context shows whether a call through the node's `ctx` comes from one of its running tasks. */
+  #checkContext(call: Call): void {
+    const { runningChildren, options } = this.#attempt;
+    const current = runningChildren > 0 ? (currentAttempt() as TaskAttempt | undefined) : undefined;
+    // Without `install()`, a run that a task has started inherits that task's context.
+    if (current && current !== this.#inheritedContext && current.options.scope.runId !== options.scope.runId)
+      this.#problems.warnOncePerNode("replay-context-lost", call);
   }
 
   #withCode(request: CallRequest<TaskAttempt>): Call {
@@ -360,8 +376,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         },
       });
     pending.work = attempt.trackChild(start(this.#withChecks(pending, identity, checked || undefined)));
+    const { persists } = attempt.options.scope.journal;
+    if (isNewTask && persists && attempt.failures.persisting) watchArguments(call, this.#problems);
     pending.work.then(
       (value) => {
+        if (isNewTask && !persists && attempt.canBeRetried) rememberUnstoredResult(value);
         if (isNewTask || call.kind === "subgraph") this.ending.pauses.onWorkFinished();
         deliver(false, () => {
           if (call.kind === "subgraph")
@@ -403,6 +422,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       signature: { ...identity.signature, ...cache, ...history },
       verify: (stored) => {
         identity.verify?.(stored);
+        checkUnstoredResult(call, stored.result, this.#problems);
         if (stored.name === call.name) this.#divergence.check(call, identity.slot, history, stored);
       },
     };

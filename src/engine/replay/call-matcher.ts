@@ -17,7 +17,7 @@ import {
 } from "../durable-calls/call-signature.ts";
 import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import type { DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";
-import { CallSite } from "./call-site.ts";
+import { CallSite, isSequential } from "./call-site.ts";
 import type { Call as CallRequest, ReplayProblems } from "./replay-problems.ts";
 
 /** The durable calls or the subgraphs of an attempt. The n-th is stored as `${id}/${n}`. */
@@ -83,6 +83,8 @@ export class CallMatcher {
   #isReleasing = false;
   #hasTimedOut = false;
   #cancelTimer: (() => void) | undefined;
+  /** The writes of signatures that no call has waited for. */
+  #saving: Promise<unknown> | undefined;
 
   constructor(attempt: TaskAttempt, sequence: CallSequence, problems: ReplayProblems, host: MatcherHost) {
     this.#attempt = attempt;
@@ -93,7 +95,7 @@ export class CallMatcher {
   }
 
   /** Calls `start`, which takes the sequence's next position, when it is this call's turn. */
-  admit({ name, args }: CallRequest, start: Start): Starting {
+  admit({ name, args, trace }: CallRequest, start: Start): Starting {
     const { isFirstCall, isDelayed, turn } = this.#attempt.timing;
     const isFirstAfterIo = isFirstCall && isDelayed;
     const created = this.#createSignature(name, args);
@@ -108,7 +110,7 @@ export class CallMatcher {
     // A first call that has waited for its position is no longer the first.
     const timed = () =>
       isFirstAfterIo && this.#sequence.nextIndex() > 0 ? { ...signature, timing: "delayed" as const } : signature;
-    const run = () => this.#reportSwap(call) ?? this.#start(call, timed(), start);
+    const run = () => this.#reportSwap(call) ?? this.#start(call, timed(), start, trace);
     if (this.#held.size === 0 && !this.#isEarly(call)) return run();
     const released = new Promise<void>((release) => this.#held.set(call, release));
     this.#releaseNext();
@@ -134,7 +136,7 @@ export class CallMatcher {
    * Starts a call. A subgraph's signature is stored first, because a subgraph has no other record here. A task's signature is
    * stored first if plain I/O could overtake the task in a replay, so that it keeps its answers and idempotency key.
    */
-  #start(call: Call, signature: CallSignature, start: Start): Starting {
+  #start(call: Call, signature: CallSignature, start: Start, trace: Error | undefined): Starting {
     const { timing } = this.#attempt;
     const { id, kind, nextIndex } = this.#sequence;
     const reserved = this.#reserveOtherPosition(call);
@@ -145,12 +147,17 @@ export class CallMatcher {
     if (kind === "task" && isNew && signature.key) this.#unsigned.push(started);
     if (timing.hasPlainIo || this.#attempt.positions.subgraph > 0) this.#signUnfinishedTasks();
     if (kind === "subgraph" && isNew && (signature.key || !call.key)) this.#save(started);
+    // A task in sequential code starts at once, because it may read variables that its caller is about to change.
+    if (this.#unsaved.length > 0 && !(kind === "task" && trace && (this.#attempt.isExecuting || isSequential(trace))))
+      this.#awaitSaved();
     const result = start(signature, reserved);
     // The result is withheld at a pause, so the pause is read from the subgraph's own promise.
     if (kind === "subgraph" && timing.hasPlainIo && !expected?.isUnfinished)
-      this.#attempt.children
-        ?.at(-1)
-        ?.catch((thrown: unknown) => isGraphInterrupt(thrown) && this.#saveUnfinished(started));
+      this.#attempt.children?.at(-1)?.catch((thrown: unknown) => {
+        if (!isGraphInterrupt(thrown)) return;
+        this.#saveUnfinished(started);
+        this.#awaitSaved();
+      });
     return result;
   }
 
@@ -209,7 +216,14 @@ export class CallMatcher {
     const { failures, options } = this.#attempt;
     const path = `${options.task.path}/${this.#sequence.kind}s`;
     const write = () => options.calls.saveSignatures(path, this.#unsaved.splice(0));
-    failures.waitBeforeNextCall(Promise.resolve(failures.persist()).then(write));
+    this.#saving = Promise.all([this.#saving, Promise.resolve(failures.persist()).then(write)]);
+    // A store failure ends the run attempt anyway.
+    this.#saving.catch(() => undefined);
+  }
+
+  #awaitSaved(): void {
+    if (this.#saving) this.#attempt.failures.waitBeforeNextCall(this.#saving);
+    this.#saving = undefined;
   }
 
   #joinBatch(storedIndex: number | undefined): Batch {

@@ -70,6 +70,11 @@ export class CallSite {
   }
 }
 
+/** Whether the function of a node or task is awaiting the traced code, and not as a member of `Promise.all`. */
+export function isSequential(trace: Error): boolean {
+  return tracesShowBranches() && isAwaitedByFunction(trace) && !branchOf(readFrames(trace));
+}
+
 /** A method keeps its name in a minified bundle. */
 const marker = {
   async awaitTracedFunction(end: Promise<unknown>): Promise<void> {

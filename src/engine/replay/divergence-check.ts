@@ -90,8 +90,9 @@ export class DivergenceCheck {
 
   /** A restarted subgraph keeps its answers, although its earlier nodes may produce other data. */
   #isChangedQuestionOfRestart(own: Signature, stored: Signature): boolean {
-    const { firstTaskId, taskId } = this.#attempt;
-    return firstTaskId !== taskId && stored.hash !== undefined && own.hash !== stored.hash;
+    const { firstTaskId, taskId, options } = this.#attempt;
+    const isRestart = firstTaskId !== taskId || !options.scope.journal.persists;
+    return isRestart && stored.hash !== undefined && own.hash !== stored.hash;
   }
 }
 

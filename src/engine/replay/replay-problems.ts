@@ -29,6 +29,9 @@ export type ReplayProblem =
   | "replay-path-changed"
   | "replay-subgraph-changed"
   | "replay-subgraph-unstored"
+  | "replay-result-mutated"
+  | "replay-arguments-mutated"
+  | "replay-context-lost"
   | "replay-both-paths"
   | "replay-closure-kept"
   | "replay-ambiguous-call"
@@ -59,9 +62,14 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-path-changed":
     "comes from another statement than the stored call at its position, so this replay could confuse them. Give each call an id, or put the code that chose the branch in a task.",
   "replay-subgraph-changed":
-    "ran before a retry restarted a subgraph, whose data has changed, so this replay would give it a stale result or answer. Invoke the subgraph inside a task, which keeps its output.",
+    "ran before a retry or resume restarted a subgraph, whose data has changed, so this replay would give it a stale result or answer. Invoke the subgraph inside a task, which keeps its output, and let it use the checkpointer.",
   "replay-subgraph-unstored":
     "is in a subgraph without checkpoints, so a replay could give it the idempotency key or answer of another call. Give each call an id, or use a checkpointer.",
+  "replay-result-mutated":
+    "returned an object that was changed before this retry, so this replay would see that change. Change a copy, or use a checkpointer.",
+  "replay-arguments-mutated": "had to wait for a write, and its arguments were changed before it started. Pass a copy.",
+  "replay-context-lost":
+    "was called in the async context of another run, so a replay cannot tell which task made it. In a shared queue, wrap each job in AsyncLocalStorage.bind.",
   "replay-both-paths":
     "runs in this retry, although other code made an equal call after a failure. To run it once, give both calls the same id.",
   "replay-closure-kept":

@@ -55,7 +55,7 @@ export interface Replay<Attempt> {
   /** Called when one of the attempt's tasks gets the attempt's idempotency key instead of its own. */
   onKeyRead(task: Attempt): void;
   /** Called when one of the attempt's tasks or subgraphs reads an idempotency key, which depends on the position of that call. */
-  onPositionUsed(): void;
+  onPositionUsed(inner: Attempt): void;
   /** Called before a function of the attempt starts: the node, an edge or a tool. */
   onStart(): void;
   /** Takes what that function returned or threw, and returns what counts as its outcome. */

@@ -105,7 +105,8 @@ export class TaskContext implements NodeContext, ChildRunContext {
     const { caller } = this.#attempt;
     const owner = this.#options.scope.isStrict || caller.options.hasId ? caller : this.#attempt;
     if (owner.taskId !== caller.taskId) owner.replay?.onKeyRead(caller);
-    (owner.options.whole ?? owner).outer?.replay?.onPositionUsed();
+    const whole = owner.options.whole ?? owner;
+    whole.outer?.replay?.onPositionUsed(whole);
     return `${thread}/${owner.firstTaskId}`;
   }
   get idempotencyUuid(): string {

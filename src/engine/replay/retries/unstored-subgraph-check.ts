@@ -1,6 +1,6 @@
 /**
  * A subgraph without checkpoints runs all its calls again after a pause, crash or retry, and has no record of their order. A call that
- * follows one of several branches, a failure or an open question may then take another call's position. That matters only if a key
+ * follows one of several branches, plain I/O, a failure or an open question may then take another call's position. That matters only if a key
  * or an answer depends on the position, so it is reported then, and already in the first execution.
  */
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
@@ -8,6 +8,11 @@ import type { Call, ReplayProblems } from "../replay-problems.ts";
 
 export function mayRestartUnstored({ root: { outer }, options: { scope } }: TaskAttempt): boolean {
   return outer !== undefined && !scope.journal.persists && (outer.canBeRetried || scope.saver !== undefined);
+}
+
+/** Whether the attempt is part of a task, or belongs to a task or subgraph that was called with an `id`. */
+export function hasFixedSlot({ options: { whole, within, location } }: TaskAttempt): boolean {
+  return whole !== undefined || /[/.]id-[^/.]+$/.test(within ? `/${within.slot}` : location.ns);
 }
 
 export class UnstoredSubgraphCheck {
@@ -23,8 +28,9 @@ export class UnstoredSubgraphCheck {
 
   /** @param mayBeOvertaken Whether another branch could have continued first. */
   onCall(call: Call, mayBeOvertaken: boolean): void {
-    if (call.id === undefined && (mayBeOvertaken || this.#attempt.failures.lastId !== undefined))
-      this.#movable ??= call;
+    const { failures, timing } = this.#attempt;
+    const isMovable = mayBeOvertaken || failures.lastId !== undefined || (timing.isDelayed && !timing.isFirstCall);
+    if (isMovable && call.id === undefined) this.#movable ??= call;
   }
 
   onPositionUsed(): void {

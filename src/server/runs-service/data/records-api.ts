@@ -9,7 +9,7 @@ import { searchThreads } from "./search-threads.ts";
 import { createThread, getThread, patchThread, removeThread } from "./thread-records.ts";
 
 export { prepareFork } from "../operations/prepare-thread-fork.ts";
-// No run needs this either, so it is loaded on first use with this module.
+// No run needs these either, so they are loaded on first use with this module.
 export { readThreadHistory, readThreadState } from "../operations/read-thread-state.ts";
 
 type RecordsApi = Required<InspectionApi> &

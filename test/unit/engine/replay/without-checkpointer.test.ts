@@ -48,7 +48,7 @@ describe.each(setups)("$title without a checkpointer", (given) => {
     expect(report.output).toEqual(["Ada", "Bo"]);
   });
 
-  it("gives a retry the result as the task returned it", async () => {
+  it("reports a result that was changed before a retry", async () => {
     const client = { close() {} };
     const report = await runProgram(async (ctx, { execution }) => {
       const [cart, opened] = [await ctx.task("cart", () => ({ total: 100 })), await ctx.task("open", () => client)];
@@ -56,7 +56,10 @@ describe.each(setups)("$title without a checkpointer", (given) => {
       if (execution === 0) throw new Error("Offline");
       return [cart.total, opened === client];
     }, setup);
-    expect(report.output).toEqual([110, true]);
+    const reason = "replay-result-mutated";
+    expect(report).toMatchObject(
+      setup.isStrict ? { error: { details: { reason, call: "cart" } } } : { output: [120, true], warnings: [reason] },
+    );
   });
 
   it.each([true, false])("keeps or reports the keys of a restarted subgraph's branches (IDs: %s)", async (hasIds) => {
@@ -107,6 +110,18 @@ it.each(setups)("$title refuses swapped answers in a subgraph with checkpointer:
     return ctx.invoke(builder.compile({ checkpointer: false }), {});
   }, setup);
   expect(String(report.error)).toMatch(/replay/);
+});
+
+it.each(setups)("$title reports a new draft that meets an old approval there", async (setup) => {
+  const report = await runProgram((ctx, { execution }) => {
+    const ask = async (_: unknown, inner: NodeRunContext) => ({
+      answer: inner.interrupt(await inner.task("draft", () => `Draft ${execution}`)),
+    });
+    const builder = new StateGraph({ answer: Annotation<unknown> }).addNode("ask", ask).addEdge(START, "ask");
+    return ctx.invoke(builder.compile({ checkpointer: false }), {});
+  }, setup);
+  const reason = "replay-subgraph-changed";
+  expect(report).toMatchObject(setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] });
 });
 
 describe("before the replay layer has loaded", () => {

@@ -1,6 +1,6 @@
 // @isolate it calls `install()`
 import { AsyncLocalStorage } from "node:async_hooks";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { install } from "../../../../adapters/node/mod.ts";
 import { currentContextOrNone } from "../../../../src/engine/graph/nodes/node-context.ts";
 import {
@@ -70,6 +70,17 @@ test("behind a shared queue, a memory is embedded under its own run's rule", asy
   const put = (ctx: NodeRunContext) => () => ctx.store.withIndex({ embed, region }).put(["notes"], "1", { text: "Hi" });
   await runInOtherContext(put, {}, { user: "bo", residency: "eu" }, { checkpointer: new MemorySaver({ region }) });
   expect(seen).toEqual([["bo", "eu"]]);
+});
+
+test("behind a shared queue, a call that a running task may have made is reported", async () => {
+  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  const done = Promise.withResolvers<void>();
+  const createJob = (ctx: NodeRunContext) => {
+    void ctx.task("outer", () => done.promise);
+    return () => ctx.task("inner", () => done.resolve());
+  };
+  await runInOtherContext(createJob, {}, {}, { checkpointer: new MemorySaver() });
+  expect(warn.mock.calls.join()).toMatch(/task "inner".*AsyncLocalStorage.bind/);
 });
 
 test("a task that its own run starts through outsideRun stays outside", async () => {
