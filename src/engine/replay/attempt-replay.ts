@@ -84,8 +84,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #unstored: UnstoredSubgraphCheck | undefined;
   /** The signal waits that received a signal after they had lost a race. */
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
-  /** The code of each call with a full trace, by the turn that its result starts. */
-  readonly #codeByTurn: Map<string, CallCode> = new Map();
+  /** The turns that the results of calls with `CallCode.isOnStoredPath` have started. */
+  readonly #turnsOnStoredPath: Set<string> = new Set();
   readonly #inheritedContext: unknown = currentAttempt();
   #waitCount = 0;
   /** The ID of the first task that has read this attempt's idempotency key. */
@@ -291,7 +291,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #withCode(request: CallRequest<TaskAttempt>): Call {
     const { hasFullTrace, trace, run } = request;
     return hasFullTrace
-      ? { ...request, code: new CallCode(this.#attempt, trace!, run, this.#codeByTurn.get(this.#attempt.timing.turn)) }
+      ? {
+          ...request,
+          code: new CallCode(this.#attempt, trace!, run, this.#turnsOnStoredPath.has(this.#attempt.timing.turn)),
+        }
       : request;
   }
 
@@ -362,7 +365,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const index = attempt.children?.length ?? 0;
     const { resumedCount } = attempt;
     this.sequencer.onCalled(key);
-    if (call.code) this.#codeByTurn.set(key, call.code);
     this.#restarted?.onStarted(call, identity.slot, key);
     const isLate = this.#identifier.late.isPastQuestion;
     let occurrence = call.code?.path?.branch && call.code.path.occurrence;
@@ -388,6 +390,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
           if (isLate) this.#pauseHandlers.onLateResult(call);
           if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
             this.#signalledLosers.push(result);
+          if (call.code?.isOnStoredPath) this.#turnsOnStoredPath.add(key);
           pending.isFulfilled = true;
           result.resolve(value);
         });

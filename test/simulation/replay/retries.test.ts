@@ -151,6 +151,7 @@ beforeAll(async () => {
 test.each([
   ["a cleanup that ran while a question was open keeps its result to itself", 1683],
   ["a second retry keeps the positions of the first", 2195],
+  ["a task that fails again does not vouch for another branch's alert", 770576],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });

@@ -47,14 +47,9 @@ export class CallCode {
   readonly #hasPlainIo: boolean;
   #encoded: string | undefined;
 
-  /** @param previous The code of the call whose result the function is reacting to. */
-  constructor(
-    { failures, timing }: TaskAttempt,
-    trace: Error,
-    run: Callee | undefined,
-    previous: CallCode | undefined,
-  ) {
-    this.#followsStoredPath = previous?.isOnStoredPath === true;
+  /** @param followsStoredPath Whether the function is reacting to the result of a call with `isOnStoredPath`. */
+  constructor({ failures, timing }: TaskAttempt, trace: Error, run: Callee | undefined, followsStoredPath: boolean) {
+    this.#followsStoredPath = followsStoredPath;
     this.trace = trace;
     this.#failures = failures;
     this.#run = run;
@@ -83,7 +78,11 @@ export class CallCode {
     const own = decodeStatements(this.#encode());
     const found = compareStatements(own, stored, hasOtherSource, this.#isAwaited);
     // A helper whose earlier call was repeated may have been started once, and only be awaited from another statement now.
-    const mayContinue = this.#followsStoredPath && !hasOtherSource && differsOnlyInAwaiters(own, stored);
+    const mayContinue =
+      this.#followsStoredPath &&
+      stored.members === branchOf(readFrames(this.trace)) &&
+      !hasOtherSource &&
+      differsOnlyInAwaiters(own, stored);
     this.isOnStoredPath = found === "same" || mayContinue;
     const comparison = found === "other" && mayContinue ? "unknown" : found;
     if (!isEqualCall) return comparison;
