@@ -153,8 +153,16 @@ function commitOf(fence: Fence, expectedHead: string | null, commitId: string, s
   };
 }
 
+/** The pipe does not block, and is full whenever the test is slow to read it. */
 function printLine(line: string): void {
-  writeSync(1, `${line}\n`);
+  for (;;) {
+    try {
+      writeSync(1, `${line}\n`);
+      return;
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== "EAGAIN") throw error;
+    }
+  }
 }
 
 // Prints the code of an unexpected error, so that the test's failure shows it.
