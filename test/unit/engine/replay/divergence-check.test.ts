@@ -117,6 +117,20 @@ describe.each(setups)("in $title", (given) => {
     expect(report).toMatchObject(pathChanged);
   });
 
+  it.skipIf(lacksV8Traces)("warns if one path awaits a helper and the other returns it", async () => {
+    const report = await runProgram(async (ctx, { execution }) => {
+      async function mail(text: string) {
+        // The trace is complete only once the caller has adopted this function's promise, which takes a microtask.
+        await Promise.resolve().then(String);
+        return await ctx.task("mail", () => text);
+      }
+      if (execution > 0) return mail("Thanks");
+      await mail("Sorry");
+      throw new Error("Try again");
+    }, setup);
+    expect(report.warnings).toEqual(["replay-path-changed"]);
+  });
+
   it("never silently gives a restarted subgraph's new draft the old approval", async () => {
     let [drafts, sends] = [0, 0];
     const write = entrypoint("write", async (_: unknown, ctx) => {

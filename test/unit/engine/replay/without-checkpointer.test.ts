@@ -136,6 +136,16 @@ describe("before the replay layer has loaded", () => {
     expect(await graph.invoke({})).toEqual(["Ada", "Bo"]);
   });
 
+  it("a retry repeats no finished task", async () => {
+    const send = vi.fn();
+    const graph = (await importAfresh())({ name: "main", retryPolicy }, async (_: unknown, ctx) => {
+      for (const name of ["Ada", "Bo"]) await ctx.task("send", () => send(name));
+      if (ctx.retryAttempt === 1) throw new Error("Offline");
+    });
+    await graph.invoke({});
+    expect(send.mock.calls).toEqual([["Ada"], ["Bo"]]);
+  });
+
   it("a task starts before its caller continues", async () => {
     const graph = (await importAfresh())({ name: "main", retryPolicy }, (_: unknown, ctx) => {
       const batch = ["Ada"];
