@@ -26,7 +26,8 @@ interface Frame {
 export function encodeSite(trace: Error): string {
   const encoded: string[] = [];
   let mayBeWrapper = !tracesShowBranches();
-  for (const [depth, frame] of readCallerFrames(trace).slice(0, maxFrames).entries()) {
+  const callers = readCallerFrames(trace);
+  for (const [depth, frame] of callers.slice(0, maxFrames).entries()) {
     if (frame.getFileName()?.includes("node_modules")) continue;
     const { script, name, start, line, column, isSuspended } = describeFrame(frame);
     // The first anonymous function is the method of `ctx`, and Bun does not tell the others apart.
@@ -38,7 +39,8 @@ export function encodeSite(trace: Error): string {
     );
     mayBeWrapper ||= !name;
   }
-  return encoded.join(" ") + (tracesShowBranches() && isAwaitedByFunction(trace) ? completeMark : "");
+  const isComplete = callers.length <= maxFrames && tracesShowBranches() && isAwaitedByFunction(trace);
+  return encoded.join(" ") + (isComplete ? completeMark : "");
 }
 
 /** Says how sure it is that unchanged code has taken another path. Returns undefined if nothing suggests that. */

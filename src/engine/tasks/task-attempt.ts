@@ -83,8 +83,8 @@ export interface TaskAttemptOptions {
   readonly state?: Readonly<Record<string, unknown>>;
 }
 
-/** The frames of the engine, and the few that `divergence-check.ts` stores. */
-const siteFrames = 10;
+/** The frames of the engine, the few that `stored-site.ts` stores, and those of the event loop, whose number varies. */
+const siteFrames = 16;
 const fullTraceFrames = 40;
 
 /** The attempt whose function is executing synchronously. */

@@ -214,3 +214,20 @@ it("resumes a strict agent whose approval is a function", async () => {
   await agent.invoke(new Command({ resume: true }), { threadId: "1" });
   expect(payments).toBe(1);
 });
+
+it.skipIf(lacksV8Traces)("finds a missing awaiter behind the frames of a busy event loop", async () => {
+  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  const retryPolicy = { initialInterval: 1, logWarning: false };
+  const graph = entrypoint({ name: "main", checkpointer: new MemorySaver(), retryPolicy }, async (_: unknown, ctx) => {
+    async function mail(text: string) {
+      // A tick between two timers has the deepest stack.
+      await new Promise((resolve) => [setTimeout(() => process.nextTick(resolve)), setTimeout(String)]);
+      return await ctx.task("mail", () => text);
+    }
+    if (ctx.retryAttempt > 1) return mail("Thanks");
+    await mail("Sorry");
+    throw new Error("Try again");
+  });
+  await graph.invoke({}, { threadId: "thread" });
+  expect(warn.mock.calls.join()).toContain("another statement");
+});
