@@ -67,7 +67,7 @@ import {
   toInvokeResult,
 } from "./invoke-result.ts";
 import type { LocalChildHost } from "./local-child-host.ts";
-import { findParentContext, loadRefusals, refuseIfCutOff, withCallOverrides } from "./nested-invoke-config.ts";
+import { findParentContext, inRunOf, loadRefusals, refuseIfCutOff, withCallOverrides } from "./nested-invoke-config.ts";
 import { encodeSettings, parseRunSettings } from "./parse-run-settings.ts";
 import { buildRunContext, type ProcessResidency, resolveLocalResidency } from "./resolve-run-residency.ts";
 import { type CheckpointConfig, checkpointConfig, type StateSnapshot } from "./state-snapshot.ts";
@@ -212,7 +212,7 @@ export class CompiledGraph<
     } catch (thrown) {
       return Promise.reject(thrown);
     }
-    return this.#invoke(input, config as InvokeConfig & { context?: Context });
+    return inRunOf(config, () => this.#invoke(input, config as InvokeConfig & { context?: Context }));
   }
 
   async #invoke(input: GraphInput<S, Input>, config: InvokeConfig & { context?: Context }): Promise<Result<S, Output>> {
@@ -281,8 +281,10 @@ export class CompiledGraph<
     format: StreamFormat,
   ): AsyncGenerator<unknown, void> {
     const handle = this.#hasCheckpointer
-      ? await this.start(input, config, requiredEventKinds(format), { output: false, earlyUpdates: true })
-      : await this.#startEphemeral(input, config);
+      ? await inRunOf(config, () =>
+          this.start(input, config, requiredEventKinds(format), { output: false, earlyUpdates: true }),
+        )
+      : await inRunOf(config, () => this.#startEphemeral(input, config));
     handle.end.catch(() => undefined);
     let unreportedGap = yield* toStreamChunks(format, this.plan, handle, this.#ports.clock);
     let end = await handle.end;

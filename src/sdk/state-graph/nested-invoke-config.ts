@@ -59,6 +59,12 @@ function isOwnCall(attempt: TaskAttempt, plan: Plan): boolean {
   return asyncContext()?.isAwaited?.(attempt.functionEnd) === true;
 }
 
+/** Gives an independent run the residency rule and owner of the run whose `ctx` was spread into `config`, also behind a shared queue. */
+export function inRunOf<T>(config: object, start: () => T): T {
+  const attempt = ((config as Partial<NodeContext>)[originalContext] as TaskContext | undefined)?.taskAttempt;
+  return attempt ? attempt.inRun(start) : start();
+}
+
 /** Returns a rejection if `parent` came from the async context and was cut off. The engine itself refuses calls that pass `ctx`. */
 export function refuseIfCutOff(parent: NodeContext, config: object, graph: string): Promise<never> | undefined {
   if (originalContext in config || !(parent as TaskContext).isCutOff) return undefined;

@@ -43,6 +43,9 @@ const calls: Record<string, (ctx: NodeRunContext) => Job> = {
   task: (ctx) => () => ctx.task("describe", describeRun),
   subgraph: (ctx) => () => inner.invoke({}, ctx),
   child: (ctx) => () => ctx.runChild(inner, {}),
+  "run with a copy of ctx": (ctx) => () => inner.invoke({}, { ...ctx, threadId: "own" }),
+  "stream with a copy of ctx": (ctx) => async () =>
+    (await inner.stream({}, { ...ctx, threadId: "own", streamMode: "values" }).next()).value,
   "bound job": () => AsyncLocalStorage.bind(() => getConfig().task("describe", describeRun)),
 };
 
