@@ -166,9 +166,11 @@ export class ChildCalls {
         ? this.#nextKey("start", call.graph, call.input, context ? stringifyTagged(context, "context") : "")
         : hashJson([this.#taskKey, call.graph, id], 24);
     if (id === undefined && !isFirstOfItsContent(firstKey)) replayOf(this.#attempt).onEqualChild(call.graph);
-    const { turn } = this.#attempt.timing;
-    const { lastOccurrence } = this.#attempt.failures;
-    const lateTurn = scope.isStrict ? undefined : replayOf(this.#attempt).lateTurn;
+    const { lastOccurrence, currentOccurrence = "" } = this.#attempt.failures;
+    // A failure and its retry's success start turns of the same name.
+    const withOutcome = (name?: string) => (name === undefined || name === pauseTurn ? name : name + currentOccurrence);
+    const turn = withOutcome(this.#attempt.timing.turn);
+    const lateTurn = scope.isStrict ? undefined : withOutcome(replayOf(this.#attempt).lateTurn);
     const site = this.#siteOf(call.graph, lateTurn ?? lastOccurrence);
     // Without an async context, the call may come from inside a durable call, which a replay skips.
     const mustRepeat = id === undefined && this.#attempt.runningChildren === 0;

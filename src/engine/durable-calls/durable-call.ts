@@ -42,6 +42,8 @@ const maxCallsPerTask = 10_000;
 export class CallResults {
   /** The calls that this process has started after a failure. One may still be running when a retry reaches its position. */
   startedAfterFailure: Map<string, EarlierCall> | undefined;
+  /** The latest attempt of each call that has no result yet. Its branches may continue even after it has failed. */
+  unfinished: Map<string, TaskAttempt> | undefined;
   readonly #stored: ReadonlyMap<string, TaskWrites>;
   #recent: Map<string, () => StoredCall> | undefined;
   #signatures: Map<string, StoredSignatures> | undefined;
@@ -249,7 +251,7 @@ class DurableCall {
 
   async #execute(work: () => unknown): Promise<unknown> {
     const { scope, location, results } = this.#options;
-    const { name, signature, signatureReady, after, policies } = this.#callOptions;
+    const { name, signature, signatureReady, signatureSaved, after, policies, onStart } = this.#callOptions;
     const parent = this.#parent;
     const { resumedCount } = parent;
     let lastAttempt: TaskAttempt | undefined;
@@ -269,8 +271,12 @@ class DurableCall {
           await lastAttempt.abandon();
           if (lastAttempt.restartsSubgraphs) await this.#countFailure();
         }
+        onStart?.();
         const attempt = this.#startAttempt(retryAttempt);
+        if (signatureSaved) attempt.failures.waitBeforeNextCall(signatureSaved);
         lastAttempt = attempt;
+        const replaced = this.#replaceEarlierAttempt(attempt);
+        if (replaced?.children) await replaced.abandon();
         attempt.timeout = timeout;
         attempt.canBeRetried ||= Boolean(policies.retry?.length);
         try {
@@ -281,16 +287,30 @@ class DurableCall {
         }
       },
     );
-    if (signatureReady) await signatureReady;
+    if (signatureReady || signatureSaved) await Promise.all([signatureReady, signatureSaved]);
     scope.cancellation.throwIfStopped();
+    if (lastAttempt?.isAbandoned) throw attemptEndedError();
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
+    results.unfinished?.delete(this.#id);
     if (first) return first.result;
     const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
     if (scope.journal.persists) await this.#save(call);
     else results.remember(this.#id, call);
     this.#emitUpdate(result, false);
     return result;
+  }
+
+  /** Returns the attempt that has to give way, if both a failed caller and its retry have started this call. */
+  #replaceEarlierAttempt(attempt: TaskAttempt): TaskAttempt | undefined {
+    const { results } = this.#options;
+    results.unfinished ??= new Map();
+    const other = results.unfinished.get(this.#id);
+    const replaced =
+      other && other.parent !== this.#parent ? [attempt, other].find((each) => each.hasOutlivedCaller) : undefined;
+    if (replaced) replaced.isReplaced = true;
+    if (replaced !== attempt) results.unfinished.set(this.#id, attempt);
+    return replaced;
   }
 
   async #save(call: StoredCall): Promise<void> {
@@ -323,7 +343,7 @@ class DurableCall {
         path: task.path,
         ...(task.index === undefined ? {} : { index: task.index }),
       },
-      within: { node: task.node.name, slot: this.#index, attempt: parent },
+      within: { node: task.node.name, slot: this.#index, attempt: parent, args: this.#args },
       hasId: this.#callOptions.id !== undefined || parent.options.hasId === true,
       retryAttempt,
       trace,

@@ -18,6 +18,7 @@ import { originalError } from "./stored-error.ts";
 export interface CatchingAttempt {
   readonly signal: AbortSignal;
   readonly isAbandoned: boolean;
+  readonly hasOutlivedCaller: boolean;
   readonly failures: FailureLog;
 }
 
@@ -49,6 +50,11 @@ export class FailureLog {
   /** Resolves once the writes that `persist` started are stored. */
   get persisting(): Promise<unknown> | undefined {
     return this.#persisting;
+  }
+
+  /** Whether a call has failed since the attempt last made one. */
+  get hasUnhandled(): boolean {
+    return this.#handled < this.#failures.length;
   }
 
   hasOccurred(occurrence: string): boolean {
@@ -103,7 +109,7 @@ export class FailureLog {
   /** Stores the failures so far. The attempt's next call, subgraph or interrupt must wait for the result. */
   persist(): Promise<unknown> | undefined {
     void this.persistOrder();
-    if (this.#handled < this.#failures.length) {
+    if (this.hasUnhandled) {
       const unstored = this.#failures.slice(this.#handled).filter(({ wasStored }) => !wasStored);
       this.#handled = this.#failures.length;
       this.waitBeforeNextCall(Promise.all(unstored.map(({ store }) => store(true))));
@@ -121,7 +127,7 @@ export class FailureLog {
     this.#closed = true;
     this.#failures = [];
     this.#persisting = undefined;
-    if (failures.length === 0) return;
+    if (failures.length === 0 && !persisting) return;
     const causes = collectCauses(thrown);
     const retried = failures.filter((failure, index) =>
       index < this.#handled ? causes.has(failure.thrown) : failure.wasStored,
@@ -205,7 +211,7 @@ export class FailureReplay {
   /** Records a failure, unless it was caused by cancellation of the enclosing attempt. */
   record(thrown: unknown): void {
     const { catcher, scope } = this.#options;
-    if (!scope.cancellation.stopped && !catcher.isAbandoned && !catcher.signal.aborted)
+    if (!scope.cancellation.stopped && !catcher.isAbandoned && !catcher.hasOutlivedCaller && !catcher.signal.aborted)
       this.#addToLog(thrown, scope.ports.ids.next(), false);
   }
 

@@ -180,6 +180,8 @@ export interface SubgraphCall {
   readonly fresh: boolean;
   readonly trace: TraceContext | undefined;
   /** Records the subgraph's failure, or replays one that the calling task caught earlier. */
+  /** See `CallIdentity.onStart`. */
+  readonly onStart?: (() => void) | undefined;
   readonly failureReplay: {
     readonly ready: Promise<unknown> | undefined;
     replay(): Promise<{ readonly thrown: unknown }> | undefined;

@@ -22,8 +22,8 @@ import type { PausePoint } from "./caches/skipped-tasks.ts";
 import { CallIdentifier, type Identity } from "./call-identifier.ts";
 import type { Starting } from "./call-matcher.ts";
 import { CallSite, traceAwaiters } from "./call-site.ts";
+import { DelayedStartCheck } from "./delayed-start-check.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
-import { checkUnstoredResult, rememberUnstoredResult, watchArguments } from "./mutation-checks.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
@@ -31,7 +31,9 @@ import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 import { CallCode } from "./retries/calls-after-failures.ts";
 import { RestartedCalls } from "./retries/restarted-calls.ts";
+import { RestartedKeyCheck } from "./retries/restarted-key-check.ts";
 import { describeTaskAfterFailure } from "./retries/tasks-after-failures.ts";
+import { checkUnstoredResult, rememberUnstoredResult } from "./retries/unstored-result-check.ts";
 import { hasFixedSlot, mayRestartUnstored, UnstoredSubgraphCheck } from "./retries/unstored-subgraph-check.ts";
 import { describeFailureBefore } from "./retries/waits-after-failures.ts";
 
@@ -53,6 +55,12 @@ interface PendingCall<T> {
   taskId?: string;
   point?: PausePoint | undefined;
   isFulfilled?: boolean;
+  /** Resolves once `CodePath.branch` is known. */
+  branchKnown?: Promise<void>;
+  /** Whether this is a task or subgraph that may still have to run. */
+  isUnstarted: boolean;
+  /** Set if it has not started at once. */
+  checkStart?: () => void;
   /** The number of results that had been delivered when code last began to wait for `result`. */
   awaitedAt?: number;
   /** What has to happen once the call has started. */
@@ -78,10 +86,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
   readonly #divergence: DivergenceCheck;
+  readonly #delayedStarts: DelayedStartCheck;
   readonly #pauseHandlers: PauseHandlers;
   /** Present in a stored subgraph. */
   readonly #restarted: RestartedCalls | undefined;
   readonly #unstored: UnstoredSubgraphCheck | undefined;
+  /** Present in any subgraph. */
+  readonly #keys: RestartedKeyCheck | undefined;
   /** The signal waits that received a signal after they had lost a race. */
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   /** The turns that the results of calls with `CallCode.isOnStoredPath` have started. */
@@ -96,12 +107,15 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.outer = attempt.outer && replayOf(attempt.outer);
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
+    this.#delayedStarts = new DelayedStartCheck(this.#problems);
     this.#pauseHandlers = new PauseHandlers(attempt);
     this.#questions = new QuestionCheck(attempt, this.#problems, this.outer ? this.outer.#questions : undefined);
     this.#divergence = new DivergenceCheck(attempt, this.#problems, this.outer ? this.outer.#divergence : undefined);
     if (mayRestartUnstored(attempt)) this.#unstored = new UnstoredSubgraphCheck(attempt, this.#problems);
     if (attempt.root.outer && attempt.options.scope.journal.persists)
       this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
+    if (attempt.root.outer)
+      this.#keys = new RestartedKeyCheck(attempt, this.#problems, attempt.parent && this.outer!.#keys);
     this.sequencer = new ResultSequencer(attempt, this.#restarted, {
       onTurn: (turn) => {
         this.#identifier.late.onTurn(turn);
@@ -109,6 +123,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         this.ending.onProgress();
       },
       onIdle: () => this.ending.onIdle(),
+      isRunning: () => !this.ending.hasFinished && !this.ending.isInterrupted,
     });
     this.#identifier = new CallIdentifier(attempt, this.#problems, {
       atTurnEnd: (step) => this.sequencer.atTurnEnd(step),
@@ -161,6 +176,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       call,
       result,
       onStarted: [],
+      isUnstarted: call.kind !== "wait",
       history: call.kind === "task" ? this.#divergence.describe(call) : undefined,
       signature:
         call.kind === "wait" ? { ...this.#describeWait(call), ...this.#divergence.describeSite(call) } : undefined,
@@ -169,9 +185,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#pauseHandlers.onCall(call);
     this.#checkContext(call);
     this.#unstored?.onCall(call, this.sequencer.hadRivals || this.#identifier.late.isPastQuestion);
-    if (call.code?.path?.branch && call.id === undefined) this.#checkBranch(result, call.code.path, call.code.trace);
+    if (call.code?.path?.branch && call.id === undefined) this.#checkBranch(pending, call.code.path, call.code.trace);
     try {
       if (call.kind === "wait" && this.#attempt.options.scope.waits) this.#onKeyOrAnswer(call.id !== undefined);
+      this.#keys?.onCall();
       const startAs = (identity: Identity) => {
         this.#restarted?.onCall(call, identity);
         pending.point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
@@ -180,6 +197,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         return mayFollowCaughtQuestion ? this.#startUnlessCaught(run) : run();
       };
       this.#identifier.identify(call, startAs, (taskId) => this.#reuse(pending, taskId))?.catch(result.reject);
+      if (pending.isUnstarted) pending.checkStart = this.#delayedStarts.watch(call);
     } catch (thrown) {
       result.reject(thrown);
     }
@@ -230,6 +248,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       this.#problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
   }
 
+  checkKey(): void {
+    this.#keys?.onKeyRead();
+  }
+
   onPositionUsed(inner: TaskAttempt): void {
     this.#onKeyOrAnswer(hasFixedSlot(inner));
   }
@@ -260,6 +282,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       return this.ending.pause(interrupt).then((thrown) => {
         // A call that has failed since may not have been caught. Without strict it gets another try, as in release 0.3.
         if (this.#problems.isStrict) void keepFailures();
+        this.#identifier.storeCalls();
         this.#reportOutlastedWait(false);
         return { thrown: this.#problems.error ?? thrown };
       });
@@ -267,6 +290,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#reportOutlastedWait("value" in outcome);
     if ("value" in outcome) this.#checkReturn();
     else if (this.#keepsSubgraphs(outcome.thrown)) markKeepsSubgraphs(outcome.thrown);
+    if ("thrown" in outcome) {
+      this.sequencer.onFailed();
+      this.#identifier.storeCalls();
+    }
     this.#restarted?.onFinished();
     const { error } = this.#problems;
     const final = error ? { thrown: error } : outcome;
@@ -299,12 +326,15 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   }
 
   /** Sets `CodePath.branch` once the code that awaits the call is known, and before the call is stored. */
-  #checkBranch<T>(result: ObservedPromise<T>, path: CodePath, trace: Error): void {
+  #checkBranch<T>(pending: PendingCall<T>, path: CodePath, trace: Error): void {
     const attempt = this.#attempt;
     const { promise, resolve } = Promise.withResolvers<void>();
-    attempt.failures.waitBeforeNextCall(promise);
+    // Any other call is stored before it starts.
+    if (pending.call.kind === "task" && !this.sequencer.isHandlingFailure && !this.sequencer.hasFailed)
+      pending.branchKnown = promise;
+    else attempt.failures.waitBeforeNextCall(promise);
     this.sequencer.atTurnEnd(() =>
-      traceAwaiters(result.traceableResolve, attempt.functionEnd, (awaiters) => {
+      traceAwaiters(pending.result.traceableResolve, attempt.functionEnd, (awaiters) => {
         path.branch = awaiters.findBranchOf(trace);
         resolve();
       }),
@@ -327,7 +357,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #onCall(): void {
     this.#attempt.timing.onCall();
     this.ending.onProgress();
-    this.sequencer.wake();
+    this.sequencer.onCall();
   }
 
   /**
@@ -379,7 +409,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       });
     pending.work = attempt.trackChild(start(this.#withChecks(pending, identity, checked || undefined)));
     const { persists } = attempt.options.scope.journal;
-    if (isNewTask && persists && attempt.failures.persisting) watchArguments(call, this.#problems);
     pending.work.then(
       (value) => {
         if (isNewTask && !persists && attempt.canBeRetried) rememberUnstoredResult(value);
@@ -387,6 +416,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         deliver(false, () => {
           if (call.kind === "subgraph")
             this.#divergence.onSubgraphOutput(key, value, attempt.resumedCount > resumedCount);
+          this.#keys?.onResult(call, identity.slot, value);
           if (isLate) this.#pauseHandlers.onLateResult(call);
           if (call.name === signalWait.name && value !== undefined && result.hasLostRace)
             this.#signalledLosers.push(result);
@@ -417,13 +447,22 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   }
 
   /** Adds what a later replay checks to a task's signature, and checks the stored task against it. */
-  #withChecks<T>({ call, history }: PendingCall<T>, identity: Identity, cache: CallSignature | undefined): Identity {
-    if (!history) return identity;
+  #withChecks<T>(pending: PendingCall<T>, identity: Identity, cache: CallSignature | undefined): Identity {
+    const { call, history } = pending;
+    const onStart = () => {
+      const { checkStart } = pending;
+      Object.assign(pending, { isUnstarted: false, checkStart: undefined });
+      checkStart?.();
+    };
+    if (!history) return { ...identity, onStart };
     return {
       ...identity,
       ...describeTaskAfterFailure(call, identity, this.#problems),
       signature: { ...identity.signature, ...cache, ...history },
+      signatureReady: pending.branchKnown,
+      onStart,
       verify: (stored) => {
+        pending.isUnstarted = false;
         identity.verify?.(stored);
         checkUnstoredResult(call, stored.result, this.#problems);
         if (stored.name === call.name) this.#divergence.check(call, identity.slot, history, stored);

@@ -17,7 +17,7 @@ import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts"
 import { CallSite } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
-import { DisplacedTasks, type FailedBranches } from "./retries/displaced-tasks.ts";
+import { DisplacedCalls, type FailedBranches } from "./retries/displaced-calls.ts";
 import { SubgraphsAfterFailures } from "./retries/subgraphs-after-failures.ts";
 import { skipWaitsAfterFailures } from "./retries/waits-after-failures.ts";
 
@@ -38,7 +38,7 @@ export class CallIdentifier {
   readonly borrowed: BorrowedPositions;
   readonly #matchers: Partial<Record<CallKind, CallMatcher>> = {};
   readonly #tasksBeforeFailure: Set<string> = new Set();
-  #displaced: DisplacedTasks | undefined;
+  readonly #displaced: Partial<Record<CallKind, DisplacedCalls>> = {};
   #subgraphs: SubgraphsAfterFailures | undefined;
   #callsThroughOuterContext = 0;
 
@@ -46,7 +46,7 @@ export class CallIdentifier {
     this.#attempt = attempt;
     this.#problems = problems;
     this.#host = host;
-    this.late = new LateCalls(attempt, problems, host.atTurnEnd);
+    this.late = new LateCalls(attempt, problems, host);
     this.caches = new TaskCaches(attempt, problems, host.atTurnEnd);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
   }
@@ -67,13 +67,14 @@ export class CallIdentifier {
     const late = this.late.find(call) ?? this.#addIfLate(call);
     if (late instanceof Promise) return late.then(startAt);
     if (late !== undefined) return startAt(late);
-    const displaced = this.#findDisplaced(call);
-    if (displaced !== undefined) return startAt(displaced);
+    const displaced = this.#displacedFor(call)?.align(call);
+    if (displaced !== undefined) return startAt(this.#slotAt(call, displaced));
     if (call.kind === "task" && !this.late.isPastQuestion && this.caches.align(call, reuse)) return undefined;
-    const startAtPosition = (matched?: CallSignature, reserved?: number) =>
+    const startAtPosition = (matched?: CallSignature, reserved?: number, signatureSaved?: Promise<unknown>) =>
       start({
         ...(reserved === undefined ? this.#takePosition(call) : { owner: this.#attempt, slot: reserved }),
         signature: { ...signature, ...matched },
+        signatureSaved,
         verify: (stored) => this.#verify(call, { ...signature, ...matched }, stored),
       });
     this.#checkLegacyTasks(call);
@@ -81,15 +82,20 @@ export class CallIdentifier {
     return matcher ? matcher.admit(call, startAtPosition) : startAtPosition();
   }
 
-  /** See `DisplacedTasks.passedEqualTasks`. */
+  /** See `DisplacedCalls.passedEqualCalls`. */
   get passedEqualTasks(): readonly string[] {
-    return this.#displaced?.passedEqualTasks ?? [];
+    return this.#displaced.task?.passedEqualCalls ?? [];
+  }
+
+  /** Call this when the function has failed or paused. */
+  storeCalls(): void {
+    for (const displaced of Object.values(this.#displaced)) displaced.store(this.#attempt.failures.persisting);
   }
 
   identifyQuestion(call: Call): Identity {
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return fixed;
-    const slot = this.late.findQuestion(call) ?? this.#addIfLate(call);
+    const slot = this.late.findQuestion(call) ?? this.#addIfLate(call) ?? this.#displacedFor(call)?.align(call);
     return slot === undefined ? this.#takePosition(call) : { owner: this.#attempt, slot };
   }
 
@@ -126,19 +132,26 @@ export class CallIdentifier {
     if (!this.late.isPastQuestion || !options.scope.journal.persists) return undefined;
     // Plain I/O may have delayed a call that an earlier execution made before the question.
     if (timing.hasPlainIo && this.#matcherFor(call)?.isStoredAhead(call)) return undefined;
+    const displaced = this.#displacedFor(call)?.takeEqual(call);
+    if (displaced !== undefined) return this.#slotAt(call, displaced);
     // A label would give a subgraph with `checkpointer: true` a new, empty state.
     const position = call.sharesState ? this.#takePosition(call).slot : this.borrowed.takeLegacyPosition(call);
     return this.late.add(call, position as number | undefined);
   }
 
-  #findDisplaced(call: Call): number | undefined {
-    if (call.kind !== "task" || this.#attempt.timing.hasPlainIo) return undefined;
+  #displacedFor({ kind, name, sharesState }: Call): DisplacedCalls | undefined {
+    if (sharesState || this.#attempt.timing.hasPlainIo) return undefined;
     const { branches } = this.#host;
-    if (!this.#displaced && !branches.hasRetriedBranch && !branches.isHandlingFailure)
-      this.#tasksBeforeFailure.add(call.name);
-    if (!branches.hasRetriedBranch && !branches.isHandlingFailure) return undefined;
-    this.#displaced ??= new DisplacedTasks(this.#attempt, this.#problems, branches, this.#tasksBeforeFailure);
-    return this.#displaced.align(call);
+    if (branches.isPastFailedBranch)
+      this.#displaced[kind] ??= new DisplacedCalls(
+        this.#attempt,
+        kind,
+        this.#problems,
+        branches,
+        this.#tasksBeforeFailure,
+      );
+    else if (kind === "task") this.#tasksBeforeFailure.add(name);
+    return this.#displaced[kind];
   }
 
   #takePosition(call: Call): Identity {
@@ -147,12 +160,14 @@ export class CallIdentifier {
       this.borrowed.onOwnWait(call);
     }
     this.borrowed.nextPosition(call.kind);
-    const owner = this.#attempt;
-    const position = owner.takePosition(call);
+    return { owner: this.#attempt, slot: this.#slotAt(call, this.#attempt.takePosition(call)) };
+  }
+
+  #slotAt(call: Call, position: number): Slot {
     // The state of a subgraph with `checkpointer: true` belongs to its position.
-    if (call.kind !== "subgraph" || !call.code || call.sharesState) return { owner, slot: position };
-    this.#subgraphs ??= new SubgraphsAfterFailures(owner, this.#problems);
-    return { owner, slot: this.#subgraphs.slotFor(call, position) };
+    if (call.kind !== "subgraph" || !call.code || call.sharesState) return position;
+    this.#subgraphs ??= new SubgraphsAfterFailures(this.#attempt, this.#problems);
+    return this.#subgraphs.slotFor(call, position);
   }
 
   #checkLegacyTasks(call: Call): void {

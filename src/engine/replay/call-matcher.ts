@@ -15,7 +15,7 @@ import {
   type StoredSignatures,
   startedSuffix,
 } from "../durable-calls/call-signature.ts";
-import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
+import { asyncContext, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import type { DurableCalls, TaskAttempt } from "../tasks/task-attempt.ts";
 import { CallSite, isSequential } from "./call-site.ts";
 import type { Call as CallRequest, ReplayProblems } from "./replay-problems.ts";
@@ -35,7 +35,7 @@ interface CallSequence {
 export type Starting = Promise<unknown> | undefined;
 
 /** Starts a call at a reserved position, or else at the next one. */
-type Start = (signature: CallSignature, reserved?: number) => Starting;
+type Start = (signature: CallSignature, reserved?: number, signatureSaved?: Promise<unknown>) => Starting;
 
 export interface MatcherHost {
   /** Whether several branches have continued after their children, while others still wait. */
@@ -148,9 +148,12 @@ export class CallMatcher {
     if (timing.hasPlainIo || this.#attempt.positions.subgraph > 0) this.#signUnfinishedTasks();
     if (kind === "subgraph" && isNew && (signature.key || !call.key)) this.#save(started);
     // A task in sequential code starts at once, because it may read variables that its caller is about to change.
-    if (this.#unsaved.length > 0 && !(kind === "task" && trace && (this.#attempt.isExecuting || isSequential(trace))))
-      this.#awaitSaved();
-    const result = start(signature, reserved);
+    const needsWrite =
+      this.#unsaved.length > 0 && !(kind === "task" && trace && (this.#attempt.isExecuting || isSequential(trace)));
+    // So does one that cannot read its own key, because `ctx` has that of the node.
+    const waits = needsWrite && (kind !== "task" || asyncContext() || this.#attempt.options.hasId);
+    if (waits) this.#awaitSaved();
+    const result = start(signature, reserved, needsWrite ? this.#saving : undefined);
     // The result is withheld at a pause, so the pause is read from the subgraph's own promise.
     if (kind === "subgraph" && timing.hasPlainIo && !expected?.isUnfinished)
       this.#attempt.children?.at(-1)?.catch((thrown: unknown) => {

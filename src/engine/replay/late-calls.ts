@@ -17,6 +17,7 @@ import type { CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { type CallOrigin, CallOrigins } from "./call-origins.ts";
 import type { Call, CallName, ReplayProblems } from "./replay-problems.ts";
+import type { FailedBranches } from "./retries/displaced-calls.ts";
 import { StoredList } from "./stored-list.ts";
 
 export interface LateCall extends CallName {
@@ -27,6 +28,8 @@ export interface LateCall extends CallName {
   readonly turn: string | undefined;
   /** How many positions of its kind were taken before the call. An equal call that arrives before those is not its repeat. */
   readonly position: number;
+  /** How many calls preceded it in its turn. This replaces `position` once a retry has left calls out. */
+  readonly indexInTurn?: number;
   /** For a question: a hash of the outcomes of the questions before it. */
   readonly trail?: string;
   /** Set if the function waited for the call before it passed the interrupt on, so a `catch` or `finally` may have made it. */
@@ -37,6 +40,10 @@ export interface LateCall extends CallName {
   readonly isQueued?: true;
   /** Present for tasks and subgraphs. */
   readonly origin?: CallOrigin;
+  /** The failure that led to the call. See `CallFailure.occurrence`. */
+  readonly occurrence?: string;
+  /** See `ResultOrder.retriedCount`. */
+  readonly retriedCount?: number;
   /** Set if a new sleep has replaced this one. */
   readonly isReplaced?: true;
 }
@@ -50,6 +57,11 @@ interface UndecidedCall {
   readonly decided: PromiseWithResolvers<Slot>;
 }
 
+interface Turns {
+  atTurnEnd(step: () => void): void;
+  readonly branches: FailedBranches;
+}
+
 /** The turn in which paused calls throw their interrupts. */
 export const pauseTurn = "pause";
 
@@ -58,7 +70,7 @@ export class LateCalls {
   questionCount = 0;
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
-  readonly #atTurnEnd: (step: () => void) => void;
+  readonly #turns: Turns;
   /** A later item replaces an earlier one with the same slot. */
   readonly #stored: StoredList<LateCall>;
   /** The late calls of earlier executions, by name. */
@@ -80,15 +92,16 @@ export class LateCalls {
   #unstored: LateCall[] = [];
   #undecided: UndecidedCall[] = [];
   #trail = "";
+  #callsInTurn = 0;
   /** The turn of the latest unanswered question. */
   #questionTurn: string | undefined;
   /** Whether equal sleeps have been restarted. Branches may then wake in a new order, so a call with new arguments is a new call. */
   #hasReplacedSleep: boolean;
 
-  constructor(attempt: TaskAttempt, problems: ReplayProblems, atTurnEnd: (step: () => void) => void) {
+  constructor(attempt: TaskAttempt, problems: ReplayProblems, turns: Turns) {
     this.#attempt = attempt;
     this.#problems = problems;
-    this.#atTurnEnd = atTurnEnd;
+    this.#turns = turns;
     this.#origins = new CallOrigins(attempt);
     this.#stored = StoredList.open(attempt, "late");
     this.#labelPrefix = `late-${this.#stored.items.length}`;
@@ -115,6 +128,7 @@ export class LateCalls {
 
   /** Call this synchronously for every call that has no `id`. */
   onCall(call: Call): void {
+    this.#callsInTurn++;
     const mayBeLate = this.isPastQuestion || this.#earlier.has(nameKey(call));
     if (!this.isPastQuestion && call.kind !== "wait") this.#namesBeforeQuestion.add(call.name);
     this.#origins.onCall(call, mayBeLate && call.kind !== "wait");
@@ -146,7 +160,7 @@ export class LateCalls {
     };
     if (this.#attempt.timing.turn === plainIoTurn && !candidates.some((late) => late.content === content))
       return undefined;
-    if (this.#undecided.push(undecided) === 1) this.#atTurnEnd(() => this.#decide());
+    if (this.#undecided.push(undecided) === 1) this.#turns.atTurnEnd(() => this.#decide());
     return undecided.decided.promise;
   }
 
@@ -156,15 +170,20 @@ export class LateCalls {
     if (candidates.length === 0) return undefined;
     // After the same questions and answers, the execution has repeated itself, even if the question has a new timestamp.
     const repeated =
-      candidates.find((late) => late.trail === this.#trail && this.#isInTurn(late) && late.turn !== plainIoTurn) ??
-      this.#findEqual(call, contentOf(this.#attempt, call));
+      candidates.find(
+        (late) =>
+          late.trail === this.#trail &&
+          this.#isInTurn(late) &&
+          !this.#followsRetriedFailure(late) &&
+          late.turn !== plainIoTurn,
+      ) ?? this.#findEqual(call, contentOf(this.#attempt, call));
     return repeated && this.#claim(repeated);
   }
 
   /** Adds a late call, which gets a label unless it keeps the position at which an earlier release stored it. */
   add(call: Call, position?: number, positionsTaken: number = this.#attempt.positions[call.kind]): Slot {
     const { kind, name } = call;
-    const { timing } = this.#attempt;
+    const { timing, failures } = this.#attempt;
     const content = contentOf(this.#attempt, call);
     const slot = position ?? `${this.#labelPrefix}-${this.#made.size}-${content.slice(0, 8)}`;
     const origin = this.#origins.originOf(call);
@@ -175,7 +194,10 @@ export class LateCalls {
       content,
       turn: timing.turn,
       position: position ?? positionsTaken,
+      retriedCount: this.#turns.branches.retriedCount,
+      indexInTurn: this.#callsInTurn - 1,
       ...(origin && { origin }),
+      ...(failures.currentOccurrence && { occurrence: failures.currentOccurrence }),
       ...(timing.turn === pauseTurn && this.#namesBeforeQuestion.has(name) && { isQueued: true as const }),
       ...(this.questionCount > 1 && { followsSeveralQuestions: true as const }),
     };
@@ -211,6 +233,7 @@ export class LateCalls {
   }
 
   onTurn(turn: string): void {
+    this.#callsInTurn = 0;
     if (this.#earlier.size > 0) this.#passedTurns.add(turn);
   }
 
@@ -225,10 +248,18 @@ export class LateCalls {
 
   #candidatesFor({ kind, name, args }: Call): readonly LateCall[] {
     const earlier = this.#earlier.size > 0 && this.#earlier.get(nameKey({ kind, name }));
-    const { positions, timing } = this.#attempt;
-    // After plain I/O, a call may overtake those that preceded it, and only its arguments identify it.
-    const mayOvertake = timing.hasPlainIo && args.length > 0;
-    return earlier ? earlier.filter(({ position }) => mayOvertake || position <= positions[kind]) : [];
+    const { timing } = this.#attempt;
+    const { hasRetriedBranch } = this.#turns.branches;
+    // After plain I/O, a call may overtake those that preceded it, and a retry may leave them out. Only its arguments then identify it.
+    const mayOvertake = (timing.hasPlainIo || (hasRetriedBranch && kind !== "wait")) && args.length > 0;
+    return earlier ? earlier.filter((late) => mayOvertake || this.#isDue(late)) : [];
+  }
+
+  /** Whether the calls that preceded this one have been made. */
+  #isDue(late: LateCall): boolean {
+    if (late.position <= this.#attempt.positions[late.kind]) return true;
+    if (!this.#turns.branches.hasRetriedBranch) return false;
+    return this.#isInTurn(late) ? (late.indexInTurn ?? 0) < this.#callsInTurn : this.#followsRetriedFailure(late);
   }
 
   /** Throws if this execution has more equal calls than the earlier ones had, so that any of them could be the new one. */
@@ -251,8 +282,18 @@ export class LateCalls {
     // A call in a `finally` block moves to a later turn once the question is answered.
     const moved =
       unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#hasPassed(late)) ??
-      unclaimed.find((late) => this.#followsSkippedCatch(call, late));
+      unclaimed.find((late) => this.#followsSkippedCatch(call, late)) ??
+      unclaimed.find(
+        (late) =>
+          call.args.length > 0 &&
+          call.kind !== "wait" &&
+          (this.#turns.branches.hasRetriedBranch || this.#followsRetriedFailure(late)),
+      );
     if (moved && call.args.length === 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
+    if (moved && call.args.length === 0 && this.#followsRetriedFailure(moved)) {
+      if (this.#attempt.failures.currentOccurrence) return undefined;
+      this.#problems.failOrWarn("replay-after-failure", call);
+    }
     return moved && call.kind !== "wait" && !hasPlainIo ? this.#chooseBranch(call, moved, equal) : moved;
   }
 
@@ -287,7 +328,7 @@ export class LateCalls {
   #isOtherCall(call: Call, late: LateCall): boolean {
     const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
     // Branches may reach one memoized or queued call from different places, so a sibling's call must also differ in its function.
-    return site === "other" && (hasOtherSource || late.isUnwinding === true);
+    return site === "other" && (hasOtherSource || late.isUnwinding === true || this.#followsRetriedFailure(late));
   }
 
   /** A `finally` block repeats its call after the answer. A `catch` block does not, so an equal call may only share its name. */
@@ -306,9 +347,11 @@ export class LateCalls {
 
   /** Whether a call with other arguments, such as a new timestamp, may repeat the earlier one. */
   #mayBeChangedTo(call: Call, late: LateCall): boolean {
-    return (
-      !this.#claimed.has(late) && this.#isInTurn(late) && this.#origins.compare(call, late.origin).site !== "other"
-    );
+    if (this.#claimed.has(late) || !this.#isInTurn(late) || this.#followsRetriedFailure(late)) return false;
+    // A retried call holds a limiter's slot for longer, so another job may now start in this turn.
+    const mayBeOtherJob = call.kind !== "wait" && (late.retriedCount ?? 0) !== this.#turns.branches.retriedCount;
+    const isDue = this.#attempt.timing.hasPlainIo || this.#isDue(late);
+    return isDue && !mayBeOtherJob && this.#origins.compare(call, late.origin).site !== "other";
   }
 
   #decide(): void {
@@ -383,14 +426,19 @@ export class LateCalls {
     return turn === undefined || turn === this.#attempt.timing.turn;
   }
 
+  /** Such a call may have come from a `catch` block that this execution leaves out. */
+  #followsRetriedFailure({ occurrence }: LateCall): boolean {
+    return occurrence !== undefined && !this.#attempt.failures.hasOccurred(occurrence);
+  }
+
   #hasPassed({ turn = "" }: LateCall): boolean {
     return this.#passedTurns.has(turn);
   }
 
   /** A `finally` block follows the calls of its `catch` block, which an answered question no longer enters. */
   #followsSkippedCatch(call: Call, late: LateCall): boolean {
-    if (!(late.isUnwinding || late.followsSeveralQuestions) || this.#origins.compare(call, late.origin).site !== "same")
-      return false;
+    const mayFollow = late.isUnwinding || late.followsSeveralQuestions || this.#followsRetriedFailure(late);
+    if (!mayFollow || this.#origins.compare(call, late.origin).site !== "same") return false;
     const byTurn = new Map([...this.#earlier.values()].flat().map((each) => [`${each.kind}:${each.slot}`, each]));
     const preceding = ({ turn = "" }: LateCall) => byTurn.get(turn);
     for (let before = preceding(late); before && !this.#claimed.has(before); before = preceding(before))
@@ -409,7 +457,7 @@ export class LateCalls {
     if (this.#unstored.push(late) > 1) return;
     const written = Promise.withResolvers<void>();
     this.#attempt.failures.waitBeforeNextCall(written.promise);
-    this.#atTurnEnd(() => {
+    this.#turns.atTurnEnd(() => {
       const { isAbandoned, options } = this.#attempt;
       const calls = this.#unstored.splice(0);
       written.resolve(isAbandoned || options.scope.cancellation.stopped ? undefined : this.#stored.append(calls));

@@ -13,7 +13,7 @@ export interface Call extends CallRequest<TaskAttempt> {
 }
 
 export type CallName = Pick<Call, "kind" | "name">;
-type NamedCall = CallName | { readonly kind: "child"; readonly name: string };
+export type NamedCall = CallName | { readonly kind: "child" | "node"; readonly name: string };
 
 const bothFixes = "Give each call an id, or put each fetch, timer or other plain I/O in a task.";
 const questionFixes = "Give each call an id, or put each branch's question in a task.";
@@ -31,6 +31,8 @@ export type ReplayProblem =
   | "replay-subgraph-unstored"
   | "replay-result-mutated"
   | "replay-arguments-mutated"
+  | "replay-closure-delayed"
+  | "replay-key-reused"
   | "replay-context-lost"
   | "replay-both-paths"
   | "replay-closure-kept"
@@ -67,7 +69,11 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "is in a subgraph without checkpoints, so a replay could give it the idempotency key or answer of another call. Give each call an id, or use a checkpointer.",
   "replay-result-mutated":
     "returned an object that was changed before this retry, so this replay would see that change. Change a copy, or use a checkpointer.",
-  "replay-arguments-mutated": "had to wait for a write, and its arguments were changed before it started. Pass a copy.",
+  "replay-arguments-mutated": "could not start at once, and its arguments have been changed since. Pass a copy.",
+  "replay-closure-delayed":
+    "could not start at once, so it would see any variable that its loop has changed since. Use items.map, or define the function outside the loop and pass it arguments.",
+  "replay-key-reused":
+    "is in a subgraph that has restarted with other data, so this replay could give it the idempotency key of another request. Read the key in a task whose id names the request, or let the subgraph use the checkpointer and invoke it inside a task.",
   "replay-context-lost":
     "was called in the async context of another run, so a replay cannot tell which task made it. In a shared queue, wrap each job in AsyncLocalStorage.bind.",
   "replay-both-paths":
@@ -148,6 +154,11 @@ export class ReplayProblems {
     const warned = warnedByNode.get(node) ?? new Set<ReplayProblem>();
     if (!warned.has(reason)) this.warn(reason, call);
     warnedByNode.set(node, warned.add(reason));
+  }
+
+  failOrWarnOncePerNode(reason: ReplayProblem, call: NamedCall): void {
+    if (this.isStrict) this.fail(reason, call);
+    this.warnOncePerNode(reason, call);
   }
 
   /** Releases before 0.4 made such a call once, which no strict graph can have relied on. */

@@ -14,11 +14,24 @@ export function isChildKey(key: string): boolean {
 
 export const failedSuffix = "-failed";
 
+export function withoutOutcome(key: string): string {
+  return key.endsWith(failedSuffix) ? key.slice(0, -failedSuffix.length) : key;
+}
+
 /** Marks the point at which plain I/O led to a call. It is followed by the number of calls up to that one. */
 const callPrefix = "call";
 
 /** Precedes the first failure that had rivals. */
 const failedBranchMark = "failed-branch";
+
+/** Follows a failure that ended the function at once, and so led to no call. */
+const uncaughtMark = "uncaught";
+
+/** Follows a failure that led straight to a call. */
+const handledMark = "handled";
+
+/** Cancels the entries from the index that follows it. */
+const retractionPrefix = "retract";
 
 export interface PendingResults {
   /** Whether the result is ready to be delivered. */
@@ -35,14 +48,22 @@ export interface PendingResults {
   first(): string | undefined;
 }
 
+export interface NextResult {
+  readonly key: string;
+  /** Whether the result's turn is already stored. */
+  readonly isStored: boolean;
+}
+
 export class ResultOrder {
   /**
    * Whether a call has failed while others were running. In a retry it may succeed, so that its branch competes with the others
    * again. Their order is therefore stored even if only one is left.
    */
   hasFailedBranch: boolean;
-  /** Whether this execution has passed over such a failure. */
-  hasRetriedBranch = false;
+  /** Whether this execution has reached the first such failure. */
+  isPastFailedBranch = false;
+  /** How many such failures this execution has passed over. */
+  retriedCount = 0;
   readonly #attempt: TaskAttempt;
   readonly #stored: StoredList<string>;
   /** The results that were missing at their turn, as after plain I/O. They are already in the stored order. */
@@ -51,27 +72,44 @@ export class ResultOrder {
   #unstored: string[] = [];
   /** The last entry of each result. An execution that gave a result a new turn has passed over its earlier ones. */
   readonly #lastEntries: ReadonlyMap<string, number>;
+  /** The retried calls whose failures led to other calls. Their branches continue first, so that no other takes those calls. */
+  readonly #handled: Set<string> = new Set();
+  readonly #retracted: Set<number> = new Set();
   #cursor = 0;
+  /** How many entries a call or an earlier execution may have relied on. */
+  #usedCount: number;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
     this.#stored = StoredList.open(attempt, "order");
-    this.hasFailedBranch = this.#stored.items.includes(failedBranchMark);
-    this.#lastEntries = new Map(this.#stored.items.map((key, index) => [key, index]));
+    const { items } = this.#stored;
+    this.#usedCount = items.length;
+    for (const [end, key] of items.entries())
+      if (key.startsWith(retractionPrefix))
+        for (let index = Number(key.slice(retractionPrefix.length)); index <= end; index++) this.#retracted.add(index);
+    this.#lastEntries = new Map(items.flatMap((key, index) => (this.#retracted.has(index) ? [] : [[key, index]])));
+    this.hasFailedBranch = this.#lastEntries.has(failedBranchMark);
+  }
+
+  get hasHandledRetry(): boolean {
+    return this.#handled.size > 0;
   }
 
   get isReplaying(): boolean {
+    while (this.#retracted.has(this.#cursor)) this.#cursor++;
     return this.#cursor < this.#stored.items.length;
   }
 
   /** Whether a release before 0.3, which stored no order, has finished the task's next durable call. */
   get isMissing(): boolean {
     const { options, taskId, positions } = this.#attempt;
-    return this.#stored.items.length === 0 && options.calls.stored(`${taskId}/${positions.task}`) !== undefined;
+    const next = this.#stored.items.length === 0 ? options.calls.stored(`${taskId}/${positions.task}`) : undefined;
+    // A call with a turn is newer, and may be that of a `catch` block which this retry has left out.
+    return next !== undefined && next.turn === undefined;
   }
 
-  /** Returns the result to deliver now, if there is one, and whether its turn is already stored. */
-  takeNext(results: PendingResults): { readonly key: string; readonly isStored: boolean } | undefined {
+  /** Returns the result to deliver now, if there is one. */
+  takeNext(results: PendingResults): NextResult | undefined {
     const first = results.first();
     if (first === undefined) return undefined;
     // Without plain I/O, a skipped result has moved for good, as that of a `finally` block does. Its new turn has to be stored.
@@ -80,11 +118,11 @@ export class ResultOrder {
     while (this.isReplaying) {
       const key = this.#stored.items[this.#cursor]!;
       // A failure before the mark had no rivals, and its retry has given out positions accordingly.
-      const isFailedBranch =
-        key.endsWith(failedSuffix) && (this.#lastEntries.get(failedBranchMark) ?? this.#cursor) < this.#cursor;
+      this.isPastFailedBranch ||= key === failedBranchMark;
+      const isFailedBranch = this.isPastFailedBranch && key.endsWith(failedSuffix);
       // Several calls may await one child.
       if (!isChildKey(key) && this.#lastEntries.get(key)! > this.#cursor) {
-        this.hasRetriedBranch ||= isFailedBranch;
+        if (isFailedBranch) this.retriedCount++;
         this.#cursor++;
         continue;
       }
@@ -93,15 +131,35 @@ export class ResultOrder {
       if (isFailedBranch && this.#mayFailAgain(key, results) && results.waitForRetry()) return undefined;
       this.#cursor += isChildKey(key) && key !== childKey ? 2 : 1;
       if (results.has(key)) return { key, isStored: true };
-      this.hasRetriedBranch ||= isFailedBranch;
+      if (isFailedBranch) this.retriedCount++;
       this.#skipped.add(key);
+      if (this.#stored.items[this.#cursor] === handledMark) this.#handled.add(withoutOutcome(key));
     }
-    if (!this.hasFailedBranch && first.endsWith(failedSuffix) && results.hasRivals()) {
-      this.hasFailedBranch = true;
+    const key = [...this.#handled].find(results.has) ?? first;
+    this.#handled.delete(key);
+    if (!this.hasFailedBranch && key.endsWith(failedSuffix) && results.hasRivals()) {
+      this.hasFailedBranch = this.isPastFailedBranch = true;
       this.#unstored.push(failedBranchMark);
     }
-    this.#unstored.push(first, ...(isChildKey(first) ? [childKey] : []));
-    return { key: first, isStored: false };
+    this.#unstored.push(key, ...(isChildKey(key) ? [childKey] : []));
+    return { key, isStored: false };
+  }
+
+  /** Notes a call, which may depend on the order so far. */
+  onCall(): void {
+    if (this.hasFailedBranch && this.#unstored.at(-1)?.endsWith(failedSuffix)) this.#unstored.push(handledMark);
+    this.#usedCount = Math.max(this.#usedCount, this.#cursor + this.#unstored.length);
+  }
+
+  /** Notes the function's failure. Retracts the entries that no call has followed, so that a race can have another winner in a retry. */
+  onFailed(): Promise<void> | undefined {
+    const { items } = this.#stored;
+    if (this.hasFailedBranch && this.#unstored.at(-1)?.endsWith(failedSuffix)) this.#unstored.push(uncaughtMark);
+    if (items.length <= this.#usedCount) return undefined;
+    this.#unstored = [...items.slice(this.#usedCount, this.#cursor), ...this.#unstored];
+    const storing = this.#stored.append([retractionPrefix + this.#usedCount]);
+    this.#cursor = this.#usedCount = items.length;
+    return storing;
   }
 
   /** Notes a call that follows plain I/O. */
@@ -109,12 +167,9 @@ export class ResultOrder {
     if (!this.isReplaying) this.#unstored.push(callPrefix + this.#attempt.timing.callCount);
   }
 
-  /** Whether a failure led to a stored task, such as a fallback, and the failed call is running again. */
+  /** Whether a failed call is running again, and later calls may depend on its failure. They keep their positions if it recurs. */
   #mayFailAgain(key: string, results: PendingResults): boolean {
-    const { options, taskId, positions } = this.#attempt;
-    const call = key.slice(0, -failedSuffix.length);
-    if (!results.expects(call)) return false;
-    return options.calls.stored(`${taskId}/${positions.task}`)?.turn === call;
+    return this.#stored.items[this.#cursor + 1] !== uncaughtMark && results.expects(withoutOutcome(key));
   }
 
   #isBehindPlainIo(key: string): boolean {
@@ -125,13 +180,17 @@ export class ResultOrder {
     return next?.turn === undefined && (next?.timing === "delayed" || next?.timing === "concurrent");
   }
 
-  /** Stores the order so far. The task may act on it only afterwards. */
-  async store(): Promise<void> {
+  /**
+   * Stores the order so far. The task may act on it only afterwards.
+   *
+   * @param following The results to deliver next, which then need no writes of their own.
+   */
+  async store(following: readonly string[] = []): Promise<void> {
     const { isAbandoned, options } = this.#attempt;
     if (this.#unstored.length === 0 || isAbandoned || options.scope.cancellation.stopped) return;
     const keys = this.#unstored;
     this.#unstored = [];
     this.#cursor += keys.length;
-    await this.#stored.append(keys);
+    await this.#stored.append([...keys, ...following]);
   }
 }

@@ -1,9 +1,17 @@
 /**
  * Delivers a task's results one per turn: the next one waits until the function has stopped reacting to the last. If results are
- * concurrent, their order is stored before the task's next call. Sequential calls cause no such write.
+ * concurrent, their order is stored before the task acts on it. Sequential calls cause no such write.
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import { childKey, failedSuffix, isChildKey, type PendingResults, ResultOrder } from "./result-order.ts";
+import {
+  childKey,
+  failedSuffix,
+  isChildKey,
+  type NextResult,
+  type PendingResults,
+  ResultOrder,
+  withoutOutcome,
+} from "./result-order.ts";
 import type { RestartedCalls } from "./retries/restarted-calls.ts";
 
 /** A result that has been read, and can be passed to the function without delay. */
@@ -30,6 +38,8 @@ export interface SequencerListener {
   onTurn(turn: string): void;
   /** Called when the function has stopped reacting and no result can be delivered. */
   onIdle(): void;
+  /** Whether the function has neither ended nor paused. */
+  isRunning(): boolean;
 }
 
 /** How long results wait for a call that the replay should reach after plain I/O, or that may fail again. */
@@ -43,6 +53,9 @@ export class ResultSequencer {
   hadRivals = false;
   /** Whether the latest result is the failure of one of several branches. */
   isHandlingFailure = false;
+  hasFailed = false;
+  /** The turns since a retry has passed over a branch's failure. */
+  readonly turnsOfRetry: Set<string> = new Set();
   readonly #attempt: TaskAttempt;
   readonly #listener: SequencerListener;
   readonly #order: ResultOrder;
@@ -50,6 +63,8 @@ export class ResultSequencer {
   readonly #running: Set<string> = new Set();
   readonly #held: Map<string, Delivery> = new Map();
   #turnEndSteps: (() => void)[] = [];
+  /** The result that is delivered once its turn has been stored. */
+  #due: NextResult | undefined;
   /** Includes paused calls, which a later execution delivers. */
   #undelivered = 0;
   #isRunning = false;
@@ -69,9 +84,18 @@ export class ResultSequencer {
     return this.#attempt.isAbandoned || this.#attempt.options.scope.cancellation.stopped;
   }
 
-  /** See `ResultOrder.hasRetriedBranch`. */
+  /** See `ResultOrder.isPastFailedBranch`. */
+  get isPastFailedBranch(): boolean {
+    return this.#order.isPastFailedBranch;
+  }
+
+  /** See `ResultOrder.retriedCount`. */
+  get retriedCount(): number {
+    return this.#order.retriedCount;
+  }
+
   get hasRetriedBranch(): boolean {
-    return this.#order.hasRetriedBranch;
+    return this.retriedCount > 0;
   }
 
   /** Whether a call is waiting for the end of the turn. */
@@ -96,6 +120,21 @@ export class ResultSequencer {
 
   #storeOrderWithNextCall(): void {
     this.#attempt.failures.persistWithNextCall(() => this.#order.store());
+  }
+
+  /** Notes any call or question. */
+  onCall(): void {
+    this.#order.onCall();
+    this.wake();
+  }
+
+  /** Call this when the function has failed. Its other branches may still make calls. */
+  onFailed(): void {
+    this.hasFailed = true;
+    const retracting = this.#order.onFailed();
+    if (!retracting) return;
+    this.#attempt.failures.waitBeforeNextCall(retracting);
+    this.#storeOrderWithNextCall();
   }
 
   onCalled(key: string): void {
@@ -154,13 +193,19 @@ export class ResultSequencer {
       if (this.isOver) this.#releaseAll();
       this.#cancelIoTimer?.();
       this.#cancelIoTimer = undefined;
-      const next = this.isOver ? undefined : this.#order.takeNext(this.#pending);
+      const next = this.isOver ? undefined : this.#takeNext();
       if (!next) {
         this.#isAwake = false;
         this.#listener.onIdle();
         continue;
       }
       const isChild = isChildKey(next.key);
+      const storing = this.#storeOrderFirst(next);
+      if (storing) {
+        this.#due = { key: next.key, isStored: true };
+        await storing;
+        continue;
+      }
       const delivery = isChild ? await this.children!.takeResult(next.key) : this.#held.get(next.key)!;
       if (!isChild) this.#held.delete(next.key);
       this.isHandlingFailure = this.#order.hasFailedBranch && next.key.endsWith(failedSuffix);
@@ -173,12 +218,41 @@ export class ResultSequencer {
     this.#isRunning = false;
   }
 
+  #takeNext(): NextResult | undefined {
+    const due = this.#due;
+    this.#due = undefined;
+    return due && this.#pending.has(due.key) ? due : this.#order.takeNext(this.#pending);
+  }
+
+  /**
+   * Stores the order before a result is delivered, so that the next task can start at once, and sees the variables as they are at
+   * its call. Returns undefined if there is nothing to store, or if that is left to the next call.
+   */
+  #storeOrderFirst({ key, isStored }: NextResult): Promise<unknown> | undefined {
+    const { failures, options } = this.#attempt;
+    // Only the next call shows that a failure has been caught.
+    const followsFailure = key.endsWith(failedSuffix) || failures.hasUnhandled;
+    if (isStored || followsFailure || !options.scope.journal.persists || !this.#listener.isRunning()) return undefined;
+    const hasRivals = this.#pending.hasRivals();
+    // Results of children are read one by one, and could not share a write.
+    if (hasRivals && this.children?.hasUndelivered) return undefined;
+    if (!hasRivals && !this.#order.hasFailedBranch) return failures.persistOrder();
+    const ready =
+      this.#restarted?.hasOrder || this.#order.hasHandledRetry
+        ? []
+        : [...this.#held.keys()].filter((other) => other !== key);
+    const end = ready.findIndex((other) => other.endsWith(failedSuffix));
+    failures.persistWithNextCall(() => this.#order.store(end < 0 ? ready : ready.slice(0, end)));
+    return failures.persistOrder();
+  }
+
   #deliver(delivery: Delivery, isChild = false): void {
     if (!isChild) this.#undelivered--;
     this.deliveredCount++;
     const turn = delivery.deliver();
     this.#attempt.failures.currentOccurrence = delivery.findOccurrence?.();
     this.#attempt.timing.onResult(turn);
+    if (this.hasRetriedBranch) this.turnsOfRetry.add(turn);
     this.#listener.onTurn(turn);
   }
 
@@ -215,8 +289,4 @@ export class ResultSequencer {
       return undefined;
     },
   };
-}
-
-function withoutOutcome(key: string): string {
-  return key.endsWith(failedSuffix) ? key.slice(0, -failedSuffix.length) : key;
 }

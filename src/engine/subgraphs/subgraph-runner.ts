@@ -139,6 +139,7 @@ export class SubgraphRunner {
     try {
       if (call.legacyNs !== undefined && journal.persists) call = await resolveLegacyNamespace(call, journal);
       const { resumes, invocation, ...found } = await this.#openLoop(call, scope);
+      if (!resumes) call.onStart?.();
       loop = found.loop;
       const earlyResult = resumes ? undefined : await loop.acceptInput(call.input);
       if (call.state === "thread" && journal.writesOnExit) this.#lastCalls.set(call.ns, { loop, invocation });

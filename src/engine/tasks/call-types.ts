@@ -37,7 +37,11 @@ export interface CallIdentity<Attempt> {
   readonly sharedId?: string;
   readonly signature?: CallSignature;
   /** Set if `signature` is filled in later. */
-  readonly signatureReady?: Promise<void>;
+  readonly signatureReady?: Promise<void> | undefined;
+  /** Set if the task starts while its signature is being stored. Its own calls and its result wait for that. */
+  readonly signatureSaved?: Promise<unknown> | undefined;
+  /** Called before a task's function runs, or a subgraph reads its input. Throws if it must not start. */
+  readonly onStart?: () => void;
   readonly after?: PrecedingFailure | undefined;
   /** Whether the task with this ID handled a failure that has not recurred, so that this call needs another ID. */
   readonly isOtherCall?: (earlier: EarlierCall, id: string) => boolean;
@@ -56,6 +60,8 @@ export interface Replay<Attempt> {
   onKeyRead(task: Attempt): void;
   /** Called when one of the attempt's tasks or subgraphs reads an idempotency key, which depends on the position of that call. */
   onPositionUsed(inner: Attempt): void;
+  /** Called when the attempt's own idempotency key is read in a subgraph. Throws if it may belong to another request. */
+  checkKey(): void;
   /** Called before a function of the attempt starts: the node, an edge or a tool. */
   onStart(): void;
   /** Takes what that function returned or threw, and returns what counts as its outcome. */

@@ -1,6 +1,7 @@
 /** One attempt of a task. It numbers and tracks the interrupts, durable calls and subgraphs that the node starts. */
 
 import { invalid } from "../../errors.ts";
+import { isPlainObject } from "../../run/request/field-validators.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { type AmbientRun, ambientRun, restoreAmbientRun } from "../../run/residency/ambient-run.ts";
 import type { TraceContext } from "../../run/run-record.ts";
@@ -71,8 +72,13 @@ export interface TaskAttemptOptions {
   readonly task: ContextTask;
   readonly retryAttempt: number;
   readonly trace: TraceContext | undefined;
-  /** For a durable call: the node that contains it, the attempt that made the call, and its slot there. */
-  readonly within?: { readonly node: string; readonly slot: Slot; readonly attempt: TaskAttempt };
+  /** For a durable call: the node that contains it, the attempt that made the call, its slot there, and its arguments. */
+  readonly within?: {
+    readonly node: string;
+    readonly slot: Slot;
+    readonly attempt: TaskAttempt;
+    readonly args: readonly unknown[];
+  };
   /** Set for a durable call with an `id`, and for the calls inside it. */
   readonly hasId?: boolean;
   /** For a part of a task that is retried on its own: the attempt of the whole task. */
@@ -123,6 +129,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   reportedChildren: number | undefined;
   /** Lets an agent repeat a stored call from another statement, which a replay would otherwise report. */
   omitsNextSite = false;
+  /** Set if the caller's retry is running this task too. Only one of them may make calls, since both would take the same positions. */
+  isReplaced = false;
   /** How many durable calls the attempt has made. */
   taskCount = 0;
   /** How many of `children` have not settled. */
@@ -159,10 +167,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     const { location, within } = this.options;
     const prefix = location.original && within && `${within.attempt.taskId}/${within.slot}`;
     if (!prefix || !this.taskId.startsWith(prefix)) return originalTaskId(location, this.taskId);
-    return `${within.attempt.firstTaskId}/${within.attempt.#firstSlot("task", within.slot)}${this.taskId.slice(prefix.length)}`;
+    return `${within.attempt.firstTaskId}/${within.attempt.firstSlot("task", within.slot)}${this.taskId.slice(prefix.length)}`;
   }
 
-  #firstSlot(kind: CallKind, slot: Slot): Slot {
+  firstSlot(kind: CallKind, slot: Slot): Slot {
     return this.firstSlots?.get(kind + slot) ?? slot;
   }
 
@@ -182,6 +190,11 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       this.parent ??
       (this.options.scope.parentContext as { readonly taskAttempt?: TaskAttempt } | undefined)?.taskAttempt
     );
+  }
+
+  /** The attempt of the root graph's node. */
+  get outermost(): TaskAttempt {
+    return this.outer?.outermost ?? this;
   }
 
   get signal(): AbortSignal {
@@ -251,7 +264,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       const path = ownerId.slice(contextId.length) + (typeof at === "string" ? `/${at}` : "");
       return { taskId: contextId + (path && `!${path}`), index: (typeof at === "string" ? 0 : at) + offset };
     };
-    const first = locate(contextOwner.firstTaskId, owner.firstTaskId, owner.#firstSlot("wait", slot));
+    const first = locate(contextOwner.firstTaskId, owner.firstTaskId, owner.firstSlot("wait", slot));
     return {
       scope: this.options.scope,
       first,
@@ -363,15 +376,19 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   }
 
   /** Implements `ctx.invoke`. */
-  invokeSubgraph({ plan: given, subgraphState, own }: Nestable, input: unknown, id?: string): Promise<unknown> {
+  invokeSubgraph({ plan: given, subgraphState, own }: Nestable, givenInput: unknown, id?: string): Promise<unknown> {
     const plan = given as Plan;
+    // The caller continues before the subgraph reads its input.
+    const input = !plan.functional && isPlainObject(givenInput) ? { ...givenInput } : givenInput;
     this.noteCalledGraph(plan);
     const call = {
       ...this.#request("subgraph", plan.name, [input], id, plan),
       sharesState: subgraphState === "thread",
     };
-    return this.caller.#call(call, ({ owner, slot }) =>
-      this.#abandoned ? Promise.reject(attemptEndedError()) : owner.runSubgraph(plan, subgraphState, input, own, slot),
+    return this.caller.#call(call, ({ owner, slot, onStart }) =>
+      this.#abandoned
+        ? Promise.reject(attemptEndedError())
+        : owner.runSubgraph(plan, subgraphState, input, own, slot, onStart),
     );
   }
 
@@ -396,7 +413,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   }
 
   #call<T>(call: Call, start: (identity: Identity) => Promise<T>): Promise<T> {
-    if (!this.#openReplay() && this.canBeRetried) this.#loadingReplay ??= this.#loadReplay();
+    this.#abandoned ||= this.isReplaced;
+    this.#requestReplay();
     const startInRun = (identity: Identity) => this.inRun(() => start(identity));
     if (this.#loadingReplay) return this.#callWhileLoading(call, startInRun, this.#loadingReplay);
     return this.replay?.call(call, startInRun) ?? this.trackChild(startInRun(this.#identify(call)));
@@ -419,6 +437,26 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Gives work that was started through `ctx` the residency rule and owner of this run, in whichever async context it was asked for. */
   inRun<T>(body: () => T): T {
     return restoreAmbientRun(this.#ambientRun, body);
+  }
+
+  /** Call this when user code reads the attempt's idempotency key. */
+  checkKey(): void {
+    if (!this.#mayRestart) return;
+    this.#requestReplay();
+    const check = () => this.replay?.checkKey();
+    // A refusal becomes the attempt's outcome.
+    if (this.#loadingReplay) this.#loadingReplay.then(check).catch(() => undefined);
+    else check();
+  }
+
+  /** Whether this is in a subgraph that has no checkpoints, or whose caller can still fail after it. */
+  get #mayRestart(): boolean {
+    const { outer } = this.root;
+    return !!outer && (!this.options.scope.journal.persists || !!outer.root.calledGraphs || outer.#mayRestart);
+  }
+
+  #requestReplay(): void {
+    if (!this.#openReplay() && this.canBeRetried) this.#loadingReplay ??= this.#loadReplay();
   }
 
   #openReplay(): Replay<TaskAttempt> | undefined {
@@ -464,6 +502,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     input: unknown,
     overrides?: Nestable["own"],
     slot: Slot = this.positions.subgraph++,
+    onStart?: () => void,
   ): Promise<unknown> {
     if (this.#abandoned) return Promise.reject(attemptEndedError());
     const { scope, location, task, trace, retryAttempt, within, calls } = this.options;
@@ -487,6 +526,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       state,
       input,
       overrides,
+      onStart,
       // Without a checkpointer calls share no state, so each needs its own namespace.
       ...subgraphNamespaces(
         location,
@@ -531,7 +571,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Identifies a durable call or subgraph within the node, either now or in the first invocation of a restarted subgraph. */
   #positionOf(kind: CallKind, slot: Slot, when: "now" | "first"): string {
     const { within, task } = this.options;
-    const index = when === "now" ? slot : this.#firstSlot(kind, slot);
+    const index = when === "now" ? slot : this.firstSlot(kind, slot);
     // The suffix of a task's ID is not part of its position.
     if (within) return `${within.attempt.#positionOf("task", within.slot, when).replaceAll("+", "")}.${index}`;
     return task.isErrorHandler ? `~${index}` : String(index);
@@ -548,8 +588,18 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       if (this.root.calledGraphs && this.isOver) this.timing.extendTurn();
       this.onChildSettled?.();
     };
-    work.then(onSettled, onSettled);
+    work.then(onSettled, () => {
+      // The error may be the engine's cancellation, which a task must not turn into its stored result by catching it.
+      this.#abandoned ||= this.hasOutlivedCaller;
+      onSettled();
+    });
     return work;
+  }
+
+  /** Whether an enclosing attempt has timed out, or has been replaced by its retry. */
+  get hasOutlivedCaller(): boolean {
+    const { parent } = this;
+    return !!parent && (parent.#abandoned || parent.timeout?.signal.aborted || parent.hasOutlivedCaller);
   }
 
   /** Calls user code in such a way that `suspend` can end the call from outside. */

@@ -99,15 +99,9 @@ export class TaskContext implements NodeContext, ChildRunContext {
     return this.#options.scope.epoch;
   }
   get idempotencyKey(): string {
-    // Callers choose thread and run IDs, so thread "a" with run "b/c" must not collide with thread "a/b" and run "c".
-    const thread = this.threadId.replace(/[%/]/g, encodeURIComponent);
-    // Older programs that read the node's key inside a task must keep getting it.
-    const { caller } = this.#attempt;
-    const owner = this.#options.scope.isStrict || caller.options.hasId ? caller : this.#attempt;
-    if (owner.taskId !== caller.taskId) owner.replay?.onKeyRead(caller);
-    const whole = owner.options.whole ?? owner;
-    whole.outer?.replay?.onPositionUsed(whole);
-    return `${thread}/${owner.firstTaskId}`;
+    const key = this.keyPrefix;
+    this.#keyOwner.checkKey();
+    return key;
   }
   get idempotencyUuid(): string {
     return toIdempotencyUuid(this.idempotencyKey);
@@ -230,6 +224,17 @@ export class TaskContext implements NodeContext, ChildRunContext {
   get taskAttempt(): TaskAttempt {
     return this.#attempt;
   }
+  /** The idempotency key, for code that appends the ID of its own request. */
+  get keyPrefix(): string {
+    // Callers choose thread and run IDs, so thread "a" with run "b/c" must not collide with thread "a/b" and run "c".
+    const thread = this.threadId.replace(/[%/]/g, encodeURIComponent);
+    const { caller } = this.#attempt;
+    const owner = this.#keyOwner;
+    if (owner.taskId !== caller.taskId) owner.replay?.onKeyRead(caller);
+    const whole = owner.options.whole ?? owner;
+    whole.outer?.replay?.onPositionUsed(whole);
+    return `${thread}/${owner.firstTaskId}`;
+  }
   get race(): RacingContext["race"] {
     return (waits, options) => {
       const names = Object.keys(waits ?? {});
@@ -268,6 +273,12 @@ export class TaskContext implements NodeContext, ChildRunContext {
     const part = this.#attempt.startPart(attempt, (started) => new PartContext(started));
     part.canBeRetried ||= canBeRetried;
     return part.context;
+  }
+
+  /** Older programs that read the node's key inside a task must keep getting it. */
+  get #keyOwner(): TaskAttempt {
+    const { caller } = this.#attempt;
+    return this.#options.scope.isStrict || caller.options.hasId ? caller : this.#attempt;
   }
 
   #childRunMethod(method: ChildRunMethod): (...args: unknown[]) => Promise<never> {

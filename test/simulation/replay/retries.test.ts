@@ -136,7 +136,9 @@ async function check(seed: number, isStored = true): Promise<string | undefined>
     const hasRepeated = round === 0 && new Set(effects).size < effects.length;
     // A strict graph may refuse a cleanup that the retry leaves out, and a question under `allSettled`.
     const isRefused = isStrict && /withAlert|withCleanup|settled.*\bask/.test(text) && /replay/.test(error ?? "");
-    if (hasRepeated || hasSwappedAlerts || !(isRefused || isDeepStrictEqual(outcome, expected)))
+    // Any graph may refuse equal closures beside an open question.
+    const isAmbiguous = /closure/i.test(text) && /task "work" follows a question/.test(error ?? "");
+    if (hasRepeated || hasSwappedAlerts || !(isRefused || isAmbiguous || isDeepStrictEqual(outcome, expected)))
       return `AGENTMATIC_TEST_SEED=${seed}, round ${round}\n${text}\ngot ${error ?? JSON.stringify(outcome)} after ${effects}`;
     crashes = [{ write: 1 + Math.floor(random() * writes), when: "after" }];
   }

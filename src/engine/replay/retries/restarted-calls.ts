@@ -164,9 +164,7 @@ export class RestartedCalls {
   }
 
   get #logs(): StoredList<CallLog> {
-    const { firstTaskId, options } = this.#attempt;
-    let outermost = this.#attempt;
-    while (outermost.outer) outermost = outermost.outer;
+    const { firstTaskId, options, outermost } = this.#attempt;
     return StoredList.open(outermost, `calls-${hash(`${firstTaskId}/${options.whole ? "part" : ""}`)}`);
   }
 }

@@ -34,8 +34,6 @@ export class UnstoredSubgraphCheck {
   }
 
   onPositionUsed(): void {
-    if (!this.#movable) return;
-    if (this.#problems.isStrict) this.#problems.fail("replay-subgraph-unstored", this.#movable);
-    this.#problems.warnOncePerNode("replay-subgraph-unstored", this.#movable);
+    if (this.#movable) this.#problems.failOrWarnOncePerNode("replay-subgraph-unstored", this.#movable);
   }
 }

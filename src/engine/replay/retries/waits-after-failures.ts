@@ -28,9 +28,12 @@ export function skipWaitsAfterFailures(attempt: TaskAttempt, call: Call, problem
     if (!failed?.startsWith(`${taskId}/`)) return;
     const comparison = path && call.code?.compare(path as CodePath);
     if (comparison === "other") continue;
+    const followsOtherFailure = comparison !== "replayed" && failures.lastId !== undefined;
     const mayDiffer =
       failed === failures.lastId ||
-      (path ? ignoresArguments(failed, comparison) : options.calls.failureTracker.findCaught(failed));
+      (path
+        ? !followsOtherFailure && ignoresArguments(failed, comparison)
+        : options.calls.failureTracker.findCaught(failed));
     if (!mayDiffer && content !== contentOf(call)) continue;
     const hasChanged = content !== contentOf(call) && comparison !== "replayed" && failed !== failures.lastId;
     if (comparison === "unknown" || (comparison && hasChanged)) problems.failOrWarn("replay-after-failure", call);

@@ -16,6 +16,11 @@ export interface CallRecord {
   backgroundTask?: BackgroundTask;
 }
 
+/** A mock or an earlier release's context has no `keyPrefix`. */
+export function keyPrefixOf(context: NodeContext): string {
+  return (context as Partial<TaskContext>).keyPrefix ?? context.idempotencyKey;
+}
+
 export class ToolCallContext implements ToolRunContext {
   readonly #node: NodeContext;
   readonly #tracker: UsageTracker;
@@ -68,7 +73,7 @@ export class ToolCallContext implements ToolRunContext {
     return ((this.#node as TaskContext).taskAttempt.options.state?.messages ?? []) as readonly AgentMessage[];
   }
   get idempotencyKey(): string {
-    return `${this.#node.idempotencyKey}/${this.#call.toolCallId}`;
+    return `${keyPrefixOf(this.#node)}/${this.#call.toolCallId}`;
   }
   get idempotencyUuid(): string {
     return toIdempotencyUuid(this.idempotencyKey);

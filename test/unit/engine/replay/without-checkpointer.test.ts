@@ -76,7 +76,7 @@ describe.each(setups)("$title without a checkpointer", (given) => {
       return payments.size;
     }, setup);
     const reason = "replay-subgraph-unstored";
-    const reported = setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason] };
+    const reported = setup.isStrict ? { error: { details: { reason } } } : { warnings: [reason, "replay-key-reused"] };
     expect(report).toMatchObject(hasIds ? { output: 2, warnings: [] } : reported);
   });
 });

@@ -2,6 +2,7 @@
 import type { ToolSet } from "ai";
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import { type AgentMessage, getToolCalls } from "../../../agent/messages.ts";
+import { keyPrefixOf } from "../../../agent/tools/tool-call-context.ts";
 import type { CallProgress, CallRequest, DurableState, OpenCall } from "../agent-state.ts";
 import type { CallParameters } from "../call-protocol.ts";
 import type { DurableModelOptions } from "../check-settings.ts";
@@ -87,7 +88,7 @@ function readProgress({ call, progress, messages }: DurableState, context: NodeC
       parameters: toStored({ options: context.context.options }),
     };
   const lengths = { historyLength: messages.length, threadLength: messages.length, responseLength: 0 };
-  return { request, seed: context.idempotencyKey, ...lengths, nextStep: initialStep, outcomes: {} };
+  return { request, seed: keyPrefixOf(context), ...lengths, nextStep: initialStep, outcomes: {} };
 }
 
 /** Returns a call that continues the thread with the same options. */
