@@ -1,0 +1,6 @@
+import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
+
+/** A coordinator deletes data only if an admission has raced with a deletion, so an edge worker starts without that code. */
+export const loadThreadDeletion: LazyModule<typeof import("./delete-thread.ts")> = lazyImport(
+  () => import("./delete-thread.ts"),
+);
