@@ -17,7 +17,7 @@ import { loadRecordsApi } from "../server/runs-service/data/data-api.ts";
 import { loadItemStore } from "../server/runs-service/data/items-api.ts";
 import { loadThreadHistory } from "../server/runs-service/load-thread-history.ts";
 import { loadCroner } from "../server/runs-service/next-tick.ts";
-import { loadThreadDeletion } from "../storage/retention/load-thread-deletion.ts";
+import { loadLateTickDeletion, loadThreadDeletion } from "../storage/retention/load-thread-deletion.ts";
 
 interface Timer {
   readonly atMs: number;
@@ -217,6 +217,7 @@ async function preloadLazyModules(): Promise<void> {
     loadStoredThreads(),
     loadThreadHistory(),
     loadThreadDeletion(),
+    loadLateTickDeletion(),
   ]);
   await yieldToEventLoop();
 }

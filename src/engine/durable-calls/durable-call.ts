@@ -289,7 +289,7 @@ class DurableCall {
     );
     if (signatureReady || signatureSaved) await Promise.all([signatureReady, signatureSaved]);
     scope.cancellation.throwIfStopped();
-    if (lastAttempt?.isAbandoned) throw attemptEndedError();
+    if (lastAttempt?.hasLostCall) throw attemptEndedError();
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     results.unfinished?.delete(this.#id);

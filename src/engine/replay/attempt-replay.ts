@@ -158,16 +158,17 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   }
 
   /** Notes a call. Returns what to give the caller instead if the call must not start. */
-  admit(): Promise<never> | undefined {
+  admit(isClosure = false): Promise<never> | undefined {
     if (this.#attempt.onContinued) return this.#attempt.leaveToReplay();
     const refusal = this.#problems.error ?? this.ending.refuseCall();
     if (refusal) return rejected(refusal);
-    this.#onCall();
+    this.#attempt.hasLostCall ||= this.#attempt.isAbandoned;
+    this.#onCall(isClosure);
     return undefined;
   }
 
   call<T>(request: CallRequest<TaskAttempt>, start: (identity: Identity) => Promise<T>): Promise<T> {
-    const refusal = this.admit();
+    const refusal = this.admit(request.args.length === 0 && request.id === undefined);
     if (refusal) return refusal;
     const call = this.#withCode(request);
     if (this.#attempt.timing.isDelayed && call.id === undefined) this.sequencer.onDelayedCall();
@@ -354,10 +355,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return timing.hasPlainIo && runningChildren === 0 && !new CallSite().mayBeInBranch;
   }
 
-  #onCall(): void {
+  #onCall(isClosure = false): void {
     this.#attempt.timing.onCall();
     this.ending.onProgress();
-    this.sequencer.onCall();
+    this.sequencer.onCall(isClosure);
   }
 
   /**

@@ -46,7 +46,10 @@ export class CallIdentifier {
     this.#attempt = attempt;
     this.#problems = problems;
     this.#host = host;
-    this.late = new LateCalls(attempt, problems, host);
+    this.late = new LateCalls(attempt, problems, {
+      ...host,
+      hasPosition: (call) => this.#displacedFor(call)?.isStoredInTurn(call) === true,
+    });
     this.caches = new TaskCaches(attempt, problems, host.atTurnEnd);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
   }
@@ -156,7 +159,7 @@ export class CallIdentifier {
 
   #takePosition(call: Call): Identity {
     if (call.kind === "wait") {
-      skipWaitsAfterFailures(this.#attempt, call, this.#problems);
+      skipWaitsAfterFailures(this.#attempt, call, this.#problems, this.#host.branches);
       this.borrowed.onOwnWait(call);
     }
     this.borrowed.nextPosition(call.kind);

@@ -60,6 +60,8 @@ interface UndecidedCall {
 interface Turns {
   atTurnEnd(step: () => void): void;
   readonly branches: FailedBranches;
+  /** See `DisplacedCalls.isStoredInTurn`. */
+  hasPosition(call: Call): boolean;
 }
 
 /** The turn in which paused calls throw their interrupts. */
@@ -246,19 +248,28 @@ export class LateCalls {
     }
   }
 
-  #candidatesFor({ kind, name, args }: Call): readonly LateCall[] {
-    const earlier = this.#earlier.size > 0 && this.#earlier.get(nameKey({ kind, name }));
-    const { timing } = this.#attempt;
-    const { hasRetriedBranch } = this.#turns.branches;
-    // After plain I/O, a call may overtake those that preceded it, and a retry may leave them out. Only its arguments then identify it.
-    const mayOvertake = (timing.hasPlainIo || (hasRetriedBranch && kind !== "wait")) && args.length > 0;
-    return earlier ? earlier.filter((late) => mayOvertake || this.#isDue(late)) : [];
+  #candidatesFor(call: Call): readonly LateCall[] {
+    const earlier = this.#earlier.size > 0 && this.#earlier.get(nameKey(call));
+    if (!earlier) return [];
+    // After plain I/O, a call may overtake those that preceded it, and only its arguments identify it.
+    const mayOvertake = this.#attempt.timing.hasPlainIo && call.args.length > 0;
+    const mayHaveMoved = this.#mayHaveMoved(call);
+    return earlier.filter((late) => mayOvertake || this.#isDue(late) || (mayHaveMoved && this.#precedesRetry(late)));
+  }
+
+  /** Whether a retry may have brought the call to another turn, where its arguments can still identify it. */
+  #mayHaveMoved(call: Call): boolean {
+    return call.args.length > 0 && call.kind !== "wait" && !this.#turns.hasPosition(call);
+  }
+
+  #precedesRetry(late: LateCall): boolean {
+    return (late.retriedCount ?? 0) < this.#turns.branches.retriedCount;
   }
 
   /** Whether the calls that preceded this one have been made. */
   #isDue(late: LateCall): boolean {
     if (late.position <= this.#attempt.positions[late.kind]) return true;
-    if (!this.#turns.branches.hasRetriedBranch) return false;
+    if (!this.#precedesRetry(late)) return false;
     return this.#isInTurn(late) ? (late.indexInTurn ?? 0) < this.#callsInTurn : this.#followsRetriedFailure(late);
   }
 
@@ -284,10 +295,7 @@ export class LateCalls {
       unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#hasPassed(late)) ??
       unclaimed.find((late) => this.#followsSkippedCatch(call, late)) ??
       unclaimed.find(
-        (late) =>
-          call.args.length > 0 &&
-          call.kind !== "wait" &&
-          (this.#turns.branches.hasRetriedBranch || this.#followsRetriedFailure(late)),
+        (late) => (this.#precedesRetry(late) || this.#followsRetriedFailure(late)) && this.#mayHaveMoved(call),
       );
     if (moved && call.args.length === 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
     if (moved && call.args.length === 0 && this.#followsRetriedFailure(moved)) {
@@ -349,7 +357,7 @@ export class LateCalls {
   #mayBeChangedTo(call: Call, late: LateCall): boolean {
     if (this.#claimed.has(late) || !this.#isInTurn(late) || this.#followsRetriedFailure(late)) return false;
     // A retried call holds a limiter's slot for longer, so another job may now start in this turn.
-    const mayBeOtherJob = call.kind !== "wait" && (late.retriedCount ?? 0) !== this.#turns.branches.retriedCount;
+    const mayBeOtherJob = call.kind !== "wait" && this.#precedesRetry(late);
     const isDue = this.#attempt.timing.hasPlainIo || this.#isDue(late);
     return isDue && !mayBeOtherJob && this.#origins.compare(call, late.origin).site !== "other";
   }

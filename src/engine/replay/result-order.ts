@@ -24,8 +24,8 @@ const callPrefix = "call";
 /** Precedes the first failure that had rivals. */
 const failedBranchMark = "failed-branch";
 
-/** Follows a failure that ended the function at once, and so led to no call. */
-const uncaughtMark = "uncaught";
+/** Precedes the key of a call whose failure a call without arguments may depend on. Only the order identifies such a call. */
+const neededPrefix = "needed-";
 
 /** Follows a failure that led straight to a call. */
 const handledMark = "handled";
@@ -64,7 +64,11 @@ export class ResultOrder {
   isPastFailedBranch = false;
   /** How many such failures this execution has passed over. */
   retriedCount = 0;
+  /** Whether the function has failed. Its other branches continue, but the failures that they catch are not stored. */
+  hasFailed = false;
   readonly #attempt: TaskAttempt;
+  /** The failures since then that no closure has followed yet. */
+  readonly #possiblyCaught: Set<string> = new Set();
   readonly #stored: StoredList<string>;
   /** The results that were missing at their turn, as after plain I/O. They are already in the stored order. */
   readonly #skipped: Set<string> = new Set();
@@ -72,7 +76,7 @@ export class ResultOrder {
   #unstored: string[] = [];
   /** The last entry of each result. An execution that gave a result a new turn has passed over its earlier ones. */
   readonly #lastEntries: ReadonlyMap<string, number>;
-  /** The retried calls whose failures led to other calls. Their branches continue first, so that no other takes those calls. */
+  /** The retried calls whose failures led to closures. Their branches continue first, so that no other takes those calls. */
   readonly #handled: Set<string> = new Set();
   readonly #retracted: Set<number> = new Set();
   #cursor = 0;
@@ -133,7 +137,8 @@ export class ResultOrder {
       if (results.has(key)) return { key, isStored: true };
       if (isFailedBranch) this.retriedCount++;
       this.#skipped.add(key);
-      if (this.#stored.items[this.#cursor] === handledMark) this.#handled.add(withoutOutcome(key));
+      if (this.#stored.items[this.#cursor] === handledMark && this.#isNeeded(key))
+        this.#handled.add(withoutOutcome(key));
     }
     const key = [...this.#handled].find(results.has) ?? first;
     this.#handled.delete(key);
@@ -141,20 +146,29 @@ export class ResultOrder {
       this.hasFailedBranch = this.isPastFailedBranch = true;
       this.#unstored.push(failedBranchMark);
     }
+    if (this.hasFailed && key.endsWith(failedSuffix)) this.#possiblyCaught.add(key);
     this.#unstored.push(key, ...(isChildKey(key) ? [childKey] : []));
     return { key, isStored: false };
   }
 
   /** Notes a call, which may depend on the order so far. */
-  onCall(): void {
-    if (this.hasFailedBranch && this.#unstored.at(-1)?.endsWith(failedSuffix)) this.#unstored.push(handledMark);
+  onCall(isClosure: boolean): void {
+    const last = this.#unstored.at(-1);
+    if (this.hasFailedBranch && last?.endsWith(failedSuffix)) {
+      this.#unstored.push(handledMark);
+      if (isClosure) this.#possiblyCaught.add(last);
+    }
+    if (isClosure) {
+      for (const key of this.#possiblyCaught) this.#unstored.push(neededPrefix + withoutOutcome(key));
+      this.#possiblyCaught.clear();
+    }
     this.#usedCount = Math.max(this.#usedCount, this.#cursor + this.#unstored.length);
   }
 
   /** Notes the function's failure. Retracts the entries that no call has followed, so that a race can have another winner in a retry. */
   onFailed(): Promise<void> | undefined {
     const { items } = this.#stored;
-    if (this.hasFailedBranch && this.#unstored.at(-1)?.endsWith(failedSuffix)) this.#unstored.push(uncaughtMark);
+    this.hasFailed = true;
     if (items.length <= this.#usedCount) return undefined;
     this.#unstored = [...items.slice(this.#usedCount, this.#cursor), ...this.#unstored];
     const storing = this.#stored.append([retractionPrefix + this.#usedCount]);
@@ -169,7 +183,12 @@ export class ResultOrder {
 
   /** Whether a failed call is running again, and later calls may depend on its failure. They keep their positions if it recurs. */
   #mayFailAgain(key: string, results: PendingResults): boolean {
-    return this.#stored.items[this.#cursor + 1] !== uncaughtMark && results.expects(withoutOutcome(key));
+    const mayBeCaught = this.#stored.items[this.#cursor + 1] === handledMark || this.#isNeeded(key);
+    return mayBeCaught && results.expects(withoutOutcome(key));
+  }
+
+  #isNeeded(failure: string): boolean {
+    return this.#lastEntries.has(neededPrefix + withoutOutcome(failure));
   }
 
   #isBehindPlainIo(key: string): boolean {

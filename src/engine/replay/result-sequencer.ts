@@ -53,7 +53,6 @@ export class ResultSequencer {
   hadRivals = false;
   /** Whether the latest result is the failure of one of several branches. */
   isHandlingFailure = false;
-  hasFailed = false;
   /** The turns since a retry has passed over a branch's failure. */
   readonly turnsOfRetry: Set<string> = new Set();
   readonly #attempt: TaskAttempt;
@@ -94,6 +93,10 @@ export class ResultSequencer {
     return this.#order.retriedCount;
   }
 
+  get hasFailed(): boolean {
+    return this.#order.hasFailed;
+  }
+
   get hasRetriedBranch(): boolean {
     return this.retriedCount > 0;
   }
@@ -123,14 +126,13 @@ export class ResultSequencer {
   }
 
   /** Notes any call or question. */
-  onCall(): void {
-    this.#order.onCall();
+  onCall(isClosure: boolean): void {
+    this.#order.onCall(isClosure);
     this.wake();
   }
 
   /** Call this when the function has failed. Its other branches may still make calls. */
   onFailed(): void {
-    this.hasFailed = true;
     const retracting = this.#order.onFailed();
     if (!retracting) return;
     this.#attempt.failures.waitBeforeNextCall(retracting);
@@ -256,10 +258,10 @@ export class ResultSequencer {
     this.#listener.onTurn(turn);
   }
 
-  #holdResults(): boolean {
+  #holdResults(limitMs: number = maxPlainIoMs): boolean {
     const { options } = this.#attempt;
     if (this.#hasIoTimedOut) return false;
-    this.#cancelIoTimer ??= options.scope.ports.timers.after(maxPlainIoMs, () => {
+    this.#cancelIoTimer ??= options.scope.ports.timers.after(Math.min(limitMs, maxPlainIoMs), () => {
       this.#hasIoTimedOut = true;
       this.wake();
     });
@@ -276,7 +278,8 @@ export class ResultSequencer {
 
   readonly #pending: PendingResults = {
     waitForPlainIo: () => this.children !== undefined && this.#holdResults(),
-    waitForRetry: () => this.#holdResults(),
+    // The held branches need the rest of the attempt's time.
+    waitForRetry: () => this.#holdResults((this.#attempt.timeout?.limitMs || Number.POSITIVE_INFINITY) / 4),
     has: (key) => (isChildKey(key) ? this.children?.findResult(key) !== undefined : this.#held.has(key)),
     expects: (key) => (isChildKey(key) ? this.children?.isBusy === true : this.#running.has(key)),
     hasRivals: () => this.#undelivered + (this.children?.undeliveredCount ?? 0) > 1,

@@ -131,6 +131,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   omitsNextSite = false;
   /** Set if the caller's retry is running this task too. Only one of them may make calls, since both would take the same positions. */
   isReplaced = false;
+  /** Set if the engine may have cancelled or refused a call. A task must not turn that into its stored result by catching it. */
+  hasLostCall = false;
   /** How many durable calls the attempt has made. */
   taskCount = 0;
   /** How many of `children` have not settled. */
@@ -589,8 +591,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       this.onChildSettled?.();
     };
     work.then(onSettled, () => {
-      // The error may be the engine's cancellation, which a task must not turn into its stored result by catching it.
-      this.#abandoned ||= this.hasOutlivedCaller;
+      if (this.hasOutlivedCaller) this.#abandoned = this.hasLostCall = true;
       onSettled();
     });
     return work;

@@ -15,7 +15,7 @@ import { storeNextTimer } from "../../run/store/backoff-timer.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import type { Timer, TimerTask } from "../../run/store/timer-documents.ts";
 import { endInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
-import { deleteRunIfIdle } from "../../storage/retention/discard-late-tick.ts";
+import { loadLateTickDeletion } from "../../storage/retention/load-thread-deletion.ts";
 import { readNextRun } from "../../storage/waits/chain/read-chain.ts";
 import { RunChain } from "../../storage/waits/chain/run-chain.ts";
 import { ChildSupervisor } from "../../storage/waits/children/child-supervisor.ts";
@@ -194,7 +194,7 @@ export class WaitingRuns {
     if (task.kind === "cleanup") await this.#cleanUpDeadLetter(spec.runId);
     if (task.kind === "report-replaced") await this.#webhooks.storeIfReplaced(task.earlierRunId);
     if (task.kind === "discard" && task.createdAtMs === spec.createdAtMs && state.claimSeq === null)
-      return await deleteRunIfIdle(saver, spec.runId);
+      return await (await loadLateTickDeletion()).deleteRunIfIdle(saver, spec.runId);
     if (task.kind === "undo" && task.createdAtMs === spec.createdAtMs) {
       const { ThreadHistory } = await loadThreadHistory();
       return await new ThreadHistory(saver, spec.threadId, ports).finishUndo(spec.runId);

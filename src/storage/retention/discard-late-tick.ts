@@ -10,7 +10,7 @@ import { activeRun } from "../../run/store/run-store-interface.ts";
 import { storeTimerTask } from "../../run/store/timer-documents.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { readThreadRuns } from "../waits/chain/read-chain.ts";
-import { loadThreadDeletion } from "./load-thread-deletion.ts";
+import { deleteRunDocuments } from "./delete-thread.ts";
 import { isLateTick } from "./unscheduled-threads.ts";
 
 export const lateTickMessage = "The scheduled run was cancelled because its thread was deleted or its owner erased.";
@@ -28,7 +28,6 @@ export async function discardLateTick(
   const { runId, threadId, createdAtMs } = record.spec;
   const outcome = { checkpointId: null, error: { code: "Cancelled", message: lateTickMessage } } as const;
   const cancel = (id: string) => auditWriter.change(id, (current) => end(current, "cancelled", outcome));
-  const { deleteRunDocuments } = await loadThreadDeletion();
   await deleteRunDocuments(saver, runId);
   const ticks = record.active && (await readRunsIfRecreated(saver, threadId));
   if (!ticks) {

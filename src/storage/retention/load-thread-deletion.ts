@@ -4,3 +4,7 @@ import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
 export const loadThreadDeletion: LazyModule<typeof import("./delete-thread.ts")> = lazyImport(
   () => import("./delete-thread.ts"),
 );
+
+export const loadLateTickDeletion: LazyModule<typeof import("./discard-late-tick.ts")> = lazyImport(
+  () => import("./discard-late-tick.ts"),
+);

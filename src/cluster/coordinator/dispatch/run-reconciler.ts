@@ -17,7 +17,7 @@ import type { RunEnd } from "../../../run/worker-protocol-types.ts";
 import { loadRunResult } from "../../../storage/checkpoint/load-run-result.ts";
 import { mayRollBack } from "../../../storage/checkpoint/may-roll-back.ts";
 import { parentDeletedMessage } from "../../../storage/retention/child-logs.ts";
-import { discardLateTick, lateTickMessage } from "../../../storage/retention/discard-late-tick.ts";
+import { loadLateTickDeletion } from "../../../storage/retention/load-thread-deletion.ts";
 import { isLateTick, markTickStarted } from "../../../storage/retention/unscheduled-threads.ts";
 import { isChildAdmission } from "../../../storage/waits/children/late-admissions.ts";
 import { exponentialDelayMs } from "../../../util/backoff.ts";
@@ -189,6 +189,7 @@ export class RunReconciler implements UnplacedRunHandler {
 
   async #discardTick(tracked: TrackedRun): Promise<void> {
     const { saver, auditWriter, ports } = this.#options;
+    const { discardLateTick, lateTickMessage } = await loadLateTickDeletion();
     await discardLateTick(saver, auditWriter, tracked.record, ports);
     this.#fail(tracked, new AgentmaticError("Cancelled", lateTickMessage));
     this.reconcileNextOnThread(tracked.record.spec.threadId);

@@ -50,6 +50,7 @@ export class DisplacedCalls {
   readonly #earlier: ReadonlyMap<number, EarlierCall>;
   /** The names of this execution's calls since the first failure. */
   readonly #names: Set<string> = new Set();
+  readonly #byTurn: ReadonlyMap<string | undefined, readonly EarlierCall[]>;
   readonly #unstored: EarlierCall[] = [];
   readonly #passed: Map<number, EarlierCall> = new Map();
   /** The positions of the calls that differed from a later one only in their callers. */
@@ -71,6 +72,7 @@ export class DisplacedCalls {
     this.#branches = branches;
     this.#stored = StoredList.open(attempt, `${kind}s-after-failed-branch`);
     this.#earlier = new Map(this.#stored.items.map((earlier) => [earlier.position, earlier]));
+    this.#byTurn = Map.groupBy(this.#earlier.values(), ({ turn }) => turn);
   }
 
   /** The names of the stored calls that no call has repeated, although one had their function and arguments. */
@@ -108,6 +110,15 @@ export class DisplacedCalls {
     return equal.position;
   }
 
+  /** Whether an attempt before the retry made an equal call in this turn, which has not been repeated yet. */
+  isStoredInTurn(call: Call): boolean {
+    const { positions, timing } = this.#attempt;
+    const isUnclaimed = ({ position }: EarlierCall) => position >= positions[this.#kind] || this.#passed.has(position);
+    const inTurn = this.#byTurn.get(timing.turn)?.filter((each) => isUnclaimed(each) && this.#isInTurn(each)) ?? [];
+    const args = inTurn.length > 0 ? hashArguments(call.args) : "";
+    return inTurn.some((earlier) => this.#isEqual(call, args, earlier));
+  }
+
   /** The attempt's next call and its retry wait for the write. */
   store(precedingWrites: Promise<unknown> | undefined): void {
     const { failures, isOver } = this.#attempt;
@@ -117,13 +128,17 @@ export class DisplacedCalls {
   }
 
   #find(call: Call, args: string): number | undefined {
-    const isEqual = (earlier: EarlierCall) => this.#isEqual(call, args, earlier);
     let next = this.#next;
-    if (next && this.#isInTurn(next) && isEqual(next)) return undefined;
-    const equal = [...this.#passed.values()].filter(isEqual);
-    // A limiter's calls keep their order, whichever result they follow.
-    const isQueued = equal[0]?.path?.branch === "unknown";
-    const passed = equal.find((earlier) => isQueued || this.#continuesBranch(earlier)) ?? equal[0];
+    if (next && this.#isInTurn(next) && this.#isEqual(call, args, next)) return undefined;
+    // Several branches may make equal calls. Only a limiter's keep their order, whichever result they follow.
+    const hasOwn = call.args.length > 0 && this.isStoredInTurn(call);
+    const isQueued = (earlier: EarlierCall) => earlier.path?.branch === "unknown";
+    const isEqual = (earlier: EarlierCall) =>
+      (!hasOwn || isQueued(earlier) || this.#isInTurn(earlier)) && this.#isEqual(call, args, earlier);
+    const candidates = [...this.#passed.values()];
+    const first = candidates.find(isEqual);
+    const own = first && !isQueued(first) && candidates.find((each) => this.#continuesBranch(each) && isEqual(each));
+    const passed = own || first;
     if (passed) {
       this.#checkDistinct(call, passed);
       this.#passed.delete(passed.position);

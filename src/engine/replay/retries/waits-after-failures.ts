@@ -8,6 +8,7 @@ import { resolveInterruptId } from "../../interrupts/interrupt.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { ignoresArguments, precedingFailure } from "./calls-after-failures.ts";
+import type { FailedBranches } from "./displaced-calls.ts";
 
 /** Returns what to add to the signature of a question or wait. */
 export function describeFailureBefore(
@@ -18,16 +19,34 @@ export function describeFailureBefore(
 }
 
 /** Moves the attempt's next position past the other waits that followed a failure which has not recurred. */
-export function skipWaitsAfterFailures(attempt: TaskAttempt, call: Call, problems: ReplayProblems): void {
-  const { options, positions, failures, taskId } = attempt;
+export function skipWaitsAfterFailures(
+  attempt: TaskAttempt,
+  call: Call,
+  problems: ReplayProblems,
+  branches: FailedBranches,
+): void {
+  const { options, positions, failures, taskId, timing } = attempt;
   const { questions } = options.scope;
   for (; questions?.size; positions.wait++) {
     const id = resolveInterruptId(attempt.locateInterrupt(call, { owner: attempt, slot: positions.wait }));
-    const [failed, content, path] = questions.get(id)?.signature?.after ?? [];
+    const { after, turn } = questions.get(id)?.signature ?? {};
+    const [failed, content, path] = after ?? [];
     // A restarted subgraph has the answers of its first invocation, but failures of its own.
     if (!failed?.startsWith(`${taskId}/`)) return;
     const comparison = path && call.code?.compare(path as CodePath);
     if (comparison === "other") continue;
+    // A question that comes before the retried task's result does not depend on it, and may have a new timestamp.
+    const failedSlot = failed.slice(taskId.length + 1);
+    const precedesResult =
+      branches.hasRetriedBranch && /^\d+$/.test(failedSlot) && !branches.turnsOfRetry.has(`task${failedSlot}`);
+    if (
+      precedesResult &&
+      comparison === "same" &&
+      turn === timing.turn &&
+      !timing.hasPlainIo &&
+      !(path as CodePath).branch
+    )
+      return;
     const followsOtherFailure = comparison !== "replayed" && failures.lastId !== undefined;
     const mayDiffer =
       failed === failures.lastId ||
