@@ -17,6 +17,7 @@ import { loadRecordsApi } from "../server/runs-service/data/data-api.ts";
 import { loadItemStore } from "../server/runs-service/data/items-api.ts";
 import { loadThreadHistory } from "../server/runs-service/load-thread-history.ts";
 import { loadCroner } from "../server/runs-service/next-tick.ts";
+import { loadExportedContent } from "../storage/retention/load-exported-content.ts";
 import { loadLateTickDeletion, loadThreadDeletion } from "../storage/retention/load-thread-deletion.ts";
 
 interface Timer {
@@ -217,6 +218,7 @@ async function preloadLazyModules(): Promise<void> {
     loadStoredThreads(),
     loadThreadHistory(),
     loadThreadDeletion(),
+    loadExportedContent(),
     loadLateTickDeletion(),
   ]);
   await yieldToEventLoop();

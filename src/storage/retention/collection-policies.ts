@@ -17,14 +17,7 @@ import { decodeApprover, ownersOfApprover } from "../waits/chain/approver-docume
 import { decodeChildDocument } from "../waits/children/child-documents.ts";
 import { decodeInbox, filterInbox } from "../waits/signal-inbox.ts";
 import type { CollectionPolicy, DocumentFacts } from "./collection-policy.ts";
-import {
-  exportChildLog,
-  exportItem,
-  exportSchedule,
-  exportSignals,
-  exportThreadRecord,
-  exportWebhook,
-} from "./exported-content.ts";
+import { lazyExporter } from "./load-exported-content.ts";
 
 /** Documents are deleted in this order. */
 export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolicy>> = {
@@ -32,7 +25,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     owner: "tenant",
     deletion: "before-thread",
     expiry: "with-owner",
-    export: { type: "schedule", read: exportSchedule },
+    export: { type: "schedule", read: lazyExporter("exportSchedule") },
     describe: describeSchedule,
   },
   // Memories belong to no thread, and expire by their own TTL. The LangGraph API's record of a thread's cron goes with it.
@@ -40,21 +33,21 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     owner: "tenant",
     deletion: "after-thread",
     expiry: "with-owner",
-    export: { type: "memory", read: exportItem },
+    export: { type: "memory", read: lazyExporter("exportItem") },
     describe: describeItem,
   },
   webhook: {
     owner: "run",
     deletion: "before-thread",
     expiry: "with-owner",
-    export: { type: "webhook", read: exportWebhook },
+    export: { type: "webhook", read: lazyExporter("exportWebhook") },
     describe: describeWebhook,
   },
   heldwebhook: {
     owner: "run",
     deletion: "before-thread",
     expiry: "with-owner",
-    export: { type: "webhook", read: exportWebhook },
+    export: { type: "webhook", read: lazyExporter("exportWebhook") },
     describe: () => ({}),
   },
   approver: {
@@ -92,7 +85,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     owner: "thread",
     deletion: "after-thread",
     expiry: "with-owner",
-    export: { type: "signals", read: exportSignals },
+    export: { type: "signals", read: lazyExporter("exportSignals") },
     describe: (document) => {
       const { signals, lastSentAtMs } = decodeInbox(document);
       return { owners: signals, usedAtMs: lastSentAtMs };
@@ -111,7 +104,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     owner: "thread",
     deletion: "after-thread",
     expiry: "with-owner",
-    export: { type: "thread-metadata", read: exportThreadRecord },
+    export: { type: "thread-metadata", read: lazyExporter("exportThreadRecord") },
     describe: (document) => {
       const record = decodeThreadRecord(document);
       const ttl = pendingTtlOf(record.metadata);
@@ -132,7 +125,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
     owner: "reference",
     deletion: "after-thread",
     expiry: "with-owner",
-    export: { type: "child-runs", read: exportChildLog },
+    export: { type: "child-runs", read: lazyExporter("exportChildLog") },
     describe: (document) => ({ threadId: decodeChildDocument(document).parent.threadId }),
   },
   // A timer whose run is gone deletes itself when it fires.
