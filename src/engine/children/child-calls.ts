@@ -27,6 +27,7 @@ import { type ChildCall, checkHandle, parseChildCall, type UsageOptions } from "
 import type { ChildLogWriter } from "./child-log-writer.ts";
 import type { FoundChild } from "./child-results.ts";
 import type { ChildWaiter } from "./child-waiter.ts";
+import { resultKey } from "./child-waiter.ts";
 
 /** The children that earlier executions started at one site, and that this one has not asked for yet. */
 interface Unrepeated {
@@ -238,12 +239,17 @@ export class ChildCalls {
 
   /**
    * Under a retry policy, a new child takes the place of each one that has failed an attempt of the task. A replay repeats those
-   * failures, which counts the attempts, until a replacement has succeeded. The stored calls of other branches then depend on it.
+   * failures, which counts the attempts, until a replacement has succeeded or its error has been caught. The stored calls of other
+   * branches then depend on it.
    */
   #skipFailedAttempts({ state: { byKey } }: ChildLog, firstKey: string): string {
     const replace = (key: string) => hashJson([key, "retry"], 24);
-    for (let key = firstKey; byKey.has(key); key = replace(key))
-      if (byKey.get(key)!.end?.status === "succeeded") return key;
+    for (let key = firstKey; byKey.has(key); key = replace(key)) {
+      const child = byKey.get(key)!;
+      const mayBeCaught = child.uncaughtTicket === undefined && !this.#writer.uncaughtKeys.has(key);
+      const isCaught = mayBeCaught && replayOf(this.#attempt).sequencer.hasStoredTurn(resultKey({ child }));
+      if (isCaught || child.end?.status === "succeeded") return key;
+    }
     let key = firstKey;
     while (this.#writer.uncaughtKeys.has(key)) key = replace(key);
     return key;

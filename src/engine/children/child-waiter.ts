@@ -387,6 +387,6 @@ function unanswerableError(graph: string): AgentmaticError {
 }
 
 /** A child that replaces a failed one in a retry must not take the failure's turn. */
-function resultKey({ child }: FoundChild): string {
+export function resultKey({ child }: Pick<FoundChild, "child">): string {
   return `${childKey}#${child.start.key.slice(-12)}${child.end?.status === "succeeded" ? "" : failedSuffix}`;
 }

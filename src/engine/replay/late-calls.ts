@@ -335,8 +335,9 @@ export class LateCalls {
   /** Whether the code shows that a call is not the earlier one, although its name and arguments are equal. */
   #isOtherCall(call: Call, late: LateCall): boolean {
     const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
+    const mayBeFromCatch = call.args.length === 0 && this.#followsRetriedFailure(late);
     // Branches may reach one memoized or queued call from different places, so a sibling's call must also differ in its function.
-    return site === "other" && (hasOtherSource || late.isUnwinding === true || this.#followsRetriedFailure(late));
+    return site === "other" && (hasOtherSource || late.isUnwinding === true || mayBeFromCatch);
   }
 
   /** A `finally` block repeats its call after the answer. A `catch` block does not, so an equal call may only share its name. */

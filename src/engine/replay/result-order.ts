@@ -95,6 +95,11 @@ export class ResultOrder {
     this.hasFailedBranch = this.#lastEntries.has(failedBranchMark);
   }
 
+  /** Whether an earlier execution has continued past this result. */
+  includes(key: string): boolean {
+    return this.#lastEntries.has(key);
+  }
+
   get hasHandledRetry(): boolean {
     return this.#handled.size > 0;
   }
@@ -142,7 +147,7 @@ export class ResultOrder {
     }
     const key = [...this.#handled].find(results.has) ?? first;
     this.#handled.delete(key);
-    if (!this.hasFailedBranch && key.endsWith(failedSuffix) && results.hasRivals()) {
+    if (!this.hasFailedBranch && key.endsWith(failedSuffix) && (this.hasFailed || results.hasRivals())) {
       this.hasFailedBranch = this.isPastFailedBranch = true;
       this.#unstored.push(failedBranchMark);
     }

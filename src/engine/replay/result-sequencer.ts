@@ -125,6 +125,11 @@ export class ResultSequencer {
     this.#attempt.failures.persistWithNextCall(() => this.#order.store());
   }
 
+  /** See `ResultOrder.includes`. */
+  hasStoredTurn(key: string): boolean {
+    return this.#order.includes(key);
+  }
+
   /** Notes any call or question. */
   onCall(isClosure: boolean): void {
     this.#order.onCall(isClosure);

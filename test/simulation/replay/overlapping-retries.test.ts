@@ -174,6 +174,9 @@ test.each([
   ["a closure does not take the position of a limiter's job", 2320],
   ["a call keeps its key when an open question overtakes it", 8724],
   ["a late child in a catch block need not be repeated", 5981],
+  ["a replay gets the caught error of a child's replacement", 33092],
+  ["a limiter's late job is found through other callers", 45009],
+  ["a closure after a fallback keeps its key beside an open question", 44379],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });

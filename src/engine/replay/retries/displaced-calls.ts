@@ -208,12 +208,14 @@ export class DisplacedCalls {
 
   /** Whether the earlier call followed the current result, directly or through calls that the retry has left out. */
   #continuesBranch(earlier: EarlierCall): boolean {
-    return this.#firstPassed(earlier).turn === this.#attempt.timing.turn;
+    return this.#firstUnclaimed(earlier).turn === this.#attempt.timing.turn;
   }
 
-  #firstPassed(earlier: EarlierCall): EarlierCall {
-    const preceding = this.#passed.get(Number(earlier.turn?.replace(this.#kind, "") || Number.NaN));
-    return preceding && preceding.position < earlier.position ? this.#firstPassed(preceding) : earlier;
+  #firstUnclaimed(earlier: EarlierCall): EarlierCall {
+    const position = Number(earlier.turn?.replace(this.#kind, "") || Number.NaN);
+    const preceding =
+      position >= this.#attempt.positions[this.#kind] ? this.#earlier.get(position) : this.#passed.get(position);
+    return preceding && preceding.position < earlier.position ? this.#firstUnclaimed(preceding) : earlier;
   }
 
   /** Whether the current call handles a new failure, and the branch of the earlier handler has continued without it. */
@@ -231,7 +233,7 @@ export class DisplacedCalls {
     const mayBeOther = tracesShowBranches() ? isFromOtherBranch(call, earlier) : earlier.path?.branch === "failed";
     const isNameShared = this.#queueNames.has(call.name) || this.#names.has(call.name);
     if (mayBeOther || (hasMoved && isNameShared)) this.#problems.failOrWarn("replay-after-failure", call);
-    if (hasMoved && this.#firstPassed(earlier) !== earlier) this.#problems.fail("replay-order-changed", call);
+    if (hasMoved && this.#firstUnclaimed(earlier) !== earlier) this.#problems.fail("replay-order-changed", call);
   }
 }
 
