@@ -178,6 +178,8 @@ export class ChildCalls {
     if (call.plan) this.#writer.listener.onGraph?.(call.plan);
     const legacyKey = this.#legacyKey(call);
     const { persisting } = this.#attempt.failures;
+    const refusing = id === undefined && replayOf(this.#attempt).refuseIfQuestionCaught();
+    if (refusing) await refusing;
     const log = await this.#writer.open();
     const checking = this.#writer.checkReceipts(log);
     if (checking) await checking;

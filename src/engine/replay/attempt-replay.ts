@@ -153,6 +153,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       this.#problems.failIfStrict("replay-after-plain-io", { kind: "child", name: graph });
   }
 
+  /** Call this for a child without an `id`. If it returns a promise, the child has to wait for it. */
+  refuseIfQuestionCaught(): Starting {
+    return this.#identifier.late.isPastQuestion ? this.#startUnlessCaught(() => undefined) : undefined;
+  }
+
   attachChildren(children: AwaitedChildRuns): void {
     this.sequencer.children = this.ending.children = children;
   }

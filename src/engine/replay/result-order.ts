@@ -67,7 +67,7 @@ export class ResultOrder {
   /** Whether the function has failed. Its other branches continue, but the failures that they catch are not stored. */
   hasFailed = false;
   readonly #attempt: TaskAttempt;
-  /** The failures since then that no closure has followed yet. */
+  /** The unstored failures that no closure has followed yet. */
   readonly #possiblyCaught: Set<string> = new Set();
   readonly #stored: StoredList<string>;
   /** The results that were missing at their turn, as after plain I/O. They are already in the stored order. */
@@ -151,14 +151,17 @@ export class ResultOrder {
       this.hasFailedBranch = this.isPastFailedBranch = true;
       this.#unstored.push(failedBranchMark);
     }
-    if (this.hasFailed && key.endsWith(failedSuffix)) this.#possiblyCaught.add(key);
+    if (key.endsWith(failedSuffix)) this.#possiblyCaught.add(key);
     this.#unstored.push(key, ...(isChildKey(key) ? [childKey] : []));
     return { key, isStored: false };
   }
 
-  /** Notes a call, which may depend on the order so far. */
-  onCall(isClosure: boolean): void {
+  /** Notes a call, which may depend on the order so far. Returns whether that has added entries. */
+  onCall(isClosure: boolean): boolean {
+    const { length } = this.#unstored;
     const last = this.#unstored.at(-1);
+    // The call stores the failures so far, unless the function has failed.
+    if (!this.hasFailed) this.#possiblyCaught.clear();
     if (this.hasFailedBranch && last?.endsWith(failedSuffix)) {
       this.#unstored.push(handledMark);
       if (isClosure) this.#possiblyCaught.add(last);
@@ -168,12 +171,14 @@ export class ResultOrder {
       this.#possiblyCaught.clear();
     }
     this.#usedCount = Math.max(this.#usedCount, this.#cursor + this.#unstored.length);
+    return this.#unstored.length > length;
   }
 
   /** Notes the function's failure. Retracts the entries that no call has followed, so that a race can have another winner in a retry. */
   onFailed(): Promise<void> | undefined {
     const { items } = this.#stored;
     this.hasFailed = true;
+    this.#possiblyCaught.delete(this.#unstored.at(-1)!);
     if (items.length <= this.#usedCount) return undefined;
     this.#unstored = [...items.slice(this.#usedCount, this.#cursor), ...this.#unstored];
     const storing = this.#stored.append([retractionPrefix + this.#usedCount]);

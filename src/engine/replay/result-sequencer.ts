@@ -132,7 +132,7 @@ export class ResultSequencer {
 
   /** Notes any call or question. */
   onCall(isClosure: boolean): void {
-    this.#order.onCall(isClosure);
+    if (this.#order.onCall(isClosure)) this.#storeOrderWithNextCall();
     this.wake();
   }
 

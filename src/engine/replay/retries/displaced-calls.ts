@@ -101,10 +101,12 @@ export class DisplacedCalls {
     if (!this.#branches.hasRetriedBranch) return undefined;
     const args = hashArguments(call.args);
     const isDescribed = call.args.length > 0 && call.kind !== "wait";
-    const equal = [...this.#passed.values(), ...this.#ahead()].find(
-      (earlier) =>
-        earlier.args === args && this.#isEqual(call, args, earlier) && (isDescribed || this.#continuesBranch(earlier)),
+    const candidates = [...this.#passed.values(), ...this.#ahead()].filter(
+      (earlier) => earlier.args === args && this.#isEqual(call, args, earlier),
     );
+    const equal = candidates.find((earlier) => isDescribed || this.#continuesBranch(earlier));
+    if (!equal && candidates.length > 0 && call.kind === "task")
+      this.#problems.failOrWarn("replay-after-failure", call);
     if (!equal) return undefined;
     while (!this.#passed.delete(equal.position)) this.#pass(this.#next!);
     return equal.position;

@@ -163,3 +163,14 @@ it("stores the order of results that arrive together in few writes", async () =>
   expect(await graph.invoke(200, { threadId: "thread" })).toHaveLength(200);
   expect(JSON.stringify(putWrites.mock.calls).match(/\/order-\d+/g)!.length).toBeLessThan(10);
 });
+
+it("a strict graph starts no child after a swallowed question", async () => {
+  const report = await runProgram(
+    async (ctx, { effect }) => {
+      await Promise.allSettled([(async () => ctx.interrupt("Pay Bo?"))()]);
+      await ctx.runChild(entrypoint("pay", effect), "paid");
+    },
+    { isStrict: true },
+  );
+  expect(report).toMatchObject({ error: { details: { reason: "replay-interrupt-caught" } }, effects: [] });
+});
