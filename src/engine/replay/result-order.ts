@@ -121,6 +121,9 @@ export class ResultOrder {
   takeNext(results: PendingResults): NextResult | undefined {
     const first = results.first();
     if (first === undefined) return undefined;
+    // Another task made this call before (`shared-calls.ts`), so it has no turn, and the stored results may all follow it.
+    if (first.startsWith("task:shared-") && this.isReplaying && !this.includes(first))
+      return { key: first, isStored: true };
     // Without plain I/O, a skipped result has moved for good, as that of a `finally` block does. Its new turn has to be stored.
     if (!isChildKey(first) && this.#skipped.delete(first) && this.#attempt.timing.hasPlainIo)
       return { key: first, isStored: true };

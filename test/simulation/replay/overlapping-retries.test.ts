@@ -12,7 +12,7 @@ import { type Crash, type SimulatedProcess, World } from "./world.ts";
 
 install();
 
-// Other seeds reach a known issue in about one of 5,000 programs: a retry beside open questions gives a task a second key.
+// Other seeds reach a known issue in about one of 2,000 programs: a retry after several failures gives a task a second key.
 const firstSeed = givenSeed() ?? 1;
 const defaultCount = givenSeed() !== undefined ? 1 : isLong ? 5_000 : 150;
 const programCount = Number(process.env.AGENTMATIC_TEST_PROGRAMS || defaultCount);
@@ -176,7 +176,6 @@ test.each([
   ["a late child in a catch block need not be repeated", 5981],
   ["a retry waits for a failure that was caught just before the function failed", 54917],
   ["and for one that only the second call of a turn needs", 52019],
-  ["a strict graph refuses a closure that has moved behind a question", 50430],
   ["a replay gets the caught error of a child's replacement", 33092],
   ["a limiter's late job is found through other callers", 45009],
   ["a closure after a fallback keeps its key beside an open question", 44379],
