@@ -1,5 +1,6 @@
 /** Deterministic time, timers, randomness and IDs for tests. */
 
+import { loadStoppedText } from "../cluster/coordinator/dispatch/load-stopped-text.ts";
 import { loadCleanupSupport } from "../engine/cleanup/load-cleanup-support.ts";
 import { loadStateUpdates } from "../engine/execution/load-state-updates.ts";
 import { loadReplay } from "../engine/execution/strict-scope.ts";
@@ -218,6 +219,7 @@ async function preloadLazyModules(): Promise<void> {
     loadStoredThreads(),
     loadThreadHistory(),
     loadThreadDeletion(),
+    loadStoppedText(),
     loadExportedContent(),
     loadLateTickDeletion(),
   ]);

@@ -29,10 +29,10 @@ import type { ThroughputHistory } from "../throughput-history.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import { catchUp, waitForReconnection } from "./catch-up.ts";
 import { ChildAdmissionGuard } from "./child-admission-guard.ts";
+import { loadStoppedText } from "./load-stopped-text.ts";
 import { needsCleanup } from "./needs-cleanup.ts";
 import { Placer, type PlacerOptions, type UnplacedRunHandler } from "./placer.ts";
 import { placementBackoffMs, storeBackoff } from "./retry-delays.ts";
-import { saveStoppedText } from "./save-stopped-text.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 import type { TrackedRunIndex } from "./tracked-run-index.ts";
 
@@ -178,7 +178,9 @@ export class RunReconciler implements UnplacedRunHandler {
     const sawWorkerFail = cause === "cut-off" ? state.owner === lostWorkerId : isOwner && cause !== "recovered";
     if (!sawWorkerFail && !sweepers.forRun(record.spec.runId).leaseExpired(record, readStartMs))
       return this.#waitForOwner(tracked);
-    const current = state.cancelRequested ? await saveStoppedText(saver, ports.ids, tracked, record) : record;
+    const current = state.cancelRequested
+      ? await (await loadStoppedText()).saveStoppedText(saver, ports.ids, tracked, record)
+      : record;
     await this.#handOff(tracked, current, reason);
   }
 
