@@ -158,12 +158,15 @@ export class CallIdentifier {
   }
 
   #takePosition(call: Call): Identity {
+    const aligned = this.#attempt.positions[call.kind];
     if (call.kind === "wait") {
       skipWaitsAfterFailures(this.#attempt, call, this.#problems, this.#host.branches);
       this.borrowed.onOwnWait(call);
     }
     this.borrowed.nextPosition(call.kind);
-    return { owner: this.#attempt, slot: this.#slotAt(call, this.#attempt.takePosition(call)) };
+    const position = this.#attempt.takePosition(call);
+    this.#displacedFor(call)?.add(call, position, aligned);
+    return { owner: this.#attempt, slot: this.#slotAt(call, position) };
   }
 
   #slotAt(call: Call, position: number): Slot {

@@ -166,6 +166,7 @@ beforeAll(async () => {
 test.each([
   ["a question in a catch block keeps its answer to itself", 568],
   ["so does one after a failed child", 599],
+  ["and one that has moved past an earlier catch block's question", 61523],
   ["a cleanup's record is not taken for that of release 0.2", 4174],
   ["a late call is found although the retry leaves out the calls before it", 2761],
   ["a late closure is not given to an earlier call of its turn", 6191],

@@ -82,18 +82,30 @@ export class DisplacedCalls {
 
   /** Returns the earlier position that a call repeats. Otherwise moves the attempt's next position to the call's own. */
   align(call: Call): number | undefined {
-    const { positions, timing, failures } = this.#attempt;
-    const { hasRetriedBranch, isHandlingFailure: isHandler } = this.#branches;
-    const args = hashArguments(call.args);
-    const passed = hasRetriedBranch ? this.#find(call, args) : undefined;
-    const position = positions[this.#kind];
+    const passed = this.#branches.hasRetriedBranch ? this.#find(call, hashArguments(call.args)) : undefined;
     this.#names.add(call.name);
-    if (passed !== undefined || this.#earlier.has(position)) return passed;
-    const { name, width = 1, code } = call;
-    this.#unstored.push({ position, width, name, args, turn: timing.turn, path: code?.path, isHandler });
+    return passed;
+  }
+
+  /** Notes the position that a call has taken. Those since `aligned` belong to a `catch` block before the first failed branch. */
+  add({ name, args, width = 1, code }: Call, position: number, aligned: number): void {
+    const { timing, failures } = this.#attempt;
+    const { isHandlingFailure: isHandler, hasFailed } = this.#branches;
+    if (this.#earlier.has(position)) return;
+    for (let gap = aligned; gap < position; gap++)
+      if (!this.#earlier.has(gap))
+        this.#unstored.push({ position: gap, name: "", args: "", turn: undefined, path: undefined });
+    this.#unstored.push({
+      position,
+      width,
+      name,
+      args: hashArguments(args),
+      turn: timing.turn,
+      path: code?.path,
+      isHandler,
+    });
     // While the function is running, its failures are stored, and a replay repeats its calls.
-    if (isHandler || this.#branches.hasFailed) this.store(failures.persist());
-    return undefined;
+    if (isHandler || hasFailed) this.store(failures.persist());
   }
 
   /** Returns the earlier position of a call that an open question has overtaken in the retry. */

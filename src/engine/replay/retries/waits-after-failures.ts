@@ -53,7 +53,8 @@ export function skipWaitsAfterFailures(
       (path
         ? !followsOtherFailure && ignoresArguments(failed, comparison)
         : options.calls.failureTracker.findCaught(failed));
-    if (!mayDiffer && content !== contentOf(call)) continue;
+    const isInOtherBranch = branches.hasRetriedBranch && !timing.hasPlainIo && (turn ?? timing.turn) !== timing.turn;
+    if ((isInOtherBranch || !mayDiffer) && content !== contentOf(call)) continue;
     const hasChanged = content !== contentOf(call) && comparison !== "replayed" && failed !== failures.lastId;
     if (comparison === "unknown" || (comparison && hasChanged)) problems.failOrWarn("replay-after-failure", call);
     return;
