@@ -113,8 +113,8 @@ export class ResultOrder {
   get isMissing(): boolean {
     const { options, taskId, positions } = this.#attempt;
     const next = this.#stored.items.length === 0 ? options.calls.stored(`${taskId}/${positions.task}`) : undefined;
-    // A call with a turn is newer, and may be that of a `catch` block which this retry has left out.
-    return next !== undefined && next.turn === undefined;
+    // A call with a `CodePath` is newer, and may come from a `catch` block that this retry has left out.
+    return next !== undefined && next.after?.[2] === undefined;
   }
 
   /** Returns the result to deliver now, if there is one. */

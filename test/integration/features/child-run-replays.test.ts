@@ -139,7 +139,7 @@ test("calls that were stored without an order, as by release 0.2, keep their pos
   expect(await graph.invoke(new Command({ resume: true }), { threadId: "t" })).toEqual([["a2", "b2"], true]);
 });
 
-test("only a call that follows concurrent results costs a further write", async () => {
+test("only concurrent results cost a further write", async () => {
   const checkpointer = new MemorySaver();
   const putWrites = vi.spyOn(checkpointer, "putWrites");
   const counts = await entrypoint({ name: "count", checkpointer }, async (_: unknown, ctx) => {
@@ -152,7 +152,7 @@ test("only a call that follows concurrent results costs a further write", async 
     }
     return counts;
   }).invoke({}, { threadId: "t" });
-  expect(counts).toEqual([1, 1, 3, 2, 1]);
+  expect(counts).toEqual([1, 1, 4, 1, 1]);
 });
 
 test("pipelines keep their results after a crash at any write", async () => {
