@@ -10,11 +10,11 @@ import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
 import type { Slot } from "../tasks/call-types.ts";
-import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
+import { isControlFlowException, isReplayRefusal } from "../tasks/control-flow-exceptions.ts";
 import { runInTaskContext } from "../tasks/current-attempt.ts";
 import type { ContextTask, DurableCalls, IdentifiedCall, TaskAttempt } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
-import { tagCallError } from "../tasks/wrap-node-errors.ts";
+import { tagCallError, tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import {
   type CallSignature,
   callIdPattern,
@@ -191,7 +191,10 @@ class DurableCall {
     });
     // A stored failure takes precedence over a result, which a timed-out attempt may have stored afterwards.
     const failure = failureReplay.replay();
-    if (failure) throw tagCallError((await failure).thrown, name);
+    if (failure) {
+      const { thrown } = await failure;
+      throw tagCallError(isReplayRefusal(thrown) ? tagSubgraphError(thrown) : thrown, name);
+    }
     if (stored) return this.#replay(stored);
     if (after) {
       results.startedAfterFailure ??= new Map();

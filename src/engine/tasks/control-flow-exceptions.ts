@@ -27,10 +27,13 @@ export function isControlFlowException(thrown: unknown): boolean {
   );
 }
 
+export function isReplayRefusal(thrown: unknown): boolean {
+  return AgentmaticError.is(thrown, "FailedPrecondition") && String(thrown.details.reason).startsWith("replay-");
+}
+
 /** Whether a retry cannot help. Such errors also do not count against a circuit breaker. */
 export function isNonRetryable(thrown: unknown): boolean {
-  if (AgentmaticError.is(thrown, "FailedPrecondition") && String(thrown.details.reason).startsWith("replay-"))
-    return true;
+  if (isReplayRefusal(thrown)) return true;
   return isControlFlowException(thrown) || AgentmaticError.is(unwrapBlockedRequest(thrown), "ResidencyViolation");
 }
 

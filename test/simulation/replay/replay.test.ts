@@ -42,6 +42,7 @@ for (const programClass of programClasses) {
 
 test.each<[string, ProgramClass, number]>([
   ["a task that shares its name with one in a catch block", "no-io", 141],
+  ["a refusal that was stored before a crash", "strict", 960154],
   ["branches after a call that another task had made", "no-io", 940084],
   ["a task after a child that a retry replaces", "no-io", 187],
   ["a failure after a hidden race", "no-io", 438],

@@ -158,6 +158,10 @@ test.each([
   expect(await check(seed)).toBeUndefined();
 });
 
+test("a retry's task does not wait for a cleanup that it leaves out", async () => {
+  expect(await check(953405, false)).toBeUndefined();
+});
+
 const timeout = 120_000 + programCount * 500;
 
 test.each([true, false])(
