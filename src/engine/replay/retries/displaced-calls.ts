@@ -91,7 +91,8 @@ export class DisplacedCalls {
   add({ name, args, width = 1, code }: Call, position: number, aligned: number): void {
     const { timing, failures } = this.#attempt;
     const { isHandlingFailure: isHandler, hasFailed } = this.#branches;
-    if (this.#earlier.has(position)) return;
+    // An empty race takes no position, so a search could never move past it.
+    if (width === 0 || this.#earlier.has(position)) return;
     for (let gap = aligned; gap < position; gap++)
       if (!this.#earlier.has(gap))
         this.#unstored.push({ position: gap, name: "", args: "", turn: undefined, path: undefined });

@@ -147,3 +147,37 @@ it("only the retry's attempt of a restarted task makes further calls", async () 
   );
   expect(report.effects).toEqual(["paid"]);
 });
+
+it("a branch that caught a failure continues before another can take its closure", async () => {
+  const report = await runProgram(
+    (ctx, { io, execution }) =>
+      inBranches(async (name, index) => {
+        try {
+          await ctx.task("work", () =>
+            io(10 + index * 10).then(() => execution > 0 || Promise.reject(new Error("Offline"))),
+          );
+        } catch (error) {
+          if (name === "Ada") throw error;
+        }
+        return await ctx.task("work", () => name);
+      }),
+    { maxAttempts: 2 },
+  );
+  expect(report.output).toEqual(["Ada", "Bo"]);
+});
+
+it("a retry holds results for only a part of its timeout", async () => {
+  let attempts = 0;
+  const options = { name: "outer", timeout: 8_000, retryPolicy: { maxAttempts: 2, logWarning: false } };
+  const report = await runProgram((ctx, { io }) =>
+    ctx.task(options, async () => {
+      const gate = Promise.withResolvers<void>();
+      const first = ctx
+        .task("first", () => (attempts++ === 0 ? Promise.reject(new Error("Offline")) : gate.promise))
+        .catch((error) => ctx.task("log", String, "failed").then(() => Promise.reject(error)));
+      await Promise.all([first, ctx.task("second", io, 10).then(gate.resolve)]);
+      return "done";
+    }),
+  );
+  expect(report.output).toBe("done");
+});

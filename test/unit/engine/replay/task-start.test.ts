@@ -1,3 +1,4 @@
+import { setImmediate } from "node:timers/promises";
 import { describe, expect, it, vi } from "vitest";
 import { Annotation, entrypoint, MemorySaver, type NodeRunContext, START, StateGraph } from "../../../../src/mod.ts";
 import { generator } from "../../../support/seed.ts";
@@ -173,4 +174,16 @@ it("a strict graph starts no child after a swallowed question", async () => {
     { isStrict: true },
   );
   expect(report).toMatchObject({ error: { details: { reason: "replay-interrupt-caught" } }, effects: [] });
+});
+
+it("a task that starts at once makes its own calls only after its signature is stored", async () => {
+  Reflect.deleteProperty(globalThis, Symbol.for("agentmatic.async-context"));
+  const checkpointer = new MemorySaver();
+  const putWrites = vi.spyOn(checkpointer, "putWrites");
+  const isStored = () => putWrites.mock.settledResults[0]?.type === "fulfilled";
+  const graph = entrypoint({ name: "main", checkpointer }, (_: unknown, ctx) => {
+    const pay = async (id: string) => [isStored(), await ctx.task({ name: "charge", id }, isStored)];
+    return Promise.all([setImmediate().then(() => ctx.task("pay", pay, "Ada"))]);
+  });
+  expect(await graph.invoke({}, { threadId: "thread" })).toEqual([[false, true]]);
 });
