@@ -186,6 +186,7 @@ export class ChildCalls {
     // The earlier children are listed before this execution adds to them.
     this.#unrepeatedAt(log, site);
     const key = this.#skipFailedAttempts(log, legacyKey && log.state.byKey.has(legacyKey) ? legacyKey : firstKey);
+    if (key !== firstKey) replayOf(this.#attempt).sequencer.hasReplacedChild = true;
     const known = log.state.byKey.get(key);
     if (known) {
       const unrepeated = this.#unrepeatedAt(log, known.start.site ?? site);

@@ -8,15 +8,18 @@ import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { currentTry } from "../../storage/waits/children/child-log-state.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
+import { captureTrace } from "../durable-calls/stack-trace.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import { GraphInterrupt, type Interrupt } from "../graph/nodes/node-context.ts";
 import type { AwaitedChildRuns } from "../replay/attempt-ending.ts";
 import { type AttemptReplay, rejected, replayOf } from "../replay/attempt-replay.ts";
 import { ObservedPromise } from "../replay/observed-promise.ts";
 import { warn } from "../replay/replay-problems.ts";
-import { childKey, failedSuffix } from "../replay/result-order.ts";
+import { childKey, failedSuffix } from "../replay/result-keys.ts";
 import type { Delivery } from "../replay/result-sequencer.ts";
+import type { Step } from "../replay/retries/branch-loops.ts";
 import { childFailureSuffix } from "../replay/retries/calls-after-failures.ts";
+import { encodeSite } from "../replay/stored-site.ts";
 import type { Outcome } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
@@ -41,12 +44,17 @@ interface Waiting extends FoundChild {
   readonly options: UsageOptions;
   /** The `FailureLog.currentOccurrence` at the call. */
   readonly precedingOccurrence: string | undefined;
+  readonly step: Step;
 }
 
 interface Ready extends Waiting {
   readonly position: number;
   readonly result: Promise<ChildResult>;
 }
+
+/** These include the engine's own frames. */
+const traceFrames = 24;
+const siteFrames = 10;
 
 export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
   isPinned = false;
@@ -148,8 +156,10 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
   trackInOrder<T>(key: string, operation: () => Promise<T>): Promise<T> {
     const { sequencer } = this.#replay;
     const { promise, resolve, reject } = Promise.withResolvers<T>();
+    const step = sequencer.loops.onCall(key);
     const offer = (pass: () => void) =>
       sequencer.onResult(key, false, {
+        step,
         deliver: () => {
           pass();
           return key;
@@ -177,9 +187,14 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
       wake();
     });
     const precedingOccurrence = this.#attempt.failures.currentOccurrence;
+    const { loops } = this.#replay.sequencer;
+    const trace = captureTrace(traceFrames);
+    const step = loops.onCall(childKey, encodeSite(trace, siteFrames), trace);
+    loops.onStarted(step);
+    loops.storeContinuation(step);
     const found = this.track(async () => {
       const child = await find();
-      this.#classify({ ...child, promise, options, precedingOccurrence });
+      this.#classify({ ...child, promise, options, precedingOccurrence, step });
       return child;
     });
     found.catch(promise.reject);
@@ -260,7 +275,12 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
       }
       return turn;
     };
-    return { deliver, findOccurrence: () => ("error" in result ? occurrence : ready.precedingOccurrence) };
+    return {
+      deliver,
+      step: ready.step,
+      promise: ready.promise,
+      findOccurrence: () => ("error" in result ? occurrence : ready.precedingOccurrence),
+    };
   }
 
   suspend(interrupts: readonly Interrupt[]): void {

@@ -23,6 +23,7 @@ export interface CatchingAttempt {
 }
 
 interface Failure {
+  readonly occurrence: string;
   readonly thrown: unknown;
   /** Stores the failure, or retracts it when passed `false`. */
   readonly store: (keep: boolean) => Promise<void>;
@@ -44,8 +45,10 @@ export class FailureLog {
   /** How many of the failures the attempt has continued past. */
   #handled = 0;
   #persisting: Promise<unknown> | undefined;
+  #retracting: Promise<unknown> | undefined;
   #storeOrder: (() => Promise<void>) | undefined;
-  #closed = false;
+  /** Present once the attempt has failed. It holds the unstored failures of the other branches, by occurrence. */
+  #leftToRetry: Map<string, Failure> | undefined;
 
   /** Resolves once the writes that `persist` started are stored. */
   get persisting(): Promise<unknown> | undefined {
@@ -79,7 +82,14 @@ export class FailureLog {
   }
 
   add(failure: Failure): void {
-    if (!this.#closed) this.#failures.push(failure);
+    if (this.#leftToRetry) this.#leftToRetry.set(failure.occurrence, failure);
+    else this.#failures.push(failure);
+  }
+
+  /** Stores a failure that its branch is known to have caught, even though another branch has failed the attempt. */
+  keep(occurrence: string): void {
+    const failure = this.#leftToRetry?.get(occurrence);
+    if (failure) this.waitBeforeNextCall(Promise.resolve(this.#retracting).then(() => failure.store(true)));
   }
 
   /** Adds a write to the next `persist`. Like a caught failure, the order of results decides which calls follow. */
@@ -124,7 +134,7 @@ export class FailureLog {
   async retract(thrown: unknown): Promise<void> {
     const failures = this.#failures;
     const persisting = this.#persisting;
-    this.#closed = true;
+    this.#leftToRetry ??= new Map();
     this.#failures = [];
     this.#persisting = undefined;
     if (failures.length === 0 && !persisting) return;
@@ -132,8 +142,9 @@ export class FailureLog {
     const retried = failures.filter((failure, index) =>
       index < this.#handled ? causes.has(failure.thrown) : failure.wasStored,
     );
-    await persisting;
-    await Promise.all(retried.map(({ store }) => store(false)));
+    for (const failure of failures.slice(this.#handled)) if (!causes.has(failure.thrown)) this.add(failure);
+    this.#retracting = Promise.resolve(persisting).then(() => Promise.all(retried.map(({ store }) => store(false))));
+    await this.#retracting;
   }
 }
 
@@ -222,7 +233,7 @@ export class FailureReplay {
       if (scope.journal.persists && !scope.cancellation.root.stopped) await saveOrStopRun(scope, [write]);
     };
     catcher.failures.onFailure(location.taskId, occurrence, thrown);
-    catcher.failures.add({ thrown, store, wasStored });
+    catcher.failures.add({ occurrence, thrown, store, wasStored });
   }
 }
 

@@ -63,6 +63,17 @@ export function branchOf(frames: readonly RuntimeFrame[]): string {
     .join("");
 }
 
+/** Compares two results of `branchOf`. Either trace may have ended early. */
+export function areOtherBranches(a = "", b = ""): boolean {
+  return !`${a}/`.startsWith(`${b}/`) && !`${b}/`.startsWith(`${a}/`);
+}
+
+/** Whether the trace ends at a `Promise.all`, as it does once another member has rejected it. */
+export function endsAtRejectedAll(trace: Error): boolean {
+  const outermost = readAllFrames(trace).at(-1);
+  return typeof outermost?.getPromiseIndex?.() === "number" && outermost.getFunctionName() === "all";
+}
+
 /** Returns the previous value. */
 function replaceErrorSetting(name: string, value: unknown): unknown {
   const before: unknown = Reflect.get(Error, name);

@@ -9,6 +9,7 @@ import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/de
 import { type CallSignature, type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
 import { markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
+import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
 import type { CallRequest, Outcome, Replay } from "../tasks/call-types.ts";
@@ -29,13 +30,15 @@ import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
 import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
+import type { Step } from "./retries/branch-loops.ts";
 import { CallCode } from "./retries/calls-after-failures.ts";
 import { RestartedCalls } from "./retries/restarted-calls.ts";
 import { RestartedKeyCheck } from "./retries/restarted-key-check.ts";
-import { describeTaskAfterFailure } from "./retries/tasks-after-failures.ts";
+import { describeTaskAfterFailure, warnIfShifted } from "./retries/tasks-after-failures.ts";
 import { checkUnstoredResult, rememberUnstoredResult } from "./retries/unstored-result-check.ts";
 import { hasFixedSlot, mayRestartUnstored, UnstoredSubgraphCheck } from "./retries/unstored-subgraph-check.ts";
 import { describeFailureBefore } from "./retries/waits-after-failures.ts";
+import { encodeSite } from "./stored-site.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
 const signalWait = { kind: "wait", name: "waitForSignal" } as const;
@@ -44,6 +47,7 @@ const wait = { kind: "wait", name: "sleep() or waitForSignal" } as const;
 /** A call, with the promise that the function holds for it. */
 interface PendingCall<T> {
   readonly call: Call;
+  readonly step: Step;
   readonly result: ObservedPromise<T>;
   /** What a wait adds to the signatures of its interrupts. */
   readonly signature: QuestionSignature | undefined;
@@ -178,12 +182,14 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const call = this.#withCode(request);
     if (this.#attempt.timing.isDelayed && call.id === undefined) this.sequencer.onDelayedCall();
     const result = ObservedPromise.create<T>(() => this.#onAwaited(pending));
+    const history = call.kind === "task" ? this.#divergence.describe(call) : undefined;
     const pending: PendingCall<T> = {
       call,
+      step: this.sequencer.loops.onCall(call.name, history?.site ?? (call.trace && encodeSite(call.trace)), call.trace),
       result,
       onStarted: [],
       isUnstarted: call.kind !== "wait",
-      history: call.kind === "task" ? this.#divergence.describe(call) : undefined,
+      history,
       signature:
         call.kind === "wait" ? { ...this.#describeWait(call), ...this.#divergence.describeSite(call) } : undefined,
     };
@@ -191,7 +197,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#pauseHandlers.onCall(call);
     this.#checkContext(call);
     this.#unstored?.onCall(call, this.sequencer.hadRivals || this.#identifier.late.isPastQuestion);
-    if (call.code?.path?.branch && call.id === undefined) this.#checkBranch(pending, call.code.path, call.code.trace);
+    if (call.code?.path?.branch && (call.id === undefined || pending.step.caught.length > 0))
+      this.#checkBranch(pending, call.code.path, call.code.trace);
     try {
       if (call.kind === "wait" && this.#attempt.options.scope.waits) this.#onKeyOrAnswer(call.id !== undefined);
       this.#keys?.onCall();
@@ -214,6 +221,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const attempt = this.#attempt;
     const refusal = this.#problems.error ?? this.ending.refuseQuestion();
     if (refusal) throw refusal;
+    // An attempt that a retry has replaced gets its results in any order, so a position could hold another question's answer.
+    if (attempt.isAbandoned && !attempt.onContinued) {
+      attempt.hasLostCall = true;
+      throw attemptEndedError();
+    }
     this.#onCall();
     const call = this.#withCode(request);
     // A question returns to the code that asked it.
@@ -297,7 +309,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if ("value" in outcome) this.#checkReturn();
     else if (this.#keepsSubgraphs(outcome.thrown)) markKeepsSubgraphs(outcome.thrown);
     if ("thrown" in outcome) {
-      this.sequencer.onFailed();
+      this.sequencer.onFailed(outcome.thrown);
       this.#identifier.storeCalls();
     }
     this.#restarted?.onFinished();
@@ -335,13 +347,15 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #checkBranch<T>(pending: PendingCall<T>, path: CodePath, trace: Error): void {
     const attempt = this.#attempt;
     const { promise, resolve } = Promise.withResolvers<void>();
+    const { isHandlingFailure, hasFailedBranch, hasFailed } = this.sequencer;
     // Any other call is stored before it starts.
-    if (pending.call.kind === "task" && !this.sequencer.isHandlingFailure && !this.sequencer.hasFailed)
+    if (pending.call.kind === "task" && !(isHandlingFailure && hasFailedBranch) && !hasFailed)
       pending.branchKnown = promise;
     else attempt.failures.waitBeforeNextCall(promise);
     this.sequencer.atTurnEnd(() =>
       traceAwaiters(pending.result.traceableResolve, attempt.functionEnd, (awaiters) => {
         path.branch = awaiters.findBranchOf(trace);
+        if (path.branch !== "unknown") this.sequencer.loops.storeContinuation(pending.step);
         resolve();
       }),
     );
@@ -401,11 +415,14 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const index = attempt.children?.length ?? 0;
     const { resumedCount } = attempt;
     this.sequencer.onCalled(key);
+    this.sequencer.loops.onStarted(pending.step, key);
     this.#restarted?.onStarted(call, identity.slot, key);
     const isLate = this.#identifier.late.isPastQuestion;
     let occurrence = call.code?.path?.branch && call.code.path.occurrence;
     const deliver = (hasFailed: boolean, pass: () => void) =>
       this.sequencer.onResult(key, hasFailed, {
+        step: pending.step,
+        promise: result,
         findOccurrence: () => occurrence,
         deliver: () => {
           if (this.#problems.error) result.reject(this.#problems.error);
@@ -459,6 +476,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       const { checkStart } = pending;
       Object.assign(pending, { isUnstarted: false, checkStart: undefined });
       checkStart?.();
+      if (history) warnIfShifted(call, identity, this.#problems);
     };
     if (!history) return { ...identity, onStart };
     return {
@@ -563,6 +581,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (this.ending.hasIgnoredWait) this.#problems.warn("replay-wait-ignored", wait);
     try {
       this.#identifier.caches.checkReturn();
+      this.#identifier.late.checkReturn();
       this.#identifier.checkLegacyAnswer();
       if (this.#identifier.late.isPastQuestion) this.#problems.failOrWarn("replay-interrupt-caught", question);
     } catch {

@@ -14,7 +14,7 @@ import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { BorrowedPositions } from "./borrowed-positions.ts";
 import { TaskCaches } from "./caches/task-caches.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
-import { CallSite } from "./call-site.ts";
+import { CallSite, isSequential } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { DisplacedCalls, type FailedBranches } from "./retries/displaced-calls.ts";
@@ -49,6 +49,7 @@ export class CallIdentifier {
     this.late = new LateCalls(attempt, problems, {
       ...host,
       hasPosition: (call) => this.#displacedFor(call)?.isStoredInTurn(call) === true,
+      hasPositionInBranch: (call) => this.#displacedFor(call)?.isStoredInBranch(call) === true,
     });
     this.caches = new TaskCaches(attempt, problems, host.atTurnEnd);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
@@ -142,10 +143,13 @@ export class CallIdentifier {
     return this.late.add(call, position as number | undefined);
   }
 
-  #displacedFor({ kind, name, sharesState }: Call): DisplacedCalls | undefined {
-    if (sharesState || this.#attempt.timing.hasPlainIo) return undefined;
+  #displacedFor({ kind, name, sharesState, code }: Call): DisplacedCalls | undefined {
     const { branches } = this.#host;
-    if (branches.isPastFailedBranch)
+    // Plain I/O can reorder branches, which are then left to the matcher.
+    const keepsOrder = () =>
+      this.#displaced[kind]?.hasPassedCalls || (branches.isPastFailure && code && isSequential(code.trace));
+    if (sharesState || (this.#attempt.timing.hasPlainIo && !keepsOrder())) return undefined;
+    if (branches.isPastFailure)
       this.#displaced[kind] ??= new DisplacedCalls(
         this.#attempt,
         kind,

@@ -8,6 +8,7 @@
  * Only the code shows the difference, so a late call is stored with its site and a hash of its function.
  */
 import { hash } from "../../util/string-hash.ts";
+import { areOtherBranches } from "../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { CallSite, compareSites, type Frame, haveOtherCallers } from "./call-site.ts";
 import type { Call } from "./replay-problems.ts";
@@ -18,6 +19,8 @@ export interface CallOrigin {
   /** A hash of the source of the task's function. */
   readonly source: string;
   readonly frames: readonly Frame[];
+  /** See `branchOf`. */
+  readonly members?: string;
   /** Set if an `await` lay between the latest unanswered question and the call. */
   readonly isResumed?: true;
 }
@@ -69,6 +72,7 @@ export class CallOrigins {
         revision: this.#revision,
         source: hash(String(call.run)),
         frames: site.frames,
+        members: site.members,
         ...(isResumed && { isResumed }),
       });
     }
@@ -83,6 +87,10 @@ export class CallOrigins {
     const site = compareSites(origin.frames, stored.frames);
     const hasOtherCallers = haveOtherCallers(stored.frames, origin.frames, stored.isResumed === true);
     return { site: site === "unknown" && hasOtherSource ? "other" : site, hasOtherSource, hasOtherCallers };
+  }
+
+  isFromOtherBranch(call: Call, stored: CallOrigin | undefined): boolean {
+    return areOtherBranches(this.originOf(call)?.members, stored?.members);
   }
 
   #nodeSource(): string {

@@ -7,9 +7,9 @@ import type { CodePath } from "../durable-calls/call-signature.ts";
 import {
   branchOf,
   captureTrace,
+  endsAtRejectedAll,
   isAwaitedByFunction,
   type RuntimeFrame,
-  readAllFrames,
   readFrames,
   tracesShowBranches,
 } from "../durable-calls/stack-trace.ts";
@@ -31,14 +31,17 @@ export class CallSite {
     return readFrames(this.#error).some((frame) => typeof frame.getPromiseIndex?.() === "number");
   }
 
+  /** See `branchOf`. */
+  get members(): string {
+    return branchOf(readFrames(this.#error));
+  }
+
   get mayBeInBranch(): boolean {
     return !tracesShowBranches() || this.isInBranch;
   }
 
-  /** Whether the trace ends at a `Promise.all`, as it does once another member has rejected it. */
   get isInAbandonedBranch(): boolean {
-    const outermost = readAllFrames(this.#error).at(-1);
-    return typeof outermost?.getPromiseIndex?.() === "number" && outermost.getFunctionName() === "all";
+    return endsAtRejectedAll(this.#error);
   }
 
   /** Whether a chain of `await`s leads to a function that `traceAwaiters` has marked. `Promise.any` can end without any one member. */

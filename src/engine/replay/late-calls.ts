@@ -16,7 +16,9 @@ import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { type CallOrigin, CallOrigins } from "./call-origins.ts";
+import { PooledCalls } from "./pooled-calls.ts";
 import type { Call, CallName, ReplayProblems } from "./replay-problems.ts";
+import type { Iteration } from "./retries/branch-loops.ts";
 import type { FailedBranches } from "./retries/displaced-calls.ts";
 import { StoredList } from "./stored-list.ts";
 
@@ -38,10 +40,16 @@ export interface LateCall extends CallName {
   readonly followsSeveralQuestions?: true;
   /** Set if a pause led straight to another call of an earlier task's name, as when it frees the slot of a limiter. */
   readonly isQueued?: true;
+  /** Set in a member of `Promise.all`. See `BranchLoops.placeInLoop`. */
+  readonly placeInLoop?: "first" | "later" | undefined;
   /** Present for tasks and subgraphs. */
   readonly origin?: CallOrigin;
   /** The failure that led to the call. See `CallFailure.occurrence`. */
   readonly occurrence?: string;
+  /** The turn of that failure. */
+  readonly failedTurn?: string | undefined;
+  /** What a retry has to reach before it can repeat the call. */
+  readonly iteration?: Iteration | undefined;
   /** See `ResultOrder.retriedCount`. */
   readonly retriedCount?: number;
   /** Set if a new sleep has replaced this one. */
@@ -62,6 +70,7 @@ interface Turns {
   readonly branches: FailedBranches;
   /** See `DisplacedCalls.isStoredInTurn`. */
   hasPosition(call: Call): boolean;
+  hasPositionInBranch(call: Call): boolean;
 }
 
 /** The turn in which paused calls throw their interrupts. */
@@ -89,6 +98,7 @@ export class LateCalls {
   readonly #origins: CallOrigins;
   /** The tasks and subgraphs of this execution that share a name with an earlier late call. */
   readonly #possibleRepeats: Map<string, CallName> = new Map();
+  readonly #pooled: PooledCalls;
   readonly #namesBeforeQuestion: Set<string> = new Set();
   readonly #labelPrefix: string;
   #unstored: LateCall[] = [];
@@ -97,6 +107,8 @@ export class LateCalls {
   #callsInTurn = 0;
   /** The turn of the latest unanswered question. */
   #questionTurn: string | undefined;
+  /** The turn of the latest answer. */
+  #answerTurn: string | undefined;
   /** Whether equal sleeps have been restarted. Branches may then wake in a new order, so a call with new arguments is a new call. */
   #hasReplacedSleep: boolean;
 
@@ -105,6 +117,7 @@ export class LateCalls {
     this.#problems = problems;
     this.#turns = turns;
     this.#origins = new CallOrigins(attempt);
+    this.#pooled = new PooledCalls(this.#origins);
     this.#stored = StoredList.open(attempt, "late");
     this.#labelPrefix = `late-${this.#stored.items.length}`;
     this.#hasReplacedSleep = this.#stored.items.some(({ isReplaced }) => isReplaced);
@@ -143,9 +156,22 @@ export class LateCalls {
         this.#problems.warn("replay-call-changed", call);
   }
 
+  /** Call this when the function has returned. Throws if a loop has made fewer equal calls than before (`pooled-calls.ts`). */
+  checkReturn(): void {
+    for (const late of [...this.#earlier.values()].flat()) {
+      const isMissing = late.placeInLoop && !this.#claimed.has(late) && this.#hasPassed(late);
+      const mayBeLeftOut = late.turn === pauseTurn || this.#followsRetriedFailure(late);
+      if (isMissing && !mayBeLeftOut && this.#pooled.hasEqualCall(late))
+        this.#problems.fail("replay-ambiguous-call", late);
+    }
+  }
+
   /** Returns the slot of the earlier late call that a task, subgraph or wait repeats, or undefined if it repeats none. */
   find(call: Call): Slot | Promise<Slot> | undefined {
-    if (call.kind !== "wait" && this.#earlier.has(nameKey(call))) this.#possibleRepeats.set(nameKey(call), call);
+    if (call.kind !== "wait" && this.#earlier.has(nameKey(call))) {
+      this.#possibleRepeats.set(nameKey(call), call);
+      this.#pooled.onCall(call, contentOf(this.#attempt, call));
+    }
     const candidates = this.#candidatesFor(call);
     if (candidates.length === 0) return undefined;
     const content = contentOf(this.#attempt, call);
@@ -189,6 +215,7 @@ export class LateCalls {
     const content = contentOf(this.#attempt, call);
     const slot = position ?? `${this.#labelPrefix}-${this.#made.size}-${content.slice(0, 8)}`;
     const origin = this.#origins.originOf(call);
+    const { loops } = this.#turns.branches;
     const late = {
       kind,
       name,
@@ -199,7 +226,12 @@ export class LateCalls {
       retriedCount: this.#turns.branches.retriedCount,
       indexInTurn: this.#callsInTurn - 1,
       ...(origin && { origin }),
-      ...(failures.currentOccurrence && { occurrence: failures.currentOccurrence }),
+      ...(origin?.members && { placeInLoop: loops.placeInLoop }),
+      ...(failures.currentOccurrence && {
+        occurrence: failures.currentOccurrence,
+        failedTurn: loops.failedTurn,
+        iteration: loops.current?.iteration,
+      }),
       ...(timing.turn === pauseTurn && this.#namesBeforeQuestion.has(name) && { isQueued: true as const }),
       ...(this.questionCount > 1 && { followsSeveralQuestions: true as const }),
     };
@@ -221,6 +253,7 @@ export class LateCalls {
   onQuestion(slot: Slot, isAnswered: boolean): void {
     // A late question that never reached the caller gets a new label in each execution.
     this.#trail = hash(`${this.#trail}/${isAnswered ? slot : ""}`);
+    if (isAnswered) this.#answerTurn = this.#attempt.timing.turn;
     if (isAnswered) return;
     this.questionCount++;
     this.#questionTurn = this.#attempt.timing.turn;
@@ -290,19 +323,50 @@ export class LateCalls {
     };
     if (equal.some((late) => this.#claimed.has(late) && isSurplus(late)))
       this.#problems.fail("replay-ambiguous-call", call);
+    const continued = call.args.length === 0 && this.#findAfterRetry(call, unclaimed);
+    if (continued) return continued;
     // A call in a `finally` block moves to a later turn once the question is answered.
     const moved =
       unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#hasPassed(late)) ??
       unclaimed.find((late) => this.#followsSkippedCatch(call, late)) ??
       unclaimed.find(
         (late) => (this.#precedesRetry(late) || this.#followsRetriedFailure(late)) && this.#mayHaveMoved(call),
-      );
+      ) ??
+      (this.#mayHaveMoved(call) ? this.#pooled.findMoved(call, unclaimed) : undefined);
     if (moved && call.args.length === 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
     if (moved && call.args.length === 0 && this.#followsRetriedFailure(moved)) {
       if (this.#attempt.failures.currentOccurrence) return undefined;
       this.#problems.failOrWarn("replay-after-failure", call);
     }
+    if (!moved && call.args.length === 0 && turn === this.#answerTurn) this.#checkNextItem(call, unclaimed);
     return moved && call.kind !== "wait" && !hasPlainIo ? this.#chooseBranch(call, moved, equal) : moved;
+  }
+
+  /** Throws if an answered branch may be taking an item that another worker has finished (`pooled-calls.ts`). */
+  #checkNextItem(call: Call, unclaimed: readonly LateCall[]): void {
+    const { loops } = this.#turns.branches;
+    const others = unclaimed.filter((late) => this.#pooled.hasEqualCall(late));
+    if (others.some((late) => (late.placeInLoop ?? loops.placeInLoop) === "first") && !this.#turns.hasPosition(call))
+      this.#problems.fail("replay-ambiguous-call", call);
+  }
+
+  /** Finds a closure that a retried branch had reached after its failure, by itself or as the last member of `Promise.all`. */
+  #findAfterRetry(call: Call, unclaimed: readonly LateCall[]): LateCall | undefined {
+    const { loops, isHandlingFailure } = this.#turns.branches;
+    const candidates = unclaimed.filter(
+      (late) =>
+        (this.#followsRetriedFailure(late) || (this.#precedesRetry(late) && this.#hasPassed(late))) &&
+        this.#origins.compare(call, late.origin).site === "same" &&
+        !this.#origins.isFromOtherBranch(call, late.origin),
+    );
+    if (candidates.length === 0 || this.#turns.hasPositionInBranch(call)) return undefined;
+    const own = candidates.find(
+      (late) => this.#followsRetriedFailure(late) && loops.relationTo(late.failedTurn) === "follows",
+    );
+    if (own || isHandlingFailure) return own;
+    const joined = candidates.find(({ turn, failedTurn }) => !loops.isPending(turn) && !loops.isPending(failedTurn));
+    if (joined) this.#problems.failOrWarn("replay-after-failure", call);
+    return joined;
   }
 
   /** The `finally` blocks of several branches run in the order of the answers, so only their sites tell equal calls apart. */
@@ -336,6 +400,8 @@ export class LateCalls {
   #isOtherCall(call: Call, late: LateCall): boolean {
     const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
     const mayBeFromCatch = call.args.length === 0 && this.#followsRetriedFailure(late);
+    const isAhead = late.iteration && !this.#isInTurn(late) && !this.#turns.branches.loops.hasReached(late.iteration);
+    if (mayBeFromCatch && isAhead) return true;
     // Branches may reach one memoized or queued call from different places, so a sibling's call must also differ in its function.
     return site === "other" && (hasOtherSource || late.isUnwinding === true || mayBeFromCatch);
   }
@@ -358,7 +424,8 @@ export class LateCalls {
   #mayBeChangedTo(call: Call, late: LateCall): boolean {
     if (this.#claimed.has(late) || !this.#isInTurn(late) || this.#followsRetriedFailure(late)) return false;
     // A retried call holds a limiter's slot for longer, so another job may now start in this turn.
-    const mayBeOtherJob = call.kind !== "wait" && this.#precedesRetry(late);
+    const mayBeOtherJob =
+      call.kind !== "wait" && (this.#precedesRetry(late) || this.#origins.isFromOtherBranch(call, late.origin));
     const isDue = this.#attempt.timing.hasPlainIo || this.#isDue(late);
     return isDue && !mayBeOtherJob && this.#origins.compare(call, late.origin).site !== "other";
   }
@@ -414,6 +481,7 @@ export class LateCalls {
     if (left.length > 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
     for (const [index, { call: each, decided, positionsTaken }] of group.entries()) {
       const late = left[index];
+      if (late?.placeInLoop && this.#pooled.hasEqualCall(late)) this.#problems.fail("replay-ambiguous-call", each);
       if (late) this.#inferred.add(late);
       if (late?.origin) this.#problems.warn("replay-call-changed", each);
       decided.resolve(late ? this.#claim(late) : this.add(each, undefined, positionsTaken));

@@ -77,7 +77,7 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-context-lost":
     "was called in the async context of another run, so a replay cannot tell which task made it. In a shared queue, wrap each job in AsyncLocalStorage.bind.",
   "replay-both-paths":
-    "runs in this retry, although other code made an equal call after a failure. To run it once, give both calls the same id.",
+    "runs in this retry, although an earlier attempt made an equal call after a failure. To run it once, give both calls the same id.",
   "replay-closure-kept":
     "ran after a failure, and keeps its result in this retry. If it uses the failed call's outcome, pass that as an argument. Otherwise give it an id.",
   "replay-ambiguous-call": `follows a question, and a replay cannot tell it from an earlier call of that name in another branch or a catch or finally block. ${questionFixes}`,

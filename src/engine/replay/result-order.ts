@@ -3,25 +3,14 @@
  * another order would receive each other's results. Every replay therefore follows the stored order.
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { childKey, failedSuffix, isChildKey, type PendingResults, withoutOutcome } from "./result-keys.ts";
+import { awaitedResult, type RetryOrder } from "./retries/retry-order.ts";
 import { StoredList } from "./stored-list.ts";
-
-/** Stands for the next result of a child. Release 0.3 reads only this entry, which follows the one that names the child. */
-export const childKey = "child";
-
-export function isChildKey(key: string): boolean {
-  return key === childKey || key.startsWith(`${childKey}#`);
-}
-
-export const failedSuffix = "-failed";
-
-export function withoutOutcome(key: string): string {
-  return key.endsWith(failedSuffix) ? key.slice(0, -failedSuffix.length) : key;
-}
 
 /** Marks the point at which plain I/O led to a call. It is followed by the number of calls up to that one. */
 const callPrefix = "call";
 
-/** Precedes the first failure that had rivals. */
+/** Marks an order that a retry has to follow, although calls may move. It is followed by the index of the first failure. */
 const failedBranchMark = "failed-branch";
 
 /** Precedes the key of a call whose failure a call without arguments may depend on. Only the order identifies such a call. */
@@ -33,21 +22,6 @@ const handledMark = "handled";
 /** Cancels the entries from the index that follows it. */
 const retractionPrefix = "retract";
 
-export interface PendingResults {
-  /** Whether the result is ready to be delivered. */
-  has(key: string): boolean;
-  /** Whether a call that has been made may still produce the result. */
-  expects(key: string): boolean;
-  /** Called if plain I/O has yet to lead to a stored call. Returns whether results should still wait for it. */
-  waitForPlainIo(): boolean;
-  /** Likewise, for a retried call. The wait has a limit, because that call may itself need a later result. */
-  waitForRetry(): boolean;
-  /** Whether more than one result is still to be delivered. */
-  hasRivals(): boolean;
-  /** The result to deliver if no stored order applies. */
-  first(): string | undefined;
-}
-
 export interface NextResult {
   readonly key: string;
   /** Whether the result's turn is already stored. */
@@ -56,14 +30,12 @@ export interface NextResult {
 
 export class ResultOrder {
   /**
-   * Whether a call has failed while others were running. In a retry it may succeed, so that its branch competes with the others
+   * Whether a call has failed while others were running, or in a loop that continued. In a retry it may succeed, so that its branch competes with the others
    * again. Their order is therefore stored even if only one is left.
    */
   hasFailedBranch: boolean;
-  /** Whether this execution has reached the first such failure. */
-  isPastFailedBranch = false;
-  /** How many such failures this execution has passed over. */
-  retriedCount = 0;
+  /** Whether this execution has delivered a failure, or reached the stored one of a branch. */
+  isPastFailure = false;
   /** Whether the function has failed. Its other branches continue, but the failures that they catch are not stored. */
   hasFailed = false;
   readonly #attempt: TaskAttempt;
@@ -79,11 +51,18 @@ export class ResultOrder {
   /** The retried calls whose failures led to closures. Their branches continue first, so that no other takes those calls. */
   readonly #handled: Set<string> = new Set();
   readonly #retracted: Set<number> = new Set();
+  /** The indexes of the failures that `retriedCount` counts. */
+  readonly #retried: Set<number> = new Set();
+  readonly #wasMarked: boolean;
+  readonly #retry: RetryOrder;
+  /** The index of the entry that sets `isPastFailure`. The retry of an earlier failure has given out positions without the order. */
+  #firstFailure = Number.POSITIVE_INFINITY;
   #cursor = 0;
   /** How many entries a call or an earlier execution may have relied on. */
   #usedCount: number;
 
-  constructor(attempt: TaskAttempt) {
+  constructor(attempt: TaskAttempt, retry: RetryOrder) {
+    this.#retry = retry;
     this.#attempt = attempt;
     this.#stored = StoredList.open(attempt, "order");
     const { items } = this.#stored;
@@ -92,7 +71,9 @@ export class ResultOrder {
       if (key.startsWith(retractionPrefix))
         for (let index = Number(key.slice(retractionPrefix.length)); index <= end; index++) this.#retracted.add(index);
     this.#lastEntries = new Map(items.flatMap((key, index) => (this.#retracted.has(index) ? [] : [[key, index]])));
-    this.hasFailedBranch = this.#lastEntries.has(failedBranchMark);
+    const [mark, index] = [...this.#lastEntries].find(([key]) => key.startsWith(failedBranchMark)) ?? [];
+    this.hasFailedBranch = this.#wasMarked = mark !== undefined;
+    if (mark) this.#firstFailure = Number(mark.slice(failedBranchMark.length) || index);
   }
 
   /** Whether an earlier execution has continued past this result. */
@@ -100,8 +81,18 @@ export class ResultOrder {
     return this.#lastEntries.has(key);
   }
 
-  get hasHandledRetry(): boolean {
-    return this.#handled.size > 0;
+  /** How many failures of branches this execution has passed over. */
+  get retriedCount(): number {
+    return this.#retried.size;
+  }
+
+  hasSkipped(key: string): boolean {
+    return this.#skipped.has(key);
+  }
+
+  /** Whether a retry may prefer another result to the next one that is ready. */
+  get hasPreferences(): boolean {
+    return this.#handled.size > 0 || this.#retry.hasPostponed;
   }
 
   get isReplaying(): boolean {
@@ -127,36 +118,64 @@ export class ResultOrder {
     // Without plain I/O, a skipped result has moved for good, as that of a `finally` block does. Its new turn has to be stored.
     if (!isChildKey(first) && this.#skipped.delete(first) && this.#attempt.timing.hasPlainIo)
       return { key: first, isStored: true };
-    while (this.isReplaying) {
-      const key = this.#stored.items[this.#cursor]!;
-      // A failure before the mark had no rivals, and its retry has given out positions accordingly.
-      this.isPastFailedBranch ||= key === failedBranchMark;
-      const isFailedBranch = this.isPastFailedBranch && key.endsWith(failedSuffix);
-      // Several calls may await one child.
-      if (!isChildKey(key) && this.#lastEntries.get(key)! > this.#cursor) {
-        if (isFailedBranch) this.retriedCount++;
-        this.#cursor++;
-        continue;
-      }
-      if (!results.has(key) && (results.expects(key) || (this.#isBehindPlainIo(key) && results.waitForPlainIo())))
-        return undefined;
-      if (isFailedBranch && this.#mayFailAgain(key, results) && results.waitForRetry()) return undefined;
-      this.#cursor += isChildKey(key) && key !== childKey ? 2 : 1;
-      if (results.has(key)) return { key, isStored: true };
-      if (isFailedBranch) this.retriedCount++;
-      this.#skipped.add(key);
-      if (this.#stored.items[this.#cursor] === handledMark && this.#isNeeded(key))
-        this.#handled.add(withoutOutcome(key));
-    }
-    const key = [...this.#handled].find(results.has) ?? first;
+    const stored = this.#takeStored(results);
+    if (stored) return stored === awaitedResult ? undefined : { key: stored, isStored: true };
+    const key = this.#retry.takePostponed(results) ?? [...this.#handled].find(results.has) ?? first;
+    if (key === awaitedResult) return undefined;
     this.#handled.delete(key);
-    if (!this.hasFailedBranch && key.endsWith(failedSuffix) && (this.hasFailed || results.hasRivals())) {
-      this.hasFailedBranch = this.isPastFailedBranch = true;
-      this.#unstored.push(failedBranchMark);
+    if (key.endsWith(failedSuffix)) {
+      this.#onFailure(this.#cursor + this.#unstored.length);
+      if (!this.hasFailedBranch && (this.hasFailed || results.hasRivals())) {
+        this.hasFailedBranch = true;
+        this.#unstored.push(failedBranchMark + this.#firstFailure);
+      }
+      this.#possiblyCaught.add(key);
     }
-    if (key.endsWith(failedSuffix)) this.#possiblyCaught.add(key);
     this.#unstored.push(key, ...(isChildKey(key) ? [childKey] : []));
     return { key, isStored: false };
+  }
+
+  #takeStored(results: PendingResults): string | undefined {
+    while (this.isReplaying) {
+      const index = this.#cursor;
+      const key = this.#stored.items[index]!;
+      const next = index + (isChildKey(key) && key !== childKey ? 2 : 1);
+      this.isPastFailure ||= index >= this.#firstFailure;
+      const isFailedBranch = this.hasFailedBranch && this.isPastFailure && key.endsWith(failedSuffix);
+      // Several calls may await one child.
+      const hasLaterTurn = !isChildKey(key) && this.#lastEntries.get(key)! > index;
+      if (!hasLaterTurn && results.has(key)) {
+        if (key.endsWith(failedSuffix)) this.#onFailure(index);
+        this.#cursor = next;
+        return key;
+      }
+      if (!hasLaterTurn && this.#waitsFor(key, isFailedBranch, results)) return awaitedResult;
+      if (isFailedBranch) this.#retried.add(index);
+      const inLoop =
+        this.retriedCount > 0 && !hasLaterTurn && this.#retry.catchUp(key, results, (each) => this.includes(each));
+      if (inLoop) return inLoop;
+      this.#cursor = next;
+      if (!hasLaterTurn) this.#skip(key);
+    }
+    return undefined;
+  }
+
+  #waitsFor(key: string, isFailedBranch: boolean, results: PendingResults): boolean {
+    // A failed function gets no more results of children, and the later calls may depend on this one.
+    if (results.expects(key) || (this.hasFailed && isChildKey(key))) return true;
+    if (this.#isBehindPlainIo(key) && results.waitForPlainIo()) return true;
+    return isFailedBranch && this.#mayFailAgain(key, results) && results.waitForRetry();
+  }
+
+  #skip(key: string): void {
+    this.#skipped.add(key);
+    if (this.retriedCount > 0) this.#retry.onPassedOver(key);
+    if (this.#stored.items[this.#cursor] === handledMark && this.#isNeeded(key)) this.#handled.add(withoutOutcome(key));
+  }
+
+  #onFailure(index: number): void {
+    this.isPastFailure = true;
+    this.#firstFailure = Math.min(this.#firstFailure, index);
   }
 
   /** Notes a call, which may depend on the order so far. Returns whether that has added entries. */
@@ -165,7 +184,7 @@ export class ResultOrder {
     const last = this.#unstored.at(-1);
     // The call stores the failures so far, unless the function has failed.
     if (!this.hasFailed) this.#possiblyCaught.clear();
-    if (this.hasFailedBranch && last?.endsWith(failedSuffix)) {
+    if (last?.endsWith(failedSuffix)) {
       this.#unstored.push(handledMark);
       if (isClosure) this.#possiblyCaught.add(last);
     }
@@ -174,18 +193,32 @@ export class ResultOrder {
       this.#possiblyCaught.clear();
     }
     this.#usedCount = Math.max(this.#usedCount, this.#cursor + this.#unstored.length);
-    return this.#unstored.length > length;
+    return this.hasFailedBranch && this.#unstored.length > length;
   }
 
-  /** Notes the function's failure. Retracts the entries that no call has followed, so that a race can have another winner in a retry. */
-  onFailed(): Promise<void> | undefined {
+  /**
+   * Notes the function's failure. Retracts the entries that no call has followed, so that a race can have another winner in a retry.
+   *
+   * @param mayMoveCalls Whether the retry should find the calls after a sequential failure, even if their positions change.
+   */
+  onFailed(mayMoveCalls: boolean): Promise<void> | undefined {
     const { items } = this.#stored;
+    const isBehind = this.#cursor < Math.min(this.#usedCount, items.length);
     this.hasFailed = true;
     this.#possiblyCaught.delete(this.#unstored.at(-1)!);
-    if (items.length <= this.#usedCount) return undefined;
-    this.#unstored = [...items.slice(this.#usedCount, this.#cursor), ...this.#unstored];
-    const storing = this.#stored.append([retractionPrefix + this.#usedCount]);
-    this.#cursor = this.#usedCount = items.length;
+    const needsMark =
+      !this.#wasMarked && (mayMoveCalls || this.hasFailedBranch) && this.#firstFailure < this.#usedCount;
+    const mark = needsMark ? [failedBranchMark + this.#firstFailure] : [];
+    this.hasFailedBranch ||= needsMark;
+    let entries: string[];
+    if (items.length > this.#usedCount) {
+      this.#unstored = [...items.slice(this.#usedCount, this.#cursor), ...this.#unstored];
+      entries = [retractionPrefix + this.#usedCount];
+    } else if (mark.length > 0) entries = this.#unstored.splice(0, this.#usedCount - items.length);
+    else return undefined;
+    const storing = this.#stored.append([...entries, ...mark]);
+    this.#usedCount = items.length;
+    if (!isBehind) this.#cursor = items.length;
     return storing;
   }
 

@@ -3,19 +3,17 @@
  * concurrent, their order is stored before the task acts on it. Sequential calls cause no such write.
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import {
-  childKey,
-  failedSuffix,
-  isChildKey,
-  type NextResult,
-  type PendingResults,
-  ResultOrder,
-  withoutOutcome,
-} from "./result-order.ts";
+import type { ObservedPromise } from "./observed-promise.ts";
+import { childKey, failedSuffix, isChildKey, type PendingResults, withoutOutcome } from "./result-keys.ts";
+import { type NextResult, ResultOrder } from "./result-order.ts";
+import { BranchLoops, type Step } from "./retries/branch-loops.ts";
 import type { RestartedCalls } from "./retries/restarted-calls.ts";
+import { RetryOrder } from "./retries/retry-order.ts";
 
 /** A result that has been read, and can be passed to the function without delay. */
 export interface Delivery {
+  readonly step: Step;
+  readonly promise?: Pick<ObservedPromise<unknown>, "traceableResolve">;
   /** Returns the name of the turn that the result starts. */
   deliver(): string;
   /** Returns the failure that this result is, or that led to its call. Called after `deliver`. */
@@ -51,13 +49,17 @@ export class ResultSequencer {
   deliveredCount = 0;
   /** Whether another result could have come before the latest one. */
   hadRivals = false;
-  /** Whether the latest result is the failure of one of several branches. */
+  /** Whether the latest result is a failure. */
   isHandlingFailure = false;
+  /** Set once a child has replaced a failed one. A replay may get that failure instead, which the log has at an earlier place. */
+  hasReplacedChild = false;
   /** The turns since a retry has passed over a branch's failure. */
   readonly turnsOfRetry: Set<string> = new Set();
+  readonly loops: BranchLoops;
   readonly #attempt: TaskAttempt;
   readonly #listener: SequencerListener;
   readonly #order: ResultOrder;
+  readonly #retry: RetryOrder;
   readonly #restarted: RestartedCalls | undefined;
   readonly #running: Set<string> = new Set();
   readonly #held: Map<string, Delivery> = new Map();
@@ -76,21 +78,28 @@ export class ResultSequencer {
     this.#restarted = restarted;
     this.#attempt = attempt;
     this.#listener = listener;
-    this.#order = new ResultOrder(attempt);
+    this.loops = new BranchLoops(attempt, () => this.isPastFailure);
+    this.#retry = new RetryOrder(attempt, this.loops);
+    this.#order = new ResultOrder(attempt, this.#retry);
   }
 
   get isOver(): boolean {
     return this.#attempt.isAbandoned || this.#attempt.options.scope.cancellation.stopped;
   }
 
-  /** See `ResultOrder.isPastFailedBranch`. */
-  get isPastFailedBranch(): boolean {
-    return this.#order.isPastFailedBranch;
+  /** See `ResultOrder.isPastFailure`. */
+  get isPastFailure(): boolean {
+    return this.#order.isPastFailure;
   }
 
   /** See `ResultOrder.retriedCount`. */
   get retriedCount(): number {
     return this.#order.retriedCount;
+  }
+
+  /** See `ResultOrder.hasFailedBranch`. */
+  get hasFailedBranch(): boolean {
+    return this.#order.hasFailedBranch;
   }
 
   get hasFailed(): boolean {
@@ -130,15 +139,23 @@ export class ResultSequencer {
     return this.#order.includes(key);
   }
 
+  /** Whether a call's failure has been passed over, and its new result is still to come. */
+  isRetrying(key: string): boolean {
+    return this.#order.hasSkipped(key + failedSuffix) && (this.#running.has(key) || this.#held.has(key));
+  }
+
   /** Notes any call or question. */
   onCall(isClosure: boolean): void {
+    this.loops.hasClosure ||= isClosure;
     if (this.#order.onCall(isClosure)) this.#storeOrderWithNextCall();
     this.wake();
   }
 
   /** Call this when the function has failed. Its other branches may still make calls. */
-  onFailed(): void {
-    const retracting = this.#order.onFailed();
+  onFailed(thrown: unknown): void {
+    // Programs of release 0.3 may rely on the tasks of a `finally` block running again at a new position.
+    const mayMoveCalls = this.#attempt.options.scope.isStrict || this.loops.hasContinuedAfter(thrown);
+    const retracting = this.#order.onFailed(mayMoveCalls);
     if (!retracting) return;
     this.#attempt.failures.waitBeforeNextCall(retracting);
     this.#storeOrderWithNextCall();
@@ -147,6 +164,7 @@ export class ResultSequencer {
   onCalled(key: string): void {
     this.#undelivered++;
     this.#running.add(key);
+    this.#retry.onCalled(key);
   }
 
   /** Notes that a call has ended without a result, as at a pause. */
@@ -159,7 +177,7 @@ export class ResultSequencer {
     this.#running.delete(key);
     // Releases before 0.3 stored no order. Their calls keep their positions only if results arrive as they did then.
     if (this.#undelivered > 1) this.#isLegacy ??= this.#order.isMissing;
-    if (this.#isLegacy || this.isOver) this.#deliver(delivery);
+    if (this.#isLegacy || this.isOver) this.#deliver(delivery, key);
     // A call that failed may succeed in a retry, and then takes a new turn.
     else this.#held.set(hasFailed ? key + failedSuffix : key, delivery);
     this.wake();
@@ -214,10 +232,12 @@ export class ResultSequencer {
         continue;
       }
       const delivery = isChild ? await this.children!.takeResult(next.key) : this.#held.get(next.key)!;
+      const isFailure = next.key.endsWith(failedSuffix);
+      if (isFailure && delivery.promise) await this.loops.traceFailure(delivery.step, delivery.promise);
       if (!isChild) this.#held.delete(next.key);
-      this.isHandlingFailure = this.#order.hasFailedBranch && next.key.endsWith(failedSuffix);
-      this.#deliver(delivery, isChild);
-      const hasRivals = this.#undelivered > 0 || (!isChild && this.children?.hasUndelivered);
+      this.isHandlingFailure = isFailure;
+      this.#deliver(delivery, next.key);
+      const hasRivals = this.#undelivered > 0 || ((!isChild || this.hasReplacedChild) && this.children?.hasUndelivered);
       this.hadRivals = hasRivals || this.children?.hasUndelivered === true;
       this.#restarted?.onDelivered(isChild ? childKey : withoutOutcome(next.key), this.hadRivals);
       if ((hasRivals || this.#order.hasFailedBranch) && !next.isStored) this.#storeOrderWithNextCall();
@@ -245,7 +265,7 @@ export class ResultSequencer {
     if (hasRivals && this.children?.hasUndelivered) return undefined;
     if (!hasRivals && !this.#order.hasFailedBranch) return failures.persistOrder();
     const ready =
-      this.#restarted?.hasOrder || this.#order.hasHandledRetry
+      this.#restarted?.hasOrder || this.#order.hasPreferences
         ? []
         : [...this.#held.keys()].filter((other) => other !== key);
     const end = ready.findIndex((other) => other.endsWith(failedSuffix));
@@ -253,11 +273,18 @@ export class ResultSequencer {
     return failures.persistOrder();
   }
 
-  #deliver(delivery: Delivery, isChild = false): void {
-    if (!isChild) this.#undelivered--;
+  #deliver(delivery: Delivery, key: string): void {
+    if (!isChildKey(key)) this.#undelivered--;
     this.deliveredCount++;
     const turn = delivery.deliver();
-    this.#attempt.failures.currentOccurrence = delivery.findOccurrence?.();
+    const occurrence = delivery.findOccurrence?.();
+    this.#attempt.failures.currentOccurrence = occurrence;
+    this.loops.onDelivered(delivery.step, {
+      index: this.deliveredCount,
+      turn,
+      key,
+      failure: key.endsWith(failedSuffix) ? occurrence : undefined,
+    });
     this.#attempt.timing.onResult(turn);
     if (this.hasRetriedBranch) this.turnsOfRetry.add(turn);
     this.#listener.onTurn(turn);

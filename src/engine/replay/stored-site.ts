@@ -3,8 +3,6 @@ import { hash } from "../../util/string-hash.ts";
 import { isAwaitedByFunction, tracesShowBranches } from "../durable-calls/stack-trace.ts";
 import { describeFrame, readCallerFrames } from "./call-statements.ts";
 
-const maxFrames = 6;
-
 /** Ends a site whose chain of `await`s reaches the function of the node or task. */
 const completeMark = ";";
 
@@ -23,7 +21,7 @@ interface Frame {
 }
 
 /** Lists the frames outside libraries as `script:function:position:flags`. */
-export function encodeSite(trace: Error): string {
+export function encodeSite(trace: Error, maxFrames = 6): string {
   const encoded: string[] = [];
   let mayBeWrapper = !tracesShowBranches();
   const callers = readCallerFrames(trace);
@@ -52,6 +50,18 @@ export function compareStoredSites(ownSite: string, storedSite: string): "certai
   if (moved) return moved.mayBeWrapper || moved.isSuspended ? "possible" : "certain";
   const areComplete = ownSite.endsWith(completeMark) && storedSite.endsWith(completeMark);
   return areComplete && (lacksAwaiter(own, stored) || lacksAwaiter(stored, own)) ? "possible" : undefined;
+}
+
+/** Whether a call comes from the same code as an earlier one of its execution, as in a loop or a recursion. */
+export function repeatsSite(ownSite: string, earlierSite: string | undefined): boolean {
+  if (!earlierSite) return false;
+  if (ownSite === earlierSite) return true;
+  const [own, earlier] = [decodeSite(ownSite), decodeSite(earlierSite)];
+  const depth = own.findIndex(({ text }, index) => text !== earlier[index]?.text);
+  const [frame, other] = [own[depth], earlier[depth]];
+  // A function's callers are running until its first `await`, and then suspended or omitted.
+  if (!frame || !other || frame.isSuspended !== other.isSuspended) return depth !== 0;
+  return frame.owner !== other.owner && own.slice(0, depth).some(({ owner }) => owner === frame.owner);
 }
 
 function decodeSite(site: string): Frame[] {

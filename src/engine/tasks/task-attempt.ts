@@ -409,7 +409,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     const needsSite = caller.#needsReplay && !this.omitsNextSite;
     this.omitsNextSite = false;
     const hasFullTrace = needsSite && (failures.lastId !== undefined || mayRepeatByPosition);
-    const isTraced = hasFullTrace || (needsSite && !id && kind !== "subgraph");
+    const isTraced = hasFullTrace || (needsSite && (!id || kind !== "wait"));
     const trace = isTraced ? captureTrace(hasFullTrace ? fullTraceFrames : siteFrames) : undefined;
     return { kind, name, args, id, run, trace, hasFullTrace, contextOwner: this };
   }

@@ -12,8 +12,6 @@ import { type Crash, type SimulatedProcess, World } from "./world.ts";
 
 install();
 
-// Other seeds reach a known issue in about one of 2,000 programs: a retry after several failures gives a task a second key.
-const firstSeed = givenSeed() ?? 1;
 const defaultCount = givenSeed() !== undefined ? 1 : isLong ? 5_000 : 150;
 const programCount = Number(process.env.AGENTMATIC_TEST_PROGRAMS || defaultCount);
 
@@ -32,15 +30,25 @@ const handlers: Record<
 };
 const callKinds = ["task", "closure", "subgraph", "limited", "child", "ask", "sleep"];
 
-function generateSource(random: () => number): string {
+/** Programs from this seed on also have loops, worker pools, several task names, and errors that are rethrown at the end. */
+const firstLoopSeed = 1_000_000;
+
+function generateSource(random: () => number, hasLoops: boolean): string {
   const pick = <T>(choices: readonly T[]) => choices[Math.floor(random() * choices.length)]!;
   const kinds = [pick(["task", "closure"]), pick(callKinds), pick(callKinds)];
   const outcomes = ["ok", "flaky", pick(Object.keys(handlers)), pick(Object.keys(handlers))];
+  if (hasLoops) kinds.push(pick(["closure", "twoSteps", "named"]));
+  if (hasLoops) outcomes.push(pick(["ok", "ignored", "deferred", "logged"]));
   const join = kinds.includes("ask") || outcomes.includes("asked") ? "all" : pick(["all", "all", "settled"]);
   let count = 0;
   const tree = (depth: number): string => {
     const choice = random();
     if (depth === 0) return `call("${pick(kinds)}", "${pick(outcomes)}${count++}")`;
+    if (hasLoops && depth <= 2 && random() < 0.4) {
+      const kind = pick(kinds);
+      const items = Array.from({ length: depth * 2 + 1 }, () => `call("${kind}", "${pick(outcomes)}${count++}")`);
+      return `${pick(["loop", "pool"])}(${items.join(", ")})`;
+    }
     if (choice < 0.1) return `nest(${tree(depth - 1)})`;
     return `${choice < 0.55 ? join : "seq"}(${tree(depth - 1)}, ${tree(depth - 1)})`;
   };
@@ -63,6 +71,16 @@ function createLimiter(slots: number) {
   };
 }
 
+async function runInPool(steps: readonly Step[], size: number): Promise<unknown[]> {
+  const queue = steps.entries();
+  const results: unknown[] = [];
+  const work = async () => {
+    for (const [index, step] of queue) results[index] = await step();
+  };
+  await (size === 1 ? work() : Promise.all(Array.from({ length: size }, work)));
+  return results;
+}
+
 function run(text: string, call: (kind: string, site: string) => unknown, nest: (step: Step) => unknown): unknown {
   const helpers = {
     call: (kind: string, site: string) => () => call(kind, site),
@@ -74,6 +92,14 @@ function run(text: string, call: (kind: string, site: string) => unknown, nest: 
       return await Promise.all(branches);
     },
     seq: (a: Step, b: Step) => async () => [await a(), await b()],
+    loop:
+      (...steps: Step[]) =>
+      () =>
+        runInPool(steps, 1),
+    pool:
+      (...steps: Step[]) =>
+      () =>
+        runInPool(steps, 2),
   };
   return new Function(...Object.keys(helpers), `return ${text}()`)(...Object.values(helpers));
 }
@@ -81,7 +107,7 @@ function run(text: string, call: (kind: string, site: string) => unknown, nest: 
 /** Returns a description of the program's failure, if it has one. */
 async function check(seed: number): Promise<string | undefined> {
   const random = generator(seed);
-  const text = generateSource(random);
+  const text = generateSource(random, seed >= firstLoopSeed);
   const plainCall = (kind: string, site: string) => (kind === "ask" ? answerTo(site) : site);
   const expected = { output: await run(text, plainCall, (step) => step()) };
   const [isStrict, usesCtx] = [seed % 3 === 0, seed % 2 === 0];
@@ -116,22 +142,35 @@ async function check(seed: number): Promise<string | undefined> {
         const calls: Record<string, (site: string) => Promise<unknown>> = {
           task: (site) => ctx().task("work", work, site),
           closure: (site) => ctx().task("work", () => work(site)),
+          named: (site) => ctx().task(site, () => work(site)),
+          twoSteps: async (site) => {
+            const loaded = await ctx().task("load", () => work(site));
+            const saved = await ctx().task("save", () => work(`ok-save-${site}`));
+            return saved === `ok-save-${site}` ? loaded : saved;
+          },
           subgraph: (site) => ctx().invoke(inner, site),
           limited: (site) => limit(() => ctx().task("work", work, site)),
           child: (site) => ctx().runChild(child, site),
           ask: async (site) => ctx().interrupt(site),
           sleep: async (site) => (await ctx().sleep(15)) ?? site,
         };
+        const deferred: unknown[] = [];
         const call = async (kind: string, site: string) => {
           try {
             return await calls[kind]!(site);
           } catch (error) {
+            if (/^(deferred|logged)/.test(site) && !isGraphInterrupt(error)) {
+              deferred.push(error);
+              return site.startsWith("logged") ? (await ctx().task("log", () => work(`ok-${site}`))).slice(3) : site;
+            }
             const handler = handlers[site.replace(/\d+/, "")];
             if (!handler || isGraphInterrupt(error)) throw error;
             return await handler(error as Error, (other, otherKind = kind) => calls[otherKind]!(other), site);
           }
         };
-        return { output: await run(text, call, (step) => ctx().task("outer", step)) };
+        const output = await run(text, call, (step) => ctx().task("outer", step));
+        if (deferred.length > 0) throw new AggregateError(deferred);
+        return { output };
       };
       return entrypoint(
         {
@@ -147,11 +186,9 @@ async function check(seed: number): Promise<string | undefined> {
     const answers = Array.from({ length: 20 }, () => Math.floor(random() * 6));
     const { outcome, writes } = await drive(world, build, [], { seed, answers, crashes });
     const error = outcome && "error" in outcome ? String(outcome.error) : undefined;
-    const mayRefuse = isStrict || (text.includes("ask") && /closure|nest|sleep/.test(text));
+    const mayRefuse = isStrict || (text.includes("ask") && /closure|twoSteps|nest|sleep/.test(text));
     const isRight = isDeepStrictEqual(outcome, expected) || (mayRefuse && /replay/.test(error ?? ""));
-    // Closures of one name can be confused if a handled failure does not recur, which has to be reported.
-    const isReported = !isStrict && /closure|nest/.test(text) && /after a failure, so/.test(world.warnings.join());
-    if ((keyProblem || !isRight) && !isReported)
+    if (keyProblem || !isRight)
       return `AGENTMATIC_TEST_SEED=${seed}, round ${round}\n${text}\n${isRight ? keyProblem : (error ?? `got ${JSON.stringify(outcome)}`)}`;
     crashes = [{ write: 1 + Math.floor(random() * writes), when: "after" }];
   }
@@ -180,11 +217,29 @@ test.each([
   ["a replay gets the caught error of a child's replacement", 33092],
   ["a limiter's late job is found through other callers", 45009],
   ["a closure after a fallback keeps its key beside an open question", 44379],
+  ["a closure stays in its branch when another's caught failure does not recur", 4468],
+  ["also if the traces end at a rejected Promise.all", 116696],
+  ["and after a join whose last member has changed", 110428],
+  ["a closure after allSettled may follow another failure", 940375],
+  ["a trace that a question has cut short shows no other code", 50430],
+  ["a limiter's job is not taken for another after a retry", 70177],
+  ["nor after an answer", 56153],
+  ["a replaced attempt gets no answer", 108290],
+  ["a failed function does not pass over a child's turn", 100841],
+  ["the order of children is stored once one has been replaced", 101200],
+  ["a late closure is found after a fallback that the retry leaves out", 104618],
+  ["and after a join", 1002166],
+  ["a retried loop does not take the late call of a later iteration", 1001599],
+  ["a pool that follows a retried failure keeps its order", 1002124],
+  ["a new call does not take that of a helper's next use", 1003444],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });
 
-test("each call keeps its result, answer and key", { timeout: 120_000 + programCount * 500 }, async () => {
+const firstSeeds = givenSeed() === undefined ? [1, firstLoopSeed] : [givenSeed()!];
+const timeout = 120_000 + programCount * 500;
+
+test.each(firstSeeds)("each call keeps its result, answer and key, from seed %i", { timeout }, async (firstSeed) => {
   const failures: string[] = [];
   for (let seed = firstSeed; seed < firstSeed + programCount; seed++) {
     const failure = await check(seed);

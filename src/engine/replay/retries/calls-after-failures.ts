@@ -10,7 +10,14 @@
 
 import { hash } from "../../../util/string-hash.ts";
 import type { CodePath, PrecedingFailure } from "../../durable-calls/call-signature.ts";
-import { branchOf, isAwaitedByFunction, readFrames, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
+import {
+  areOtherBranches,
+  branchOf,
+  endsAtRejectedAll,
+  isAwaitedByFunction,
+  readFrames,
+  tracesShowBranches,
+} from "../../durable-calls/stack-trace.ts";
 import { type Callee, identifyFunction } from "../../graph/nodes/function-identity.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import {
@@ -45,6 +52,7 @@ export class CallCode {
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
   readonly #hasPlainIo: boolean;
+  #members: string | undefined;
   #encoded: string | undefined;
 
   /** @param followsStoredPath Whether the function is reacting to the result of a call with `isOnStoredPath`. */
@@ -55,15 +63,19 @@ export class CallCode {
     this.#run = run;
     this.#hasPlainIo = timing.hasPlainIo;
     const occurrence = failures.currentOccurrence ?? failures.lastOccurrence;
-    if (!occurrence) return;
+    if (occurrence) this.path = this.describe(occurrence);
+  }
+
+  describe(occurrence: string): CodePath {
+    const [failures, run] = [this.#failures, this.#run];
     const functionId = identifyFunction(run);
-    this.path = {
+    return {
       occurrence,
       ...(functionId && { functionId }),
       ...(failures.currentOccurrence && { branch: "unknown" as const }),
       ...(this.#isAwaited && { isAwaited: true as const }),
       source: hash(String(run)),
-      members: branchOf(readFrames(this.trace)),
+      members: this.members,
       statements: this.#encode(),
     };
   }
@@ -73,14 +85,16 @@ export class CallCode {
     return this.#failures.hasOccurred(stored.occurrence) ? "replayed" : this.compareCode(stored, isEqualCall);
   }
 
-  compareCode(stored: CodePath, isEqualCall: boolean): Comparison {
+  compareCode(stored: CodePath, isEqualCall: boolean, followsSameCall = true): Comparison {
     const hasOtherSource = this.hasOtherSource(stored);
     const own = decodeStatements(this.#encode());
-    const found = compareStatements(own, stored, hasOtherSource, this.#isAwaited);
+    const visible = endsAtRejectedAll(this.trace) ? withoutHiddenAwaiters(stored, own, this.members) : stored;
+    const found = compareStatements(own, visible, hasOtherSource, this.#isAwaited);
     // A helper whose earlier call was repeated may have been started once, and only be awaited from another statement now.
     const mayContinue =
+      followsSameCall &&
       this.#followsStoredPath &&
-      stored.members === branchOf(readFrames(this.trace)) &&
+      stored.members === this.members &&
       !hasOtherSource &&
       differsOnlyInAwaiters(own, stored);
     this.isOnStoredPath = found === "same" || mayContinue;
@@ -89,6 +103,33 @@ export class CallCode {
     if (hasOtherSource) return comparison === "unproven" ? "same" : comparison;
     // A program may make one call on both paths, and rely on its running once.
     return comparison === "other" ? "unknown" : "same";
+  }
+
+  /** See `branchOf`. */
+  get members(): string {
+    this.#members ??= branchOf(readFrames(this.trace));
+    return this.#members;
+  }
+
+  /** A limiter usually hides the code that awaits its jobs. */
+  get showsBranch(): boolean {
+    return this.members !== "" || (tracesShowBranches() && this.#isAwaited);
+  }
+
+  isFromOtherBranch(stored: Pick<CodePath, "members" | "isAwaited"> | undefined): boolean {
+    if (stored?.isAwaited && stored.members && this.#isAwaited) return stored.members !== this.members;
+    return areOtherBranches(this.members, stored?.members);
+  }
+
+  /** Whether both calls come through the same statements, up to a caller in unchanged code that differs. */
+  hasOtherCaller(path: CodePath): boolean {
+    const [own, stored] = [decodeStatements(this.#encode()), decodeStatements(path.statements)];
+    const depth = own.findIndex((each, index) => stored[index] && !isSameStatement(each, stored[index]));
+    return (
+      depth >= 0 &&
+      own[depth]!.script === stored[depth]!.script &&
+      own[depth]!.isSuspended === stored[depth]!.isSuspended
+    );
   }
 
   hasOtherSource(stored: CodePath): boolean {
@@ -112,6 +153,13 @@ export class CallCode {
     this.#encoded ??= encodeStatements(this.trace);
     return this.#encoded;
   }
+}
+
+/** Shortens a stored path to the length of a trace that has ended early, if both agree up to there. */
+function withoutHiddenAwaiters(stored: CodePath, own: readonly Statement[], members: string): CodePath {
+  const statements = stored.statements.split(" ").slice(0, own.length).join(" ");
+  const isPrefix = decodeStatements(statements).every((each, depth) => isSameStatement(each, own[depth]!));
+  return isPrefix && stored.members.startsWith(members) ? { ...stored, statements } : stored;
 }
 
 function differsOnlyInAwaiters(own: readonly Statement[], { statements }: CodePath): boolean {

@@ -9,14 +9,15 @@
  * the calls after `Promise.allSettled`, which follow whichever result comes. A call that was passed keeps its position.
  */
 import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
-import { branchOf, readFrames, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
+import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { StoredList } from "../stored-list.ts";
+import type { BranchLoops, Iteration } from "./branch-loops.ts";
 
 export interface FailedBranches {
-  /** See `ResultOrder.isPastFailedBranch`. */
-  readonly isPastFailedBranch: boolean;
+  /** See `ResultOrder.isPastFailure`. */
+  readonly isPastFailure: boolean;
   /** See `ResultOrder.retriedCount`. */
   readonly retriedCount: number;
   readonly hasRetriedBranch: boolean;
@@ -24,6 +25,10 @@ export interface FailedBranches {
   readonly isHandlingFailure: boolean;
   /** Whether the function has failed. Its other branches continue until the retry. */
   readonly hasFailed: boolean;
+  /** See `ResultOrder.hasFailedBranch`. */
+  readonly hasFailedBranch: boolean;
+  readonly loops: BranchLoops;
+  isRetrying(key: string): boolean;
   readonly turnsOfRetry: ReadonlySet<string>;
 }
 
@@ -37,6 +42,11 @@ interface EarlierCall {
   readonly path: CodePath | undefined;
   /** Whether a failure led straight to the call. A failure and the later success start turns of the same name. */
   readonly isHandler?: boolean;
+  /** What a retry has to reach before it can repeat the call. */
+  readonly iteration?: Iteration | undefined;
+  readonly newIteration?: Iteration | undefined;
+  /** For a handler, see `Step.awaitedBy`. */
+  readonly awaitedBy?: string | undefined;
 }
 
 export class DisplacedCalls {
@@ -57,6 +67,10 @@ export class DisplacedCalls {
   readonly #equalPositions: Set<number> = new Set();
   /** Whether a call has followed another branch's result than before, as a limiter's can. A turn then no longer identifies one. */
   #hasMovedCall = false;
+  /** The closures that have followed another result than before, each with the branch that made it now. */
+  readonly #taken: { readonly earlier: EarlierCall; readonly members: string }[] = [];
+  /** Whether a call has come from another branch than before. */
+  #hasQueue = false;
 
   constructor(
     attempt: TaskAttempt,
@@ -80,6 +94,10 @@ export class DisplacedCalls {
     return [...this.#equalPositions].flatMap((position) => this.#passed.get(position)?.name ?? []);
   }
 
+  get hasPassedCalls(): boolean {
+    return this.#passed.size > 0;
+  }
+
   /** Returns the earlier position that a call repeats. Otherwise moves the attempt's next position to the call's own. */
   align(call: Call): number | undefined {
     const passed = this.#branches.hasRetriedBranch ? this.#find(call, hashArguments(call.args)) : undefined;
@@ -89,8 +107,8 @@ export class DisplacedCalls {
 
   /** Notes the position that a call has taken. Those since `aligned` belong to a `catch` block before the first failed branch. */
   add({ name, args, width = 1, code }: Call, position: number, aligned: number): void {
-    const { timing, failures } = this.#attempt;
-    const { isHandlingFailure: isHandler, hasFailed } = this.#branches;
+    const { failures } = this.#attempt;
+    const { isHandlingFailure: isHandler, hasFailed, hasFailedBranch, loops } = this.#branches;
     // An empty race takes no position, so a search could never move past it.
     if (width === 0 || this.#earlier.has(position)) return;
     for (let gap = aligned; gap < position; gap++)
@@ -101,12 +119,15 @@ export class DisplacedCalls {
       width,
       name,
       args: hashArguments(args),
-      turn: timing.turn,
-      path: code?.path,
+      turn: loops.turn,
+      path: code && (code.path ?? code.describe("")),
+      iteration: loops.current?.iteration,
+      newIteration: loops.newIteration,
+      awaitedBy: loops.current?.awaitedBy,
       isHandler,
     });
     // While the function is running, its failures are stored, and a replay repeats its calls.
-    if (isHandler || hasFailed) this.store(failures.persist());
+    if (hasFailedBranch && (isHandler || hasFailed)) this.store(failures.persist());
   }
 
   /** Returns the earlier position of a call that an open question has overtaken in the retry. */
@@ -120,24 +141,31 @@ export class DisplacedCalls {
     const equal = candidates.find((earlier) => isDescribed || this.#continuesBranch(earlier));
     if (!equal && candidates.length > 0 && call.kind === "task")
       this.#problems.failOrWarn("replay-after-failure", call);
-    if (!equal) return undefined;
-    while (!this.#passed.delete(equal.position)) this.#pass(this.#next!);
-    return equal.position;
+    return equal && this.#claim(equal);
   }
 
   /** Whether an attempt before the retry made an equal call in this turn, which has not been repeated yet. */
   isStoredInTurn(call: Call): boolean {
-    const { positions, timing } = this.#attempt;
+    const { positions } = this.#attempt;
     const isUnclaimed = ({ position }: EarlierCall) => position >= positions[this.#kind] || this.#passed.has(position);
-    const inTurn = this.#byTurn.get(timing.turn)?.filter((each) => isUnclaimed(each) && this.#isInTurn(each)) ?? [];
+    const inTurn =
+      this.#byTurn.get(this.#branches.loops.turn)?.filter((each) => isUnclaimed(each) && this.#isInTurn(each)) ?? [];
     const args = inTurn.length > 0 ? hashArguments(call.args) : "";
-    return inTurn.some((earlier) => this.#isEqual(call, args, earlier));
+    const isOwn = ({ path }: EarlierCall) => call.args.length > 0 || !call.code?.isFromOtherBranch(path);
+    return inTurn.some((earlier) => isOwn(earlier) && this.#isEqual(call, args, earlier));
+  }
+
+  /** Likewise, for any later call of the current branch. */
+  isStoredInBranch(call: Call): boolean {
+    const args = hashArguments(call.args);
+    const isOwn = (earlier: EarlierCall) => this.#isEqual(call, args, earlier) && this.#continuesBranch(earlier);
+    return [...this.#passed.values(), ...this.#ahead()].some(isOwn);
   }
 
   /** The attempt's next call and its retry wait for the write. */
   store(precedingWrites: Promise<unknown> | undefined): void {
     const { failures, isOver } = this.#attempt;
-    const calls = this.#unstored.splice(0);
+    const calls = this.#branches.hasFailedBranch ? this.#unstored.splice(0) : [];
     if (calls.length === 0 || isOver) return;
     failures.waitBeforeNextCall(Promise.resolve(precedingWrites).then(() => this.#stored.append(calls)));
   }
@@ -146,33 +174,44 @@ export class DisplacedCalls {
     let next = this.#next;
     if (next && this.#isInTurn(next) && this.#isEqual(call, args, next)) return undefined;
     // Several branches may make equal calls. Only a limiter's keep their order, whichever result they follow.
-    const hasOwn = call.args.length > 0 && this.isStoredInTurn(call);
-    const isQueued = (earlier: EarlierCall) => earlier.path?.branch === "unknown";
+    const showsBranch = call.code?.showsBranch && !this.#hasQueue && this.#branches.loops.overtaken.size === 0;
+    const hasOwn = (call.args.length > 0 || showsBranch) && this.isStoredInTurn(call);
+    if (!hasOwn && showsBranch) this.#checkTaken(call, args);
     const isEqual = (earlier: EarlierCall) =>
-      (!hasOwn || isQueued(earlier) || this.#isInTurn(earlier)) && this.#isEqual(call, args, earlier);
+      this.#isEqual(call, args, earlier) && (!hasOwn || isQueued(earlier) || this.#isInTurn(earlier));
     const candidates = [...this.#passed.values()];
     const first = candidates.find(isEqual);
     const own = first && !isQueued(first) && candidates.find((each) => this.#continuesBranch(each) && isEqual(each));
     const passed = own || first;
     if (passed) {
       this.#checkDistinct(call, passed);
-      this.#passed.delete(passed.position);
-      return passed.position;
+      return this.#claim(passed);
     }
     for (; next && !isEqual(next) && !this.#mayHaveChangedTo(call, args, next); next = this.#next) this.#pass(next);
     if (next) this.#checkDistinct(call, next);
-    return undefined;
+    // The first call of an iteration rightly follows another result than before, which `strict` refuses at the next position.
+    return next?.newIteration && !this.#isInTurn(next) ? this.#claim(next) : undefined;
   }
 
   /** Whether a call may repeat the earlier one with other arguments, such as a new timestamp. */
   #mayHaveChangedTo({ name, code }: Call, args: string, earlier: EarlierCall): boolean {
-    if (!this.#isInTurn(earlier)) return false;
+    const { path, turn } = earlier;
+    const { loops, isHandlingFailure } = this.#branches;
+    // Outside any branch, the same statement may follow both a failure and its retry.
+    const followsBoth =
+      path?.isAwaited && !path.members && turn === loops.turn && code?.compareCode(path, false) === "same";
+    if (!this.#isInTurn(earlier) && !followsBoth) return false;
     if (!this.#earlier.has(earlier.position)) return true;
     if (this.#hasMovedCall || earlier.name !== name || (earlier.path && code?.hasOtherSource(earlier.path)))
       return false;
     const isEqualAhead = (each: EarlierCall) =>
       each.position >= earlier.position && each.name === name && each.args === args;
-    return earlier.isHandler === this.#branches.isHandlingFailure && !this.#stored.items.some(isEqualAhead);
+    return (followsBoth || earlier.isHandler === isHandlingFailure) && !this.#stored.items.some(isEqualAhead);
+  }
+
+  #claim({ position }: EarlierCall): number {
+    while (!this.#passed.delete(position)) this.#pass(this.#next!);
+    return position;
   }
 
   #pass(next: EarlierCall): void {
@@ -185,17 +224,31 @@ export class DisplacedCalls {
   }
 
   #isOtherCall(call: Call, earlier: EarlierCall): boolean {
-    const { code, args, name } = call;
+    const { code, args } = call;
     const { path } = earlier;
-    if (!path || !code) return false;
+    const isInTurn = this.#isInTurn(earlier);
+    // Arguments identify a call wherever it is.
+    const needsPlace = !isInTurn && (args.length === 0 || call.kind === "wait");
+    if (needsPlace && earlier.iteration && !this.#branches.loops.hasReached(earlier.iteration)) return true;
+    if (!path || !code || !(path.occurrence || needsPlace)) return false;
     if (!code.hasOtherSource(path)) this.#equalPositions.add(earlier.position);
     const isDescribed = code.isDescribedBy(args, path);
-    if (this.#isInTurn(earlier)) return code.compare(path, isDescribed) === "other";
-    if ((args.length === 0 || call.kind === "wait") && this.#handlesOtherFailure(earlier)) return true;
-    return (
-      code.compareCode(path, isDescribed) === "other" ||
-      (!this.#queueNames.has(name) && isFromOtherBranch(call, earlier))
-    );
+    if (isInTurn) return code.compare(path, isDescribed) === "other";
+    if (needsPlace && !isQueued(earlier) && this.#isInOtherIteration(earlier)) return true;
+    const comparison = code.compareCode(path, isDescribed, earlier.turn === this.#branches.loops.turn);
+    if (comparison === "other" || (needsPlace && comparison === "unknown" && this.#followsSameName(earlier)))
+      return true;
+    if (needsPlace && this.#unclaimedBefore(earlier) && code.hasOtherCaller(path)) return true;
+    const mayChangeBranch = this.#hasQueue || this.#isOvertaken(earlier) || isQueued(earlier);
+    if (mayChangeBranch || args.length > 0 || !code.isFromOtherBranch(path)) return false;
+    // The branches may be workers whose loop was not recognized.
+    if (earlier.isHandler && this.#queueNames.has(call.name) && this.#branches.isRetrying(earlier.turn!))
+      this.#problems.failOrWarn("replay-after-failure", call);
+    return true;
+  }
+
+  #isOvertaken({ newIteration }: EarlierCall): boolean {
+    return newIteration !== undefined && this.#branches.loops.overtaken.has(newIteration.after);
   }
 
   get #next(): EarlierCall | undefined {
@@ -218,43 +271,80 @@ export class DisplacedCalls {
   }
 
   #isInTurn({ turn, isHandler }: EarlierCall): boolean {
-    return turn === this.#attempt.timing.turn && (this.#branches.isHandlingFailure || !isHandler);
+    return turn === this.#branches.loops.turn && (this.#branches.isHandlingFailure || !isHandler);
   }
 
-  /** Whether the earlier call followed the current result, directly or through calls that the retry has left out. */
+  /** Whether the earlier call is in the current branch, apart from the calls that the retry has added or left out. */
   #continuesBranch(earlier: EarlierCall): boolean {
-    return this.#firstUnclaimed(earlier).turn === this.#attempt.timing.turn;
+    const { turn, isHandler = false } = this.#firstUnclaimed(earlier);
+    const { loops } = this.#branches;
+    return turn === loops.turn || (isHandler && loops.relationTo(turn) !== undefined);
   }
 
   #firstUnclaimed(earlier: EarlierCall): EarlierCall {
-    const position = Number(earlier.turn?.replace(this.#kind, "") || Number.NaN);
-    const preceding =
-      position >= this.#attempt.positions[this.#kind] ? this.#earlier.get(position) : this.#passed.get(position);
-    return preceding && preceding.position < earlier.position ? this.#firstUnclaimed(preceding) : earlier;
+    let first = earlier;
+    for (let each = this.#unclaimedBefore(first); each; each = this.#unclaimedBefore(each)) first = each;
+    return first;
   }
 
-  /** Whether the current call handles a new failure, and the branch of the earlier handler has continued without it. */
-  #handlesOtherFailure({ isHandler = false, turn = "", path }: EarlierCall): boolean {
-    const { isHandlingFailure, turnsOfRetry } = this.#branches;
-    return isHandler && isHandlingFailure && path?.branch !== "unknown" && turnsOfRetry.has(turn);
+  /** Returns the call whose result the earlier one followed, unless this execution has repeated it. */
+  #unclaimedBefore(earlier: EarlierCall): EarlierCall | undefined {
+    const position = Number(earlier.turn?.replace(this.#kind, "") || Number.NaN);
+    if (position >= earlier.position) return undefined;
+    return position >= this.#attempt.positions[this.#kind] ? this.#earlier.get(position) : this.#passed.get(position);
+  }
+
+  /** Whether the earlier call followed a namesake of the current result's call, as in another use of one helper. */
+  #followsSameName(earlier: EarlierCall): boolean {
+    const before = this.#unclaimedBefore(earlier);
+    return before !== undefined && before.name === this.#branches.loops.current?.name;
+  }
+
+  /** Whether the earlier call belongs to another item or another failure than the current one. */
+  #isInOtherIteration(earlier: EarlierCall): boolean {
+    const { isHandlingFailure, turnsOfRetry, loops } = this.#branches;
+    if (this.#followsSameName(earlier) && !this.#continuesBranch(earlier)) return true;
+    const { isHandler, turn = "", iteration, awaitedBy = "" } = this.#firstUnclaimed(earlier);
+    const isPastHandler = earlier.newIteration || earlier.iteration?.after !== iteration?.after;
+    const { members } = earlier.path!;
+    if (!isHandler) return members !== "" && !this.#hasMovedCall && loops.isPending(turn);
+    if (isPastHandler) return false;
+    // A call after `Promise.all` or `allSettled` follows whichever member ends last.
+    if (awaitedBy !== members && awaitedBy.endsWith(members)) return loops.hasLoopedSince(turn, members);
+    const relation = loops.relationTo(turn);
+    if (relation) return relation !== "follows";
+    return isHandlingFailure && turnsOfRetry.has(turn) && !loops.hasFailed(turn);
   }
 
   /** Without arguments, nothing shows which of several branches now makes a call that followed another result. */
   #checkDistinct(call: Call, earlier: EarlierCall): void {
     if (this.#isInTurn(earlier)) return;
+    const { args, code, name } = call;
     const hasMoved = !this.#continuesBranch(earlier);
-    this.#hasMovedCall ||= hasMoved;
-    if (call.args.length > 0) return;
-    const mayBeOther = tracesShowBranches() ? isFromOtherBranch(call, earlier) : earlier.path?.branch === "failed";
-    const isNameShared = this.#queueNames.has(call.name) || this.#names.has(call.name);
+    this.#hasMovedCall ||= hasMoved || (earlier.isHandler === true && args.length > 0);
+    if (args.length > 0) return;
+    const isOtherBranch = code?.isFromOtherBranch(earlier.path) === true;
+    this.#hasQueue ||= isOtherBranch || isQueued(earlier);
+    const mayBeOther = earlier.path?.branch === "failed" && (isOtherBranch || (hasMoved && !tracesShowBranches()));
+    const isNameShared = this.#queueNames.has(name) || this.#names.has(name);
+    if (isOtherBranch && isNameShared && this.#isOvertaken(earlier)) this.#problems.fail("replay-after-failure", call);
     if (mayBeOther || (hasMoved && isNameShared)) this.#problems.failOrWarn("replay-after-failure", call);
-    if (hasMoved && this.#firstUnclaimed(earlier) !== earlier) this.#problems.fail("replay-order-changed", call);
+    if (hasMoved && isNameShared && this.#unclaimedBefore(earlier)) this.#problems.fail("replay-order-changed", call);
+    if (code?.showsBranch && (hasMoved || this.#unclaimedBefore(earlier)))
+      this.#taken.push({ earlier, members: hasMoved ? code.members : "" });
+  }
+
+  /** Fails if a call has taken the position that another branch now asks for, since their traces ended too early to show that. */
+  #checkTaken(call: Call, args: string): void {
+    for (const taken of this.#taken) {
+      const { earlier } = taken;
+      const isOwner = this.#isInTurn(earlier) || (earlier.path?.members && call.code!.isFromOtherBranch(taken));
+      if (isOwner && !call.code!.isFromOtherBranch(earlier.path) && this.#isEqual(call, args, earlier))
+        this.#problems.fail("replay-after-failure", call);
+    }
   }
 }
 
-/** Whether a call without arguments comes from another member of `Promise.all` than a failed branch's task. Either trace may end early. */
-function isFromOtherBranch({ code, args }: Call, { path }: EarlierCall): boolean {
-  if (!code || args.length > 0 || path?.branch !== "failed") return false;
-  const [own, stored] = [`${branchOf(readFrames(code.trace))}/`, `${path.members}/`];
-  return !own.startsWith(stored) && !stored.startsWith(own);
+function isQueued({ path }: EarlierCall): boolean {
+  return path?.branch === "unknown";
 }

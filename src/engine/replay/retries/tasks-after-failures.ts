@@ -7,6 +7,9 @@ import { childFailureSuffix, ignoresArguments, precedingFailure } from "./calls-
 
 type Identity = CallIdentity<TaskAttempt>;
 
+/** For each attempt, by name, the stored tasks from the first position that another call has taken. */
+const shiftedTasks: WeakMap<TaskAttempt, ReadonlyMap<string, readonly EarlierCall[]>> = new WeakMap();
+
 /** Returns what to add to the identity of a task. */
 export function describeTaskAfterFailure(
   call: Call,
@@ -16,7 +19,32 @@ export function describeTaskAfterFailure(
   // An ID identifies the call whatever precedes it.
   const failed = (call.id ?? identity.sharedId) ? undefined : identity.owner.failures.lastId;
   const after = failed === undefined ? undefined : precedingFailure(failed, hashArguments(call.args), call.code);
-  return { after, isOtherCall: (earlier, id) => isOtherCall(call, { ...identity, after }, earlier, id, problems) };
+  return {
+    after,
+    isOtherCall: (earlier, id) => {
+      const isOther = isOtherCall(call, { ...identity, after }, earlier, id, problems);
+      if (isOther && !shiftedTasks.has(identity.owner)) shiftedTasks.set(identity.owner, listStoredFrom(identity));
+      return isOther;
+    },
+  };
+}
+
+/** Call this when a task starts. Warns if it has already finished at another position, as that of a `finally` block can. */
+export function warnIfShifted(call: Call, { owner }: Identity, problems: ReplayProblems): void {
+  const namesakes = call.id === undefined && shiftedTasks.get(owner)?.get(call.name);
+  if (!namesakes) return;
+  const args = hashArguments(call.args);
+  const isEqual = ({ after }: EarlierCall) => after![1] === args && call.code?.compare(after![2]!) === "same";
+  if (namesakes.some(isEqual)) problems.warnOfBothPaths(call);
+}
+
+function listStoredFrom({ owner, slot }: Identity): Map<string, EarlierCall[]> {
+  const tasks: EarlierCall[] = [];
+  for (let index = Number(slot); ; index++) {
+    const { name = "", after } = owner.options.calls.stored(`${owner.taskId}/${index}`) ?? {};
+    if (!after?.[2]) return Map.groupBy(tasks, (task) => task.name);
+    tasks.push({ name, after });
+  }
 }
 
 function isOtherCall(

@@ -171,7 +171,11 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("in $title", (setup) =
       }
     };
     const report = await runProgram(program, { ...setup, maxAttempts: 2 });
-    expect(report).toMatchObject({ output: "pay", effects: ["unlock", "pay", "unlock"], warnings: [] });
+    expect(report).toMatchObject({
+      output: "pay",
+      effects: ["unlock", "pay", "unlock"],
+      warnings: ["replay-both-paths"],
+    });
     expect(report.elapsedMs).toBeLessThan(3_000);
   });
 

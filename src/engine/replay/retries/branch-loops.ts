@@ -1,0 +1,239 @@
+/**
+ * Recognizes a branch that catches a failure and then starts the next iteration of a loop:
+ *
+ *     for (const item of items) try { await task("load", …); await task("save", …); } catch (error) { errors.push(error); }
+ *
+ * If "load" succeeds in a retry, "save" is a new call, although the next iteration has stored one with the same code. The items may
+ * also come from a queue that several branches share, so the retried branch has to take its next item at the same point as before.
+ */
+import { branchOf, readFrames } from "../../durable-calls/stack-trace.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import { traceAwaiters } from "../call-site.ts";
+import type { ObservedPromise } from "../observed-promise.ts";
+import { StoredList } from "../stored-list.ts";
+import { repeatsSite } from "../stored-site.ts";
+
+/** The call with which a branch has started its loop again after a failure. */
+export interface Iteration {
+  /** The turn of the same call in the previous iteration. */
+  readonly after: string;
+  /** The call's own turn. A child has one only once it has ended. */
+  turn?: string;
+}
+
+/** An iteration in a member of `Promise.all`. */
+export interface Continuation extends Iteration {
+  /** The key of the caught failure, and that of the result which led to the iteration. */
+  readonly failure: string;
+  readonly entry: string;
+}
+
+/** A call, linked to the one whose result it followed. */
+export interface Step {
+  readonly previous: Step | undefined;
+  readonly name: string;
+  /** See `encodeSite`. */
+  readonly site: string | undefined;
+  /** See `branchOf`. Set for a call that `repeats` another. */
+  readonly members: string | undefined;
+  /** The same call in the previous iteration. Set only once a call has failed. */
+  readonly repeats: Step | undefined;
+  /** The failed calls after which this one starts the loop again. */
+  readonly caught: readonly Step[];
+  /** The branch's latest iteration after a failure. */
+  readonly iteration: Iteration | undefined;
+  /** Set once the result has been delivered. `failure` is a `CallFailure.occurrence`. */
+  result?: {
+    readonly index: number;
+    readonly turn: string;
+    readonly key: string;
+    readonly failure: string | undefined;
+  };
+  /** For a failed call, the members of `Promise.all` that awaited it. See `branchOf`. */
+  awaitedBy?: string;
+}
+
+export class BranchLoops {
+  /** The call whose result the function got last. */
+  current: Step | undefined;
+  /** Whether the function has called a task without arguments or `id`. Other tasks do not depend on their order. */
+  hasClosure = false;
+  /** The `after` of each iteration that other results have overtaken, as when the retried branch has to sleep first. */
+  readonly overtaken: Set<string> = new Set();
+  /** The failures after which a loop has continued. */
+  readonly #continued: Set<string> = new Set();
+  readonly #attempt: TaskAttempt;
+  readonly #isPastFailure: () => boolean;
+  /** In the order of their first calls. */
+  readonly #sites: Set<string> = new Set();
+  readonly #byTurn: Map<string, Step> = new Map();
+  readonly #repeatedTurns: Set<string> = new Set();
+  #continuations: Map<string, Continuation[]> | undefined;
+  #lastCall: Step | undefined;
+
+  constructor(attempt: TaskAttempt, isPastFailure: () => boolean) {
+    this.#attempt = attempt;
+    this.#isPastFailure = isPastFailure;
+  }
+
+  /** Unlike `CallTimingTracker.turn`, this keeps its name across plain I/O. */
+  get turn(): string {
+    const { timing } = this.#attempt;
+    return timing.hasPlainIo ? (this.current?.result?.turn ?? "") : timing.turn;
+  }
+
+  /** Says where the latest call is in its branch's loop, from the second iteration on. */
+  get placeInLoop(): "first" | "later" | undefined {
+    const site = this.#lastCall?.site;
+    const same = site && findStep(this.current, (step) => repeatsSite(site, step.site));
+    if (!same) return undefined;
+    const rank = this.#rank(same);
+    return findStep(this.current, (step) => step === same || this.#rank(step) < rank) === same ? "first" : "later";
+  }
+
+  /** The iteration that the latest call starts, if any. */
+  get newIteration(): Iteration | undefined {
+    return this.#lastCall?.caught.length ? this.#lastCall.iteration : undefined;
+  }
+
+  /** The turn of the latest failure that has led to the current result. */
+  get failedTurn(): string | undefined {
+    return findStep(this.current, ({ result }) => result!.failure !== undefined)?.result?.turn;
+  }
+
+  /** Whether the calls after the failures that caused the function's error are more than its `catch` and `finally` blocks. */
+  hasContinuedAfter(thrown: unknown): boolean {
+    const { failures } = this.#attempt;
+    const causes = failures.causesOf(thrown);
+    // An error of the function's own retries its failed children.
+    if (causes.length === 0) return this.#continued.size > 0;
+    const isCollected = thrown instanceof AggregateError && !causes.includes(thrown);
+    return isCollected || causes.some((cause) => this.#continued.has(failures.occurrenceOf(cause)!));
+  }
+
+  /** Whether the call that starts this turn has been made, and its result is still to come. */
+  isPending(turn = ""): boolean {
+    return this.#byTurn.has(turn) && !this.#byTurn.get(turn)!.result;
+  }
+
+  hasFailed(turn: string): boolean {
+    return this.#byTurn.get(turn)?.result?.failure !== undefined;
+  }
+
+  /** Whether a loop in these members of `Promise.all` has repeated a call since a turn. */
+  hasLoopedSince(turn: string, members: string): boolean {
+    const since = this.#byTurn.get(turn)?.result?.index ?? Number.POSITIVE_INFINITY;
+    for (let step = this.current; step?.previous && step.previous.result!.index >= since; step = step.previous)
+      if (step.repeats && step.members === members) return true;
+    return false;
+  }
+
+  hasReached({ after, turn = "" }: Iteration): boolean {
+    return this.#repeatedTurns.has(after) || this.#byTurn.has(turn);
+  }
+
+  /**
+   * Says whether the result that started a turn has led to the current one. It is `left` if the branch has since made that call
+   * again, and `failed` if another of its calls has failed since.
+   */
+  relationTo(turn: string | undefined): "follows" | "failed" | "left" | undefined {
+    const earlier = this.#byTurn.get(turn ?? "");
+    if (!earlier?.result) return undefined;
+    let hasFailed = false;
+    for (let step = this.current; step; step = step.previous) {
+      if (step === earlier) return hasFailed ? "failed" : "follows";
+      if (step.repeats === earlier) return "left";
+      hasFailed ||= step.result!.failure !== undefined;
+    }
+    return undefined;
+  }
+
+  /** Returns the iterations that earlier executions started after this result. */
+  continuationsAt(entry: string): readonly Continuation[] {
+    this.#continuations ??= Map.groupBy(this.#stored.items, (each) => each.entry);
+    return this.#continuations.get(entry) ?? [];
+  }
+
+  onCall(name: string, site?: string, trace?: Error): Step {
+    const previous = this.current;
+    if (site) this.#sites.add(site);
+    const repeats = site && this.#isPastFailure() ? this.#findSameCall(site) : undefined;
+    const caught = repeats ? this.#findCaught(repeats) : [];
+    const members = repeats && branchOf(readFrames(trace!));
+    for (const { result } of caught) this.#continued.add(result!.failure!);
+    const iteration = caught.length > 0 ? { after: repeats!.result!.turn } : previous?.iteration;
+    this.#lastCall = { previous, name, site, members, repeats, caught, iteration };
+    return this.#lastCall;
+  }
+
+  /** Call this once a call has been identified. */
+  onStarted(step: Step, turn?: string): void {
+    if (step.repeats) this.#repeatedTurns.add(step.repeats.result!.turn);
+    if (turn === undefined) return;
+    this.#byTurn.set(turn, step);
+    if (step.caught.length > 0) step.iteration!.turn = turn;
+  }
+
+  /** Await this before a call's promise is rejected. */
+  traceFailure(step: Step, result: Pick<ObservedPromise<unknown>, "traceableResolve">): Promise<void> {
+    return new Promise((resolve) =>
+      traceAwaiters(result.traceableResolve, this.#attempt.functionEnd, (awaiters) => {
+        step.awaitedBy = awaiters.members;
+        resolve();
+      }),
+    );
+  }
+
+  onDelivered(step: Step, result: NonNullable<Step["result"]>): void {
+    this.onStarted(step, result.turn);
+    step.result = result;
+    this.current = step;
+  }
+
+  /** Stores that a branch has caught its failures. A limiter's next job, which has other awaiters, does not show that. */
+  storeContinuation({ previous, caught, iteration, members }: Step): void {
+    const { failures, isOver } = this.#attempt;
+    if (!members || !this.hasClosure || isOver) return;
+    const entry = previous!.result!.key;
+    for (const { result, awaitedBy = "" } of caught) {
+      // A trace ends early once a `Promise.all` has been rejected.
+      if (!awaitedBy.endsWith(members) && !awaitedBy.startsWith(`${members}/`)) continue;
+      failures.keep(result!.failure!);
+      if (!this.continuationsAt(entry).some(({ failure }) => failure === result!.key))
+        failures.waitBeforeNextCall(this.#stored.append([{ entry, failure: result!.key, after: iteration!.after }]));
+    }
+  }
+
+  get #stored(): StoredList<Continuation> {
+    return StoredList.open(this.#attempt, "iterations");
+  }
+
+  #findSameCall(site: string): Step | undefined {
+    const last = this.#lastCall;
+    // The calls of a fan-out share one search.
+    if (last?.site === site && last.previous === this.current) return last.repeats;
+    return findStep(this.current, (step) => repeatsSite(site, step.site));
+  }
+
+  /** Numbers the statements in the order of their first calls. */
+  #rank({ site }: Step): number {
+    return site ? [...this.#sites].findIndex((each) => repeatsSite(each, site)) : Number.POSITIVE_INFINITY;
+  }
+
+  /** A `catch` or `finally` block also repeats its calls, but those first came after the failed one. */
+  #findCaught(repeats: Step): Step[] {
+    const wasHandler = repeats.previous?.result?.failure !== undefined && repeats.caught.length === 0;
+    const caught: Step[] = [];
+    for (let step = this.current!; ; step = step.previous!) {
+      if (step.result!.failure && (step === repeats || (!wasHandler && this.#rank(repeats) <= this.#rank(step))))
+        caught.push(step);
+      if (step === repeats || step.caught.length > 0) return caught;
+    }
+  }
+}
+
+function findStep(last: Step | undefined, matches: (step: Step) => boolean): Step | undefined {
+  let step = last;
+  while (step && !matches(step)) step = step.previous;
+  return step;
+}
