@@ -20,6 +20,7 @@ import { loadThreadHistory } from "../server/runs-service/load-thread-history.ts
 import { loadCroner } from "../server/runs-service/next-tick.ts";
 import { loadExportedContent } from "../storage/retention/load-exported-content.ts";
 import { loadLateTickDeletion, loadThreadDeletion } from "../storage/retention/load-thread-deletion.ts";
+import { loadChildReconciler } from "../storage/waits/children/load-child-reconciler.ts";
 
 interface Timer {
   readonly atMs: number;
@@ -220,6 +221,7 @@ async function preloadLazyModules(): Promise<void> {
     loadThreadHistory(),
     loadThreadDeletion(),
     loadStoppedText(),
+    loadChildReconciler(),
     loadExportedContent(),
     loadLateTickDeletion(),
   ]);
