@@ -53,8 +53,8 @@ interface Ready extends Waiting {
 }
 
 /** These include the engine's own frames. */
-const traceFrames = 24;
-const siteFrames = 10;
+const traceFrames = 32;
+const siteFrames = 16;
 
 export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
   isPinned = false;

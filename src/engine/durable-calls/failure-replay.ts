@@ -45,6 +45,7 @@ export class FailureLog {
   /** How many of the failures the attempt has continued past. */
   #handled = 0;
   #persisting: Promise<unknown> | undefined;
+  #alsoRetried: Set<string> | undefined;
   #retracting: Promise<unknown> | undefined;
   #storeOrder: (() => Promise<void>) | undefined;
   /** Present once the attempt has failed. It holds the unstored failures of the other branches, by occurrence. */
@@ -84,6 +85,11 @@ export class FailureLog {
   add(failure: Failure): void {
     if (this.#leftToRetry) this.#leftToRetry.set(failure.occurrence, failure);
     else this.#failures.push(failure);
+  }
+
+  /** Makes `retract` treat a failure as a cause. */
+  alsoRetry(occurrence: string): void {
+    this.#alsoRetried = (this.#alsoRetried ?? new Set()).add(occurrence);
   }
 
   /** Stores a failure that its branch is known to have caught, even though another branch has failed the attempt. */
@@ -140,7 +146,9 @@ export class FailureLog {
     if (failures.length === 0 && !persisting) return;
     const causes = collectCauses(thrown);
     const retried = failures.filter((failure, index) =>
-      index < this.#handled ? causes.has(failure.thrown) : failure.wasStored,
+      index < this.#handled
+        ? causes.has(failure.thrown) || this.#alsoRetried?.has(failure.occurrence)
+        : failure.wasStored,
     );
     for (const failure of failures.slice(this.#handled)) if (!causes.has(failure.thrown)) this.add(failure);
     this.#retracting = Promise.resolve(persisting).then(() => Promise.all(retried.map(({ store }) => store(false))));

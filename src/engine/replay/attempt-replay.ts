@@ -126,7 +126,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         this.#identifier.caches.onTurn();
         this.ending.onProgress();
       },
-      onIdle: () => this.ending.onIdle(),
+      onIdle: () => {
+        const isBusy = attempt.runningChildren > 0 || this.sequencer.children?.isBusy;
+        if (isBusy || !this.#identifier.late.releaseWaitingCall()) this.ending.onIdle();
+      },
       isRunning: () => !this.ending.hasFinished && !this.ending.isInterrupted,
     });
     this.#identifier = new CallIdentifier(attempt, this.#problems, {
@@ -195,6 +198,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     this.#pauseHandlers.onCall(call);
+    this.sequencer.loops.onTask(call);
     this.#checkContext(call);
     this.#unstored?.onCall(call, this.sequencer.hadRivals || this.#identifier.late.isPastQuestion);
     if (call.code?.path?.branch && (call.id === undefined || pending.step.caught.length > 0))

@@ -14,7 +14,7 @@ import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { BorrowedPositions } from "./borrowed-positions.ts";
 import { TaskCaches } from "./caches/task-caches.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
-import { CallSite, isSequential } from "./call-site.ts";
+import { CallSite } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { DisplacedCalls, type FailedBranches } from "./retries/displaced-calls.ts";
@@ -147,7 +147,7 @@ export class CallIdentifier {
     const { branches } = this.#host;
     // Plain I/O can reorder branches, which are then left to the matcher.
     const keepsOrder = () =>
-      this.#displaced[kind]?.hasPassedCalls || (branches.isPastFailure && code && isSequential(code.trace));
+      this.#displaced[kind]?.hasPassedCalls || (branches.isPastFailure && code?.isOutsideBranches);
     if (sharesState || (this.#attempt.timing.hasPlainIo && !keepsOrder())) return undefined;
     if (branches.isPastFailure)
       this.#displaced[kind] ??= new DisplacedCalls(

@@ -23,6 +23,8 @@ export interface CallOrigin {
   readonly members?: string;
   /** Set if an `await` lay between the latest unanswered question and the call. */
   readonly isResumed?: true;
+  /** Set if no `await` lay between an answer and the call. */
+  readonly followsAnswer?: true;
 }
 
 export interface OriginComparison {
@@ -43,6 +45,7 @@ export class CallOrigins {
   #revision: string | undefined;
   /** The number of questions that have thrown since the last microtask. */
   #justThrown = 0;
+  #justAnswered = 0;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -74,6 +77,7 @@ export class CallOrigins {
         frames: site.frames,
         members: site.members,
         ...(isResumed && { isResumed }),
+        ...(this.#justAnswered > 0 && { followsAnswer: true as const }),
       });
     }
     return this.#origins.get(call);
@@ -91,6 +95,17 @@ export class CallOrigins {
 
   isFromOtherBranch(call: Call, stored: CallOrigin | undefined): boolean {
     return areOtherBranches(this.originOf(call)?.members, stored?.members);
+  }
+
+  /** Whether a call comes straight after an answer or from another branch, unlike the stored one. */
+  isOtherJob(call: Call, stored: CallOrigin | undefined): boolean {
+    if (!stored?.isResumed || stored.followsAnswer) return false;
+    return this.#justAnswered > 0 || this.isFromOtherBranch(call, stored);
+  }
+
+  onAnswer(): void {
+    this.#justAnswered++;
+    queueMicrotask(() => this.#justAnswered--);
   }
 
   #nodeSource(): string {

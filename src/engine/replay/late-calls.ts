@@ -117,7 +117,7 @@ export class LateCalls {
     this.#problems = problems;
     this.#turns = turns;
     this.#origins = new CallOrigins(attempt);
-    this.#pooled = new PooledCalls(this.#origins);
+    this.#pooled = new PooledCalls(this.#origins, turns.atTurnEnd);
     this.#stored = StoredList.open(attempt, "late");
     this.#labelPrefix = `late-${this.#stored.items.length}`;
     this.#hasReplacedSleep = this.#stored.items.some(({ isReplaced }) => isReplaced);
@@ -179,6 +179,8 @@ export class LateCalls {
     const repeated = call.name === "sleep" && call.kind === "wait" ? undefined : this.#findEqual(call, content);
     if (repeated && call.kind !== "wait") this.#checkRepeat(call, repeated);
     if (repeated) return this.#claim(repeated);
+    const pooled = this.#findPooled(call, content, candidates);
+    if (pooled) return pooled;
     if (!candidates.some((late) => this.#mayBeChangedTo(call, late))) return this.#findQueued(call, candidates);
     const undecided = {
       call,
@@ -209,7 +211,12 @@ export class LateCalls {
   }
 
   /** Adds a late call, which gets a label unless it keeps the position at which an earlier release stored it. */
-  add(call: Call, position?: number, positionsTaken: number = this.#attempt.positions[call.kind]): Slot {
+  add(
+    call: Call,
+    position?: number,
+    positionsTaken: number = this.#attempt.positions[call.kind],
+    turn: string = this.#attempt.timing.turn,
+  ): Slot {
     const { kind, name } = call;
     const { timing, failures } = this.#attempt;
     const content = contentOf(this.#attempt, call);
@@ -221,7 +228,7 @@ export class LateCalls {
       name,
       slot,
       content,
-      turn: timing.turn,
+      turn,
       position: position ?? positionsTaken,
       retriedCount: this.#turns.branches.retriedCount,
       indexInTurn: this.#callsInTurn - 1,
@@ -253,8 +260,11 @@ export class LateCalls {
   onQuestion(slot: Slot, isAnswered: boolean): void {
     // A late question that never reached the caller gets a new label in each execution.
     this.#trail = hash(`${this.#trail}/${isAnswered ? slot : ""}`);
-    if (isAnswered) this.#answerTurn = this.#attempt.timing.turn;
-    if (isAnswered) return;
+    if (isAnswered) {
+      this.#answerTurn = this.#attempt.timing.turn;
+      this.#origins.onAnswer();
+      return;
+    }
     this.questionCount++;
     this.#questionTurn = this.#attempt.timing.turn;
     this.#origins.onUnansweredQuestion();
@@ -267,7 +277,13 @@ export class LateCalls {
     return late?.kind === "wait" && late.name === "sleep" ? late.content : key;
   }
 
+  /** Call this when no further turn can start. Returns whether a call has been waiting for one. */
+  releaseWaitingCall(): boolean {
+    return this.#pooled.release();
+  }
+
   onTurn(turn: string): void {
+    this.#pooled.release(turn);
     this.#callsInTurn = 0;
     if (this.#earlier.size > 0) this.#passedTurns.add(turn);
   }
@@ -313,6 +329,10 @@ export class LateCalls {
     );
     const unclaimed = equal.filter((late) => !this.#claimed.has(late));
     const inTurn = unclaimed.find((late) => this.#isInTurn(late));
+    // A question frees a limiter's slot for another job, whose closure then looks like the answered one's.
+    const followsAnswer = inTurn && call.args.length === 0 && inTurn.turn === this.#answerTurn;
+    if (followsAnswer && this.#pooled.repeated.has(content) && this.#origins.isOtherJob(call, inTurn.origin))
+      this.#problems.fail("replay-ambiguous-call", call);
     if (inTurn) return inTurn;
     const { turn, hasPlainIo } = this.#attempt.timing;
     const isSurplus = (late: LateCall) => {
@@ -331,8 +351,7 @@ export class LateCalls {
       unclaimed.find((late) => this.#followsSkippedCatch(call, late)) ??
       unclaimed.find(
         (late) => (this.#precedesRetry(late) || this.#followsRetriedFailure(late)) && this.#mayHaveMoved(call),
-      ) ??
-      (this.#mayHaveMoved(call) ? this.#pooled.findMoved(call, unclaimed) : undefined);
+      );
     if (moved && call.args.length === 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
     if (moved && call.args.length === 0 && this.#followsRetriedFailure(moved)) {
       if (this.#attempt.failures.currentOccurrence) return undefined;
@@ -340,6 +359,22 @@ export class LateCalls {
     }
     if (!moved && call.args.length === 0 && turn === this.#answerTurn) this.#checkNextItem(call, unclaimed);
     return moved && call.kind !== "wait" && !hasPlainIo ? this.#chooseBranch(call, moved, equal) : moved;
+  }
+
+  /** Identifies a call whose arguments another branch's loop has used in a later turn (`pooled-calls.ts`). */
+  #findPooled(call: Call, content: string, candidates: readonly LateCall[]): Promise<Slot> | undefined {
+    const pooled = this.#pooled;
+    const [equal, other] = candidates.filter((late) => late.content === content && !this.#claimed.has(late));
+    if (!equal || other || pooled.repeated.has(content) || !(equal.placeInLoop || pooled.hasMovedItem))
+      return undefined;
+    if (!this.#mayHaveMoved(call) || !pooled.hasEqualCall(equal)) return undefined;
+    const { turn } = this.#attempt.timing;
+    const position = this.#attempt.positions[call.kind];
+    return pooled.decideAfter(equal.turn, () => {
+      if (this.#claimed.has(equal)) return this.add(call, undefined, position, turn);
+      pooled.hasMovedItem = true;
+      return this.#claim(equal);
+    });
   }
 
   /** Throws if an answered branch may be taking an item that another worker has finished (`pooled-calls.ts`). */

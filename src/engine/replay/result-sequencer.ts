@@ -146,7 +146,6 @@ export class ResultSequencer {
 
   /** Notes any call or question. */
   onCall(isClosure: boolean): void {
-    this.loops.hasClosure ||= isClosure;
     if (this.#order.onCall(isClosure)) this.#storeOrderWithNextCall();
     this.wake();
   }
@@ -154,7 +153,8 @@ export class ResultSequencer {
   /** Call this when the function has failed. Its other branches may still make calls. */
   onFailed(thrown: unknown): void {
     // Programs of release 0.3 may rely on the tasks of a `finally` block running again at a new position.
-    const mayMoveCalls = this.#attempt.options.scope.isStrict || this.loops.hasContinuedAfter(thrown);
+    const mayMoveCalls = this.loops.hasContinuedAfter(thrown);
+    if (!this.loops.hasFailedWithRivals) this.loops.retryLaterItems(thrown);
     const retracting = this.#order.onFailed(mayMoveCalls);
     if (!retracting) return;
     this.#attempt.failures.waitBeforeNextCall(retracting);
@@ -239,6 +239,7 @@ export class ResultSequencer {
       this.#deliver(delivery, next.key);
       const hasRivals = this.#undelivered > 0 || ((!isChild || this.hasReplacedChild) && this.children?.hasUndelivered);
       this.hadRivals = hasRivals || this.children?.hasUndelivered === true;
+      this.loops.hasFailedWithRivals ||= isFailure && this.hadRivals;
       this.#restarted?.onDelivered(isChild ? childKey : withoutOutcome(next.key), this.hadRivals);
       if ((hasRivals || this.#order.hasFailedBranch) && !next.isStored) this.#storeOrderWithNextCall();
     }

@@ -169,6 +169,8 @@ async function check(seed: number): Promise<string | undefined> {
           }
         };
         const output = await run(text, call, (step) => ctx().task("outer", step));
+        // The last tasks before an error may be those of a `finally` block, and run again. Those of a loop do not.
+        for (const page of seed >= firstLoopSeed ? [1, 2] : []) await ctx().task("report", String, page);
         if (deferred.length > 0) throw new AggregateError(deferred);
         return { output };
       };

@@ -6,10 +6,13 @@
  * If "load" succeeds in a retry, "save" is a new call, although the next iteration has stored one with the same code. The items may
  * also come from a queue that several branches share, so the retried branch has to take its next item at the same point as before.
  */
+
+import { hashArguments } from "../../durable-calls/call-signature.ts";
 import { branchOf, readFrames } from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { traceAwaiters } from "../call-site.ts";
 import type { ObservedPromise } from "../observed-promise.ts";
+import type { Call } from "../replay-problems.ts";
 import { StoredList } from "../stored-list.ts";
 import { repeatsSite } from "../stored-site.ts";
 
@@ -56,8 +59,8 @@ export interface Step {
 export class BranchLoops {
   /** The call whose result the function got last. */
   current: Step | undefined;
-  /** Whether the function has called a task without arguments or `id`. Other tasks do not depend on their order. */
-  hasClosure = false;
+  /** Whether a call of this execution has failed while others were running. */
+  hasFailedWithRivals = false;
   /** The `after` of each iteration that other results have overtaken, as when the retried branch has to sleep first. */
   readonly overtaken: Set<string> = new Set();
   /** The failures after which a loop has continued. */
@@ -69,6 +72,12 @@ export class BranchLoops {
   readonly #byTurn: Map<string, Step> = new Map();
   readonly #repeatedTurns: Set<string> = new Set();
   #continuations: Map<string, Continuation[]> | undefined;
+  /** The names and arguments of the tasks in branches since the first failure. */
+  readonly #contents: Set<string> = new Set();
+  /** The writes that are needed only once arguments fail to tell such tasks apart. Undefined from then on. */
+  #deferredWrites: (() => void)[] | undefined = [];
+  /** For each failure, the site of the call that followed it. */
+  readonly #sitesAfterFailures: Map<string, string | undefined> = new Map();
   #lastCall: Step | undefined;
 
   constructor(attempt: TaskAttempt, isPastFailure: () => boolean) {
@@ -89,6 +98,11 @@ export class BranchLoops {
     if (!same) return undefined;
     const rank = this.#rank(same);
     return findStep(this.current, (step) => step === same || this.#rank(step) < rank) === same ? "first" : "later";
+  }
+
+  /** Whether the latest call has a `Step.repeats`. */
+  get isRepeating(): boolean {
+    return this.#lastCall?.repeats !== undefined;
   }
 
   /** The iteration that the latest call starts, if any. */
@@ -114,6 +128,15 @@ export class BranchLoops {
   /** Whether the call that starts this turn has been made, and its result is still to come. */
   isPending(turn = ""): boolean {
     return this.#byTurn.has(turn) && !this.#byTurn.get(turn)!.result;
+  }
+
+  /** Lists the undelivered calls that a result has led to. */
+  pendingAfter(turn: string): string[] {
+    const earlier = this.#byTurn.get(turn);
+    if (!earlier?.result || earlier.result.failure) return [];
+    return [...this.#byTurn].flatMap(([key, step]) =>
+      !step.result && findStep(step, (each) => each === earlier) ? key : [],
+    );
   }
 
   hasFailed(turn: string): boolean {
@@ -157,6 +180,7 @@ export class BranchLoops {
   onCall(name: string, site?: string, trace?: Error): Step {
     const previous = this.current;
     if (site) this.#sites.add(site);
+    if (previous?.result?.failure) this.#sitesAfterFailures.set(previous.result.failure, site);
     const repeats = site && this.#isPastFailure() ? this.#findSameCall(site) : undefined;
     const caught = repeats ? this.#findCaught(repeats) : [];
     const members = repeats && branchOf(readFrames(trace!));
@@ -164,6 +188,27 @@ export class BranchLoops {
     const iteration = caught.length > 0 ? { after: repeats!.result!.turn } : previous?.iteration;
     this.#lastCall = { previous, name, site, members, repeats, caught, iteration };
     return this.#lastCall;
+  }
+
+  onTask({ kind, id, name, args, code }: Call): void {
+    if (!this.#deferredWrites || kind !== "task" || id || !this.#isPastFailure() || !code?.members) return;
+    const content = name + hashArguments(args);
+    const isDistinct = args.length > 0 && !this.#contents.has(content);
+    this.#contents.add(content);
+    if (isDistinct || this.#attempt.isOver) return;
+    for (const write of this.#deferredWrites) write();
+    this.#deferredWrites = undefined;
+  }
+
+  /** A loop may rethrow only its first error. The retry also repeats the later calls whose failures took the same path. */
+  retryLaterItems(thrown: unknown): void {
+    const { failures } = this.#attempt;
+    const causes = new Set(failures.causesOf(thrown).map((cause) => failures.occurrenceOf(cause)));
+    let path: string | undefined;
+    for (const [occurrence, site] of this.#sitesAfterFailures) {
+      if (causes.has(occurrence) && this.#continued.has(occurrence)) path ??= site;
+      if (path && repeatsSite(path, site)) failures.alsoRetry(occurrence);
+    }
   }
 
   /** Call this once a call has been identified. */
@@ -193,14 +238,18 @@ export class BranchLoops {
   /** Stores that a branch has caught its failures. A limiter's next job, which has other awaiters, does not show that. */
   storeContinuation({ previous, caught, iteration, members }: Step): void {
     const { failures, isOver } = this.#attempt;
-    if (!members || !this.hasClosure || isOver) return;
+    if (!members || isOver) return;
     const entry = previous!.result!.key;
     for (const { result, awaitedBy = "" } of caught) {
       // A trace ends early once a `Promise.all` has been rejected.
       if (!awaitedBy.endsWith(members) && !awaitedBy.startsWith(`${members}/`)) continue;
-      failures.keep(result!.failure!);
-      if (!this.continuationsAt(entry).some(({ failure }) => failure === result!.key))
-        failures.waitBeforeNextCall(this.#stored.append([{ entry, failure: result!.key, after: iteration!.after }]));
+      const write = () => {
+        failures.keep(result!.failure!);
+        if (!this.continuationsAt(entry).some(({ failure }) => failure === result!.key))
+          failures.waitBeforeNextCall(this.#stored.append([{ entry, failure: result!.key, after: iteration!.after }]));
+      };
+      if (this.#deferredWrites) this.#deferredWrites.push(write);
+      else write();
     }
   }
 

@@ -111,6 +111,11 @@ export class CallCode {
     return this.#members;
   }
 
+  /** Whether the function awaits the call, and not as a member of `Promise.all`. */
+  get isOutsideBranches(): boolean {
+    return this.members === "" && isAwaitedByFunction(this.trace);
+  }
+
   /** A limiter usually hides the code that awaits its jobs. */
   get showsBranch(): boolean {
     return this.members !== "" || (tracesShowBranches() && this.#isAwaited);

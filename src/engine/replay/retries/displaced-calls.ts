@@ -21,7 +21,7 @@ export interface FailedBranches {
   /** See `ResultOrder.retriedCount`. */
   readonly retriedCount: number;
   readonly hasRetriedBranch: boolean;
-  /** Whether the function is reacting to the failure of one of several branches. */
+  /** Whether the function is reacting to a failure. */
   readonly isHandlingFailure: boolean;
   /** Whether the function has failed. Its other branches continue until the retry. */
   readonly hasFailed: boolean;
@@ -44,6 +44,9 @@ interface EarlierCall {
   readonly isHandler?: boolean;
   /** What a retry has to reach before it can repeat the call. */
   readonly iteration?: Iteration | undefined;
+  /** For a task that may be in a `finally` block, the number of calls up to it. It runs again if that number changes. */
+  readonly cleanupIndex?: number;
+  /** Set if the call itself starts an iteration. */
   readonly newIteration?: Iteration | undefined;
   /** For a handler, see `Step.awaitedBy`. */
   readonly awaitedBy?: string | undefined;
@@ -62,6 +65,9 @@ export class DisplacedCalls {
   readonly #names: Set<string> = new Set();
   readonly #byTurn: ReadonlyMap<string | undefined, readonly EarlierCall[]>;
   readonly #unstored: EarlierCall[] = [];
+  /** The latest tasks, if they are outside any loop or branch. */
+  #trailing: EarlierCall[] = [];
+  readonly #byContent: ReadonlyMap<string, readonly EarlierCall[]>;
   readonly #passed: Map<number, EarlierCall> = new Map();
   /** The positions of the calls that differed from a later one only in their callers. */
   readonly #equalPositions: Set<number> = new Set();
@@ -87,6 +93,7 @@ export class DisplacedCalls {
     this.#stored = StoredList.open(attempt, `${kind}s-after-failed-branch`);
     this.#earlier = new Map(this.#stored.items.map((earlier) => [earlier.position, earlier]));
     this.#byTurn = Map.groupBy(this.#earlier.values(), ({ turn }) => turn);
+    this.#byContent = Map.groupBy(this.#earlier.values(), ({ name, args }) => name + args);
   }
 
   /** The names of the stored calls that no call has repeated, although one had their function and arguments. */
@@ -126,6 +133,10 @@ export class DisplacedCalls {
       awaitedBy: loops.current?.awaitedBy,
       isHandler,
     });
+    const mayCleanUp =
+      this.#kind === "task" && code?.path && !code.members && !loops.isRepeating && !loops.hasFailedWithRivals;
+    if (isHandler || !mayCleanUp) this.#trailing = [];
+    if (mayCleanUp) this.#trailing.push({ ...this.#unstored.at(-1)!, cleanupIndex: this.#attempt.timing.callCount });
     // While the function is running, its failures are stored, and a replay repeats its calls.
     if (hasFailedBranch && (isHandler || hasFailed)) this.store(failures.persist());
   }
@@ -165,6 +176,8 @@ export class DisplacedCalls {
   /** The attempt's next call and its retry wait for the write. */
   store(precedingWrites: Promise<unknown> | undefined): void {
     const { failures, isOver } = this.#attempt;
+    const { hasFailed, isHandlingFailure, loops } = this.#branches;
+    if (hasFailed && !isHandlingFailure && !loops.hasFailedWithRivals) this.#unstored.push(...this.#trailing.splice(0));
     const calls = this.#branches.hasFailedBranch ? this.#unstored.splice(0) : [];
     if (calls.length === 0 || isOver) return;
     failures.waitBeforeNextCall(Promise.resolve(precedingWrites).then(() => this.#stored.append(calls)));
@@ -181,7 +194,12 @@ export class DisplacedCalls {
       this.#isEqual(call, args, earlier) && (!hasOwn || isQueued(earlier) || this.#isInTurn(earlier));
     const candidates = [...this.#passed.values()];
     const first = candidates.find(isEqual);
-    const own = first && !isQueued(first) && candidates.find((each) => this.#continuesBranch(each) && isEqual(each));
+    const own =
+      first &&
+      !isQueued(first) &&
+      candidates.find(
+        (each) => each.args === first.args && each.name === first.name && this.#continuesBranch(each) && isEqual(each),
+      );
     const passed = own || first;
     if (passed) {
       this.#checkDistinct(call, passed);
@@ -195,6 +213,7 @@ export class DisplacedCalls {
 
   /** Whether a call may repeat the earlier one with other arguments, such as a new timestamp. */
   #mayHaveChangedTo({ name, code }: Call, args: string, earlier: EarlierCall): boolean {
+    if (this.#isShiftedCleanup(earlier)) return false;
     const { path, turn } = earlier;
     const { loops, isHandlingFailure } = this.#branches;
     // Outside any branch, the same statement may follow both a failure and its retry.
@@ -220,16 +239,33 @@ export class DisplacedCalls {
   }
 
   #isEqual(call: Call, args: string, earlier: EarlierCall): boolean {
-    return earlier.name === call.name && (earlier.args ?? args) === args && !this.#isOtherCall(call, earlier);
+    if (earlier.name !== call.name || (earlier.args ?? args) !== args || this.#isOtherCall(call, earlier)) return false;
+    if (!this.#isShiftedCleanup(earlier)) return true;
+    this.#problems.warnOncePerNode("replay-both-paths", call);
+    return false;
   }
 
+  /** As in release 0.3, the last tasks before the function failed run again once the retry has done more work. */
+  #isShiftedCleanup({ cleanupIndex }: EarlierCall): boolean {
+    return (
+      cleanupIndex !== undefined && cleanupIndex !== this.#attempt.timing.callCount && !this.#branches.loops.isRepeating
+    );
+  }
+
+  /** May also report a doubt. Call it only for an earlier call with the same name and arguments. */
   #isOtherCall(call: Call, earlier: EarlierCall): boolean {
     const { code, args } = call;
-    const { path } = earlier;
+    const { path, iteration } = earlier;
     const isInTurn = this.#isInTurn(earlier);
-    // Arguments identify a call wherever it is.
-    const needsPlace = !isInTurn && (args.length === 0 || call.kind === "wait");
-    if (needsPlace && earlier.iteration && !this.#branches.loops.hasReached(earlier.iteration)) return true;
+    // Only unique arguments identify a call wherever it is.
+    const isUnique = args.length > 0 && !this.#byContent.get(earlier.name + earlier.args)?.[1];
+    const needsPlace = !isInTurn && (!isUnique || call.kind === "wait");
+    const isAhead = !isInTurn && !this.#hasQueue && iteration && !this.#branches.loops.hasReached(iteration);
+    if (isAhead && (needsPlace || this.#followsSameName(earlier) || code?.isOutsideBranches)) return true;
+    // A counter among the arguments can make a call look like that of the next item.
+    const hasOwnPlace = () =>
+      this.#byTurn.get(this.#branches.loops.turn)?.some((each) => each.name === call.name && this.#isInTurn(each));
+    if (this.#followsSameName(earlier) && hasOwnPlace() && code?.isOutsideBranches) return true;
     if (!path || !code || !(path.occurrence || needsPlace)) return false;
     if (!code.hasOtherSource(path)) this.#equalPositions.add(earlier.position);
     const isDescribed = code.isDescribedBy(args, path);
@@ -240,7 +276,7 @@ export class DisplacedCalls {
       return true;
     if (needsPlace && this.#unclaimedBefore(earlier) && code.hasOtherCaller(path)) return true;
     const mayChangeBranch = this.#hasQueue || this.#isOvertaken(earlier) || isQueued(earlier);
-    if (mayChangeBranch || args.length > 0 || !code.isFromOtherBranch(path)) return false;
+    if (mayChangeBranch || isUnique || call.kind === "wait" || !code.isFromOtherBranch(path)) return false;
     // The branches may be workers whose loop was not recognized.
     if (earlier.isHandler && this.#queueNames.has(call.name) && this.#branches.isRetrying(earlier.turn!))
       this.#problems.failOrWarn("replay-after-failure", call);
@@ -297,13 +333,13 @@ export class DisplacedCalls {
   /** Whether the earlier call followed a namesake of the current result's call, as in another use of one helper. */
   #followsSameName(earlier: EarlierCall): boolean {
     const before = this.#unclaimedBefore(earlier);
-    return before !== undefined && before.name === this.#branches.loops.current?.name;
+    return before !== undefined && before.name !== earlier.name && before.name === this.#branches.loops.current?.name;
   }
 
   /** Whether the earlier call belongs to another item or another failure than the current one. */
   #isInOtherIteration(earlier: EarlierCall): boolean {
     const { isHandlingFailure, turnsOfRetry, loops } = this.#branches;
-    if (this.#followsSameName(earlier) && !this.#continuesBranch(earlier)) return true;
+    if (!this.#hasQueue && this.#followsSameName(earlier) && !this.#continuesBranch(earlier)) return true;
     const { isHandler, turn = "", iteration, awaitedBy = "" } = this.#firstUnclaimed(earlier);
     const isPastHandler = earlier.newIteration || earlier.iteration?.after !== iteration?.after;
     const { members } = earlier.path!;
@@ -329,7 +365,10 @@ export class DisplacedCalls {
     const isNameShared = this.#queueNames.has(name) || this.#names.has(name);
     if (isOtherBranch && isNameShared && this.#isOvertaken(earlier)) this.#problems.fail("replay-after-failure", call);
     if (mayBeOther || (hasMoved && isNameShared)) this.#problems.failOrWarn("replay-after-failure", call);
-    if (hasMoved && isNameShared && this.#unclaimedBefore(earlier)) this.#problems.fail("replay-order-changed", call);
+    // The calls after a join may skip the `catch` block of any member.
+    const skipped = this.#unclaimedBefore(earlier);
+    if (hasMoved && isNameShared && skipped && !(skipped.isHandler && code?.showsBranch))
+      this.#problems.fail("replay-order-changed", call);
     if (code?.showsBranch && (hasMoved || this.#unclaimedBefore(earlier)))
       this.#taken.push({ earlier, members: hasMoved ? code.members : "" });
   }

@@ -82,6 +82,11 @@ export class RetryOrder {
       // A child's replacement may suspend the function, so no result can wait for it.
       if (isChildKey(key)) this.#loops.overtaken.add(continuation.after);
       else if (results.expects(key) || findOutcome(key, results)) this.#catchingUp = { continuation, calls: [key] };
+      else if (!this.#loops.hasReached(continuation)) {
+        // A crash has interrupted the branch while it was catching up.
+        const calls = this.#loops.pendingAfter(key).filter((each) => !each.startsWith("wait"));
+        if (calls.length > 0) this.#catchingUp = { continuation, calls };
+      }
     }
   }
 }

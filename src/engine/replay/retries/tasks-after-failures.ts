@@ -35,7 +35,7 @@ export function warnIfShifted(call: Call, { owner }: Identity, problems: ReplayP
   if (!namesakes) return;
   const args = hashArguments(call.args);
   const isEqual = ({ after }: EarlierCall) => after![1] === args && call.code?.compare(after![2]!) === "same";
-  if (namesakes.some(isEqual)) problems.warnOfBothPaths(call);
+  if (namesakes.some(isEqual)) problems.warnOncePerNode("replay-both-paths", call);
 }
 
 function listStoredFrom({ owner, slot }: Identity): Map<string, EarlierCall[]> {

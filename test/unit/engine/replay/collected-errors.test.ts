@@ -96,7 +96,7 @@ describe.each([...setups, { title: "an entrypoint without a checkpointer", isEph
     expect(report).toMatchObject({ output: ["other", "try 2"], effects: ["try 2", "other"] });
   });
 
-  test("a call that looks like a finally block's runs once under strict, and otherwise warns", async () => {
+  test("a call that looks like a finally block's runs again, with a warning", async () => {
     const work = failingOnce("load");
     const report = await runProgram(
       async (ctx, outside) => {
@@ -112,8 +112,49 @@ describe.each([...setups, { title: "an entrypoint without a checkpointer", isEph
       },
       { ...setup, maxAttempts: 2 },
     );
-    expect(report.effects).toEqual(["notify", "load", "save", ...(setup.isStrict ? [] : ["notify"])]);
-    expect(report.warnings).toEqual(setup.isStrict ? [] : ["replay-both-paths"]);
+    expect(report.effects).toEqual(["notify", "load", "save", "notify"]);
+    expect(report.warnings).toEqual(["replay-both-paths"]);
+  });
+
+  test("one retry finishes all items, although their arguments are equal, and then flushes again", async () => {
+    const work = failingOnce("a", "b", "c");
+    const report = await runProgram(
+      async (ctx, outside) => {
+        const errors: unknown[] = [];
+        for (const item of items)
+          try {
+            await ctx.task("load", (text) => work(outside, text), item);
+            await ctx.task("mail", (text) => outside.effect(text + item), "hi ");
+          } catch (error) {
+            errors.push(error);
+          }
+        await ctx.task("flush", outside.effect, "flush");
+        if (errors.length > 0) throw errors[0];
+      },
+      { ...setup, maxAttempts: 2 },
+    );
+    expect(report.error ?? report.effects.join()).toBe("d,hi d,e,hi e,flush,a,hi a,b,hi b,c,hi c,flush");
+  });
+
+  test("a row number does not give a task the result of the next item", async () => {
+    const work = failingOnce("a");
+    const report = await runProgram(
+      async (ctx, outside) => {
+        const errors: unknown[] = [];
+        const rows: string[] = [];
+        for (const item of items)
+          try {
+            await ctx.task("load", (text) => work(outside, text), item);
+            rows.push(await ctx.task("write", (row) => row + item, rows.length));
+          } catch (error) {
+            errors.push(error);
+          }
+        if (errors.length > 0) throw errors[0];
+        return rows.join();
+      },
+      { ...setup, maxAttempts: 2 },
+    );
+    expect(report.error ?? report.output).toBe("0a,1b,2c,3d,4e");
   });
 
   test("a finally block in each branch's loop costs no further attempt", async () => {

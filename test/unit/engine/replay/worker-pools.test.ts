@@ -51,6 +51,38 @@ describe.skipIf(lacksV8Traces).each(setups)("$title", (setup) => {
     ).toBe(0);
   });
 
+  test("an answered loop does not take the equal call of an independent one", async () => {
+    const report = await runProgram(
+      (ctx) =>
+        inBranches(async (name) => {
+          if (name === "Ada") ctx.interrupt(name);
+          const built = [];
+          for (const part of name === "Ada" ? ["web"] : ["api", "web"])
+            built.push(await ctx.task("build", (text) => name + text, part));
+          return built.join();
+        }),
+      setup,
+    );
+    expect(report.error ?? report.output).toEqual(["Adaweb", "Boapi,Boweb"]);
+  });
+
+  test("an answered job does not get the result of the job that took its limiter slot", async () => {
+    const report = await runProgram((ctx) => {
+      let previous: Promise<unknown> = Promise.resolve();
+      const pay = async (name: string) => {
+        if (name === "Ada") ctx.interrupt(name);
+        return await ctx.task("pay", () => name);
+      };
+      const enqueue = (name: string) => {
+        const start = () => pay(name);
+        previous = previous.then(start, start);
+        return previous;
+      };
+      return Promise.all([pay("Cy"), enqueue("Ada"), enqueue("Bo")]);
+    }, setup);
+    expect(String(report.error ?? report.output)).toMatch(/^Cy,Ada,Bo$|replay/);
+  });
+
   test("independent loops with equal arguments keep their own results", async () => {
     const report = await runProgram(
       (ctx) =>
