@@ -189,7 +189,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     const precedingOccurrence = this.#attempt.failures.currentOccurrence;
     const { loops } = this.#replay.sequencer;
     const trace = captureTrace(traceFrames);
-    const step = loops.onCall(childKey, encodeSite(trace, siteFrames), trace);
+    const step = loops.onCall(childKey, encodeSite(trace, siteFrames, true), trace);
     loops.onStarted(step);
     loops.storeContinuation(step);
     const found = this.track(async () => {

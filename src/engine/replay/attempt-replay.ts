@@ -38,7 +38,7 @@ import { describeTaskAfterFailure, warnIfShifted } from "./retries/tasks-after-f
 import { checkUnstoredResult, rememberUnstoredResult } from "./retries/unstored-result-check.ts";
 import { hasFixedSlot, mayRestartUnstored, UnstoredSubgraphCheck } from "./retries/unstored-subgraph-check.ts";
 import { describeFailureBefore } from "./retries/waits-after-failures.ts";
-import { encodeSite } from "./stored-site.ts";
+import { siteInLoop } from "./stored-site.ts";
 
 const question = { kind: "wait", name: "interrupt" } as const;
 const signalWait = { kind: "wait", name: "waitForSignal" } as const;
@@ -188,7 +188,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const history = call.kind === "task" ? this.#divergence.describe(call) : undefined;
     const pending: PendingCall<T> = {
       call,
-      step: this.sequencer.loops.onCall(call.name, history?.site ?? (call.trace && encodeSite(call.trace)), call.trace),
+      step: this.sequencer.loops.onCall(call.name, siteInLoop(call.trace, history?.site), call.trace),
       result,
       onStarted: [],
       isUnstarted: call.kind !== "wait",

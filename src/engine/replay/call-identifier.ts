@@ -17,7 +17,7 @@ import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts"
 import { CallSite } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
-import { DisplacedCalls, type FailedBranches } from "./retries/displaced-calls.ts";
+import { DisplacedCalls, type FailedBranches, isOnlyBranch } from "./retries/displaced-calls.ts";
 import { SubgraphsAfterFailures } from "./retries/subgraphs-after-failures.ts";
 import { skipWaitsAfterFailures } from "./retries/waits-after-failures.ts";
 
@@ -147,7 +147,7 @@ export class CallIdentifier {
     const { branches } = this.#host;
     // Plain I/O can reorder branches, which are then left to the matcher.
     const keepsOrder = () =>
-      this.#displaced[kind]?.hasPassedCalls || (branches.isPastFailure && code?.isOutsideBranches);
+      this.#displaced[kind]?.hasPassedCalls || (branches.isPastFailure && code && isOnlyBranch({ code }, branches));
     if (sharesState || (this.#attempt.timing.hasPlainIo && !keepsOrder())) return undefined;
     if (branches.isPastFailure)
       this.#displaced[kind] ??= new DisplacedCalls(

@@ -21,7 +21,7 @@ interface Frame {
 }
 
 /** Lists the frames outside libraries as `script:function:position:flags`. */
-export function encodeSite(trace: Error, maxFrames = 6): string {
+export function encodeSite(trace: Error, maxFrames = 6, keepsAnonymous: boolean = tracesShowBranches()): string {
   const encoded: string[] = [];
   let mayBeWrapper = !tracesShowBranches();
   const callers = readCallerFrames(trace);
@@ -29,7 +29,7 @@ export function encodeSite(trace: Error, maxFrames = 6): string {
     if (frame.getFileName()?.includes("node_modules")) continue;
     const { script, name, start, line, column, isSuspended } = describeFrame(frame);
     // The first anonymous function is the method of `ctx`, and Bun does not tell the others apart.
-    if (!name && (depth === 0 || !tracesShowBranches())) continue;
+    if (!name && ((depth === 0 && tracesShowBranches()) || !keepsAnonymous)) continue;
     // Deno does not say where a function starts.
     const label = hash(String(start || name || depth)).slice(0, 5);
     encoded.push(
@@ -50,6 +50,11 @@ export function compareStoredSites(ownSite: string, storedSite: string): "certai
   if (moved) return moved.mayBeWrapper || moved.isSuspended ? "possible" : "certain";
   const areComplete = ownSite.endsWith(completeMark) && storedSite.endsWith(completeMark);
   return areComplete && (lacksAwaiter(own, stored) || lacksAwaiter(stored, own)) ? "possible" : undefined;
+}
+
+/** Returns the site that `repeatsSite` compares. Within one execution, a position is enough to identify an anonymous function. */
+export function siteInLoop(trace: Error | undefined, stored: string | undefined): string | undefined {
+  return (tracesShowBranches() && stored) || (trace && encodeSite(trace, undefined, true));
 }
 
 /** Whether a call comes from the same code as an earlier one of its execution, as in a loop or a recursion. */

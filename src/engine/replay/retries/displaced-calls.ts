@@ -27,6 +27,8 @@ export interface FailedBranches {
   readonly hasFailed: boolean;
   /** See `ResultOrder.hasFailedBranch`. */
   readonly hasFailedBranch: boolean;
+  /** Whether another result could have come before the latest one. */
+  readonly hadRivals: boolean;
   readonly loops: BranchLoops;
   isRetrying(key: string): boolean;
   readonly turnsOfRetry: ReadonlySet<string>;
@@ -261,11 +263,11 @@ export class DisplacedCalls {
     const isUnique = args.length > 0 && !this.#byContent.get(earlier.name + earlier.args)?.[1];
     const needsPlace = !isInTurn && (!isUnique || call.kind === "wait");
     const isAhead = !isInTurn && !this.#hasQueue && iteration && !this.#branches.loops.hasReached(iteration);
-    if (isAhead && (needsPlace || this.#followsSameName(earlier) || code?.isOutsideBranches)) return true;
+    if (isAhead && (needsPlace || this.#followsSameName(earlier) || isOnlyBranch(call, this.#branches))) return true;
     // A counter among the arguments can make a call look like that of the next item.
     const hasOwnPlace = () =>
       this.#byTurn.get(this.#branches.loops.turn)?.some((each) => each.name === call.name && this.#isInTurn(each));
-    if (this.#followsSameName(earlier) && hasOwnPlace() && code?.isOutsideBranches) return true;
+    if (this.#followsSameName(earlier) && hasOwnPlace() && isOnlyBranch(call, this.#branches)) return true;
     if (!path || !code || !(path.occurrence || needsPlace)) return false;
     if (!code.hasOtherSource(path)) this.#equalPositions.add(earlier.position);
     const isDescribed = code.isDescribedBy(args, path);
@@ -382,6 +384,11 @@ export class DisplacedCalls {
         this.#problems.fail("replay-after-failure", call);
     }
   }
+}
+
+/** Bun's traces show no members of `Promise.all`, so there only a rival result reveals another branch. */
+export function isOnlyBranch({ code }: Pick<Call, "code">, { hadRivals }: FailedBranches): boolean {
+  return code?.isOutsideBranches === true && (tracesShowBranches() || !hadRivals);
 }
 
 function isQueued({ path }: EarlierCall): boolean {

@@ -69,7 +69,8 @@ describe.each([...setups, { title: "an entrypoint without a checkpointer", isEph
       { hasArguments: true, logsErrors: true },
       { hasArguments: false, logsErrors: false },
       { hasArguments: false, logsErrors: true },
-    ])(`${title} does each item's work once: %o`, async (style) => {
+    ])(`${title} does each item's work once: %o`, async (style, { skip }) => {
+      skip(lacksV8Traces && Boolean(shape.queues) && !style.hasArguments);
       for (const failing of failures) {
         const report = await runProgram(batch({ ...shape, ...style, failing }), { ...setup, maxAttempts: 5 });
         const effects = report.effects.filter((text) => allWork.includes(text));
