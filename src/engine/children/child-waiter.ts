@@ -8,7 +8,7 @@ import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { currentTry } from "../../storage/waits/children/child-log-state.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
-import { captureTrace } from "../durable-calls/stack-trace.ts";
+import { captureTrace, childTraceFrames } from "../durable-calls/stack-trace.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import { GraphInterrupt, type Interrupt } from "../graph/nodes/node-context.ts";
 import type { AwaitedChildRuns } from "../replay/attempt-ending.ts";
@@ -53,10 +53,11 @@ interface Ready extends Waiting {
 }
 
 /** These include the engine's own frames. */
-const traceFrames = 32;
 const siteFrames = 16;
 
 export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
+  /** Where the function made the next call, which an unstored run passes on only once it has opened its store. */
+  postponedTrace: Error | undefined;
   isPinned = false;
   readonly #attempt: TaskAttempt;
   readonly #writer: ChildLogWriter;
@@ -188,10 +189,11 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     });
     const precedingOccurrence = this.#attempt.failures.currentOccurrence;
     const { loops } = this.#replay.sequencer;
-    const trace = captureTrace(traceFrames);
+    const trace = this.postponedTrace ?? captureTrace(childTraceFrames);
+    this.postponedTrace = undefined;
     const step = loops.onCall(childKey, encodeSite(trace, siteFrames, true), trace);
     loops.onStarted(step);
-    loops.storeContinuation(step);
+    if (step.members) loops.storeContinuation(step, true);
     const found = this.track(async () => {
       const child = await find();
       this.#classify({ ...child, promise, options, precedingOccurrence, step });

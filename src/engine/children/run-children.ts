@@ -24,8 +24,10 @@ export class RunChildren implements ChildRunAccess {
     this.#openWriter = openWriter;
   }
 
-  call(attempt: TaskAttempt, method: ChildRunMethod, args: readonly unknown[]): Promise<unknown> {
-    return Reflect.apply(ChildCalls.prototype[method], this.#callsOf(attempt), args);
+  call(attempt: TaskAttempt, method: ChildRunMethod, args: readonly unknown[], trace?: Error): Promise<unknown> {
+    const calls = this.#callsOf(attempt);
+    calls.waiter.postponedTrace = trace;
+    return Reflect.apply(ChildCalls.prototype[method], calls, args);
   }
 
   readUncountedUsage(): Promise<UncountedChildUsage | undefined> {

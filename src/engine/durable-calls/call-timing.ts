@@ -20,6 +20,8 @@ export class CallTimingTracker {
   /** Whether the latest call was itself the first one after plain I/O. */
   isDelayed = false;
   callCount = 0;
+  /** The length of the chain of microtasks since the turn began. Equal code reaches a call at an equal depth. */
+  depth = 0;
   #microtasksLeft = 0;
   /** Whether the next call, which was postponed, had followed plain I/O. */
   #wasDelayed: boolean | undefined;
@@ -46,8 +48,9 @@ export class CallTimingTracker {
     };
   }
 
-  onResult(turn: string): void {
+  onResult(turn: string, depth = 0): void {
     this.turn = turn;
+    this.depth = depth;
     this.extendTurn();
   }
 
@@ -67,7 +70,7 @@ export class CallTimingTracker {
   }
 
   async #countDown(): Promise<void> {
-    while (this.#microtasksLeft-- > 0) await undefined;
+    for (; this.#microtasksLeft-- > 0; this.depth++) await undefined;
     this.turnEnd = undefined;
   }
 }

@@ -14,6 +14,9 @@ export interface RuntimeFrame {
   getPromiseIndex?(): number | null;
 }
 
+/** The length of a child call's trace, which includes the engine's own frames. */
+export const childTraceFrames = 32;
+
 let isV8: boolean | undefined;
 
 /** V8 builds the frames only when they are first read. Bun drops unread frames in a garbage collection. */

@@ -12,6 +12,7 @@ import { noMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
 import { isRestricted, sanitizeTraceContext } from "../../run/telemetry/tracing/run-id-attributes.ts";
 import { noSpan, noSpans, type Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import { loadCleanupSupport } from "../cleanup/load-cleanup-support.ts";
+import { captureTrace, childTraceFrames } from "../durable-calls/stack-trace.ts";
 import { runAttributes } from "../events/tracing-span-attributes.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import type { Interrupt } from "../graph/nodes/node-context.ts";
@@ -20,6 +21,7 @@ import type { Values } from "../state/apply-channel-writes.ts";
 import { selectOutput } from "../state/select-graph-output.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
 import { toRunError } from "../tasks/control-flow-exceptions.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { CancellationScope, runEndedError, stopOnAbort } from "./cancellation-scope.ts";
 import { type AmbientRunOptions, enterAmbientRun } from "./enter-ambient-run.ts";
 import { GraphLoop } from "./graph-loop.ts";
@@ -84,9 +86,10 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
   let children: Promise<EphemeralChildRuns> | undefined;
   const scope: RunScope = {
     childRuns: openChildRuns && {
-      call(...args) {
+      call(attempt, method, args) {
+        const trace = (attempt as TaskAttempt).canBeRetried ? captureTrace(childTraceFrames) : undefined;
         children ??= openChildRuns(scope, options.region ?? "");
-        const result = children.then((opened) => opened.call(...args));
+        const result = children.then((opened) => opened.call(attempt, method, args, trace));
         result.catch(noop);
         return result;
       },

@@ -120,7 +120,8 @@ export type ChildRunMethod = keyof ChildRunContext | keyof BackgroundChildContex
 
 /** Implemented in `src/engine/children`, which only stored runs load at once. `attempt` is a `TaskAttempt`. */
 export interface ChildRunAccess {
-  call(attempt: object, method: ChildRunMethod, args: readonly unknown[]): Promise<unknown>;
+  /** @param trace Where the function made the call, if that was in an earlier microtask. */
+  call(attempt: object, method: ChildRunMethod, args: readonly unknown[], trace?: Error): Promise<unknown>;
   /** Takes over the interrupts of a call that has stopped to wait for children, which suspends the calling attempt as well. */
   defer?(attempt: object, interrupts: readonly Interrupt[]): void;
   /** Reports that a task has paused, so that the others need not stay in memory for their children. */

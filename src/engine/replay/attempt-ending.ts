@@ -11,7 +11,7 @@ import type { Outcome } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { BlockedCalls } from "./blocked-calls.ts";
-import { pauseTurn } from "./late-calls.ts";
+import { pauseTurn } from "./late-call.ts";
 import { Pauses } from "./pauses.ts";
 import { RaceTrial } from "./race-trial.ts";
 import type { ChildResults, ResultSequencer } from "./result-sequencer.ts";
@@ -66,6 +66,8 @@ export class AttemptEnding {
   readonly #overtaking: Map<unknown, GraphInterrupt> = new Map();
   /** Set once the function has ended with an interrupt, or is treated as if it had. */
   #interrupted: { readonly interrupt: GraphInterrupt; readonly close: (final: GraphInterrupt) => void } | undefined;
+  /** Set once a branch of the failed function has paused. Any later call may follow from that pause, and is left to the retry. */
+  #pauseAfterFailure: GraphInterrupt | undefined;
   #rounds: LateRounds | undefined;
   #cancelHoldTimer: (() => void) | undefined;
   #cancelStuckWatch: (() => void) | undefined;
@@ -111,6 +113,7 @@ export class AttemptEnding {
 
   onStart(): void {
     this.hasFinished = false;
+    this.#pauseAfterFailure = undefined;
     this.#sequencer.wake();
   }
 
@@ -135,7 +138,7 @@ export class AttemptEnding {
 
   refuseQuestion(): GraphInterrupt | undefined {
     const { barrier } = this.pauses;
-    if (!barrier || this.hasFinished) return undefined;
+    if (!barrier || this.hasFinished) return this.#pauseAfterFailure;
     if (!this.#interrupted || this.#isReleasing) this.#onCaught();
     if (++this.#refusedCalls === maxRefusedCalls) this.#abandon(barrier);
     return barrier;
@@ -251,8 +254,9 @@ export class AttemptEnding {
     this.#isReleasing = true;
     this.#restartHoldTimer();
     this.children?.onWaitReleased();
-    this.#attempt.timing.onResult(pauseTurn);
     this.#onQuestions(pauses.release(isIdle));
+    // The interrupts are thrown one microtask later.
+    this.#attempt.timing.onResult(pauseTurn, -1);
     const onTurnEnd = (): void => {
       if (pauses.releaseDeferred()) {
         this.#sequencer.atTurnEnd(onTurnEnd);
@@ -356,6 +360,7 @@ export class AttemptEnding {
     this.#cancelStuckWatch?.();
     this.#blocked.onBusy();
     this.children?.setResident(false);
+    if (this.#sequencer.hasFailed && this.pauses.hasAwaited) this.#pauseAfterFailure ??= new GraphInterrupt([]);
     if (!this.#isHandingOff) this.pauses.releaseAll();
     if (this.#sequencer.isOver) this.#interrupted?.close(this.#interrupted.interrupt);
   }

@@ -55,6 +55,7 @@ interface PendingCall<T> {
   readonly history: CallHistory | undefined;
   /** Set once the call has started. */
   work?: Promise<T>;
+  key?: string;
   /** Set once a task has started. */
   taskId?: string;
   point?: PausePoint | undefined;
@@ -359,10 +360,19 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.sequencer.atTurnEnd(() =>
       traceAwaiters(pending.result.traceableResolve, attempt.functionEnd, (awaiters) => {
         path.branch = awaiters.findBranchOf(trace);
-        if (path.branch !== "unknown") this.sequencer.loops.storeContinuation(pending.step);
+        if (!pending.call.code!.isOutsideBranches) this.#onCallInBranch(pending, path);
         resolve();
       }),
     );
+  }
+
+  /** Notes a call that a failure has led to, either in its own branch or in one that was waiting for it. */
+  #onCallInBranch<T>({ step, key }: PendingCall<T>, { branch, members }: CodePath): void {
+    const { sequencer } = this;
+    const isOwnBranch = branch !== "unknown" && !sequencer.loops.isOutsideFailedBranch(members);
+    if (!isOwnBranch && !sequencer.isOver && sequencer.onWaitingBranch()) this.#identifier.storeCalls();
+    if (!isOwnBranch) sequencer.loops.onNextJob(step, key);
+    sequencer.loops.storeContinuation(step, branch !== "unknown");
   }
 
   #describeWait(call: Call): QuestionSignature {
@@ -416,6 +426,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       pending.taskId &&
       this.#identifier.caches.checkTask(call, pending.taskId, isRepeatable ? identity.slot : undefined);
     const key = this.#resultKey(call, identity);
+    pending.key = key;
     const index = attempt.children?.length ?? 0;
     const { resumedCount } = attempt;
     this.sequencer.onCalled(key);
@@ -577,8 +588,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   /** Reports the problems that show only when the function returns. */
   #checkReturn(): void {
-    this.#identifier.late.onReturned();
-    for (const name of this.#identifier.passedEqualTasks) this.#problems.warnOfBothPaths({ kind: "task", name });
+    this.#identifier.onReturned();
     this.#pauseHandlers.onReturned(this.#problems);
     for (const [name, children] of this.unrepeatedChildren ?? [])
       if (children.size > 0) this.#problems.warn("replay-call-changed", { kind: "child", name });

@@ -37,7 +37,8 @@ export class CallIdentifier {
   readonly #host: IdentifierHost;
   readonly borrowed: BorrowedPositions;
   readonly #matchers: Partial<Record<CallKind, CallMatcher>> = {};
-  readonly #tasksBeforeFailure: Set<string> = new Set();
+  /** For each name, the arguments of its latest task before the first failure. */
+  readonly #tasksBeforeFailure: Map<string, readonly unknown[]> = new Map();
   readonly #displaced: Partial<Record<CallKind, DisplacedCalls>> = {};
   #subgraphs: SubgraphsAfterFailures | undefined;
   #callsThroughOuterContext = 0;
@@ -86,9 +87,10 @@ export class CallIdentifier {
     return matcher ? matcher.admit(call, startAtPosition) : startAtPosition();
   }
 
-  /** See `DisplacedCalls.passedEqualCalls`. */
-  get passedEqualTasks(): readonly string[] {
-    return this.#displaced.task?.passedEqualCalls ?? [];
+  /** Warns of the stored calls that a new one may have run again. */
+  onReturned(): void {
+    this.late.onReturned();
+    this.#displaced.task?.onReturned();
   }
 
   /** Call this when the function has failed or paused. */
@@ -143,7 +145,7 @@ export class CallIdentifier {
     return this.late.add(call, position as number | undefined);
   }
 
-  #displacedFor({ kind, name, sharesState, code }: Call): DisplacedCalls | undefined {
+  #displacedFor({ kind, name, args, sharesState, code }: Call): DisplacedCalls | undefined {
     const { branches } = this.#host;
     // Plain I/O can reorder branches, which are then left to the matcher.
     const keepsOrder = () =>
@@ -157,7 +159,7 @@ export class CallIdentifier {
         branches,
         this.#tasksBeforeFailure,
       );
-    else if (kind === "task") this.#tasksBeforeFailure.add(name);
+    else if (kind === "task") this.#tasksBeforeFailure.set(name, args);
     return this.#displaced[kind];
   }
 

@@ -336,6 +336,8 @@ export class CallMatcher {
       const { scope, retryAttempt } = this.#attempt.options;
       const wasCutShort = this.#wasSuspended || scope.attempt > 1 || retryAttempt > 1;
       if (this.#expected?.key === undefined) return false;
+      // Without plain I/O the position is certain, and waiting would let other results overtake this call's.
+      if (!this.#attempt.timing.hasPlainIo && this.#expected.turn === this.#attempt.timing.turn) return false;
       // The stored call may be that of a `catch` block, which a retry never makes.
       if (this.#expected.after && !this.#hasPlainIo) return false;
       if (mayBeInBranch && this.#hasPlainIo && this.#mayHaveCutOffBranch) return true;

@@ -23,8 +23,8 @@ export interface CallOrigin {
   readonly members?: string;
   /** Set if an `await` lay between the latest unanswered question and the call. */
   readonly isResumed?: true;
-  /** Set if no `await` lay between an answer and the call. */
-  readonly followsAnswer?: true;
+  /** See `CallTimingTracker.depth`. */
+  readonly depth?: number;
 }
 
 export interface OriginComparison {
@@ -34,18 +34,23 @@ export interface OriginComparison {
   readonly hasOtherCallers?: boolean;
 }
 
+interface TracedCall {
+  readonly site: CallSite;
+  readonly isResumed: boolean;
+  readonly depth: number;
+}
+
 /** Every attempt with a call pays for this trace, so it ends a few frames beyond the eight or nine of the engine. */
 const firstSiteFrames = 13;
 
 export class CallOrigins {
   readonly #attempt: TaskAttempt;
-  readonly #sites: WeakMap<Call, { readonly site: CallSite; readonly isResumed: boolean }> = new WeakMap();
+  readonly #sites: WeakMap<Call, TracedCall> = new WeakMap();
   readonly #origins: WeakMap<Call, CallOrigin> = new WeakMap();
   #firstSite: CallSite | undefined;
   #revision: string | undefined;
   /** The number of questions that have thrown since the last microtask. */
   #justThrown = 0;
-  #justAnswered = 0;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -54,7 +59,8 @@ export class CallOrigins {
   /** Call this synchronously for every call. A stack trace is taken only for the first one, and where `isNeeded` is set. */
   onCall(call: Call, isNeeded: boolean): void {
     this.#firstSite ??= new CallSite(firstSiteFrames);
-    if (isNeeded) this.#sites.set(call, { site: new CallSite(), isResumed: this.isResumed });
+    if (isNeeded)
+      this.#sites.set(call, { site: new CallSite(), isResumed: this.isResumed, depth: this.#attempt.timing.depth });
   }
 
   /** See `CallOrigin.isResumed`. */
@@ -68,7 +74,7 @@ export class CallOrigins {
   }
 
   originOf(call: Call): CallOrigin | undefined {
-    const { site, isResumed } = this.#sites.get(call) ?? {};
+    const { site, isResumed, depth = 0 } = this.#sites.get(call) ?? {};
     if (site && !this.#origins.has(call)) {
       this.#revision ??= hash(`${this.#nodeSource()}/${this.#firstSite!.frames.filter(([, , column]) => column)}`);
       this.#origins.set(call, {
@@ -77,7 +83,7 @@ export class CallOrigins {
         frames: site.frames,
         members: site.members,
         ...(isResumed && { isResumed }),
-        ...(this.#justAnswered > 0 && { followsAnswer: true as const }),
+        depth,
       });
     }
     return this.#origins.get(call);
@@ -97,15 +103,20 @@ export class CallOrigins {
     return areOtherBranches(this.originOf(call)?.members, stored?.members);
   }
 
-  /** Whether a call comes straight after an answer or from another branch, unlike the stored one. */
-  isOtherJob(call: Call, stored: CallOrigin | undefined): boolean {
-    if (!stored?.isResumed || stored.followsAnswer) return false;
-    return this.#justAnswered > 0 || this.isFromOtherBranch(call, stored);
+  /** Whether the function itself is running or awaiting the call, outside any branch or limiter. */
+  isSequential(call: Call): boolean {
+    const traced = this.#sites.get(call);
+    return traced?.site.isSequential === true;
   }
 
-  onAnswer(): void {
-    this.#justAnswered++;
-    queueMicrotask(() => this.#justAnswered--);
+  isFromSameBranch(call: Call, stored: CallOrigin | undefined): boolean {
+    return Boolean(stored?.members && this.originOf(call)?.members) && !this.isFromOtherBranch(call, stored);
+  }
+
+  /** Whether fewer `await`s have led to a call than to the stored one. A queued job needs more than the job that frees its slot. */
+  isShallower(call: Call, stored: CallOrigin | undefined): boolean {
+    const origin = stored && this.originOf(call);
+    return origin !== undefined && !this.#attempt.timing.hasPlainIo && origin.depth! < (stored!.depth ?? 0);
   }
 
   #nodeSource(): string {

@@ -10,6 +10,7 @@ import {
   endsAtRejectedAll,
   isAwaitedByFunction,
   type RuntimeFrame,
+  readAllFrames,
   readFrames,
   tracesShowBranches,
 } from "../durable-calls/stack-trace.ts";
@@ -34,6 +35,12 @@ export class CallSite {
   /** See `branchOf`. */
   get members(): string {
     return branchOf(readFrames(this.#error));
+  }
+
+  /** Whether the function of a node or task is running or awaiting the code, and no `Promise.all` shows in between. */
+  get isSequential(): boolean {
+    const isRunning = readAllFrames(this.#error).some((frame) => frame.getFunctionName() === "runSuspendable");
+    return (isRunning || isAwaitedByFunction(this.#error)) && !this.isInBranch;
   }
 
   get mayBeInBranch(): boolean {

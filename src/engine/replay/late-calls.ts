@@ -15,46 +15,13 @@ import { plainIoTurn } from "../durable-calls/call-timing.ts";
 import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import { type CallOrigin, CallOrigins } from "./call-origins.ts";
+import { CallOrigins } from "./call-origins.ts";
+import { type LateCall, pauseTurn } from "./late-call.ts";
 import { PooledCalls } from "./pooled-calls.ts";
+import { QueuedJobs } from "./queued-jobs.ts";
 import type { Call, CallName, ReplayProblems } from "./replay-problems.ts";
-import type { Iteration } from "./retries/branch-loops.ts";
 import type { FailedBranches } from "./retries/displaced-calls.ts";
 import { StoredList } from "./stored-list.ts";
-
-export interface LateCall extends CallName {
-  readonly slot: Slot;
-  /** A hash of the name and arguments. */
-  readonly content: string;
-  /** Undefined for a call that release 0.3 stored. */
-  readonly turn: string | undefined;
-  /** How many positions of its kind were taken before the call. An equal call that arrives before those is not its repeat. */
-  readonly position: number;
-  /** How many calls preceded it in its turn. This replaces `position` once a retry has left calls out. */
-  readonly indexInTurn?: number;
-  /** For a question: a hash of the outcomes of the questions before it. */
-  readonly trail?: string;
-  /** Set if the function waited for the call before it passed the interrupt on, so a `catch` or `finally` may have made it. */
-  readonly isUnwinding?: true;
-  /** Set if several branches had open questions, each of which may have its own `finally` block. */
-  readonly followsSeveralQuestions?: true;
-  /** Set if a pause led straight to another call of an earlier task's name, as when it frees the slot of a limiter. */
-  readonly isQueued?: true;
-  /** Set in a member of `Promise.all`. See `BranchLoops.placeInLoop`. */
-  readonly placeInLoop?: "first" | "later" | undefined;
-  /** Present for tasks and subgraphs. */
-  readonly origin?: CallOrigin;
-  /** The failure that led to the call. See `CallFailure.occurrence`. */
-  readonly occurrence?: string;
-  /** The turn of that failure. */
-  readonly failedTurn?: string | undefined;
-  /** What a retry has to reach before it can repeat the call. */
-  readonly iteration?: Iteration | undefined;
-  /** See `ResultOrder.retriedCount`. */
-  readonly retriedCount?: number;
-  /** Set if a new sleep has replaced this one. */
-  readonly isReplaced?: true;
-}
 
 /** A call that can be identified only when all calls of its turn are known. */
 interface UndecidedCall {
@@ -72,9 +39,6 @@ interface Turns {
   hasPosition(call: Call): boolean;
   hasPositionInBranch(call: Call): boolean;
 }
-
-/** The turn in which paused calls throw their interrupts. */
-export const pauseTurn = "pause";
 
 export class LateCalls {
   /** How many questions of this execution have been thrown at the function. */
@@ -99,6 +63,7 @@ export class LateCalls {
   /** The tasks and subgraphs of this execution that share a name with an earlier late call. */
   readonly #possibleRepeats: Map<string, CallName> = new Map();
   readonly #pooled: PooledCalls;
+  readonly #jobs: QueuedJobs;
   readonly #namesBeforeQuestion: Set<string> = new Set();
   readonly #labelPrefix: string;
   #unstored: LateCall[] = [];
@@ -118,6 +83,7 @@ export class LateCalls {
     this.#turns = turns;
     this.#origins = new CallOrigins(attempt);
     this.#pooled = new PooledCalls(this.#origins, turns.atTurnEnd);
+    this.#jobs = new QueuedJobs(this.#origins, problems);
     this.#stored = StoredList.open(attempt, "late");
     this.#labelPrefix = `late-${this.#stored.items.length}`;
     this.#hasReplacedSleep = this.#stored.items.some(({ isReplaced }) => isReplaced);
@@ -178,7 +144,10 @@ export class LateCalls {
     // Equal sleeps are common, and can only be told apart by counting those of the whole turn.
     const repeated = call.name === "sleep" && call.kind === "wait" ? undefined : this.#findEqual(call, content);
     if (repeated && call.kind !== "wait") this.#checkRepeat(call, repeated);
-    if (repeated) return this.#claim(repeated);
+    if (repeated && call.kind !== "wait" && !this.#attempt.timing.hasPlainIo)
+      this.#checkJob(call, repeated, candidates);
+    if (repeated) return this.#claimSafely(repeated);
+    this.#jobs.checkNew(call, content);
     const pooled = this.#findPooled(call, content, candidates);
     if (pooled) return pooled;
     if (!candidates.some((late) => this.#mayBeChangedTo(call, late))) return this.#findQueued(call, candidates);
@@ -233,7 +202,7 @@ export class LateCalls {
       retriedCount: this.#turns.branches.retriedCount,
       indexInTurn: this.#callsInTurn - 1,
       ...(origin && { origin }),
-      ...(origin?.members && { placeInLoop: loops.placeInLoop }),
+      ...(origin && !this.#origins.isSequential(call) && { placeInLoop: loops.placeInLoop }),
       ...(failures.currentOccurrence && {
         occurrence: failures.currentOccurrence,
         failedTurn: loops.failedTurn,
@@ -262,7 +231,6 @@ export class LateCalls {
     this.#trail = hash(`${this.#trail}/${isAnswered ? slot : ""}`);
     if (isAnswered) {
       this.#answerTurn = this.#attempt.timing.turn;
-      this.#origins.onAnswer();
       return;
     }
     this.questionCount++;
@@ -308,7 +276,7 @@ export class LateCalls {
 
   /** Whether a retry may have brought the call to another turn, where its arguments can still identify it. */
   #mayHaveMoved(call: Call): boolean {
-    return call.args.length > 0 && call.kind !== "wait" && !this.#turns.hasPosition(call);
+    return this.#isDescribed(call) && call.kind !== "wait" && !this.#turns.hasPosition(call);
   }
 
   #precedesRetry(late: LateCall): boolean {
@@ -329,10 +297,6 @@ export class LateCalls {
     );
     const unclaimed = equal.filter((late) => !this.#claimed.has(late));
     const inTurn = unclaimed.find((late) => this.#isInTurn(late));
-    // A question frees a limiter's slot for another job, whose closure then looks like the answered one's.
-    const followsAnswer = inTurn && call.args.length === 0 && inTurn.turn === this.#answerTurn;
-    if (followsAnswer && this.#pooled.repeated.has(content) && this.#origins.isOtherJob(call, inTurn.origin))
-      this.#problems.fail("replay-ambiguous-call", call);
     if (inTurn) return inTurn;
     const { turn, hasPlainIo } = this.#attempt.timing;
     const isSurplus = (late: LateCall) => {
@@ -343,8 +307,9 @@ export class LateCalls {
     };
     if (equal.some((late) => this.#claimed.has(late) && isSurplus(late)))
       this.#problems.fail("replay-ambiguous-call", call);
-    const continued = call.args.length === 0 && this.#findAfterRetry(call, unclaimed);
+    const continued = !this.#isDescribed(call) && this.#findAfterRetry(call, unclaimed);
     if (continued) return continued;
+    if (call.kind !== "wait" && this.#turns.hasPosition(call)) return undefined;
     // A call in a `finally` block moves to a later turn once the question is answered.
     const moved =
       unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#hasPassed(late)) ??
@@ -357,17 +322,69 @@ export class LateCalls {
       if (this.#attempt.failures.currentOccurrence) return undefined;
       this.#problems.failOrWarn("replay-after-failure", call);
     }
-    if (!moved && call.args.length === 0 && turn === this.#answerTurn) this.#checkNextItem(call, unclaimed);
+    if (!moved && !hasPlainIo && this.#isAnonymous(call, content)) this.#checkNextItem(call, unclaimed);
     return moved && call.kind !== "wait" && !hasPlainIo ? this.#chooseBranch(call, moved, equal) : moved;
+  }
+
+  #checkJob(call: Call, late: LateCall, candidates: readonly LateCall[]): void {
+    const equal = candidates.filter(({ content }) => content === late.content);
+    const overdue = equal.slice(0, equal.indexOf(late)).filter((each) => this.#isOverdue(each, late));
+    const hasRivals = equal.length > 1 || this.#pooled.repeated.has(late.content);
+    const isInTurn = this.#isInTurn(late);
+    // The call of a `finally` block can rightly come from another depth.
+    const isFixed = !late.isUnwinding && !this.#followsRetriedFailure(late);
+    this.#jobs.checkRepeat(call, {
+      late,
+      isInTurn,
+      followsQuestion: late.turn === pauseTurn || (isInTurn && late.turn === this.#answerTurn),
+      mayBeShared:
+        hasRivals || (isFixed && (call.args.length === 0 || this.#problems.isStrict || !this.#hasResult(late))),
+      overdue,
+    });
+  }
+
+  /** An unfinished task would send its key at once, although a later call of this turn may show that it belongs to another. */
+  #claimSafely(late: LateCall): Slot | Promise<Slot> {
+    const slot = this.#claim(late);
+    if (late.kind === "wait" || this.#attempt.timing.turn !== this.#answerTurn || this.#hasResult(late)) return slot;
+    return new Promise((resolve, reject) =>
+      this.#turns.atTurnEnd(() => (this.#problems.error ? reject(this.#problems.error) : resolve(slot))),
+    );
+  }
+
+  #hasResult({ slot }: LateCall): boolean {
+    return this.#attempt.options.calls.stored(`${this.#attempt.taskId}/${slot}`) !== undefined;
+  }
+
+  /** Whether a call should have been repeated before `next`. All pauses share one turn, which shows nothing about that. */
+  #isOverdue(late: LateCall, next: LateCall): boolean {
+    if (this.#claimed.has(late) || this.#isInTurn(late)) return false;
+    return this.#hasPassed(late) || (next.turn === pauseTurn && late.placeInLoop === "first");
+  }
+
+  /** Whether a call's arguments may identify it. */
+  #isDescribed(call: Call): boolean {
+    return call.args.length > 0 && (call.kind === "wait" || !this.#isAnonymous(call, contentOf(this.#attempt, call)));
+  }
+
+  /** Whether other calls share a call's name, and its arguments do not tell them apart. */
+  #isAnonymous(call: Call, content: string): boolean {
+    const namesakes = this.#earlier.get(nameKey(call))!;
+    const hasRivals = namesakes.length > 1 || this.#pooled.repeated.has(content);
+    return hasRivals && (call.args.length === 0 || namesakes.every((late) => late.content === content));
   }
 
   /** Identifies a call whose arguments another branch's loop has used in a later turn (`pooled-calls.ts`). */
   #findPooled(call: Call, content: string, candidates: readonly LateCall[]): Promise<Slot> | undefined {
     const pooled = this.#pooled;
     const [equal, other] = candidates.filter((late) => late.content === content && !this.#claimed.has(late));
-    if (!equal || other || pooled.repeated.has(content) || !(equal.placeInLoop || pooled.hasMovedItem))
-      return undefined;
-    if (!this.#mayHaveMoved(call) || !pooled.hasEqualCall(equal)) return undefined;
+    if (!equal || other || pooled.repeated.has(content) || !pooled.hasEqualCall(equal)) return undefined;
+    const hasShifted = pooled.hasMovedItem || this.#jobs.hasMovedCall || this.#precedesRetry(equal);
+    const mayMove =
+      call.args.length > 0
+        ? equal.placeInLoop || hasShifted
+        : (equal.placeInLoop ?? this.#turns.branches.loops.placeInLoop) === "first";
+    if (!mayMove || this.#turns.hasPosition(call)) return undefined;
     const { turn } = this.#attempt.timing;
     const position = this.#attempt.positions[call.kind];
     return pooled.decideAfter(equal.turn, () => {
@@ -426,7 +443,7 @@ export class LateCalls {
   #findQueued(call: Call, candidates: readonly LateCall[]): Slot | undefined {
     const next = candidates.find((late) => late.isQueued && !this.#claimed.has(late));
     if (!next || this.#attempt.timing.hasPlainIo || candidates.some((late) => late.isUnwinding)) return undefined;
-    if (this.#origins.compare(call, next.origin).site !== "same") return undefined;
+    if (this.#origins.compare(call, next.origin).site !== "same" || this.#mayBeOtherJob(call, next)) return undefined;
     this.#problems.failOrWarn("replay-call-changed", call);
     return this.#claim(next);
   }
@@ -434,7 +451,7 @@ export class LateCalls {
   /** Whether the code shows that a call is not the earlier one, although its name and arguments are equal. */
   #isOtherCall(call: Call, late: LateCall): boolean {
     const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
-    const mayBeFromCatch = call.args.length === 0 && this.#followsRetriedFailure(late);
+    const mayBeFromCatch = this.#followsRetriedFailure(late) && !this.#isDescribed(call);
     const isAhead = late.iteration && !this.#isInTurn(late) && !this.#turns.branches.loops.hasReached(late.iteration);
     if (mayBeFromCatch && isAhead) return true;
     // Branches may reach one memoized or queued call from different places, so a sibling's call must also differ in its function.
@@ -458,11 +475,18 @@ export class LateCalls {
   /** Whether a call with other arguments, such as a new timestamp, may repeat the earlier one. */
   #mayBeChangedTo(call: Call, late: LateCall): boolean {
     if (this.#claimed.has(late) || !this.#isInTurn(late) || this.#followsRetriedFailure(late)) return false;
-    // A retried call holds a limiter's slot for longer, so another job may now start in this turn.
-    const mayBeOtherJob =
-      call.kind !== "wait" && (this.#precedesRetry(late) || this.#origins.isFromOtherBranch(call, late.origin));
     const isDue = this.#attempt.timing.hasPlainIo || this.#isDue(late);
-    return isDue && !mayBeOtherJob && this.#origins.compare(call, late.origin).site !== "other";
+    return isDue && !this.#mayBeOtherJob(call, late) && this.#origins.compare(call, late.origin).site !== "other";
+  }
+
+  /** A retried or answered job holds a limiter's slot for longer, so another job may now make the call of this turn. */
+  #mayBeOtherJob(call: Call, late: LateCall): boolean {
+    if (call.kind === "wait") return false;
+    if (this.#precedesRetry(late) || this.#jobs.isOtherJob(call, late)) return true;
+    // The statement's arguments do not change if it has already repeated a call exactly.
+    return this.#earlier
+      .get(nameKey(call))!
+      .some((each) => each.origin?.source === late.origin?.source && this.#pooled.hasEqualCall(each));
   }
 
   #decide(): void {

@@ -59,8 +59,8 @@ export class Pauses {
   #probe: PausedCall | undefined;
   /** The wait that would have thrown first without the probe. */
   #firstNew: PausedCall | undefined;
-  /** The questions of late calls that an earlier execution has shown. The caller may be answering them. */
-  readonly #stillOpen: Interrupt[] = [];
+  /** The calls whose questions an earlier execution has shown, each with `isReported`. The caller may be answering them. */
+  readonly #stillOpen: Map<PausedCall, boolean> = new Map();
   /** Whether the barrier outlasts the current turn. */
   #isFirm = false;
 
@@ -69,10 +69,8 @@ export class Pauses {
   }
 
   hold(paused: PausedCall): void {
-    const { questions } = this.#attempt.options.scope;
     this.#held.add(paused);
-    for (const interrupt of paused.isReported() ? [] : paused.interrupt.interrupts)
-      if (!interrupt.wait && questions?.get(interrupt.id)?.open) this.#stillOpen.push(interrupt);
+    if (paused.interrupt.interrupts.some(this.#isShown)) this.#stillOpen.set(paused, paused.isReported());
     // Each pause replaces the stored interrupts, so earlier evidence has to be copied.
     if (hasWait(paused.interrupt) && this.#wasPassedOn(paused)) this.#markPassedOn(paused);
   }
@@ -209,14 +207,22 @@ export class Pauses {
   /** Lists what the function pauses for. The order matters, because a signal goes to the first wait for its name. */
   listInterrupts(passedOn: GraphInterrupt | undefined): Interrupt[] {
     const first = passedOn === this.#probe?.interrupt ? this.#firstNew?.interrupt : passedOn;
+    // A function that has moved on may have left a question behind in a race.
+    const hasMovedOn = !passedOn?.interrupts.some(this.#isShown);
+    const stillOpen = [...this.#stillOpen].flatMap(([paused, isReported]) =>
+      isReported && (hasMovedOn || paused.hasLostRace()) ? [] : paused.interrupt.interrupts.filter(this.#isShown),
+    );
     const all = [
       ...(first?.interrupts ?? []),
       ...this.waits,
       ...(passedOn === this.barrier ? this.#questions : []),
-      ...this.#stillOpen,
+      ...stillOpen,
     ];
     return [...new Map(all.map((interrupt) => [interrupt.id, interrupt])).values()];
   }
+
+  readonly #isShown = ({ id, wait }: Interrupt): boolean =>
+    !wait && Boolean(this.#attempt.options.scope.questions?.get(id)?.open);
 
   #throw(paused: PausedCall): void {
     paused.traceAwaiters((isAwaited) => {

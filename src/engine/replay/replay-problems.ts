@@ -36,6 +36,7 @@ export type ReplayProblem =
   | "replay-context-lost"
   | "replay-both-paths"
   | "replay-closure-kept"
+  | "replay-retry-arguments"
   | "replay-ambiguous-call"
   | "replay-question-changed"
   | "replay-answer-swapped"
@@ -78,6 +79,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "was called in the async context of another run, so a replay cannot tell which task made it. In a shared queue, wrap each job in AsyncLocalStorage.bind.",
   "replay-both-paths":
     "runs in this retry, although an earlier attempt made an equal call after a failure. To run it once, give both calls the same id.",
+  "replay-retry-arguments":
+    "runs in this retry with other arguments than in an earlier attempt. If only a timestamp or a random value differs, give it an id to run it once.",
   "replay-closure-kept":
     "ran after a failure, and keeps its result in this retry. If it uses the failed call's outcome, pass that as an argument. Otherwise give it an id.",
   "replay-ambiguous-call": `follows a question, and a replay cannot tell it from an earlier call of that name in another branch or a catch or finally block. ${questionFixes}`,
@@ -159,11 +162,6 @@ export class ReplayProblems {
   failOrWarnOncePerNode(reason: ReplayProblem, call: NamedCall): void {
     if (this.isStrict) this.fail(reason, call);
     this.warnOncePerNode(reason, call);
-  }
-
-  /** Releases before 0.4 made such a call once, which no strict graph can have relied on. */
-  warnOfBothPaths(call: NamedCall): void {
-    if (!this.isStrict) this.warnOncePerNode("replay-both-paths", call);
   }
 
   /** For a call that could be confused in a later replay. Without `strict`, only `dev` and `checkCrashes` report it. */

@@ -125,14 +125,19 @@ export class ResultOrder {
     this.#handled.delete(key);
     if (key.endsWith(failedSuffix)) {
       this.#onFailure(this.#cursor + this.#unstored.length);
-      if (!this.hasFailedBranch && (this.hasFailed || results.hasRivals())) {
-        this.hasFailedBranch = true;
-        this.#unstored.push(failedBranchMark + this.#firstFailure);
-      }
+      if (this.hasFailed || results.hasRivals()) this.markFailedBranch();
       this.#possiblyCaught.add(key);
     }
     this.#unstored.push(key, ...(isChildKey(key) ? [childKey] : []));
     return { key, isStored: false };
+  }
+
+  /** Sets `hasFailedBranch`, and returns whether that has added an entry. */
+  markFailedBranch(): boolean {
+    if (this.hasFailedBranch || this.isReplaying) return false;
+    this.hasFailedBranch = true;
+    this.#unstored.push(failedBranchMark + this.#firstFailure);
+    return true;
   }
 
   #takeStored(results: PendingResults): string | undefined {

@@ -106,6 +106,10 @@ export class ResultSequencer {
     return this.#order.hasFailed;
   }
 
+  get isCatchingUp(): boolean {
+    return this.#retry.isCatchingUp;
+  }
+
   get hasRetriedBranch(): boolean {
     return this.retriedCount > 0;
   }
@@ -159,6 +163,15 @@ export class ResultSequencer {
     if (!retracting) return;
     this.#attempt.failures.waitBeforeNextCall(retracting);
     this.#storeOrderWithNextCall();
+  }
+
+  /** Notes that a failure has let another branch continue, as behind a mutex. Returns whether no such branch was known. */
+  onWaitingBranch(): boolean {
+    this.loops.hasFailedWithRivals = true;
+    if (!this.#order.markFailedBranch()) return false;
+    this.#storeOrderWithNextCall();
+    void this.#attempt.failures.persistOrder();
+    return true;
   }
 
   onCalled(key: string): void {

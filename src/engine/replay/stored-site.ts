@@ -66,6 +66,14 @@ export function repeatsSite(ownSite: string, earlierSite: string | undefined): b
   const [frame, other] = [own[depth], earlier[depth]];
   // A function's callers are running until its first `await`, and then suspended or omitted.
   if (!frame || !other || frame.isSuspended !== other.isSuspended) return depth !== 0;
+  // A limiter starts its jobs from several functions, and hides who awaits them.
+  if (
+    frame.mayBeWrapper &&
+    !ownSite.endsWith(completeMark) &&
+    !own.some(({ isSuspended }) => isSuspended) &&
+    frame.owner !== other.owner
+  )
+    return true;
   return frame.owner !== other.owner && own.slice(0, depth).some(({ owner }) => owner === frame.owner);
 }
 

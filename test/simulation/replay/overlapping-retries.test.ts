@@ -8,6 +8,7 @@ import { entrypoint, getConfig, isGraphInterrupt, type NodeRunContext } from "..
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { drive } from "./driver.ts";
 import { answerTo } from "./interpreter.ts";
+import { createSemaphore, runInPool } from "./schedulers.ts";
 import { type Crash, type SimulatedProcess, World } from "./world.ts";
 
 install();
@@ -56,30 +57,6 @@ function generateSource(random: () => number, hasLoops: boolean): string {
 }
 
 type Step = () => unknown;
-
-function createLimiter(slots: number) {
-  const queue: (() => void)[] = [];
-  let active = 0;
-  return async (job: Step) => {
-    if (active++ >= slots) await new Promise<void>((start) => queue.push(start));
-    try {
-      return await job();
-    } finally {
-      active--;
-      queue.shift()?.();
-    }
-  };
-}
-
-async function runInPool(steps: readonly Step[], size: number): Promise<unknown[]> {
-  const queue = steps.entries();
-  const results: unknown[] = [];
-  const work = async () => {
-    for (const [index, step] of queue) results[index] = await step();
-  };
-  await (size === 1 ? work() : Promise.all(Array.from({ length: size }, work)));
-  return results;
-}
 
 function run(text: string, call: (kind: string, site: string) => unknown, nest: (step: Step) => unknown): unknown {
   const helpers = {
@@ -138,7 +115,7 @@ async function check(seed: number): Promise<string | undefined> {
       const main = async (_input: unknown, nodeContext: NodeRunContext) => {
         const ctx = () => (usesCtx ? nodeContext : (getConfig() as NodeRunContext));
         // A task that waited for a sibling's slot would count as plain I/O.
-        const limit = createLimiter(text.includes("nest") ? Number.POSITIVE_INFINITY : 2);
+        const limit = createSemaphore(text.includes("nest") ? Number.POSITIVE_INFINITY : 2);
         const calls: Record<string, (site: string) => Promise<unknown>> = {
           task: (site) => ctx().task("work", work, site),
           closure: (site) => ctx().task("work", () => work(site)),

@@ -8,7 +8,7 @@
  */
 
 import { hashArguments } from "../../durable-calls/call-signature.ts";
-import { branchOf, readFrames } from "../../durable-calls/stack-trace.ts";
+import { areOtherBranches, branchOf, readFrames } from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { traceAwaiters } from "../call-site.ts";
 import type { ObservedPromise } from "../observed-promise.ts";
@@ -18,7 +18,7 @@ import { repeatsSite } from "../stored-site.ts";
 
 /** The call with which a branch has started its loop again after a failure. */
 export interface Iteration {
-  /** The turn of the same call in the previous iteration. */
+  /** The turn of the same call in the previous iteration. A job without one has `jobPrefix` and its own turn. */
   readonly after: string;
   /** The call's own turn. A child has one only once it has ended. */
   turn?: string;
@@ -42,9 +42,9 @@ export interface Step {
   /** The same call in the previous iteration. Set only once a call has failed. */
   readonly repeats: Step | undefined;
   /** The failed calls after which this one starts the loop again. */
-  readonly caught: readonly Step[];
+  caught: readonly Step[];
   /** The branch's latest iteration after a failure. */
-  readonly iteration: Iteration | undefined;
+  iteration: Iteration | undefined;
   /** Set once the result has been delivered. `failure` is a `CallFailure.occurrence`. */
   result?: {
     readonly index: number;
@@ -55,6 +55,8 @@ export interface Step {
   /** For a failed call, the members of `Promise.all` that awaited it. See `branchOf`. */
   awaitedBy?: string;
 }
+
+const jobPrefix = "job-";
 
 export class BranchLoops {
   /** The call whose result the function got last. */
@@ -74,6 +76,7 @@ export class BranchLoops {
   #continuations: Map<string, Continuation[]> | undefined;
   /** The names and arguments of the tasks in branches since the first failure. */
   readonly #contents: Set<string> = new Set();
+  readonly #lastArguments: Map<string, readonly unknown[]> = new Map();
   /** The writes that are needed only once arguments fail to tell such tasks apart. Undefined from then on. */
   #deferredWrites: (() => void)[] | undefined = [];
   /** For each failure, the site of the call that followed it. */
@@ -112,7 +115,16 @@ export class BranchLoops {
 
   /** The turn of the latest failure that has led to the current result. */
   get failedTurn(): string | undefined {
-    return findStep(this.current, ({ result }) => result!.failure !== undefined)?.result?.turn;
+    return this.#lastFailure?.result?.turn;
+  }
+
+  /** Whether a call that a failure has led to comes from another member of `Promise.all` than the failed call. */
+  isOutsideFailedBranch(members: string): boolean {
+    return areOtherBranches(members, this.#lastFailure?.awaitedBy);
+  }
+
+  get #lastFailure(): Step | undefined {
+    return findStep(this.current, ({ result }) => result!.failure !== undefined);
   }
 
   /** Whether the calls after the failures that caused the function's error are more than its `catch` and `finally` blocks. */
@@ -128,6 +140,11 @@ export class BranchLoops {
   /** Whether the call that starts this turn has been made, and its result is still to come. */
   isPending(turn = ""): boolean {
     return this.#byTurn.has(turn) && !this.#byTurn.get(turn)!.result;
+  }
+
+  /** Whether the task or subgraph that starts this turn has not been called yet. */
+  isUncalled(turn: string): boolean {
+    return /^(task|subgraph)/.test(turn) && !this.#byTurn.has(turn);
   }
 
   /** Lists the undelivered calls that a result has led to. */
@@ -152,6 +169,7 @@ export class BranchLoops {
   }
 
   hasReached({ after, turn = "" }: Iteration): boolean {
+    if (after.startsWith(jobPrefix)) return this.#byTurn.has(after.slice(jobPrefix.length));
     return this.#repeatedTurns.has(after) || this.#byTurn.has(turn);
   }
 
@@ -169,6 +187,11 @@ export class BranchLoops {
       hasFailed ||= step.result!.failure !== undefined;
     }
     return undefined;
+  }
+
+  /** Whether retried branches catch up, so that the other calls keep their turns. */
+  get hasContinuations(): boolean {
+    return this.#stored.items.length > 0;
   }
 
   /** Returns the iterations that earlier executions started after this result. */
@@ -191,7 +214,12 @@ export class BranchLoops {
   }
 
   onTask({ kind, id, name, args, code }: Call): void {
-    if (!this.#deferredWrites || kind !== "task" || id || !this.#isPastFailure() || !code?.members) return;
+    if (code && this.#isPastFailure()) code.mayBeOtherItem = this.isRepeating || this.hasContinuations;
+    if (kind !== "task" || id) return;
+    const lastArgs = this.#lastArguments.get(name);
+    this.#lastArguments.set(name, args);
+    if (!this.#deferredWrites || !this.#isPastFailure() || !code || code.isOutsideBranches) return;
+    if (lastArgs) this.#contents.add(name + hashArguments(lastArgs));
     const content = name + hashArguments(args);
     const isDistinct = args.length > 0 && !this.#contents.has(content);
     this.#contents.add(content);
@@ -235,16 +263,24 @@ export class BranchLoops {
     this.current = step;
   }
 
-  /** Stores that a branch has caught its failures. A limiter's next job, which has other awaiters, does not show that. */
-  storeContinuation({ previous, caught, iteration, members }: Step): void {
+  /** Treats a limiter's next job as an iteration, even if it starts with another statement than the failed job. */
+  onNextJob(step: Step, turn: string | undefined): void {
+    const failed = findStep(step.previous, ({ result, caught }) => result!.failure !== undefined || caught.length > 0);
+    if (step.caught.length > 0 || !failed?.result?.failure || turn === undefined) return;
+    step.caught = [failed];
+    step.iteration = { after: jobPrefix + turn, turn };
+  }
+
+  /** Stores that a branch has continued after its failures, or that a limiter has started its next job. */
+  storeContinuation({ previous, caught, iteration, members }: Step, isOwnBranch: boolean): void {
     const { failures, isOver } = this.#attempt;
-    if (!members || isOver) return;
-    const entry = previous!.result!.key;
+    if (isOver) return;
     for (const { result, awaitedBy = "" } of caught) {
+      const entry = previous!.result!.key;
       // A trace ends early once a `Promise.all` has been rejected.
-      if (!awaitedBy.endsWith(members) && !awaitedBy.startsWith(`${members}/`)) continue;
+      const isCaught = isOwnBranch && members && (awaitedBy.endsWith(members) || awaitedBy.startsWith(`${members}/`));
       const write = () => {
-        failures.keep(result!.failure!);
+        if (isCaught) failures.keep(result!.failure!);
         if (!this.continuationsAt(entry).some(({ failure }) => failure === result!.key))
           failures.waitBeforeNextCall(this.#stored.append([{ entry, failure: result!.key, after: iteration!.after }]));
       };

@@ -48,6 +48,8 @@ export class CallCode {
   readonly path: CodePath | undefined;
   /** Whether the latest comparison found that the code has not left the stored path. */
   isOnStoredPath = false;
+  /** Set if the call repeats a statement of its branch, or a retried branch may have caught up with it (`branch-loops.ts`). */
+  mayBeOtherItem = false;
   readonly #followsStoredPath: boolean;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;

@@ -29,6 +29,8 @@ export interface FailedBranches {
   readonly hasFailedBranch: boolean;
   /** Whether another result could have come before the latest one. */
   readonly hadRivals: boolean;
+  /** See `RetryOrder.isCatchingUp`. */
+  readonly isCatchingUp: boolean;
   readonly loops: BranchLoops;
   isRetrying(key: string): boolean;
   readonly turnsOfRetry: ReadonlySet<string>;
@@ -60,11 +62,13 @@ export class DisplacedCalls {
   readonly #problems: ReplayProblems;
   readonly #branches: FailedBranches;
   /** The names of the tasks before the first failure. Only these may be the items of a queue, which any branch can take. */
-  readonly #queueNames: ReadonlySet<string>;
+  readonly #queueNames: ReadonlyMap<string, readonly unknown[]>;
   readonly #stored: StoredList<EarlierCall>;
   readonly #earlier: ReadonlyMap<number, EarlierCall>;
   /** The names of this execution's calls since the first failure. */
   readonly #names: Set<string> = new Set();
+  /** The names and sources of the calls that have been repeated with equal arguments. */
+  readonly #stableNames: Set<string> = new Set();
   readonly #byTurn: ReadonlyMap<string | undefined, readonly EarlierCall[]>;
   readonly #unstored: EarlierCall[] = [];
   /** The latest tasks, if they are outside any loop or branch. */
@@ -85,7 +89,7 @@ export class DisplacedCalls {
     kind: Call["kind"],
     problems: ReplayProblems,
     branches: FailedBranches,
-    queueNames: ReadonlySet<string>,
+    queueNames: ReadonlyMap<string, readonly unknown[]>,
   ) {
     this.#queueNames = queueNames;
     this.#attempt = attempt;
@@ -98,9 +102,14 @@ export class DisplacedCalls {
     this.#byContent = Map.groupBy(this.#earlier.values(), ({ name, args }) => name + args);
   }
 
-  /** The names of the stored calls that no call has repeated, although one had their function and arguments. */
-  get passedEqualCalls(): readonly string[] {
-    return [...this.#equalPositions].flatMap((position) => this.#passed.get(position)?.name ?? []);
+  /** Warns of the stored calls that no call has repeated, although a similar one has run. */
+  onReturned(): void {
+    for (const earlier of this.#passed.values()) {
+      const call = { kind: this.#kind, name: earlier.name };
+      if (this.#equalPositions.has(earlier.position)) this.#problems.warnOncePerNode("replay-both-paths", call);
+      else if (this.#names.has(call.name) && earlier.args !== hashArguments([]) && !mayHandleFailure(earlier))
+        this.#problems.warnOncePerNode("replay-retry-arguments", call);
+    }
   }
 
   get hasPassedCalls(): boolean {
@@ -151,8 +160,10 @@ export class DisplacedCalls {
     const candidates = [...this.#passed.values(), ...this.#ahead()].filter(
       (earlier) => earlier.args === args && this.#isEqual(call, args, earlier),
     );
-    const equal = candidates.find((earlier) => isDescribed || this.#continuesBranch(earlier));
-    if (!equal && candidates.length > 0 && call.kind === "task")
+    const isOnlyOne = call.kind === "task" && candidates.length === 1 && !this.#isNameShared(call);
+    const equal = candidates.find((earlier) => isDescribed || isOnlyOne || this.#continuesBranch(earlier));
+    if (!equal && candidates.length > 0 && call.kind === "task") this.#problems.fail("replay-after-failure", call);
+    if (equal && isOnlyOne && !isDescribed && !this.#continuesBranch(equal))
       this.#problems.failOrWarn("replay-after-failure", call);
     return equal && this.#claim(equal);
   }
@@ -189,7 +200,10 @@ export class DisplacedCalls {
     let next = this.#next;
     if (next && this.#isInTurn(next) && this.#isEqual(call, args, next)) return undefined;
     // Several branches may make equal calls. Only a limiter's keep their order, whichever result they follow.
-    const showsBranch = call.code?.showsBranch && !this.#hasQueue && this.#branches.loops.overtaken.size === 0;
+    const showsBranch =
+      (call.code?.showsBranch || this.#branches.loops.hasContinuations) &&
+      !this.#hasQueue &&
+      this.#branches.loops.overtaken.size === 0;
     const hasOwn = (call.args.length > 0 || showsBranch) && this.isStoredInTurn(call);
     if (!hasOwn && showsBranch) this.#checkTaken(call, args);
     const isEqual = (earlier: EarlierCall) =>
@@ -225,9 +239,17 @@ export class DisplacedCalls {
     if (!this.#earlier.has(earlier.position)) return true;
     if (this.#hasMovedCall || earlier.name !== name || (earlier.path && code?.hasOtherSource(earlier.path)))
       return false;
+    if (!followsBoth && !code?.isOutsideBranches && this.#stableNames.has(name + path?.source)) return false;
     const isEqualAhead = (each: EarlierCall) =>
       each.position >= earlier.position && each.name === name && each.args === args;
     return (followsBoth || earlier.isHandler === isHandlingFailure) && !this.#stored.items.some(isEqualAhead);
+  }
+
+  /** Whether other calls of this name have had other arguments, so that they are more than constants. */
+  #hasVariedArguments({ name, args }: EarlierCall): boolean {
+    const before = this.#queueNames.get(name);
+    if (before && hashArguments(before) !== args) return true;
+    return this.#stored.items.some((each) => each.name === name && each.args !== args);
   }
 
   #claim({ position }: EarlierCall): number {
@@ -242,6 +264,7 @@ export class DisplacedCalls {
 
   #isEqual(call: Call, args: string, earlier: EarlierCall): boolean {
     if (earlier.name !== call.name || (earlier.args ?? args) !== args || this.#isOtherCall(call, earlier)) return false;
+    if (call.args.length > 0) this.#stableNames.add(call.name + earlier.path?.source);
     if (!this.#isShiftedCleanup(earlier)) return true;
     this.#problems.warnOncePerNode("replay-both-paths", call);
     return false;
@@ -258,21 +281,25 @@ export class DisplacedCalls {
   #isOtherCall(call: Call, earlier: EarlierCall): boolean {
     const { code, args } = call;
     const { path, iteration } = earlier;
+    if (path && code?.hasOtherSource(path) === false) this.#equalPositions.add(earlier.position);
     const isInTurn = this.#isInTurn(earlier);
     // Only unique arguments identify a call wherever it is.
     const isUnique = args.length > 0 && !this.#byContent.get(earlier.name + earlier.args)?.[1];
     const needsPlace = !isInTurn && (!isUnique || call.kind === "wait");
     const isAhead = !isInTurn && !this.#hasQueue && iteration && !this.#branches.loops.hasReached(iteration);
     if (isAhead && (needsPlace || this.#followsSameName(earlier) || isOnlyBranch(call, this.#branches))) return true;
+    const mayBeConstant = needsPlace || (!isInTurn && this.#kind === "task" && !this.#hasVariedArguments(earlier));
+    if (mayBeConstant && isAhead && !earlier.newIteration && this.#unclaimedBefore(earlier)) return true;
+    // The other branches stand still meanwhile, and will make their own calls.
+    if (mayBeConstant && this.#branches.isCatchingUp && this.#isInOtherBranch(earlier)) return true;
     // A counter among the arguments can make a call look like that of the next item.
     const hasOwnPlace = () =>
       this.#byTurn.get(this.#branches.loops.turn)?.some((each) => each.name === call.name && this.#isInTurn(each));
     if (this.#followsSameName(earlier) && hasOwnPlace() && isOnlyBranch(call, this.#branches)) return true;
     if (!path || !code || !(path.occurrence || needsPlace)) return false;
-    if (!code.hasOtherSource(path)) this.#equalPositions.add(earlier.position);
     const isDescribed = code.isDescribedBy(args, path);
     if (isInTurn) return code.compare(path, isDescribed) === "other";
-    if (needsPlace && !isQueued(earlier) && this.#isInOtherIteration(earlier)) return true;
+    if (mayBeConstant && !isQueued(earlier) && this.#isInOtherIteration(earlier)) return true;
     const comparison = code.compareCode(path, isDescribed, earlier.turn === this.#branches.loops.turn);
     if (comparison === "other" || (needsPlace && comparison === "unknown" && this.#followsSameName(earlier)))
       return true;
@@ -283,6 +310,10 @@ export class DisplacedCalls {
     if (earlier.isHandler && this.#queueNames.has(call.name) && this.#branches.isRetrying(earlier.turn!))
       this.#problems.failOrWarn("replay-after-failure", call);
     return true;
+  }
+
+  #isInOtherBranch(earlier: EarlierCall): boolean {
+    return !this.#hasQueue && this.#branches.loops.isPending(this.#firstUnclaimed(earlier).turn);
   }
 
   #isOvertaken({ newIteration }: EarlierCall): boolean {
@@ -345,7 +376,12 @@ export class DisplacedCalls {
     const { isHandler, turn = "", iteration, awaitedBy = "" } = this.#firstUnclaimed(earlier);
     const isPastHandler = earlier.newIteration || earlier.iteration?.after !== iteration?.after;
     const { members } = earlier.path!;
-    if (!isHandler) return members !== "" && !this.#hasMovedCall && loops.isPending(turn);
+    if (!isHandler)
+      return (
+        members !== "" &&
+        !this.#hasMovedCall &&
+        (loops.isPending(turn) || (!earlier.path!.branch && loops.isUncalled(turn)))
+      );
     if (isPastHandler) return false;
     // A call after `Promise.all` or `allSettled` follows whichever member ends last.
     if (awaitedBy !== members && awaitedBy.endsWith(members)) return loops.hasLoopedSince(turn, members);
@@ -357,14 +393,14 @@ export class DisplacedCalls {
   /** Without arguments, nothing shows which of several branches now makes a call that followed another result. */
   #checkDistinct(call: Call, earlier: EarlierCall): void {
     if (this.#isInTurn(earlier)) return;
-    const { args, code, name } = call;
+    const { args, code } = call;
     const hasMoved = !this.#continuesBranch(earlier);
     this.#hasMovedCall ||= hasMoved || (earlier.isHandler === true && args.length > 0);
     if (args.length > 0) return;
     const isOtherBranch = code?.isFromOtherBranch(earlier.path) === true;
-    this.#hasQueue ||= isOtherBranch || isQueued(earlier);
+    this.#hasQueue ||= isOtherBranch || (isQueued(earlier) && (hasMoved || !this.#branches.isCatchingUp));
     const mayBeOther = earlier.path?.branch === "failed" && (isOtherBranch || (hasMoved && !tracesShowBranches()));
-    const isNameShared = this.#queueNames.has(name) || this.#names.has(name);
+    const isNameShared = this.#isNameShared(call);
     if (isOtherBranch && isNameShared && this.#isOvertaken(earlier)) this.#problems.fail("replay-after-failure", call);
     if (mayBeOther || (hasMoved && isNameShared)) this.#problems.failOrWarn("replay-after-failure", call);
     // The calls after a join may skip the `catch` block of any member.
@@ -373,6 +409,10 @@ export class DisplacedCalls {
       this.#problems.fail("replay-order-changed", call);
     if (code?.showsBranch && (hasMoved || this.#unclaimedBefore(earlier)))
       this.#taken.push({ earlier, members: hasMoved ? code.members : "" });
+  }
+
+  #isNameShared({ name }: Call): boolean {
+    return this.#queueNames.has(name) || this.#names.has(name);
   }
 
   /** Fails if a call has taken the position that another branch now asks for, since their traces ended too early to show that. */
@@ -389,6 +429,13 @@ export class DisplacedCalls {
 /** Bun's traces show no members of `Promise.all`, so there only a rival result reveals another branch. */
 export function isOnlyBranch({ code }: Pick<Call, "code">, { hadRivals }: FailedBranches): boolean {
   return code?.isOutsideBranches === true && (tracesShowBranches() || !hadRivals);
+}
+
+/** Whether the call may be in a `catch` or `finally` block, or otherwise use the failed call's outcome. */
+function mayHandleFailure(earlier: EarlierCall): boolean {
+  const { path, iteration, newIteration, isHandler } = earlier;
+  if (!path?.branch) return path?.isAwaited === true && !path.members;
+  return !newIteration && !isQueued(earlier) && (isHandler === true || !iteration);
 }
 
 function isQueued({ path }: EarlierCall): boolean {

@@ -30,6 +30,11 @@ export class RetryOrder {
     return this.#postponed.size > 0;
   }
 
+  /** Whether the current result belongs to a branch that is catching up. */
+  get isCatchingUp(): boolean {
+    return this.#catchingUp !== undefined;
+  }
+
   onCalled(key: string): void {
     this.#called.add(key);
     // Whether a wait has ended differs between executions.

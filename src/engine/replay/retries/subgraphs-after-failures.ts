@@ -64,7 +64,7 @@ export class SubgraphsAfterFailures {
       const earlier = this.#unclaimed.get(slot);
       const comparison = earlier && compare(call, earlier);
       if (comparison === "other" && earlier!.name === call.name && earlier!.input === hashArguments(call.args))
-        this.#problems.warnOfBothPaths(call);
+        this.#problems.warnOncePerNode("replay-both-paths", call);
       if (comparison === "other" || (comparison === "unknown" && this.#unclaimed.has(`${slot}+`))) continue;
       if (comparison === "unknown") this.#problems.failOrWarn("replay-after-failure", call);
       return slot;

@@ -1,5 +1,5 @@
 /** Keeps the result and idempotency key of a task in a `catch` block from the next task, if a retry no longer enters that block. */
-import { type EarlierCall, hashArguments } from "../../durable-calls/call-signature.ts";
+import { type CodePath, type EarlierCall, hashArguments } from "../../durable-calls/call-signature.ts";
 import type { CallIdentity } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
@@ -65,17 +65,37 @@ function isOtherCall(
   const isDescribed = path && code?.isDescribedBy(call.args, path);
   const comparison = path && code?.compare(path, isEqual && isDescribed);
   const mayRepeat = isEqual || hasFailedAgain || (hasSameName && ignoresArguments(failed, comparison));
-  if (comparison === "other" && isEqual && !code!.hasOtherSource(path!)) problems.warnOfBothPaths(call);
-  if (comparison === "other" || !mayRepeat) return true;
-  // The call of an independent branch follows the same result as before, and comes before the failed call has ended.
-  const followsOutcome =
-    path?.branch || identity.owner.runningChildren === 0 || (earlier.turn && earlier.turn !== identity.signature?.turn);
-  if (comparison === "same" && !isDescribed && followsOutcome) problems.warnOncePerNode("replay-closure-kept", call);
+  if (comparison === "other" && isEqual && !code!.hasOtherSource(path!))
+    problems.warnOncePerNode("replay-both-paths", call);
+  if (comparison === "other") return true;
+  if (!mayRepeat) return !(hasSameName && path && keepsResult(call, path, followsOutcome(identity, earlier), problems));
+  if (
+    comparison === "same" &&
+    !isDescribed &&
+    (path?.branch || identity.owner.runningChildren === 0 || followsOutcome(identity, earlier))
+  )
+    problems.warnOncePerNode("replay-closure-kept", call);
   const hasChanged = !isEqual && comparison === "same" && !hasFailedAgain;
   if (comparison !== "unknown" && comparison !== "unproven" && !hasChanged) return false;
   // An execution before a deploy may have told the two apart.
   if (!hasSameName || identity.owner.options.calls.stored(`${id}+`)?.name === name) return true;
   if (!identity.owner.isOver) problems.failOrWarn("replay-after-failure", call);
+  return false;
+}
+
+/** The call of an independent branch follows the same result as before, and comes before the failed call has ended. */
+function followsOutcome({ owner, signature }: Identity, { turn }: EarlierCall): boolean {
+  return turn ? turn !== signature?.turn : owner.runningChildren === 0;
+}
+
+/** Decides about a task with new arguments. One in a branch that the failure never reached keeps its result, as in any replay. */
+function keepsResult(call: Call, path: CodePath, mayFollowJoin: boolean, problems: ReplayProblems): boolean {
+  const { code } = call;
+  if (!code) return false;
+  const isSameBranch = path.members !== "" && code.members !== "" && !code.isFromOtherBranch(path);
+  if (isSameBranch && !path.branch && !code.mayBeOtherItem) return true;
+  const usesOutcome = path.branch ? path.branch !== "unknown" : code.isOutsideBranches && mayFollowJoin;
+  if (!usesOutcome || code.mayBeOtherItem) problems.warnOncePerNode("replay-retry-arguments", call);
   return false;
 }
 

@@ -58,10 +58,7 @@ describe.each(setups)("a retry of $title", (given) => {
           setup,
         );
         expect(report).toMatchObject({ output: [last, "yes"], effects: ["failed", last] });
-        const closureWarnings = [
-          errors[1] === "Offline" && "replay-closure-kept",
-          !setup.isStrict && "replay-both-paths",
-        ];
+        const closureWarnings = [errors[1] === "Offline" && "replay-closure-kept", "replay-both-paths"];
         expect(report.warnings).toEqual(kind === "argument" ? [] : closureWarnings.filter(Boolean));
       }
     });

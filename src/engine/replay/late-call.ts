@@ -1,0 +1,42 @@
+/** What is stored with a call that follows an unanswered question (`late-calls.ts`). */
+import type { Slot } from "../tasks/call-types.ts";
+import type { CallOrigin } from "./call-origins.ts";
+import type { CallName } from "./replay-problems.ts";
+import type { Iteration } from "./retries/branch-loops.ts";
+
+/** The turn in which paused calls throw their interrupts. */
+export const pauseTurn = "pause";
+
+export interface LateCall extends CallName {
+  readonly slot: Slot;
+  /** A hash of the name and arguments. */
+  readonly content: string;
+  /** Undefined for a call that release 0.3 stored. */
+  readonly turn: string | undefined;
+  /** How many positions of its kind were taken before the call. An equal call that arrives before those is not its repeat. */
+  readonly position: number;
+  /** How many calls preceded it in its turn. This replaces `position` once a retry has left calls out. */
+  readonly indexInTurn?: number;
+  /** For a question: a hash of the outcomes of the questions before it. */
+  readonly trail?: string;
+  /** Set if the function waited for the call before it passed the interrupt on, so a `catch` or `finally` may have made it. */
+  readonly isUnwinding?: true;
+  /** Set if several branches had open questions, each of which may have its own `finally` block. */
+  readonly followsSeveralQuestions?: true;
+  /** Set if a pause led straight to another call of an earlier task's name, as when it frees the slot of a limiter. */
+  readonly isQueued?: true;
+  /** Set in a member of `Promise.all` or a queued job. See `BranchLoops.placeInLoop`. */
+  readonly placeInLoop?: "first" | "later" | undefined;
+  /** Present for tasks and subgraphs. */
+  readonly origin?: CallOrigin;
+  /** The failure that led to the call. See `CallFailure.occurrence`. */
+  readonly occurrence?: string;
+  /** The turn of that failure. */
+  readonly failedTurn?: string | undefined;
+  /** What a retry has to reach before it can repeat the call. */
+  readonly iteration?: Iteration | undefined;
+  /** See `ResultOrder.retriedCount`. */
+  readonly retriedCount?: number;
+  /** Set if a new sleep has replaced this one. */
+  readonly isReplaced?: true;
+}

@@ -1,0 +1,153 @@
+// @tier quick
+// @isolate it calls `install()`
+/** Compares jobs that compete for a few slots with their plain results. A question or failure frees a slot only in one execution. */
+import { isDeepStrictEqual } from "node:util";
+import { beforeAll, expect, test } from "vitest";
+import { install } from "../../../adapters/node/mod.ts";
+import { entrypoint, getConfig, type NodeRunContext } from "../../../src/mod.ts";
+import { generator, givenSeed, isLong } from "../../support/seed.ts";
+import { drive } from "./driver.ts";
+import { answerTo } from "./interpreter.ts";
+import { joins, schedulers } from "./schedulers.ts";
+import { type Crash, type SimulatedProcess, World } from "./world.ts";
+
+install();
+
+const defaultCount = givenSeed() !== undefined ? 1 : isLong ? 10_000 : 300;
+const programCount = Number(process.env.AGENTMATIC_TEST_PROGRAMS || defaultCount);
+
+/** Only these ways of calling a task show its item in every execution. */
+const distinctStyles = ["item", "name"];
+const styles = [...distinctStyles, "closure", "closure", "constant", "timestamp"];
+
+function generateProgram(seed: number) {
+  const random = generator(seed);
+  const pick = <T>(choices: readonly T[]) => choices[Math.floor(random() * choices.length)]!;
+  const events = pick([["approved"], ["approved", "denied"], ["approved", "denied"], ["flaky"], ["flaky", "approved"]]);
+  const [style, otherStyle] = [pick(styles), pick(styles)];
+  return {
+    scheduler: pick(Object.keys(schedulers)),
+    slots: pick([1, 2, 2, 3]),
+    items: Array.from({ length: pick([2, 3, 4, 6]) }, (_, index) => pick(["ok", "ok", ...events]) + index),
+    check: pick([undefined, undefined, style, otherStyle]),
+    pay: style,
+    mail: pick([undefined, undefined, style, otherStyle]),
+    log: events.includes("flaky") ? pick([undefined, style]) : undefined,
+    ask: pick(["inline", "inline", "helper", "task", "subgraph"]),
+    isStrict: pick([true, false, false]),
+    join: pick(["all", "all", "all", "settled"]),
+    variant: pick([undefined, undefined, "yields", "audits", "skipsChecks"]),
+  };
+}
+
+type Program = ReturnType<typeof generateProgram>;
+
+interface Calls {
+  task(style: string, name: string, item: string): unknown;
+  ask(item: string): unknown;
+}
+
+function run(program: Program, calls: Calls): Promise<unknown> {
+  const { scheduler, slots, items, check, pay, mail, log, ask, join, variant } = program;
+  const handle = async (item: string) => {
+    const results = [];
+    if (check && !(variant === "skipsChecks" && /[14]/.test(item)))
+      results.push(await calls.task(check, "check", item));
+    if (needsApproval(item)) results.push(ask === "inline" ? calls.ask(item) : await calls.ask(item));
+    if (needsApproval(item) && variant === "audits") results.push(await calls.task("item", "audit", item));
+    if (variant === "yields") await undefined;
+    if (item.startsWith("denied")) return results;
+    try {
+      results.push(await calls.task(pay, "pay", item));
+    } catch (error) {
+      if (log) await calls.task(log, "log", item);
+      throw error;
+    }
+    if (mail) results.push(await calls.task(mail, "mail", item));
+    return results;
+  };
+  const jobs = items.map((item) => () => handle(item));
+  return schedulers[scheduler]!(jobs, slots, joins[join]!);
+}
+
+function needsApproval(item: string): boolean {
+  return /^(approved|denied)/.test(item);
+}
+
+function mayBeRefused({ items, check, pay, mail, isStrict }: Program): boolean {
+  const used = [check, pay, mail];
+  if (used.every((style) => !style || distinctStyles.includes(style))) return isStrict;
+  return isStrict || used.includes("timestamp") || items.some(needsApproval);
+}
+
+/** Returns a description of the program's failure, if it has one. */
+async function check(seed: number): Promise<string | undefined> {
+  const program = generateProgram(seed);
+  const random = generator(seed + 1);
+  const expected = { output: await run(program, { task: (_style, name, item) => `${name} ${item}`, ask: answerTo }) };
+  const retryPolicy = { maxAttempts: 20, initialInterval: seed % 2 ? 5 : 500, backoffFactor: 1, logWarning: false };
+  let crashes: Crash[] = [];
+  let timestamp = 0;
+  for (let round = 0; round < 2; round++) {
+    const world = new World(seed + round, crashes, { onStored() {} });
+    const requests = new Map<string, string>();
+    let problem: string | undefined;
+    const build = ({ saver, ports }: SimulatedProcess) => {
+      const work = async (request: string) => {
+        const key = getConfig().idempotencyKey;
+        if (!requests.has(key) && [...requests.values()].includes(request)) problem ??= `${request} has two keys`;
+        if ((requests.get(key) ?? request) !== request) problem ??= `${request} has the key of ${requests.get(key)}`;
+        requests.set(key, request);
+        await new Promise<void>((resolve) => ports.timers.after(random() * 12, resolve));
+        if (!request.startsWith("pay flaky") || world.failedOnce.has(request)) return request;
+        world.failedOnce.add(request);
+        throw new Error(request);
+      };
+      const approval = entrypoint("approval", (item: string, ctx) => ctx.interrupt(item));
+      const main = async (_input: unknown, ctx: NodeRunContext) => {
+        const task = (style: string, name: string, item: string) => {
+          const request = `${name} ${item}`;
+          const args = { item: [item], constant: ["EUR"], timestamp: [item, timestamp++] }[style] ?? [];
+          return ctx.task(style === "name" ? request : name, (..._args: unknown[]) => work(request), ...args);
+        };
+        const questions: Record<string, Calls["ask"]> = {
+          inline: (item) => ctx.interrupt(item),
+          helper: async (item) => ctx.interrupt(item),
+          task: (item) => ctx.task("ask", (text) => ctx.interrupt(text), item),
+          subgraph: (item) => ctx.invoke(approval, item),
+        };
+        return { output: await run(program, { task, ask: questions[program.ask]! }) };
+      };
+      const replay = program.isStrict && { replay: "strict" as const };
+      return entrypoint({ name: "main", checkpointer: saver, ports, retryPolicy, ...replay }, main);
+    };
+    const answers = Array.from({ length: 20 }, () => Math.floor(random() * 6));
+    const { outcome, writes } = await drive(world, build, [], { seed, answers, crashes });
+    const error = outcome && "error" in outcome ? String(outcome.error) : undefined;
+    const isRight = isDeepStrictEqual(outcome, expected) || (mayBeRefused(program) && /replay/.test(error ?? ""));
+    if (!isRight) problem ??= error ?? `got ${JSON.stringify(outcome)}`;
+    // Arguments that change between executions can only be reported.
+    const isReported =
+      Object.values(program).includes("timestamp") && (world.warnings.length > 0 || (error && isRight));
+    if (problem && !isReported)
+      return `AGENTMATIC_TEST_SEED=${seed}, round ${round}\n${JSON.stringify(program)}\n${problem}`;
+    crashes = [{ write: 1 + Math.floor(random() * writes), when: "after" }];
+  }
+  return undefined;
+}
+
+// Virtual time would pass while the engine loads modules at their first use.
+beforeAll(async () => {
+  for (let seed = 1; seed <= 20; seed++) await check(seed);
+});
+
+test("each job keeps its results, answer and keys", { timeout: 120_000 + programCount * 500 }, async () => {
+  const firstSeed = givenSeed() ?? 1;
+  const failures: string[] = [];
+  for (let seed = firstSeed; seed < firstSeed + programCount; seed++) {
+    const failure = await check(seed);
+    if (failure) failures.push(failure);
+  }
+  const shortest = failures.sort((a, b) => a.length - b.length).slice(0, 10);
+  expect(failures.length, shortest.join("\n\n")).toBe(0);
+});
