@@ -17,7 +17,8 @@ import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts"
 import { CallSite } from "./call-site.ts";
 import { LateCalls } from "./late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
-import { DisplacedCalls, type FailedBranches, isOnlyBranch } from "./retries/displaced-calls.ts";
+import { DisplacedCalls } from "./retries/displaced-calls.ts";
+import { type FailedBranches, isOnlyBranch } from "./retries/failed-branches.ts";
 import { SubgraphsAfterFailures } from "./retries/subgraphs-after-failures.ts";
 import { skipWaitsAfterFailures } from "./retries/waits-after-failures.ts";
 
@@ -37,7 +38,6 @@ export class CallIdentifier {
   readonly #host: IdentifierHost;
   readonly borrowed: BorrowedPositions;
   readonly #matchers: Partial<Record<CallKind, CallMatcher>> = {};
-  /** For each name, the arguments of its latest task before the first failure. */
   readonly #tasksBeforeFailure: Map<string, readonly unknown[]> = new Map();
   readonly #displaced: Partial<Record<CallKind, DisplacedCalls>> = {};
   #subgraphs: SubgraphsAfterFailures | undefined;
@@ -90,12 +90,12 @@ export class CallIdentifier {
   /** Warns of the stored calls that a new one may have run again. */
   onReturned(): void {
     this.late.onReturned();
-    this.#displaced.task?.onReturned();
+    this.#displaced.task?.comparison.warnOfPassedTasks();
   }
 
   /** Call this when the function has failed or paused. */
   storeCalls(): void {
-    for (const displaced of Object.values(this.#displaced)) displaced.store(this.#attempt.failures.persisting);
+    for (const displaced of Object.values(this.#displaced)) displaced.recorder.store(this.#attempt.failures.persisting);
   }
 
   identifyQuestion(call: Call): Identity {
@@ -171,7 +171,7 @@ export class CallIdentifier {
     }
     this.borrowed.nextPosition(call.kind);
     const position = this.#attempt.takePosition(call);
-    this.#displacedFor(call)?.add(call, position, aligned);
+    this.#displacedFor(call)?.recorder.add(call, position, aligned);
     return { owner: this.#attempt, slot: this.#slotAt(call, position) };
   }
 

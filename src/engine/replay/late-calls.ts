@@ -20,7 +20,7 @@ import { type LateCall, pauseTurn } from "./late-call.ts";
 import { PooledCalls } from "./pooled-calls.ts";
 import { QueuedJobs } from "./queued-jobs.ts";
 import type { Call, CallName, ReplayProblems } from "./replay-problems.ts";
-import type { FailedBranches } from "./retries/displaced-calls.ts";
+import type { FailedBranches } from "./retries/failed-branches.ts";
 import { StoredList } from "./stored-list.ts";
 
 /** A call that can be identified only when all calls of its turn are known. */

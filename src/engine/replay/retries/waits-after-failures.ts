@@ -8,7 +8,7 @@ import { resolveInterruptId } from "../../interrupts/interrupt.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { ignoresArguments, precedingFailure } from "./calls-after-failures.ts";
-import type { FailedBranches } from "./displaced-calls.ts";
+import type { FailedBranches } from "./failed-branches.ts";
 
 /** Returns what to add to the signature of a question or wait. */
 export function describeFailureBefore(

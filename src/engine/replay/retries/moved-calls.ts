@@ -1,0 +1,83 @@
+/** Follows the calls of a retry that come after another result than before, and reports those that could be another branch's. */
+import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+import { type EarlierCall, type EarlierCalls, isQueued } from "./earlier-calls.ts";
+import type { FailedBranches } from "./failed-branches.ts";
+
+/** For each name, the arguments of its latest task before the first failure. Only such tasks may be the items of a queue. */
+export type TasksBeforeFailure = ReadonlyMap<string, readonly unknown[]>;
+
+export class MovedCalls {
+  /** Whether a call has followed another branch's result than before, as a limiter's can. A turn then no longer identifies one. */
+  hasMovedCall = false;
+  /** Whether a call has come from another branch than before. */
+  hasQueue = false;
+  /** The names of this execution's calls since the first failure. */
+  readonly names: Set<string> = new Set();
+  readonly #earlier: EarlierCalls;
+  readonly #branches: FailedBranches;
+  readonly #problems: ReplayProblems;
+  readonly #before: TasksBeforeFailure;
+  /** The closures that have followed another result than before, each with the branch that made it now. */
+  readonly #taken: { readonly earlier: EarlierCall; readonly members: string }[] = [];
+
+  constructor(earlier: EarlierCalls, branches: FailedBranches, problems: ReplayProblems, before: TasksBeforeFailure) {
+    this.#earlier = earlier;
+    this.#branches = branches;
+    this.#problems = problems;
+    this.#before = before;
+  }
+
+  isNameShared({ name }: Call): boolean {
+    return this.#before.has(name) || this.names.has(name);
+  }
+
+  /** Whether other calls of this name have had other arguments, so that they are more than constants. */
+  hasVariedArguments({ name, args }: EarlierCall): boolean {
+    const before = this.#before.get(name);
+    if (before && hashArguments(before) !== args) return true;
+    return this.#earlier.withName(name).some((each) => each.args !== args);
+  }
+
+  isOvertaken({ newIteration }: EarlierCall): boolean {
+    return newIteration !== undefined && this.#branches.loops.overtaken.has(newIteration.after);
+  }
+
+  /** Without arguments, nothing shows which of several branches now makes a call that followed another result. */
+  checkDistinct(call: Call, earlier: EarlierCall): void {
+    if (this.#earlier.isInTurn(earlier)) return;
+    const { args, code } = call;
+    const hasMoved = !this.#earlier.continuesBranch(earlier);
+    this.hasMovedCall ||= hasMoved || (earlier.isHandler === true && args.length > 0);
+    if (args.length > 0) return;
+    const isOtherBranch = code?.isFromOtherBranch(earlier.path) === true;
+    this.hasQueue ||= isOtherBranch || (isQueued(earlier) && (hasMoved || !this.#branches.isCatchingUp));
+    const mayBeOther = earlier.path?.branch === "failed" && (isOtherBranch || (hasMoved && !tracesShowBranches()));
+    const isNameShared = this.isNameShared(call);
+    if (isOtherBranch && isNameShared && this.isOvertaken(earlier)) this.#problems.fail("replay-after-failure", call);
+    if (mayBeOther || (hasMoved && isNameShared)) this.#problems.failOrWarn("replay-after-failure", call);
+    // The calls after a join may skip the `catch` block of any member.
+    const skipped = this.#earlier.unclaimedBefore(earlier);
+    if (hasMoved && isNameShared && skipped && !(skipped.isHandler && code?.showsBranch))
+      this.#problems.fail("replay-order-changed", call);
+    if (code?.showsBranch && (hasMoved || this.#earlier.unclaimedBefore(earlier)))
+      this.#taken.push({ earlier, members: hasMoved ? code.members : "" });
+  }
+
+  /** Fails if a call has taken the position that another branch now asks for, since their traces ended too early to show that. */
+  checkTaken(call: Call, isEqual: (earlier: EarlierCall) => boolean): void {
+    for (const taken of this.#taken) {
+      const { earlier } = taken;
+      const isOwner = this.#earlier.isInTurn(earlier) || (earlier.path?.members && call.code?.isFromOtherBranch(taken));
+      if (isOwner && !call.code?.isFromOtherBranch(earlier.path) && isEqual(earlier))
+        this.#problems.fail("replay-after-failure", call);
+    }
+  }
+
+  /** Call this for an equal closure of another branch. The two may be workers whose loop was not recognized. */
+  checkOtherBranch(call: Call, { isHandler, turn }: EarlierCall): void {
+    if (isHandler && this.#before.has(call.name) && this.#branches.isRetrying(turn!))
+      this.#problems.failOrWarn("replay-after-failure", call);
+  }
+}

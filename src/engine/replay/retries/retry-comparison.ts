@@ -1,0 +1,158 @@
+/** Decides whether a call of a retry may be one that an earlier attempt made, from its arguments, its code and its place in a loop. */
+import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
+import type { CallTimingTracker } from "../../durable-calls/call-timing.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+import type { CallCode } from "./calls-after-failures.ts";
+import { type EarlierCall, type EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
+import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
+import type { MovedCalls } from "./moved-calls.ts";
+
+export class RetryComparison {
+  readonly #earlier: EarlierCalls;
+  readonly #moved: MovedCalls;
+  readonly #branches: FailedBranches;
+  readonly #problems: ReplayProblems;
+  readonly #timing: CallTimingTracker;
+  /** The names and sources of the calls that have been repeated with equal arguments. */
+  readonly #stableNames: Set<string> = new Set();
+  /** The positions of the calls that had the function and arguments of a later one. */
+  readonly #equalPositions: Set<number> = new Set();
+
+  constructor(
+    earlier: EarlierCalls,
+    moved: MovedCalls,
+    branches: FailedBranches,
+    problems: ReplayProblems,
+    timing: CallTimingTracker,
+  ) {
+    this.#earlier = earlier;
+    this.#moved = moved;
+    this.#branches = branches;
+    this.#problems = problems;
+    this.#timing = timing;
+  }
+
+  /** May also report a doubt. `args` is the hash of the call's arguments. */
+  isEqual(call: Call, args: string, earlier: EarlierCall): boolean {
+    if (earlier.name !== call.name || (earlier.args ?? args) !== args || this.#isOtherCall(call, earlier)) return false;
+    if (call.args.length > 0) this.#stableNames.add(call.name + earlier.path?.source);
+    if (!this.#isShiftedCleanup(earlier)) return true;
+    this.#problems.warnOncePerNode("replay-both-paths", call);
+    return false;
+  }
+
+  /** Whether a call may repeat the earlier one with other arguments, such as a new timestamp. */
+  mayHaveChangedTo({ name, code }: Call, args: string, earlier: EarlierCall): boolean {
+    if (this.#isShiftedCleanup(earlier)) return false;
+    const { path, turn } = earlier;
+    const { loops, isHandlingFailure } = this.#branches;
+    // Outside any branch, the same statement may follow both a failure and its retry.
+    const followsBoth =
+      path?.isAwaited && !path.members && turn === loops.turn && code?.compareCode(path, false) === "same";
+    if (!this.#earlier.isInTurn(earlier) && !followsBoth) return false;
+    if (!this.#earlier.has(earlier.position)) return true;
+    if (this.#moved.hasMovedCall || earlier.name !== name || (earlier.path && code?.hasOtherSource(earlier.path)))
+      return false;
+    if (!followsBoth && !code?.isOutsideBranches && this.#stableNames.has(name + path?.source)) return false;
+    const hasEqualAhead = this.#earlier.withArguments(name, args).some((each) => each.position >= earlier.position);
+    return (followsBoth || earlier.isHandler === isHandlingFailure) && !hasEqualAhead;
+  }
+
+  /** Warns of the stored tasks that no call has repeated, although a similar one has run. */
+  warnOfPassedTasks(): void {
+    for (const earlier of this.#earlier.passed.values()) {
+      const call = { kind: "task" as const, name: earlier.name };
+      if (this.#equalPositions.has(earlier.position)) this.#problems.warnOncePerNode("replay-both-paths", call);
+      else if (this.#moved.names.has(call.name) && earlier.args !== hashArguments([]) && !mayHandleFailure(earlier))
+        this.#problems.warnOncePerNode("replay-retry-arguments", call);
+    }
+  }
+
+  /** As in release 0.3, the last tasks before the function failed run again once the retry has done more work. */
+  #isShiftedCleanup({ cleanupIndex }: EarlierCall): boolean {
+    return cleanupIndex !== undefined && cleanupIndex !== this.#timing.callCount && !this.#branches.loops.isRepeating;
+  }
+
+  #isOtherCall(call: Call, earlier: EarlierCall): boolean {
+    const [{ code }, { path }] = [call, earlier];
+    if (path && code?.hasOtherSource(path) === false) this.#equalPositions.add(earlier.position);
+    if (this.#hasOwnPlace(call, earlier)) return true;
+    if (this.#earlier.isInTurn(earlier))
+      return Boolean(path?.occurrence && code?.compare(path, code.isDescribedBy(call.args, path)) === "other");
+    if (this.#isUnreached(call, earlier)) return true;
+    if (!path || !code || !(path.occurrence || this.#needsPlace(call, earlier))) return false;
+    if (this.#mayBeConstant(call, earlier) && !isQueued(earlier) && this.#isInOtherIteration(earlier)) return true;
+    return this.#hasOtherCode(call, code, earlier, path) || this.#isFromOtherBranch(call, earlier);
+  }
+
+  /** Only unique arguments identify a call wherever it is. */
+  #needsPlace({ kind, name, args }: Call, earlier: EarlierCall): boolean {
+    return kind === "wait" || args.length === 0 || this.#earlier.withArguments(name, earlier.args).length > 1;
+  }
+
+  /** Arguments that have occurred once may still be those of every item. */
+  #mayBeConstant(call: Call, earlier: EarlierCall): boolean {
+    return this.#needsPlace(call, earlier) || (call.kind === "task" && !this.#moved.hasVariedArguments(earlier));
+  }
+
+  /** A counter among the arguments can make a call look like that of the next item. */
+  #hasOwnPlace(call: Call, earlier: EarlierCall): boolean {
+    if (!this.#earlier.followsSameName(earlier) || !isOnlyBranch(call, this.#branches)) return false;
+    return this.#earlier.inTurn.some(({ name }) => name === call.name);
+  }
+
+  /** Whether the earlier call belongs to an iteration or branch that has yet to repeat it. */
+  #isUnreached(call: Call, earlier: EarlierCall): boolean {
+    if (this.#moved.hasQueue) return false;
+    const { loops, isCatchingUp } = this.#branches;
+    const isAhead = earlier.iteration !== undefined && !loops.hasReached(earlier.iteration);
+    if (
+      isAhead &&
+      (this.#needsPlace(call, earlier) || this.#earlier.followsSameName(earlier) || isOnlyBranch(call, this.#branches))
+    )
+      return true;
+    if (!this.#mayBeConstant(call, earlier)) return false;
+    if (isAhead && !earlier.newIteration && this.#earlier.unclaimedBefore(earlier)) return true;
+    // The other branches stand still while one catches up.
+    return isCatchingUp && loops.isPending(this.#earlier.firstUnclaimed(earlier).turn);
+  }
+
+  /** Whether the earlier call belongs to another item or another failure than the current one. */
+  #isInOtherIteration(earlier: EarlierCall): boolean {
+    const { isHandlingFailure, turnsOfRetry, loops } = this.#branches;
+    if (!this.#moved.hasQueue && this.#earlier.followsSameName(earlier) && !this.#earlier.continuesBranch(earlier))
+      return true;
+    const { isHandler, turn = "", iteration, awaitedBy = "" } = this.#earlier.firstUnclaimed(earlier);
+    const isPastHandler = earlier.newIteration || earlier.iteration?.after !== iteration?.after;
+    const { members } = earlier.path!;
+    if (!isHandler)
+      return (
+        members !== "" &&
+        !this.#moved.hasMovedCall &&
+        (loops.isPending(turn) || (!earlier.path!.branch && loops.isUncalled(turn)))
+      );
+    if (isPastHandler) return false;
+    // A call after `Promise.all` or `allSettled` follows whichever member ends last.
+    if (awaitedBy !== members && awaitedBy.endsWith(members)) return loops.hasLoopedSince(turn, members);
+    const relation = loops.relationTo(turn);
+    if (relation) return relation !== "follows";
+    return isHandlingFailure && turnsOfRetry.has(turn) && !loops.hasFailed(turn);
+  }
+
+  #hasOtherCode(call: Call, code: CallCode, earlier: EarlierCall, path: CodePath): boolean {
+    const followsSameCall = earlier.turn === this.#branches.loops.turn;
+    const comparison = code.compareCode(path, code.isDescribedBy(call.args, path), followsSameCall);
+    if (comparison === "other") return true;
+    if (!this.#needsPlace(call, earlier)) return false;
+    if (comparison === "unknown" && this.#earlier.followsSameName(earlier)) return true;
+    return this.#earlier.unclaimedBefore(earlier) !== undefined && code.hasOtherCaller(path);
+  }
+
+  #isFromOtherBranch(call: Call, earlier: EarlierCall): boolean {
+    const mayChangeBranch = this.#moved.hasQueue || this.#moved.isOvertaken(earlier) || isQueued(earlier);
+    if (mayChangeBranch || call.kind === "wait" || !this.#needsPlace(call, earlier)) return false;
+    if (!call.code?.isFromOtherBranch(earlier.path)) return false;
+    this.#moved.checkOtherBranch(call, earlier);
+    return true;
+  }
+}
