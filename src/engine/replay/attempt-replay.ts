@@ -367,12 +367,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   }
 
   /** Notes a call that a failure has led to, either in its own branch or in one that was waiting for it. */
-  #onCallInBranch<T>({ step, key }: PendingCall<T>, { branch, members }: CodePath): void {
+  #onCallInBranch<T>({ step, key }: PendingCall<T>, path: CodePath): void {
     const { sequencer } = this;
-    const isOwnBranch = branch !== "unknown" && !sequencer.loops.isOutsideFailedBranch(members);
-    if (!isOwnBranch && !sequencer.isOver && sequencer.onWaitingBranch()) this.#identifier.storeCalls();
-    if (!isOwnBranch) sequencer.loops.onNextJob(step, key);
-    sequencer.loops.storeContinuation(step, branch !== "unknown");
+    if (sequencer.isOver) return;
+    if (sequencer.loops.detectNextJob(step, key, path) && sequencer.onWaitingBranch()) this.#identifier.storeCalls();
+    sequencer.loops.storeContinuation(step, path.branch !== "unknown");
   }
 
   #describeWait(call: Call): QuestionSignature {

@@ -50,6 +50,7 @@ export class CallIdentifier {
     this.late = new LateCalls(attempt, problems, {
       ...host,
       hasPosition: (call) => this.#displacedFor(call)?.isStoredInTurn(call) === true,
+      hasAnyPosition: (call) => this.#displacedFor(call)?.isStored(call) === true,
       hasPositionInBranch: (call) => this.#displacedFor(call)?.isStoredInBranch(call) === true,
     });
     this.caches = new TaskCaches(attempt, problems, host.atTurnEnd);

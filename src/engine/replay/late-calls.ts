@@ -38,6 +38,7 @@ interface Turns {
   /** See `DisplacedCalls.isStoredInTurn`. */
   hasPosition(call: Call): boolean;
   hasPositionInBranch(call: Call): boolean;
+  hasAnyPosition(call: Call): boolean;
 }
 
 export class LateCalls {
@@ -176,6 +177,7 @@ export class LateCalls {
           !this.#followsRetriedFailure(late) &&
           late.turn !== plainIoTurn,
       ) ?? this.#findEqual(call, contentOf(this.#attempt, call));
+    if (!repeated && this.isPastQuestion) this.#checkLostQuestion(call, candidates);
     return repeated && this.#claim(repeated);
   }
 
@@ -265,6 +267,14 @@ export class LateCalls {
     }
   }
 
+  /** A question after a task that runs again in every execution would be new each time, and never get its answer. */
+  #checkLostQuestion(call: Call, candidates: readonly LateCall[]): void {
+    const content = contentOf(this.#attempt, call);
+    const isLost = (late: LateCall) => !this.#claimed.has(late) && this.#followsSkippedCall(late);
+    if (candidates.filter((late) => late.content === content && isLost(late)).length > 1)
+      this.#problems.fail("replay-ambiguous-call", call);
+  }
+
   #candidatesFor(call: Call): readonly LateCall[] {
     const earlier = this.#earlier.size > 0 && this.#earlier.get(nameKey(call));
     if (!earlier) return [];
@@ -309,7 +319,7 @@ export class LateCalls {
       this.#problems.fail("replay-ambiguous-call", call);
     const continued = !this.#isDescribed(call) && this.#findAfterRetry(call, unclaimed);
     if (continued) return continued;
-    if (call.kind !== "wait" && this.#turns.hasPosition(call)) return undefined;
+    if (call.kind !== "wait" && unclaimed.length > 0 && this.#turns.hasPositionInBranch(call)) return undefined;
     // A call in a `finally` block moves to a later turn once the question is answered.
     const moved =
       unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#hasPassed(late)) ??
@@ -384,11 +394,13 @@ export class LateCalls {
       call.args.length > 0
         ? equal.placeInLoop || hasShifted
         : (equal.placeInLoop ?? this.#turns.branches.loops.placeInLoop) === "first";
-    if (!mayMove || this.#turns.hasPosition(call)) return undefined;
     const { turn } = this.#attempt.timing;
+    const mayBeWorker = call.args.length > 0 && turn === this.#answerTurn && equal.origin?.members;
+    if (!(mayMove || mayBeWorker) || this.#turns.hasAnyPosition(call)) return undefined;
     const position = this.#attempt.positions[call.kind];
     return pooled.decideAfter(equal.turn, () => {
-      if (this.#claimed.has(equal)) return this.add(call, undefined, position, turn);
+      if (this.#claimed.has(equal) || !(mayMove || this.#hasPassed(equal)))
+        return this.add(call, undefined, position, turn);
       pooled.hasMovedItem = true;
       return this.#claim(equal);
     });
@@ -444,6 +456,7 @@ export class LateCalls {
     const next = candidates.find((late) => late.isQueued && !this.#claimed.has(late));
     if (!next || this.#attempt.timing.hasPlainIo || candidates.some((late) => late.isUnwinding)) return undefined;
     if (this.#origins.compare(call, next.origin).site !== "same" || this.#mayBeOtherJob(call, next)) return undefined;
+    if (this.#turns.hasAnyPosition(call)) return undefined;
     this.#problems.failOrWarn("replay-call-changed", call);
     return this.#claim(next);
   }
@@ -575,6 +588,10 @@ export class LateCalls {
   #followsSkippedCatch(call: Call, late: LateCall): boolean {
     const mayFollow = late.isUnwinding || late.followsSeveralQuestions || this.#followsRetriedFailure(late);
     if (!mayFollow || this.#origins.compare(call, late.origin).site !== "same") return false;
+    return this.#followsSkippedCall(late);
+  }
+
+  #followsSkippedCall(late: LateCall): boolean {
     const byTurn = new Map([...this.#earlier.values()].flat().map((each) => [`${each.kind}:${each.slot}`, each]));
     const preceding = ({ turn = "" }: LateCall) => byTurn.get(turn);
     for (let before = preceding(late); before && !this.#claimed.has(before); before = preceding(before))

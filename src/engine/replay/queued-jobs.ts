@@ -47,7 +47,8 @@ export class QueuedJobs {
     if (this.#origins.isFromSameBranch(call, late.origin)) return;
     const isOtherJob = followsQuestion && this.isOtherJob(call, late);
     if ((isOtherJob && mayBeShared) || overdue.some((each) => this.#isSameStatement(call, each))) this.#refuse(call);
-    if (isOtherJob || (!isInTurn && !this.#origins.isSequential(call))) this.#doubtful.set(late.content, late);
+    const mayBeQueued = !isInTurn || (followsQuestion && late.origin?.isResumed);
+    if (isOtherJob || (mayBeQueued && !this.#origins.isSequential(call))) this.#doubtful.set(late.content, late);
   }
 
   /** Call this for a call that repeats none. It may be the job whose result an earlier call has got. */

@@ -7,7 +7,7 @@
  * also come from a queue that several branches share, so the retried branch has to take its next item at the same point as before.
  */
 
-import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
 import { areOtherBranches, branchOf, readFrames } from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { traceAwaiters } from "../call-site.ts";
@@ -54,6 +54,8 @@ export interface Step {
   };
   /** For a failed call, the members of `Promise.all` that awaited it. See `branchOf`. */
   awaitedBy?: string;
+  /** The failed call of the same job, if this one may be in its `catch` or `finally` block. */
+  handles?: Step;
 }
 
 const jobPrefix = "job-";
@@ -115,16 +117,7 @@ export class BranchLoops {
 
   /** The turn of the latest failure that has led to the current result. */
   get failedTurn(): string | undefined {
-    return this.#lastFailure?.result?.turn;
-  }
-
-  /** Whether a call that a failure has led to comes from another member of `Promise.all` than the failed call. */
-  isOutsideFailedBranch(members: string): boolean {
-    return areOtherBranches(members, this.#lastFailure?.awaitedBy);
-  }
-
-  get #lastFailure(): Step | undefined {
-    return findStep(this.current, ({ result }) => result!.failure !== undefined);
+    return findStep(this.current, ({ result }) => result!.failure !== undefined)?.result?.turn;
   }
 
   /** Whether the calls after the failures that caused the function's error are more than its `catch` and `finally` blocks. */
@@ -263,12 +256,23 @@ export class BranchLoops {
     this.current = step;
   }
 
-  /** Treats a limiter's next job as an iteration, even if it starts with another statement than the failed job. */
-  onNextJob(step: Step, turn: string | undefined): void {
-    const failed = findStep(step.previous, ({ result, caught }) => result!.failure !== undefined || caught.length > 0);
-    if (step.caught.length > 0 || !failed?.result?.failure || turn === undefined) return;
+  /**
+   * Finds out whether a call starts the job that was waiting for a failed one. That counts as an iteration, whatever its statement.
+   *
+   * @param turn The call's own, if it has been identified.
+   */
+  detectNextJob(step: Step, turn: string | undefined, { branch, members }: CodePath): boolean {
+    const failed = step.previous?.result?.failure ? step.previous : step.previous?.handles;
+    if (!failed) return false;
+    const { awaitedBy = "" } = failed;
+    const followsJoin = awaitedBy !== members && awaitedBy.endsWith(members);
+    const isNextJob = branch === "unknown" || (!followsJoin && areOtherBranches(members, awaitedBy));
+    if (step.caught.length > 0) return isNextJob;
+    if (!isNextJob && !followsJoin) step.handles = failed;
+    if (!isNextJob || turn === undefined) return isNextJob;
     step.caught = [failed];
     step.iteration = { after: jobPrefix + turn, turn };
+    return true;
   }
 
   /** Stores that a branch has continued after its failures, or that a limiter has started its next job. */

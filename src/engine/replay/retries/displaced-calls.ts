@@ -12,7 +12,7 @@ import { hashArguments } from "../../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { CallRecorder } from "./call-recorder.ts";
-import { type EarlierCall, EarlierCalls, isQueued } from "./earlier-calls.ts";
+import { type EarlierCall, EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
 import type { FailedBranches } from "./failed-branches.ts";
 import { MovedCalls, type TasksBeforeFailure } from "./moved-calls.ts";
 import { RetryComparison } from "./retry-comparison.ts";
@@ -83,9 +83,25 @@ export class DisplacedCalls {
     return this.#earlier.unclaimed.some(isOwn);
   }
 
+  /** Likewise, for a call of any branch or code. */
+  isStored({ name, args }: Call): boolean {
+    return this.#earlier.withArguments(name, hashArguments(args)).some((each) => this.#earlier.isUnclaimed(each));
+  }
+
+  /** Returns the call that a `catch` or `finally` block has made for the current failure before. */
+  #findHandler(call: Call, args: string): EarlierCall | undefined {
+    if (!this.#branches.isHandlingFailure || this.#branches.loops.newIteration) return undefined;
+    const own = this.#earlier.inTurn.find((each) => each.isHandler && this.#earlier.isUnclaimed(each));
+    return own && mayHandleFailure(own) && !this.#moved.hasQueue && this.comparison.isEqual(call, args, own)
+      ? own
+      : undefined;
+  }
+
   #find(call: Call, args: string): number | undefined {
     let next = this.#earlier.next;
     if (next && this.#earlier.isInTurn(next) && this.comparison.isEqual(call, args, next)) return undefined;
+    const handler = this.#findHandler(call, args);
+    if (handler) return this.#earlier.claim(handler);
     // Several branches may make equal calls. Only a limiter's keep their order, whichever result they follow.
     const showsBranch =
       (call.code?.showsBranch || this.#branches.loops.hasContinuations) &&
