@@ -20,7 +20,7 @@ import type { ChildHandle } from "../graph/nodes/child-runs.ts";
 import { asyncContext } from "../graph/nodes/node-context.ts";
 import { nearestUsageTracker } from "../graph/nodes/usage-tracker-lookup.ts";
 import { rejected, replayOf } from "../replay/attempt-replay.ts";
-import { pauseTurn } from "../replay/late-call.ts";
+import { pauseTurn } from "../replay/late/late-call.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import { type ChildCall, checkHandle, parseChildCall, type UsageOptions } from "./child-call-arguments.ts";

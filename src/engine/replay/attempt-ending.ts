@@ -11,7 +11,7 @@ import type { Outcome } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { BlockedCalls } from "./blocked-calls.ts";
-import { pauseTurn } from "./late-call.ts";
+import { pauseTurn } from "./late/late-call.ts";
 import { Pauses } from "./pauses.ts";
 import { RaceTrial } from "./race-trial.ts";
 import type { ChildResults, ResultSequencer } from "./result-sequencer.ts";

@@ -12,7 +12,7 @@ import { type CallSignature, callIdPattern, hashArguments } from "../durable-cal
 import { interruptId } from "../interrupts/resume-values.ts";
 import type { CallKind } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { LateCall } from "./late-call.ts";
+import type { LateCall } from "./late/late-call.ts";
 import type { Call } from "./replay-problems.ts";
 import { StoredList } from "./stored-list.ts";
 

@@ -15,7 +15,7 @@ import { BorrowedPositions } from "./borrowed-positions.ts";
 import { TaskCaches } from "./caches/task-caches.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
-import { LateCalls } from "./late-calls.ts";
+import { LateCalls } from "./late/late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { DisplacedCalls } from "./retries/displaced-calls.ts";
 import { type FailedBranches, isOnlyBranch } from "./retries/failed-branches.ts";

@@ -8,7 +8,7 @@
  */
 import type { CallOrigins } from "./call-origins.ts";
 import type { LateCall } from "./late-call.ts";
-import type { Call, ReplayProblems } from "./replay-problems.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
 
 /** An earlier call with the name and arguments of the current one. */
 export interface Repeat {

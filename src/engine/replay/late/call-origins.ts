@@ -7,11 +7,11 @@
  *
  * Only the code shows the difference, so a late call is stored with its site and a hash of its function.
  */
-import { hash } from "../../util/string-hash.ts";
-import { areOtherBranches } from "../durable-calls/stack-trace.ts";
-import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import { CallSite, compareSites, type Frame, haveOtherCallers } from "./call-site.ts";
-import type { Call } from "./replay-problems.ts";
+import { hash } from "../../../util/string-hash.ts";
+import { areOtherBranches } from "../../durable-calls/stack-trace.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import { CallSite, compareSites, type Frame, haveOtherCallers } from "../call-site.ts";
+import type { Call } from "../replay-problems.ts";
 
 export interface CallOrigin {
   /** A hash of the node's source and of the site of the attempt's first call. Sites are comparable only while it is unchanged. */

@@ -9,19 +9,19 @@
  * those. All other calls precede the first unanswered question, so every later execution repeats them in the same order.
  */
 
-import { hash } from "../../util/string-hash.ts";
-import { hashArguments } from "../durable-calls/call-signature.ts";
-import { plainIoTurn } from "../durable-calls/call-timing.ts";
-import type { Interrupt } from "../graph/nodes/node-context.ts";
-import type { CallKind, Slot } from "../tasks/call-types.ts";
-import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { hash } from "../../../util/string-hash.ts";
+import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { plainIoTurn } from "../../durable-calls/call-timing.ts";
+import type { Interrupt } from "../../graph/nodes/node-context.ts";
+import type { CallKind, Slot } from "../../tasks/call-types.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { CallOrigins } from "./call-origins.ts";
 import { type LateCall, pauseTurn } from "./late-call.ts";
 import { PooledCalls } from "./pooled-calls.ts";
 import { QueuedJobs } from "./queued-jobs.ts";
-import type { Call, CallName, ReplayProblems } from "./replay-problems.ts";
-import type { FailedBranches } from "./retries/failed-branches.ts";
-import { StoredList } from "./stored-list.ts";
+import type { Call, CallName, ReplayProblems } from "../replay-problems.ts";
+import type { FailedBranches } from "../retries/failed-branches.ts";
+import { StoredList } from "../stored-list.ts";
 
 /** A call that can be identified only when all calls of its turn are known. */
 interface UndecidedCall {

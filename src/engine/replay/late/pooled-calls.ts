@@ -8,7 +8,7 @@
  * Without arguments, B's call for its next item would look like that repeat, so A's call is refused.
  */
 import type { CallOrigin, CallOrigins } from "./call-origins.ts";
-import type { Call } from "./replay-problems.ts";
+import type { Call } from "../replay-problems.ts";
 
 export class PooledCalls {
   /** Whether a call has taken the place of another branch's. */

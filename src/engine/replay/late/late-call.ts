@@ -1,8 +1,8 @@
 /** What is stored with a call that follows an unanswered question (`late-calls.ts`). */
-import type { Slot } from "../tasks/call-types.ts";
+import type { Slot } from "../../tasks/call-types.ts";
 import type { CallOrigin } from "./call-origins.ts";
-import type { CallName } from "./replay-problems.ts";
-import type { Iteration } from "./retries/branch-loops.ts";
+import type { CallName } from "../replay-problems.ts";
+import type { Iteration } from "../retries/branch-loops.ts";
 
 /** The turn in which paused calls throw their interrupts. */
 export const pauseTurn = "pause";
