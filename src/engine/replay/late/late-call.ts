@@ -1,8 +1,11 @@
 /** What is stored with a call that follows an unanswered question (`late-calls.ts`). */
-import type { Slot } from "../../tasks/call-types.ts";
-import type { CallOrigin } from "./call-origins.ts";
-import type { CallName } from "../replay-problems.ts";
+import { hash } from "../../../util/string-hash.ts";
+import { hashArguments } from "../../durable-calls/call-signature.ts";
+import type { CallKind, Slot } from "../../tasks/call-types.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import type { Call, CallName } from "../replay-problems.ts";
 import type { Iteration } from "../retries/branch-loops.ts";
+import type { CallOrigin } from "./call-origins.ts";
 
 /** The turn in which paused calls throw their interrupts. */
 export const pauseTurn = "pause";
@@ -39,4 +42,17 @@ export interface LateCall extends CallName {
   readonly retriedCount?: number;
   /** Set if a new sleep has replaced this one. */
   readonly isReplaced?: true;
+}
+
+/** The formula is that of `CallSignature.key`, so that the calls of release 0.3 can be recognized too. */
+export function contentOf({ taskId }: TaskAttempt, { name, args }: Call): string {
+  return hash(`${taskId}/${name}/${hashArguments(args)}`);
+}
+
+export function nameKey({ kind, name }: CallName): string {
+  return `${kind}/${name}`;
+}
+
+export function slotKey(kind: CallKind, slot: Slot): string {
+  return `${kind}${slot}`;
 }

@@ -7,45 +7,73 @@
  * A's call waits for the turn in which B made the equal one, and takes its place unless B repeats it, as an independent loop does.
  * Without arguments, B's call for its next item would look like that repeat, so A's call is refused.
  */
-import type { CallOrigin, CallOrigins } from "./call-origins.ts";
-import type { Call } from "../replay-problems.ts";
+import type { Slot } from "../../tasks/call-types.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+import { type LateCall, pauseTurn } from "./late-call.ts";
+import type { LateContext, LateHistory, Turns } from "./late-history.ts";
 
 export class PooledCalls {
-  /** Whether a call has taken the place of another branch's. */
-  hasMovedItem = false;
-  /** The contents of several calls of this execution, which identify no item. */
-  readonly repeated: Set<string> = new Set();
-  readonly #origins: CallOrigins;
-  readonly #atTurnEnd: (step: () => void) => void;
-  /** This execution's latest call with each content. */
-  readonly #calls: Map<string, Call> = new Map();
   readonly #waiting: Set<{ readonly turn: string | undefined; decide(): void }> = new Set();
+  readonly #attempt: TaskAttempt;
+  readonly #problems: ReplayProblems;
+  readonly #turns: Turns;
+  readonly #history: LateHistory;
+  readonly #add: LateContext["add"];
 
-  constructor(origins: CallOrigins, atTurnEnd: (step: () => void) => void) {
-    this.#origins = origins;
-    this.#atTurnEnd = atTurnEnd;
+  constructor({ attempt, problems, turns, history, add }: LateContext) {
+    this.#attempt = attempt;
+    this.#problems = problems;
+    this.#turns = turns;
+    this.#history = history;
+    this.#add = add;
   }
 
-  /** Call this for each task and subgraph that shares its name with an earlier late call. */
-  onCall(call: Call, content: string): void {
-    if (this.#calls.has(content)) this.repeated.add(content);
-    this.#calls.set(content, call);
-  }
-
-  /** Whether this execution has made an equal call from the same statement. */
-  hasEqualCall({ content, origin }: { readonly content: string; readonly origin?: CallOrigin }): boolean {
-    const call = this.#calls.get(content);
-    return call !== undefined && this.#origins.compare(call, origin).site !== "other";
-  }
-
-  decideAfter<T>(turn: string | undefined, decide: () => T): Promise<T> {
-    return new Promise((resolve) => this.#waiting.add({ turn, decide: () => resolve(decide()) }));
+  /** Identifies a call that another branch has made in a later turn, once that turn has ended. */
+  find(call: Call, content: string, candidates: readonly LateCall[]): Promise<Slot> | undefined {
+    const history = this.#history;
+    const [equal, other] = candidates.filter((late) => late.content === content && !history.claimed.has(late));
+    if (!equal || other || history.repeated.has(content) || !history.hasEqualCall(equal)) return undefined;
+    const { turn } = this.#attempt.timing;
+    const isItem = this.#isItemOfQueue(call, equal);
+    const mayBeWorker = call.args.length > 0 && turn === history.answerTurn && equal.origin?.members;
+    if (!(isItem || mayBeWorker) || this.#turns.hasAnyPosition(call)) return undefined;
+    const position = this.#attempt.positions[call.kind];
+    const decide = () => {
+      if (history.claimed.has(equal) || !(isItem || history.hasPassed(equal))) return this.#add(call, position, turn);
+      history.hasMovedCall = true;
+      return history.claim(equal);
+    };
+    return new Promise((resolve) => this.#waiting.add({ turn: equal.turn, decide: () => resolve(decide()) }));
   }
 
   /** Decides the calls that wait for this turn, or without a turn the first one. Returns whether there was any. */
   release(turn?: string): boolean {
     const due = [...this.#waiting].filter((each, index) => (turn === undefined ? index === 0 : each.turn === turn));
-    for (const each of due) if (this.#waiting.delete(each)) this.#atTurnEnd(each.decide);
+    for (const each of due) if (this.#waiting.delete(each)) this.#turns.atTurnEnd(each.decide);
     return due.length > 0;
+  }
+
+  /** Throws if an answered branch may be taking an item that another worker has finished. */
+  checkNextItem(call: Call, unclaimed: readonly LateCall[]): void {
+    const { loops } = this.#turns.branches;
+    const others = unclaimed.filter((late) => this.#history.hasEqualCall(late));
+    if (others.some((late) => (late.placeInLoop ?? loops.placeInLoop) === "first") && !this.#turns.hasPosition(call))
+      this.#problems.fail("replay-ambiguous-call", call);
+  }
+
+  /** Call this when the function has returned. Throws if a loop has made fewer equal calls than before. */
+  checkReturn(): void {
+    for (const late of [...this.#history.earlier.values()].flat()) {
+      const isMissing = late.placeInLoop && !this.#history.claimed.has(late) && this.#history.hasPassed(late);
+      const mayBeLeftOut = late.turn === pauseTurn || this.#history.followsRetriedFailure(late);
+      if (isMissing && !mayBeLeftOut && this.#history.hasEqualCall(late))
+        this.#problems.fail("replay-ambiguous-call", late);
+    }
+  }
+
+  #isItemOfQueue(call: Call, late: LateCall): boolean {
+    if (call.args.length === 0) return (late.placeInLoop ?? this.#turns.branches.loops.placeInLoop) === "first";
+    return late.placeInLoop !== undefined || this.#history.hasMovedCall || this.#history.precedesRetry(late);
   }
 }

@@ -6,33 +6,22 @@
  *
  * A turn therefore identifies one of several equal calls only while each of them keeps its own.
  */
-import type { CallOrigins } from "./call-origins.ts";
-import type { LateCall } from "./late-call.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
-
-/** An earlier call with the name and arguments of the current one. */
-export interface Repeat {
-  readonly late: LateCall;
-  readonly isInTurn: boolean;
-  /** Whether a question may have freed a slot in its turn. */
-  readonly followsQuestion: boolean;
-  /** Whether several jobs are likely to make such a call. */
-  readonly mayBeShared: boolean;
-  /** The equal calls that preceded it and have missed their turns. */
-  readonly overdue: readonly LateCall[];
-}
+import type { CallOrigins } from "./call-origins.ts";
+import { type LateCall, pauseTurn } from "./late-call.ts";
+import type { LateContext, LateHistory } from "./late-history.ts";
 
 export class QueuedJobs {
-  /** Whether a call has been repeated in another turn. */
-  hasMovedCall = false;
-  readonly #origins: CallOrigins;
-  readonly #problems: ReplayProblems;
   /** By content, an earlier call whose result another job may have got. */
   readonly #doubtful: Map<string, LateCall> = new Map();
+  readonly #problems: ReplayProblems;
+  readonly #origins: CallOrigins;
+  readonly #history: LateHistory;
 
-  constructor(origins: CallOrigins, problems: ReplayProblems) {
-    this.#origins = origins;
+  constructor({ problems, origins, history }: LateContext) {
     this.#problems = problems;
+    this.#origins = origins;
+    this.#history = history;
   }
 
   /** Whether a call seems to come from another job than the earlier one, whose turn it has taken over. */
@@ -42,11 +31,16 @@ export class QueuedJobs {
   }
 
   /** Call this before a call gets the result of an equal one. */
-  checkRepeat(call: Call, { late, isInTurn, followsQuestion, mayBeShared, overdue }: Repeat): void {
-    this.hasMovedCall ||= !isInTurn;
+  checkRepeat(call: Call, late: LateCall, candidates: readonly LateCall[]): void {
+    const isInTurn = this.#history.isInTurn(late);
+    this.#history.hasMovedCall ||= !isInTurn;
     if (this.#origins.isFromSameBranch(call, late.origin)) return;
+    const equal = candidates.filter(({ content }) => content === late.content);
+    const preceding = equal.slice(0, equal.indexOf(late));
+    if (preceding.some((each) => this.#isOverdue(each, late) && this.#isSameStatement(call, each))) this.#refuse(call);
+    const followsQuestion = late.turn === pauseTurn || (isInTurn && late.turn === this.#history.answerTurn);
     const isOtherJob = followsQuestion && this.isOtherJob(call, late);
-    if ((isOtherJob && mayBeShared) || overdue.some((each) => this.#isSameStatement(call, each))) this.#refuse(call);
+    if (isOtherJob && (equal.length > 1 || this.#mayBeShared(call, late))) this.#refuse(call);
     const mayBeQueued = !isInTurn || (followsQuestion && late.origin?.isResumed);
     if (isOtherJob || (mayBeQueued && !this.#origins.isSequential(call))) this.#doubtful.set(late.content, late);
   }
@@ -55,6 +49,20 @@ export class QueuedJobs {
   checkNew(call: Call, content: string): void {
     const late = this.#doubtful.get(content);
     if (late && this.#isSameStatement(call, late)) this.#refuse(call);
+  }
+
+  /** Whether to assume that another job makes the same call, instead of waiting for `checkNew` to show it. */
+  #mayBeShared(call: Call, late: LateCall): boolean {
+    if (this.#history.repeated.has(late.content)) return true;
+    // The call of a `catch` or `finally` block can rightly come from another depth.
+    if (late.isUnwinding || this.#history.followsRetriedFailure(late)) return false;
+    return call.args.length === 0 || this.#problems.isStrict || !this.#history.hasResult(late);
+  }
+
+  /** Whether a call should have been repeated before `next`. All pauses share one turn, which shows nothing about that. */
+  #isOverdue(late: LateCall, next: LateCall): boolean {
+    if (this.#history.claimed.has(late) || this.#history.isInTurn(late)) return false;
+    return this.#history.hasPassed(late) || (next.turn === pauseTurn && late.placeInLoop === "first");
   }
 
   #isSameStatement(call: Call, { origin }: LateCall): boolean {

@@ -1,0 +1,145 @@
+/** Chooses among the earlier late calls that have the name and arguments of a call. */
+import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { plainIoTurn } from "../../durable-calls/call-timing.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+import type { CallOrigins } from "./call-origins.ts";
+import { contentOf, type LateCall, pauseTurn } from "./late-call.ts";
+import type { LateContext, LateHistory, Turns } from "./late-history.ts";
+import type { PooledCalls } from "./pooled-calls.ts";
+
+export class EqualCalls {
+  /** The earlier calls that a `finally` block has repeated from the same site, each with the turn in which it did. */
+  readonly #repeatTurns: Map<LateCall, string> = new Map();
+  readonly #attempt: TaskAttempt;
+  readonly #problems: ReplayProblems;
+  readonly #turns: Turns;
+  readonly #origins: CallOrigins;
+  readonly #history: LateHistory;
+  readonly #pooled: PooledCalls;
+
+  constructor({ attempt, problems, turns, origins, history }: LateContext, pooled: PooledCalls) {
+    this.#attempt = attempt;
+    this.#problems = problems;
+    this.#turns = turns;
+    this.#origins = origins;
+    this.#history = history;
+    this.#pooled = pooled;
+  }
+
+  /** Throws if this execution has more equal calls than the earlier ones had, so that any of them could be the new one. */
+  find(call: Call, content: string): LateCall | undefined {
+    const equal = this.#history
+      .candidatesFor(call)
+      .filter((late) => late.content === content && !this.#isOtherCall(call, late));
+    const unclaimed = equal.filter((late) => !this.#history.claimed.has(late));
+    const inTurn = unclaimed.find((late) => this.#history.isInTurn(late));
+    if (inTurn) return inTurn;
+    const { turn, hasPlainIo } = this.#attempt.timing;
+    const isSurplus = (late: LateCall) => {
+      // A loop may pass through the same `finally` block again in a later turn.
+      const repeatTurn = this.#repeatTurns.get(late);
+      if (repeatTurn === undefined && this.#history.inferred.has(late)) return true;
+      return (repeatTurn ?? late.turn) === turn && turn !== plainIoTurn;
+    };
+    if (equal.some((late) => this.#history.claimed.has(late) && isSurplus(late)))
+      this.#problems.fail("replay-ambiguous-call", call);
+    const continued = !this.#history.isDescribed(call) && this.#findAfterRetry(call, unclaimed);
+    if (continued) return continued;
+    if (call.kind !== "wait" && unclaimed.length > 0 && this.#turns.hasPositionInBranch(call)) return undefined;
+    // A call in a `finally` block moves to a later turn once the question is answered.
+    const moved =
+      unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#history.hasPassed(late)) ??
+      unclaimed.find((late) => this.#followsSkippedCatch(call, late)) ??
+      unclaimed.find(
+        (late) =>
+          (this.#history.precedesRetry(late) || this.#history.followsRetriedFailure(late)) &&
+          this.#history.mayHaveMoved(call),
+      );
+    if (moved && call.args.length === 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
+    if (moved && call.args.length === 0 && this.#history.followsRetriedFailure(moved)) {
+      if (this.#attempt.failures.currentOccurrence) return undefined;
+      this.#problems.failOrWarn("replay-after-failure", call);
+    }
+    if (!moved && !hasPlainIo && this.#history.isAnonymous(call, content)) this.#pooled.checkNextItem(call, unclaimed);
+    return moved && call.kind !== "wait" && !hasPlainIo ? this.#chooseBranch(call, moved, equal) : moved;
+  }
+
+  /** A `finally` block repeats its call after the answer. A `catch` block does not, so an equal call may only share its name. */
+  checkRepeat(call: Call, late: LateCall, isPastQuestion: boolean): void {
+    const { site, hasOtherSource, hasOtherCallers } = this.#origins.compare(call, late.origin);
+    if (late.isUnwinding && hasOtherCallers) this.#problems.fail("replay-ambiguous-call", call);
+    if ((late.isUnwinding || late.turn === pauseTurn) && site === "same")
+      this.#repeatTurns.set(late, this.#attempt.timing.turn);
+    const mayBeFromCatch = late.isUnwinding && call.args.length === 0;
+    if (mayBeFromCatch && hasOtherSource && site !== "same") this.#problems.fail("replay-ambiguous-call", call);
+    // Sites also look the same if both traces end inside a helper function.
+    const isInDoubt = site === "unknown" || (mayBeFromCatch && this.#history.isInTurn(late) && !isPastQuestion);
+    if ((late.isUnwinding && isInDoubt) || hasOtherSource || site === "other")
+      this.#problems.warn("replay-ambiguous-call", call);
+  }
+
+  /** A question after a task that runs again in every execution would be new each time, and never get its answer. */
+  checkLostQuestion(call: Call, candidates: readonly LateCall[]): void {
+    const content = contentOf(this.#attempt, call);
+    const isLost = (late: LateCall) => !this.#history.claimed.has(late) && this.#history.followsSkippedCall(late);
+    if (candidates.filter((late) => late.content === content && isLost(late)).length > 1)
+      this.#problems.fail("replay-ambiguous-call", call);
+  }
+
+  /** Finds a closure that a retried branch had reached after its failure, by itself or as the last member of `Promise.all`. */
+  #findAfterRetry(call: Call, unclaimed: readonly LateCall[]): LateCall | undefined {
+    const { loops, isHandlingFailure } = this.#turns.branches;
+    const candidates = unclaimed.filter(
+      (late) =>
+        (this.#history.followsRetriedFailure(late) ||
+          (this.#history.precedesRetry(late) && this.#history.hasPassed(late))) &&
+        this.#origins.compare(call, late.origin).site === "same" &&
+        !this.#origins.isFromOtherBranch(call, late.origin),
+    );
+    if (candidates.length === 0 || this.#turns.hasPositionInBranch(call)) return undefined;
+    const own = candidates.find(
+      (late) => this.#history.followsRetriedFailure(late) && loops.relationTo(late.failedTurn) === "follows",
+    );
+    if (own || isHandlingFailure) return own;
+    const joined = candidates.find(({ turn, failedTurn }) => !loops.isPending(turn) && !loops.isPending(failedTurn));
+    if (joined) this.#problems.failOrWarn("replay-after-failure", call);
+    return joined;
+  }
+
+  /** The `finally` blocks of several branches run in the order of the answers, so only their sites tell equal calls apart. */
+  #chooseBranch(call: Call, moved: LateCall, equal: readonly LateCall[]): LateCall {
+    const rivals = equal.filter((late) => late.turn === moved.turn);
+    if (rivals.length === 1 || !rivals.some((late) => late.followsSeveralQuestions)) return moved;
+    const [own, other] = rivals.filter((late) => this.#origins.compare(call, late.origin).site === "same");
+    if (own && !other && !this.#history.claimed.has(own)) return own;
+    const { options, taskId } = this.#attempt;
+    const outcomes = rivals.map(({ slot }) => {
+      const stored = options.calls.stored(`${taskId}/${slot}`);
+      return stored ? hashArguments([stored.result]) : slot;
+    });
+    if (new Set(outcomes).size === 1 || !rivals.some((late) => late.isUnwinding)) return moved;
+    // A limiter starts its calls in one order, whichever answer comes first.
+    if (moved.isQueued) this.#problems.failOrWarn("replay-ambiguous-call", call);
+    else this.#problems.fail("replay-ambiguous-call", call);
+    return moved;
+  }
+
+  /** Whether the code shows that a call is not the earlier one, although its name and arguments are equal. */
+  #isOtherCall(call: Call, late: LateCall): boolean {
+    const { site, hasOtherSource } = this.#origins.compare(call, late.origin);
+    const mayBeFromCatch = this.#history.followsRetriedFailure(late) && !this.#history.isDescribed(call);
+    const isAhead =
+      late.iteration && !this.#history.isInTurn(late) && !this.#turns.branches.loops.hasReached(late.iteration);
+    if (mayBeFromCatch && isAhead) return true;
+    // Branches may reach one memoized or queued call from different places, so a sibling's call must also differ in its function.
+    return site === "other" && (hasOtherSource || late.isUnwinding === true || mayBeFromCatch);
+  }
+
+  /** A `finally` block follows the calls of its `catch` block, which an answered question no longer enters. */
+  #followsSkippedCatch(call: Call, late: LateCall): boolean {
+    const mayFollow = late.isUnwinding || late.followsSeveralQuestions || this.#history.followsRetriedFailure(late);
+    if (!mayFollow || this.#origins.compare(call, late.origin).site !== "same") return false;
+    return this.#history.followsSkippedCall(late);
+  }
+}

@@ -1,0 +1,148 @@
+/** The late calls of earlier executions, and how far this one has repeated them. */
+import type { Slot } from "../../tasks/call-types.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+import type { FailedBranches } from "../retries/failed-branches.ts";
+import type { CallOrigins } from "./call-origins.ts";
+import { contentOf, type LateCall, nameKey, pauseTurn, slotKey } from "./late-call.ts";
+
+export interface Turns {
+  atTurnEnd(step: () => void): void;
+  readonly branches: FailedBranches;
+  /** See `DisplacedCalls.isStoredInTurn`. */
+  hasPosition(call: Call): boolean;
+  hasPositionInBranch(call: Call): boolean;
+  hasAnyPosition(call: Call): boolean;
+}
+
+/** What the rules for late calls share. */
+export interface LateContext {
+  readonly attempt: TaskAttempt;
+  readonly problems: ReplayProblems;
+  readonly turns: Turns;
+  readonly origins: CallOrigins;
+  readonly history: LateHistory;
+  /** Adds a new late call whose identification was postponed. */
+  add(call: Call, positionsTaken: number, turn?: string): Slot;
+  store(late: LateCall): void;
+}
+
+export class LateHistory {
+  /** The late calls of earlier executions, by name. */
+  readonly earlier: Map<string, LateCall[]> = new Map();
+  readonly claimed: Set<LateCall> = new Set();
+  /** The earlier calls that were claimed by a call with other arguments or in another turn. */
+  readonly inferred: Set<LateCall> = new Set();
+  readonly passedTurns: Set<string> = new Set(["", pauseTurn]);
+  /** The late calls of this execution. */
+  readonly made: Map<string, LateCall> = new Map();
+  callsInTurn = 0;
+  /** The turn of the latest answer. */
+  answerTurn: string | undefined;
+  /** The contents of several calls of this execution, which identify no item. */
+  readonly repeated: Set<string> = new Set();
+  /** Whether a task or subgraph has been repeated in another turn. */
+  hasMovedCall = false;
+  /** This execution's latest call with each content. */
+  readonly #calls: Map<string, Call> = new Map();
+  readonly #attempt: TaskAttempt;
+  readonly #turns: Turns;
+  readonly #origins: CallOrigins;
+
+  constructor(attempt: TaskAttempt, turns: Turns, origins: CallOrigins) {
+    this.#attempt = attempt;
+    this.#turns = turns;
+    this.#origins = origins;
+  }
+
+  /** Call this for each task and subgraph that shares its name with an earlier late call. */
+  onCall(call: Call, content: string): void {
+    if (this.#calls.has(content)) this.repeated.add(content);
+    this.#calls.set(content, call);
+  }
+
+  /** Whether this execution has made an equal call from the same statement. */
+  hasEqualCall({ content, origin }: LateCall): boolean {
+    const call = this.#calls.get(content);
+    return call !== undefined && this.#origins.compare(call, origin).site !== "other";
+  }
+
+  candidatesFor(call: Call): readonly LateCall[] {
+    const earlier = this.earlier.size > 0 && this.earlier.get(nameKey(call));
+    if (!earlier) return [];
+    // After plain I/O, a call may overtake those that preceded it, and only its arguments identify it.
+    const mayOvertake = this.#attempt.timing.hasPlainIo && call.args.length > 0;
+    const mayHaveMoved = this.mayHaveMoved(call);
+    return earlier.filter((late) => mayOvertake || this.isDue(late) || (mayHaveMoved && this.precedesRetry(late)));
+  }
+
+  leftInTurn(call: Call): LateCall[] {
+    return this.candidatesFor(call).filter((late) => !this.claimed.has(late) && this.isInTurn(late));
+  }
+
+  claim(late: LateCall): Slot {
+    this.claimed.add(late);
+    if (late.isUnwinding || !this.isInTurn(late)) this.inferred.add(late);
+    this.made.set(slotKey(late.kind, late.slot), late);
+    return late.slot;
+  }
+
+  /** Whether the calls that preceded this one have been made. */
+  isDue(late: LateCall): boolean {
+    if (late.position <= this.#attempt.positions[late.kind]) return true;
+    if (!this.precedesRetry(late)) return false;
+    return this.isInTurn(late) ? (late.indexInTurn ?? 0) < this.callsInTurn : this.followsRetriedFailure(late);
+  }
+
+  isInTurn({ turn }: LateCall): boolean {
+    return turn === undefined || turn === this.#attempt.timing.turn;
+  }
+
+  hasPassed({ turn = "" }: LateCall): boolean {
+    return this.passedTurns.has(turn);
+  }
+
+  hasResult({ slot }: LateCall): boolean {
+    return this.#attempt.options.calls.stored(`${this.#attempt.taskId}/${slot}`) !== undefined;
+  }
+
+  precedesRetry(late: LateCall): boolean {
+    return (late.retriedCount ?? 0) < this.#turns.branches.retriedCount;
+  }
+
+  /** Such a call may have come from a `catch` block that this execution leaves out. */
+  followsRetriedFailure({ occurrence }: LateCall): boolean {
+    return occurrence !== undefined && !this.#attempt.failures.hasOccurred(occurrence);
+  }
+
+  followsSkippedCall(late: LateCall): boolean {
+    const byTurn = new Map([...this.earlier.values()].flat().map((each) => [`${each.kind}:${each.slot}`, each]));
+    const preceding = ({ turn = "" }: LateCall) => byTurn.get(turn);
+    for (let before = preceding(late); before && !this.claimed.has(before); before = preceding(before))
+      if (this.hasPassed(before)) return true;
+    return false;
+  }
+
+  /** Whether a retry may have brought the call to another turn, where its arguments can still identify it. */
+  mayHaveMoved(call: Call): boolean {
+    return this.isDescribed(call) && call.kind !== "wait" && !this.#turns.hasPosition(call);
+  }
+
+  /** Whether a call's arguments may identify it. */
+  isDescribed(call: Call): boolean {
+    return call.args.length > 0 && (call.kind === "wait" || !this.isAnonymous(call, contentOf(this.#attempt, call)));
+  }
+
+  /** Whether other calls share a call's name, and its arguments do not tell them apart. */
+  isAnonymous(call: Call, content: string): boolean {
+    const namesakes = this.earlier.get(nameKey(call))!;
+    const hasRivals = namesakes.length > 1 || this.repeated.has(content);
+    return hasRivals && (call.args.length === 0 || namesakes.every((late) => late.content === content));
+  }
+
+  addEarlier(late: LateCall): void {
+    const name = nameKey(late);
+    if (!this.earlier.has(name)) this.earlier.set(name, []);
+    this.earlier.get(name)!.push(late);
+  }
+}
