@@ -52,7 +52,7 @@ interface Ready extends Waiting {
   readonly result: Promise<ChildResult>;
 }
 
-/** These include the engine's own frames. */
+/** This includes the engine's own frames. */
 const siteFrames = 16;
 
 export class ChildWaiter implements AwaitedChildRuns, WaitingTask {

@@ -39,6 +39,8 @@ export interface CodePath {
   branch?: "failed" | "callback" | "unknown";
   /** Set if the function was awaiting the code that made the call, and had done no plain I/O. */
   readonly isAwaited?: true;
+  /** Set if another branch had already failed the function. */
+  readonly isLeftBehind?: true;
   /** A hash of the source of the task's function. */
   readonly source: string;
   /** See `identifyFunction`. */

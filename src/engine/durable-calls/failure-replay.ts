@@ -61,6 +61,11 @@ export class FailureLog {
     return this.#handled < this.#failures.length;
   }
 
+  /** Whether the attempt has failed. */
+  get isClosed(): boolean {
+    return this.#leftToRetry !== undefined;
+  }
+
   hasOccurred(occurrence: string): boolean {
     return this.#occurrences?.has(occurrence) === true;
   }

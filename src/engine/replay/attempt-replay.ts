@@ -32,6 +32,7 @@ import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 import type { Step } from "./retries/branch-loops.ts";
 import { CallCode } from "./retries/calls-after-failures.ts";
+import { isOnlyBranch } from "./retries/failed-branches.ts";
 import { RestartedCalls } from "./retries/restarted-calls.ts";
 import { RestartedKeyCheck } from "./retries/restarted-key-check.ts";
 import { describeTaskAfterFailure, warnIfShifted } from "./retries/tasks-after-failures.ts";
@@ -103,7 +104,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** The turns that the results of calls with `CallCode.isOnStoredPath` have started. */
   readonly #turnsOnStoredPath: Set<string> = new Set();
   readonly #inheritedContext: unknown = currentAttempt();
-  #waitCount = 0;
   /** The ID of the first task that has read this attempt's idempotency key. */
   #keyReader: string | undefined;
 
@@ -199,7 +199,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
     this.#pauseHandlers.onCall(call);
-    this.sequencer.loops.onTask(call);
+    if (call.kind === "task" && call.id === undefined) this.sequencer.onTask(call);
     this.#checkContext(call);
     this.#unstored?.onCall(call, this.sequencer.hadRivals || this.#identifier.late.isPastQuestion);
     if (call.code?.path?.branch && (call.id === undefined || pending.step.caught.length > 0))
@@ -360,7 +360,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.sequencer.atTurnEnd(() =>
       traceAwaiters(pending.result.traceableResolve, attempt.functionEnd, (awaiters) => {
         path.branch = awaiters.findBranchOf(trace);
-        if (!pending.call.code!.isOutsideBranches) this.#onCallInBranch(pending, path);
+        if (!isOnlyBranch(pending.call, this.sequencer)) this.#onCallInBranch(pending, path);
         resolve();
       }),
     );
@@ -370,7 +370,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #onCallInBranch<T>({ step, key }: PendingCall<T>, path: CodePath): void {
     const { sequencer } = this;
     if (sequencer.isOver) return;
-    if (sequencer.loops.detectNextJob(step, key, path) && sequencer.onWaitingBranch()) this.#identifier.storeCalls();
+    if (sequencer.loops.markNextJob(step, key, path) && sequencer.onWaitingBranch()) this.#identifier.storeCalls();
     sequencer.loops.storeContinuation(step, path.branch !== "unknown");
   }
 
@@ -582,7 +582,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** The keys of calls with a position are those that release 0.3 stored. */
   #resultKey({ kind }: Call, { owner, slot }: Identity): string {
     if (typeof slot === "string" || owner !== this.#attempt) return `${kind}:${slot}`;
-    return kind + (kind === "wait" ? this.#waitCount++ : slot);
+    return kind + (kind === "wait" ? this.#identifier.numberWait(slot) : slot);
   }
 
   /** Reports the problems that show only when the function returns. */

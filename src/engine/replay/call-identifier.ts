@@ -40,6 +40,7 @@ export class CallIdentifier {
   readonly #matchers: Partial<Record<CallKind, CallMatcher>> = {};
   readonly #tasksBeforeFailure: Map<string, readonly unknown[]> = new Map();
   readonly #displaced: Partial<Record<CallKind, DisplacedCalls>> = {};
+  readonly #waitPositions: number[] = [];
   #subgraphs: SubgraphsAfterFailures | undefined;
   #callsThroughOuterContext = 0;
 
@@ -49,9 +50,7 @@ export class CallIdentifier {
     this.#host = host;
     this.late = new LateCalls(attempt, problems, {
       ...host,
-      hasPosition: (call) => this.#displacedFor(call)?.isStoredInTurn(call) === true,
-      hasAnyPosition: (call) => this.#displacedFor(call)?.isStored(call) === true,
-      hasPositionInBranch: (call) => this.#displacedFor(call)?.isStoredInBranch(call) === true,
+      displacedFor: (call) => this.#displacedFor(call),
     });
     this.caches = new TaskCaches(attempt, problems, host.atTurnEnd);
     this.borrowed = new BorrowedPositions(attempt, this.late.withPositions);
@@ -97,6 +96,17 @@ export class CallIdentifier {
   /** Call this when the function has failed or paused. */
   storeCalls(): void {
     for (const displaced of Object.values(this.#displaced)) displaced.recorder.store(this.#attempt.failures.persisting);
+  }
+
+  /** Numbers a wait among those with positions, which they share with questions. A retry may reach them in another order. */
+  numberWait(position: number): number {
+    const displaced = this.#displaced.wait;
+    const count = this.#waitPositions.push(position) - 1;
+    if (!displaced) return count;
+    const passed = displaced.passedCalls.filter(
+      (each) => each.position < position && !["", "interrupt"].includes(each.name),
+    );
+    return passed.length + this.#waitPositions.filter((each) => each <= position).length - 1;
   }
 
   identifyQuestion(call: Call): Identity {
@@ -150,7 +160,7 @@ export class CallIdentifier {
     const { branches } = this.#host;
     // Plain I/O can reorder branches, which are then left to the matcher.
     const keepsOrder = () =>
-      this.#displaced[kind]?.hasPassedCalls || (branches.isPastFailure && code && isOnlyBranch({ code }, branches));
+      this.#displaced[kind]?.passedCalls.length || (branches.isPastFailure && code && isOnlyBranch({ code }, branches));
     if (sharesState || (this.#attempt.timing.hasPlainIo && !keepsOrder())) return undefined;
     if (branches.isPastFailure)
       this.#displaced[kind] ??= new DisplacedCalls(
@@ -191,6 +201,7 @@ export class CallIdentifier {
   /** A call that was made in another turn than the stored one may come from another branch. */
   #verify(call: Call, { turn, key }: CallSignature, stored: StoredCall): void {
     const { after } = stored;
+    if (key && stored.key && stored.key !== key) this.late.onChangedArguments(call);
     if (!this.#problems.isStrict) {
       const mayBeReordered = this.#attempt.timing.hasPlainIo || stored.turn === plainIoTurn;
       if (!mayBeReordered || stored.name !== call.name) return;

@@ -153,10 +153,13 @@ function compareCallers(a: readonly Frame[], b: readonly Frame[]): "other" | "un
   return index >= 0 && compareSites(suspended, running.slice(index)) === "other" ? "other" : "unknown";
 }
 
+/** Deno does not say where a function starts, so there only its name identifies it. */
 function isSameFunction(a: RuntimeFrame, b: RuntimeFrame): boolean {
   const locate = (frame: RuntimeFrame) =>
-    `${frame.getFileName()}:${frame.getEnclosingLineNumber?.()}:${frame.getEnclosingColumnNumber?.()}`;
-  return Boolean(a.getEnclosingLineNumber?.()) && locate(a) === locate(b);
+    frame.getEnclosingLineNumber?.()
+      ? `${frame.getEnclosingLineNumber()}:${frame.getEnclosingColumnNumber?.()}`
+      : frame.getFunctionName();
+  return Boolean(locate(a)) && locate(a) === locate(b) && a.getFileName() === b.getFileName();
 }
 
 function toFrame(frame: RuntimeFrame): Frame {

@@ -4,9 +4,11 @@
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { ObservedPromise } from "./observed-promise.ts";
+import type { Call } from "./replay-problems.ts";
 import { childKey, failedSuffix, isChildKey, type PendingResults, withoutOutcome } from "./result-keys.ts";
 import { type NextResult, ResultOrder } from "./result-order.ts";
 import { BranchLoops, type Step } from "./retries/branch-loops.ts";
+import { isOnlyBranch } from "./retries/failed-branches.ts";
 import type { RestartedCalls } from "./retries/restarted-calls.ts";
 import { RetryOrder } from "./retries/retry-order.ts";
 
@@ -53,6 +55,8 @@ export class ResultSequencer {
   isHandlingFailure = false;
   /** Set once a child has replaced a failed one. A replay may get that failure instead, which the log has at an earlier place. */
   hasReplacedChild = false;
+  /** Whether a retried call's first result has come before a result of the failed attempt. */
+  isReordered = false;
   /** The turns since a retry has passed over a branch's failure. */
   readonly turnsOfRetry: Set<string> = new Set();
   readonly loops: BranchLoops;
@@ -68,6 +72,7 @@ export class ResultSequencer {
   #due: NextResult | undefined;
   /** Includes paused calls, which a later execution delivers. */
   #undelivered = 0;
+  #hasRetriedResult = false;
   #isRunning = false;
   #isAwake = false;
   #isLegacy: boolean | undefined;
@@ -152,6 +157,10 @@ export class ResultSequencer {
   onCall(isClosure: boolean): void {
     if (this.#order.onCall(isClosure)) this.#storeOrderWithNextCall();
     this.wake();
+  }
+
+  onTask(call: Call): void {
+    this.loops.onTask(call, this.isPastFailure && isOnlyBranch(call, this), this.hasRetriedBranch);
   }
 
   /** Call this when the function has failed. Its other branches may still make calls. */
@@ -289,6 +298,9 @@ export class ResultSequencer {
 
   #deliver(delivery: Delivery, key: string): void {
     if (!isChildKey(key)) this.#undelivered--;
+    this.isReordered ||= this.#hasRetriedResult && this.#order.includes(key);
+    this.#hasRetriedResult ||=
+      this.hasRetriedBranch && !this.#order.includes(key) && this.#order.includes(key + failedSuffix);
     this.deliveredCount++;
     const turn = delivery.deliver();
     const occurrence = delivery.findOccurrence?.();

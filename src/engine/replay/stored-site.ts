@@ -1,10 +1,12 @@
 /** The innermost statements of a call, in a form that is short enough to store with every task. */
 import { hash } from "../../util/string-hash.ts";
-import { isAwaitedByFunction, tracesShowBranches } from "../durable-calls/stack-trace.ts";
+import { isAwaitedByFunction, type RuntimeFrame, tracesShowBranches } from "../durable-calls/stack-trace.ts";
 import { describeFrame, readCallerFrames } from "./call-statements.ts";
 
 /** Ends a site whose chain of `await`s reaches the function of the node or task. */
 const completeMark = ";";
+
+const siteLength = 6;
 
 interface Frame {
   readonly text: string;
@@ -12,6 +14,7 @@ interface Frame {
   readonly script: string;
   /** Identifies the function, and includes `script`. */
   readonly owner: string;
+  readonly statement: string;
   readonly isSuspended: boolean;
   /**
    * Whether a change of this frame proves nothing. The caller of a callback may be a wrapper, such as a tracer, that rightly reaches
@@ -21,12 +24,16 @@ interface Frame {
 }
 
 /** Lists the frames outside libraries as `script:function:position:flags`. */
-export function encodeSite(trace: Error, maxFrames = 6, keepsAnonymous: boolean = tracesShowBranches()): string {
+export function encodeSite(
+  trace: Error,
+  maxFrames: number = siteLength,
+  keepsAnonymous: boolean = tracesShowBranches(),
+): string {
   const encoded: string[] = [];
   let mayBeWrapper = !tracesShowBranches();
   const callers = readCallerFrames(trace);
   for (const [depth, frame] of callers.slice(0, maxFrames).entries()) {
-    if (frame.getFileName()?.includes("node_modules")) continue;
+    if (isInLibrary(frame)) continue;
     const { script, name, start, line, column, isSuspended } = describeFrame(frame);
     // The first anonymous function is the method of `ctx`, and Bun does not tell the others apart.
     if (!name && ((depth === 0 && tracesShowBranches()) || !keepsAnonymous)) continue;
@@ -77,17 +84,45 @@ export function repeatsSite(ownSite: string, earlierSite: string | undefined): b
   return frame.owner !== other.owner && own.slice(0, depth).some(({ owner }) => owner === frame.owner);
 }
 
+/**
+ * Whether a limiter has started a call for other code than that of the preceding one. No function of that call has then moved on,
+ * and the trace begins in a library or at a statement that both share.
+ */
+export function isStartedByLimiter(trace: Error, ownSite: string, precedingSite: string): boolean {
+  const [own, preceding] = [decodeSite(ownSite).filter(({ isSuspended }) => !isSuspended), decodeSite(precedingSite)];
+  const isShared = (frame: Frame) => preceding.some(({ statement }) => statement === frame.statement);
+  const hasMovedOn = (frame: Frame) => !isShared(frame) && preceding.some(({ owner }) => owner === frame.owner);
+  if (own.length === 0 || own.some(hasMovedOn) || repeatsSite(ownSite, precedingSite)) return false;
+  const outermost = readCallerFrames(trace).findLast((frame) => !frame.isAsync?.());
+  return isInLibrary(outermost) || own.slice(own.findIndex((frame) => !isShared(frame))).some(isShared);
+}
+
+/** Whether the outermost running function made its first call, among all these sites, from another statement. */
+export function followsOwnCall(trace: Error, ownSite: string, sites: Iterable<string>): boolean {
+  const running = (site: string) => decodeSite(site).filter(({ isSuspended }) => !isSuspended);
+  const outermost = running(ownSite).at(-1);
+  const frames = readCallerFrames(trace).filter((frame) => !frame.isAsync?.());
+  if (!outermost || frames.length > siteLength || isInLibrary(frames.at(-1))) return false;
+  const first = [...sites].flatMap(running).find(({ owner }) => owner === outermost.owner);
+  return first?.statement !== outermost.statement;
+}
+
+function isInLibrary(frame: RuntimeFrame | undefined): boolean {
+  return frame?.getFileName()?.includes("node_modules") === true;
+}
+
 function decodeSite(site: string): Frame[] {
   return site
     .replace(completeMark, "")
     .split(" ")
     .filter(Boolean)
     .map((text) => {
-      const [script = "", label, , flags = ""] = text.split(":");
+      const [script = "", label, position, flags = ""] = text.split(":");
       return {
         text,
         script,
         owner: script + label,
+        statement: script + position,
         isSuspended: flags.includes("s"),
         mayBeWrapper: flags.includes("?"),
       };

@@ -8,7 +8,7 @@ import { entrypoint, getConfig, type NodeRunContext } from "../../../src/mod.ts"
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { drive } from "./driver.ts";
 import { answerTo } from "./interpreter.ts";
-import { joins, schedulers } from "./schedulers.ts";
+import { createCallbackQueue, createSemaphore, joins, schedulers } from "./schedulers.ts";
 import { type Crash, type SimulatedProcess, World } from "./world.ts";
 
 install();
@@ -19,6 +19,8 @@ const programCount = Number(process.env.AGENTMATIC_TEST_PROGRAMS || defaultCount
 /** Only these ways of calling a task show its item in every execution. */
 const distinctStyles = ["item", "name"];
 const styles = [...distinctStyles, "closure", "closure", "constant", "timestamp"];
+
+const firstExtraSeed = 1_000_000;
 
 function generateProgram(seed: number) {
   const random = generator(seed);
@@ -37,6 +39,8 @@ function generateProgram(seed: number) {
     isStrict: pick([true, false, false]),
     join: pick(["all", "all", "all", "settled"]),
     variant: pick([undefined, undefined, "yields", "audits", "skipsChecks"]),
+    // Later seeds also have sleeps, joins and cleanups inside the jobs, or a limiter around each task.
+    extra: seed >= firstExtraSeed ? pick(["sleeps", "joins", "unlocks", "limitsTasks"]) : undefined,
   };
 }
 
@@ -45,10 +49,11 @@ type Program = ReturnType<typeof generateProgram>;
 interface Calls {
   task(style: string, name: string, item: string): unknown;
   ask(item: string): unknown;
+  sleep?(): unknown;
 }
 
 function run(program: Program, calls: Calls): Promise<unknown> {
-  const { scheduler, slots, items, check, pay, mail, log, ask, join, variant } = program;
+  const { scheduler, slots, items, check, pay, mail, log, ask, join, variant, extra } = program;
   const handle = async (item: string) => {
     const results = [];
     if (check && !(variant === "skipsChecks" && /[14]/.test(item)))
@@ -58,11 +63,15 @@ function run(program: Program, calls: Calls): Promise<unknown> {
     if (variant === "yields") await undefined;
     if (item.startsWith("denied")) return results;
     try {
-      results.push(await calls.task(pay, "pay", item));
+      const payment = calls.task(pay, "pay", item);
+      results.push(await (extra === "joins" ? joins[join]!([payment, calls.task(pay, "book", item)]) : payment));
     } catch (error) {
       if (log) await calls.task(log, "log", item);
       throw error;
+    } finally {
+      if (extra === "unlocks") results.push(await calls.task(pay, "unlock", item));
     }
+    if (extra === "sleeps") await calls.sleep?.();
     if (mail) results.push(await calls.task(mail, "mail", item));
     return results;
   };
@@ -74,10 +83,10 @@ function needsApproval(item: string): boolean {
   return /^(approved|denied)/.test(item);
 }
 
-function mayBeRefused({ items, check, pay, mail, isStrict }: Program): boolean {
+function mayBeRefused({ items, check, pay, mail, isStrict, extra }: Program): boolean {
   const used = [check, pay, mail];
   if (used.every((style) => !style || distinctStyles.includes(style))) return isStrict;
-  return isStrict || used.includes("timestamp") || items.some(needsApproval);
+  return isStrict || extra === "limitsTasks" || used.includes("timestamp") || items.some(needsApproval);
 }
 
 /** Returns a description of the program's failure, if it has one. */
@@ -116,7 +125,14 @@ async function check(seed: number): Promise<string | undefined> {
           task: (item) => ctx.task("ask", (text) => ctx.interrupt(text), item),
           subgraph: (item) => ctx.invoke(approval, item),
         };
-        return { output: await run(program, { task, ask: questions[program.ask]! }) };
+        const limit = (seed % 2 ? createSemaphore : createCallbackQueue)(1 + (seed % 3));
+        const limited: Calls["task"] = (style, name, item) => limit(() => task(style, name, item));
+        const calls = {
+          task: program.extra === "limitsTasks" ? limited : task,
+          ask: questions[program.ask]!,
+          sleep: () => ctx.sleep(15),
+        };
+        return { output: await run(program, calls) };
       };
       const replay = program.isStrict && { replay: "strict" as const };
       return entrypoint({ name: "main", checkpointer: saver, ports, retryPolicy, ...replay }, main);

@@ -18,7 +18,7 @@ export function createSemaphore(slots: number) {
 }
 
 /** Unlike a semaphore, it hides from a stack trace who awaits the job. */
-function createCallbackQueue(slots: number) {
+export function createCallbackQueue(slots: number) {
   const queue: (() => void)[] = [];
   let active = 0;
   const release = () => {

@@ -20,6 +20,8 @@ interface UndecidedCall {
 export class ChangedCalls {
   /** Whether equal sleeps have been restarted. Branches may then wake in a new order, so a call with new arguments is a new call. */
   hasReplacedSleep = false;
+  /** The names of the calls whose arguments are known to change between executions. */
+  readonly changingNames: Set<string> = new Set();
   #undecided: UndecidedCall[] = [];
   /** The names and sources of the calls that have been repeated exactly, whose arguments therefore do not change. */
   readonly #stableSources: Set<string> = new Set();
@@ -66,7 +68,7 @@ export class ChangedCalls {
     const next = candidates.find((late) => late.isQueued && !this.#history.claimed.has(late));
     if (!next || this.#attempt.timing.hasPlainIo || candidates.some((late) => late.isUnwinding)) return undefined;
     if (this.#origins.compare(call, next.origin).site !== "same" || this.#mayBeOtherJob(call, next)) return undefined;
-    if (this.#turns.hasAnyPosition(call)) return undefined;
+    if (this.#turns.displacedFor(call)?.isStored(call)) return undefined;
     this.#problems.failOrWarn("replay-call-changed", call);
     return this.#history.claim(next);
   }
@@ -83,6 +85,7 @@ export class ChangedCalls {
   #mayBeOtherJob(call: Call, late: LateCall): boolean {
     if (call.kind === "wait") return false;
     if (this.#history.precedesRetry(late) || this.#jobs.isOtherJob(call, late)) return true;
+    if (late.placeInLoop === "first" && !late.origin?.members && !this.changingNames.has(late.name)) return true;
     return this.#stableSources.has(late.name + late.origin?.source);
   }
 
@@ -139,6 +142,7 @@ export class ChangedCalls {
       const late = left[index];
       if (late?.placeInLoop && this.#history.hasEqualCall(late)) this.#problems.fail("replay-ambiguous-call", each);
       if (late) this.#history.inferred.add(late);
+      if (late) this.changingNames.add(late.name);
       if (late?.origin) this.#problems.warn("replay-call-changed", each);
       decided.resolve(late ? this.#history.claim(late) : this.#add(each, positionsTaken));
     }

@@ -46,7 +46,8 @@ export class EqualCalls {
       this.#problems.fail("replay-ambiguous-call", call);
     const continued = !this.#history.isDescribed(call) && this.#findAfterRetry(call, unclaimed);
     if (continued) return continued;
-    if (call.kind !== "wait" && unclaimed.length > 0 && this.#turns.hasPositionInBranch(call)) return undefined;
+    if (call.kind !== "wait" && unclaimed.length > 0 && this.#turns.displacedFor(call)?.isStoredInBranch(call))
+      return undefined;
     // A call in a `finally` block moves to a later turn once the question is answered.
     const moved =
       unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#history.hasPassed(late)) ??
@@ -97,7 +98,7 @@ export class EqualCalls {
         this.#origins.compare(call, late.origin).site === "same" &&
         !this.#origins.isFromOtherBranch(call, late.origin),
     );
-    if (candidates.length === 0 || this.#turns.hasPositionInBranch(call)) return undefined;
+    if (candidates.length === 0 || this.#turns.displacedFor(call)?.isStoredInBranch(call)) return undefined;
     const own = candidates.find(
       (late) => this.#history.followsRetriedFailure(late) && loops.relationTo(late.failedTurn) === "follows",
     );
@@ -118,9 +119,10 @@ export class EqualCalls {
       const stored = options.calls.stored(`${taskId}/${slot}`);
       return stored ? hashArguments([stored.result]) : slot;
     });
-    if (new Set(outcomes).size === 1 || !rivals.some((late) => late.isUnwinding)) return moved;
-    // A limiter starts its calls in one order, whichever answer comes first.
-    if (moved.isQueued) this.#problems.failOrWarn("replay-ambiguous-call", call);
+    if (new Set(outcomes).size === 1) return moved;
+    // A limiter usually starts its calls in one order, whichever answer comes first.
+    if (moved.isQueued || !rivals.some((late) => late.isUnwinding))
+      this.#problems.failOrWarn("replay-ambiguous-call", call);
     else this.#problems.fail("replay-ambiguous-call", call);
     return moved;
   }

@@ -11,6 +11,7 @@
 
 import { hash } from "../../../util/string-hash.ts";
 import { plainIoTurn } from "../../durable-calls/call-timing.ts";
+import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { CallKind, Slot } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
@@ -105,6 +106,11 @@ export class LateCalls {
         this.#problems.warn("replay-call-changed", call);
   }
 
+  /** Notes that a call with a position has other arguments than before. */
+  onChangedArguments({ name }: Call): void {
+    this.#changed.changingNames.add(name);
+  }
+
   checkReturn(): void {
     this.#pooled.checkReturn();
   }
@@ -166,7 +172,10 @@ export class LateCalls {
       retriedCount: this.#turns.branches.retriedCount,
       indexInTurn: this.#history.callsInTurn - 1,
       ...(origin && { origin }),
-      ...(origin && !this.#origins.isSequential(call) && { placeInLoop: loops.placeInLoop }),
+      ...(origin &&
+        !(tracesShowBranches() && this.#origins.isSequential(call)) && {
+          placeInLoop: loops.isStartedByLimiter(call) ? ("first" as const) : loops.placeInLoop,
+        }),
       ...(failures.currentOccurrence && {
         occurrence: failures.currentOccurrence,
         failedTurn: loops.failedTurn,

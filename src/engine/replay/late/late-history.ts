@@ -2,6 +2,7 @@
 import type { Slot } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
+import type { DisplacedCalls } from "../retries/displaced-calls.ts";
 import type { FailedBranches } from "../retries/failed-branches.ts";
 import type { CallOrigins } from "./call-origins.ts";
 import { contentOf, type LateCall, nameKey, pauseTurn, slotKey } from "./late-call.ts";
@@ -9,10 +10,7 @@ import { contentOf, type LateCall, nameKey, pauseTurn, slotKey } from "./late-ca
 export interface Turns {
   atTurnEnd(step: () => void): void;
   readonly branches: FailedBranches;
-  /** See `DisplacedCalls.isStoredInTurn`. */
-  hasPosition(call: Call): boolean;
-  hasPositionInBranch(call: Call): boolean;
-  hasAnyPosition(call: Call): boolean;
+  displacedFor(call: Call): DisplacedCalls | undefined;
 }
 
 /** What the rules for late calls share. */
@@ -125,7 +123,7 @@ export class LateHistory {
 
   /** Whether a retry may have brought the call to another turn, where its arguments can still identify it. */
   mayHaveMoved(call: Call): boolean {
-    return this.isDescribed(call) && call.kind !== "wait" && !this.#turns.hasPosition(call);
+    return this.isDescribed(call) && call.kind !== "wait" && !this.#turns.displacedFor(call)?.isStoredInTurn(call);
   }
 
   /** Whether a call's arguments may identify it. */

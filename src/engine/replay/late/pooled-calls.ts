@@ -37,7 +37,7 @@ export class PooledCalls {
     const { turn } = this.#attempt.timing;
     const isItem = this.#isItemOfQueue(call, equal);
     const mayBeWorker = call.args.length > 0 && turn === history.answerTurn && equal.origin?.members;
-    if (!(isItem || mayBeWorker) || this.#turns.hasAnyPosition(call)) return undefined;
+    if (!(isItem || mayBeWorker) || this.#turns.displacedFor(call)?.isStored(call)) return undefined;
     const position = this.#attempt.positions[call.kind];
     const decide = () => {
       if (history.claimed.has(equal) || !(isItem || history.hasPassed(equal))) return this.#add(call, position, turn);
@@ -58,7 +58,10 @@ export class PooledCalls {
   checkNextItem(call: Call, unclaimed: readonly LateCall[]): void {
     const { loops } = this.#turns.branches;
     const others = unclaimed.filter((late) => this.#history.hasEqualCall(late));
-    if (others.some((late) => (late.placeInLoop ?? loops.placeInLoop) === "first") && !this.#turns.hasPosition(call))
+    if (
+      others.some((late) => (late.placeInLoop ?? loops.placeInLoop) === "first") &&
+      !this.#turns.displacedFor(call)?.isStoredInTurn(call)
+    )
       this.#problems.fail("replay-ambiguous-call", call);
   }
 

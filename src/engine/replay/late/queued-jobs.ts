@@ -14,6 +14,8 @@ import type { LateContext, LateHistory } from "./late-history.ts";
 export class QueuedJobs {
   /** By content, an earlier call whose result another job may have got. */
   readonly #doubtful: Map<string, LateCall> = new Map();
+  /** The calls that were repeated before their turns. After a skipped `catch` block, that turn never comes. */
+  readonly #byTurnAhead: Map<string | undefined, LateCall> = new Map();
   readonly #problems: ReplayProblems;
   readonly #origins: CallOrigins;
   readonly #history: LateHistory;
@@ -32,6 +34,8 @@ export class QueuedJobs {
 
   /** Call this before a call gets the result of an equal one. */
   checkRepeat(call: Call, late: LateCall, candidates: readonly LateCall[]): void {
+    const early = this.#byTurnAhead.get(`${late.kind}:${late.slot}`);
+    if (early) this.#doubtful.set(early.content, early);
     const isInTurn = this.#history.isInTurn(late);
     this.#history.hasMovedCall ||= !isInTurn;
     if (this.#origins.isFromSameBranch(call, late.origin)) return;
@@ -42,7 +46,10 @@ export class QueuedJobs {
     const isOtherJob = followsQuestion && this.isOtherJob(call, late);
     if (isOtherJob && (equal.length > 1 || this.#mayBeShared(call, late))) this.#refuse(call);
     const mayBeQueued = !isInTurn || (followsQuestion && late.origin?.isResumed);
-    if (isOtherJob || (mayBeQueued && !this.#origins.isSequential(call))) this.#doubtful.set(late.content, late);
+    // Bun's traces show some branches as sequential code.
+    const isSequential = this.#origins.isSequential(call) && !this.#origins.isShallower(call, late.origin);
+    if (isOtherJob || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
+    if (!this.#history.hasPassed(late)) this.#byTurnAhead.set(late.turn, late);
   }
 
   /** Call this for a call that repeats none. It may be the job whose result an earlier call has got. */

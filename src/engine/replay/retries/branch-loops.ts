@@ -7,14 +7,14 @@
  * also come from a queue that several branches share, so the retried branch has to take its next item at the same point as before.
  */
 
-import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
-import { areOtherBranches, branchOf, readFrames } from "../../durable-calls/stack-trace.ts";
+import type { CodePath } from "../../durable-calls/call-signature.ts";
+import { areOtherBranches, branchOf, isAwaitedByFunction, readFrames } from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { traceAwaiters } from "../call-site.ts";
 import type { ObservedPromise } from "../observed-promise.ts";
 import type { Call } from "../replay-problems.ts";
-import { StoredList } from "../stored-list.ts";
-import { repeatsSite } from "../stored-site.ts";
+import { followsOwnCall, isStartedByLimiter, repeatsSite } from "../stored-site.ts";
+import { Continuations } from "./continuations.ts";
 
 /** The call with which a branch has started its loop again after a failure. */
 export interface Iteration {
@@ -24,20 +24,13 @@ export interface Iteration {
   turn?: string;
 }
 
-/** An iteration in a member of `Promise.all`. */
-export interface Continuation extends Iteration {
-  /** The key of the caught failure, and that of the result which led to the iteration. */
-  readonly failure: string;
-  readonly entry: string;
-}
-
 /** A call, linked to the one whose result it followed. */
 export interface Step {
   readonly previous: Step | undefined;
   readonly name: string;
   /** See `encodeSite`. */
   readonly site: string | undefined;
-  /** See `branchOf`. Set for a call that `repeats` another. */
+  /** See `branchOf`. Set only once a call has failed. */
   readonly members: string | undefined;
   /** The same call in the previous iteration. Set only once a call has failed. */
   readonly repeats: Step | undefined;
@@ -67,6 +60,9 @@ export class BranchLoops {
   hasFailedWithRivals = false;
   /** The `after` of each iteration that other results have overtaken, as when the retried branch has to sleep first. */
   readonly overtaken: Set<string> = new Set();
+  /** The names of the tasks that a limiter has started after other code's results. Their turns do not show their branches. */
+  readonly queuedNames: Set<string> = new Set();
+  readonly continuations: Continuations;
   /** The failures after which a loop has continued. */
   readonly #continued: Set<string> = new Set();
   readonly #attempt: TaskAttempt;
@@ -75,18 +71,18 @@ export class BranchLoops {
   readonly #sites: Set<string> = new Set();
   readonly #byTurn: Map<string, Step> = new Map();
   readonly #repeatedTurns: Set<string> = new Set();
-  #continuations: Map<string, Continuation[]> | undefined;
-  /** The names and arguments of the tasks in branches since the first failure. */
-  readonly #contents: Set<string> = new Set();
-  readonly #lastArguments: Map<string, readonly unknown[]> = new Map();
-  /** The writes that are needed only once arguments fail to tell such tasks apart. Undefined from then on. */
-  #deferredWrites: (() => void)[] | undefined = [];
   /** For each failure, the site of the call that followed it. */
   readonly #sitesAfterFailures: Map<string, string | undefined> = new Map();
   #lastCall: Step | undefined;
+  readonly #callsInTurn: Step[] = [];
+  /** The latest failed call, until an iteration has followed it. */
+  #uncaughtFailure: Step | undefined;
+  /** The iteration that the current turn has started after a failed member of `Promise.all`. */
+  #joinedIteration: Iteration | undefined;
 
   constructor(attempt: TaskAttempt, isPastFailure: () => boolean) {
     this.#attempt = attempt;
+    this.continuations = new Continuations(attempt);
     this.#isPastFailure = isPastFailure;
   }
 
@@ -182,43 +178,44 @@ export class BranchLoops {
     return undefined;
   }
 
-  /** Whether retried branches catch up, so that the other calls keep their turns. */
-  get hasContinuations(): boolean {
-    return this.#stored.items.length > 0;
-  }
-
-  /** Returns the iterations that earlier executions started after this result. */
-  continuationsAt(entry: string): readonly Continuation[] {
-    this.#continuations ??= Map.groupBy(this.#stored.items, (each) => each.entry);
-    return this.#continuations.get(entry) ?? [];
-  }
-
   onCall(name: string, site?: string, trace?: Error): Step {
     const previous = this.current;
     if (site) this.#sites.add(site);
     if (previous?.result?.failure) this.#sitesAfterFailures.set(previous.result.failure, site);
-    const repeats = site && this.#isPastFailure() ? this.#findSameCall(site) : undefined;
-    const caught = repeats ? this.#findCaught(repeats) : [];
-    const members = repeats && branchOf(readFrames(trace!));
+    const isPastFailure = site && this.#isPastFailure();
+    const members = isPastFailure ? branchOf(readFrames(trace!)) : undefined;
+    const joined = isPastFailure ? this.#findJoinedCall(site, members!, trace!) : undefined;
+    const repeats = joined ?? (isPastFailure ? this.#findSameCall(site) : undefined);
+    const caught = joined ? [this.#uncaughtFailure!] : repeats ? this.#findCaught(repeats) : [];
     for (const { result } of caught) this.#continued.add(result!.failure!);
     const iteration = caught.length > 0 ? { after: repeats!.result!.turn } : previous?.iteration;
     this.#lastCall = { previous, name, site, members, repeats, caught, iteration };
+    if (isPastFailure) this.#callsInTurn.push(this.#lastCall);
+    if (joined) this.#joinedIteration = iteration;
     return this.#lastCall;
   }
 
-  onTask({ kind, id, name, args, code }: Call): void {
-    if (code && this.#isPastFailure()) code.mayBeOtherItem = this.isRepeating || this.hasContinuations;
-    if (kind !== "task" || id) return;
-    const lastArgs = this.#lastArguments.get(name);
-    this.#lastArguments.set(name, args);
-    if (!this.#deferredWrites || !this.#isPastFailure() || !code || code.isOutsideBranches) return;
-    if (lastArgs) this.#contents.add(name + hashArguments(lastArgs));
-    const content = name + hashArguments(args);
-    const isDistinct = args.length > 0 && !this.#contents.has(content);
-    this.#contents.add(content);
-    if (isDistinct || this.#attempt.isOver) return;
-    for (const write of this.#deferredWrites) write();
-    this.#deferredWrites = undefined;
+  /** Call this after `onCall`, for a task without an `id`. */
+  onTask(call: Call, isSequential: boolean, hasRetried: boolean): void {
+    const { code, name } = call;
+    const mayMove = code !== undefined && this.#isPastFailure() && !isSequential;
+    if (code) code.isInLoop = this.isRepeating;
+    this.continuations.onTask(call, mayMove);
+    if (!mayMove || this.queuedNames.has(name) || !this.isStartedByLimiter(call)) return;
+    this.queuedNames.add(name);
+    this.continuations.retractQueued(hasRetried);
+  }
+
+  /** Call this for the latest call. */
+  isStartedByLimiter({ trace }: Call): boolean {
+    const { site, previous } = this.#lastCall!;
+    return Boolean(trace && site && previous?.site && isStartedByLimiter(trace, site, previous.site));
+  }
+
+  /** Whether the latest call comes from a resumed function that starts with another call. No limiter has then started it. */
+  isInsideJob(trace: Error): boolean {
+    const { site } = this.#lastCall!;
+    return site !== undefined && followsOwnCall(trace, site, this.#sites);
   }
 
   /** A loop may rethrow only its first error. The retry also repeats the later calls whose failures took the same path. */
@@ -251,25 +248,34 @@ export class BranchLoops {
   }
 
   onDelivered(step: Step, result: NonNullable<Step["result"]>): void {
+    const calls = this.#callsInTurn.splice(0);
+    // The other members of the iteration's `Promise.all` belong to it too.
+    for (const each of calls)
+      if (this.#joinedIteration && each.caught.length === 0) each.iteration = this.#joinedIteration;
+    if (calls.some(({ caught }) => caught.includes(this.#uncaughtFailure!))) this.#uncaughtFailure = undefined;
+    if (result.failure) this.#uncaughtFailure = step;
+    this.#joinedIteration = undefined;
     this.onStarted(step, result.turn);
     step.result = result;
     this.current = step;
   }
 
   /**
-   * Finds out whether a call starts the job that was waiting for a failed one. That counts as an iteration, whatever its statement.
+   * Returns whether a call may start the job that was waiting for a failed one. If it does, it counts as an iteration.
    *
    * @param turn The call's own, if it has been identified.
    */
-  detectNextJob(step: Step, turn: string | undefined, { branch, members }: CodePath): boolean {
+  markNextJob(step: Step, turn: string | undefined, { branch, members }: CodePath): boolean {
     const failed = step.previous?.result?.failure ? step.previous : step.previous?.handles;
     if (!failed) return false;
-    const { awaitedBy = "" } = failed;
-    const followsJoin = awaitedBy !== members && awaitedBy.endsWith(members);
-    const isNextJob = branch === "unknown" || (!followsJoin && areOtherBranches(members, awaitedBy));
-    if (step.caught.length > 0) return isNextJob;
-    if (!isNextJob && !followsJoin) step.handles = failed;
-    if (!isNextJob || turn === undefined) return isNextJob;
+    const isPastJoin = followsJoin(members, failed);
+    const isOtherMember = !isPastJoin && areOtherBranches(members, failed.awaitedBy);
+    const mayBeJob = isOtherMember || branch === "unknown";
+    if (step.caught.length > 0) return mayBeJob;
+    // A trace may also hide who awaits a `catch` or `finally` block, but its statement first came after the failed one.
+    const isJob = isOtherMember || (mayBeJob && this.#rank(step) <= this.#rank(failed));
+    if (!isJob && !isPastJoin) step.handles = failed;
+    if (!isJob || turn === undefined) return mayBeJob;
     step.caught = [failed];
     step.iteration = { after: jobPrefix + turn, turn };
     return true;
@@ -277,24 +283,23 @@ export class BranchLoops {
 
   /** Stores that a branch has continued after its failures, or that a limiter has started its next job. */
   storeContinuation({ previous, caught, iteration, members }: Step, isOwnBranch: boolean): void {
-    const { failures, isOver } = this.#attempt;
-    if (isOver) return;
+    if (this.#attempt.isOver) return;
     for (const { result, awaitedBy = "" } of caught) {
       const entry = previous!.result!.key;
       // A trace ends early once a `Promise.all` has been rejected.
       const isCaught = isOwnBranch && members && (awaitedBy.endsWith(members) || awaitedBy.startsWith(`${members}/`));
-      const write = () => {
-        if (isCaught) failures.keep(result!.failure!);
-        if (!this.continuationsAt(entry).some(({ failure }) => failure === result!.key))
-          failures.waitBeforeNextCall(this.#stored.append([{ entry, failure: result!.key, after: iteration!.after }]));
-      };
-      if (this.#deferredWrites) this.#deferredWrites.push(write);
-      else write();
+      this.continuations.add(
+        { entry, failure: result!.key, after: iteration!.after, isQueued: !isCaught },
+        result!.failure!,
+      );
     }
   }
 
-  get #stored(): StoredList<Continuation> {
-    return StoredList.open(this.#attempt, "iterations");
+  /** Finds the same call in the previous iteration, if that has awaited the failed call as a member of `Promise.all` or `allSettled`. */
+  #findJoinedCall(site: string, members: string, trace: Error): Step | undefined {
+    const failed = this.#uncaughtFailure;
+    if (!failed || !followsJoin(members, failed) || !isAwaitedByFunction(trace)) return undefined;
+    return findStep(failed, (step) => repeatsSite(site, step.site));
   }
 
   #findSameCall(site: string): Step | undefined {
@@ -319,6 +324,10 @@ export class BranchLoops {
       if (step === repeats || step.caught.length > 0) return caught;
     }
   }
+}
+
+function followsJoin(members: string, { awaitedBy = "" }: Step): boolean {
+  return awaitedBy !== members && awaitedBy.endsWith(members);
 }
 
 function findStep(last: Step | undefined, matches: (step: Step) => boolean): Step | undefined {

@@ -39,6 +39,7 @@ export class CallRecorder {
       newIteration: loops.newIteration,
       awaitedBy: loops.current?.awaitedBy,
       isHandler,
+      ...(code && !code.isOutsideBranches && name !== "interrupt" && { isInsideJob: loops.isInsideJob(code.trace) }),
     });
     const mayCleanUp =
       kind === "task" && code?.path && !code.members && !loops.isRepeating && !loops.hasFailedWithRivals;

@@ -48,8 +48,8 @@ export class CallCode {
   readonly path: CodePath | undefined;
   /** Whether the latest comparison found that the code has not left the stored path. */
   isOnStoredPath = false;
-  /** Set if the call repeats a statement of its branch, or a retried branch may have caught up with it (`branch-loops.ts`). */
-  mayBeOtherItem = false;
+  /** Set if the call repeats a statement of its branch (`branch-loops.ts`). */
+  isInLoop = false;
   readonly #followsStoredPath: boolean;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
@@ -76,6 +76,7 @@ export class CallCode {
       ...(functionId && { functionId }),
       ...(failures.currentOccurrence && { branch: "unknown" as const }),
       ...(this.#isAwaited && { isAwaited: true as const }),
+      ...(failures.isClosed && !failures.currentOccurrence && { isLeftBehind: true as const }),
       source: hash(String(run)),
       members: this.members,
       statements: this.#encode(),

@@ -12,7 +12,7 @@ import { hashArguments } from "../../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { CallRecorder } from "./call-recorder.ts";
-import { type EarlierCall, EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
+import { type EarlierCall, EarlierCalls, isQueued } from "./earlier-calls.ts";
 import type { FailedBranches } from "./failed-branches.ts";
 import { MovedCalls, type TasksBeforeFailure } from "./moved-calls.ts";
 import { RetryComparison } from "./retry-comparison.ts";
@@ -40,13 +40,18 @@ export class DisplacedCalls {
     this.comparison = new RetryComparison(this.#earlier, this.#moved, branches, problems, attempt.timing);
   }
 
-  get hasPassedCalls(): boolean {
-    return this.#earlier.passed.size > 0;
+  get passedCalls(): readonly EarlierCall[] {
+    return [...this.#earlier.passed.values()];
   }
 
   /** Returns the earlier position that a call repeats. Otherwise moves the attempt's next position to the call's own. */
   align(call: Call): number | undefined {
-    const passed = this.#branches.hasRetriedBranch ? this.#find(call, hashArguments(call.args)) : undefined;
+    let passed: number | undefined;
+    if (this.#branches.hasRetriedBranch) {
+      const args = hashArguments(call.args);
+      passed = this.#find(call, args);
+      this.#moved.checkQueue(call, args, passed === undefined ? this.#earlier.next : this.#earlier.at(passed));
+    }
     this.#moved.names.add(call.name);
     return passed;
   }
@@ -92,19 +97,21 @@ export class DisplacedCalls {
   #findHandler(call: Call, args: string): EarlierCall | undefined {
     if (!this.#branches.isHandlingFailure || this.#branches.loops.newIteration) return undefined;
     const own = this.#earlier.inTurn.find((each) => each.isHandler && this.#earlier.isUnclaimed(each));
-    return own && mayHandleFailure(own) && !this.#moved.hasQueue && this.comparison.isEqual(call, args, own)
-      ? own
-      : undefined;
+    if (!own || own.newIteration || this.#moved.hasQueue) return undefined;
+    if (this.#moved.mayChangeTurn(own)) return undefined;
+    return this.comparison.isEqual(call, args, own) ? own : undefined;
   }
 
   #find(call: Call, args: string): number | undefined {
     let next = this.#earlier.next;
-    if (next && this.#earlier.isInTurn(next) && this.comparison.isEqual(call, args, next)) return undefined;
+    const keepsTurn = !this.#branches.loops.queuedNames.has(call.name);
+    if (next && keepsTurn && this.#earlier.isInTurn(next) && this.comparison.isEqual(call, args, next))
+      return undefined;
     const handler = this.#findHandler(call, args);
     if (handler) return this.#earlier.claim(handler);
     // Several branches may make equal calls. Only a limiter's keep their order, whichever result they follow.
     const showsBranch =
-      (call.code?.showsBranch || this.#branches.loops.hasContinuations) &&
+      (call.code?.showsBranch || this.#branches.loops.continuations.exist) &&
       !this.#moved.hasQueue &&
       this.#branches.loops.overtaken.size === 0;
     const hasOwn = (call.args.length > 0 || showsBranch) && this.isStoredInTurn(call);

@@ -22,6 +22,8 @@ export interface EarlierCall {
   readonly cleanupIndex?: number;
   /** Set if the call itself starts an iteration. */
   readonly newIteration?: Iteration | undefined;
+  /** See `BranchLoops.isInsideJob`. */
+  readonly isInsideJob?: boolean;
   /** For a handler, see `Step.awaitedBy`. */
   readonly awaitedBy?: string | undefined;
 }
@@ -50,7 +52,7 @@ export class EarlierCalls {
   }
 
   get next(): EarlierCall | undefined {
-    return this.#callAt(this.#attempt.positions[this.#kind]);
+    return this.at(this.#attempt.positions[this.#kind]);
   }
 
   /** The calls that were made in the current turn. */
@@ -60,7 +62,7 @@ export class EarlierCalls {
 
   get unclaimed(): EarlierCall[] {
     const calls = [...this.passed.values()];
-    for (let next = this.next; next; next = this.#callAt(next.position + (next.width ?? 1))) calls.push(next);
+    for (let next = this.next; next; next = this.at(next.position + (next.width ?? 1))) calls.push(next);
     return calls;
   }
 
@@ -121,7 +123,7 @@ export class EarlierCalls {
   }
 
   /** Returns the call that an earlier execution made at a position. One that crashed has stored only its finished tasks. */
-  #callAt(position: number): EarlierCall | undefined {
+  at(position: number): EarlierCall | undefined {
     const { options, taskId } = this.#attempt;
     const earlier = this.#byPosition.get(position);
     if (earlier || this.#kind !== "task") return earlier;

@@ -1,5 +1,4 @@
 /** What the order of results shows about failures and their retries. `ResultSequencer` implements it. */
-import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Call } from "../replay-problems.ts";
 import type { BranchLoops } from "./branch-loops.ts";
 
@@ -19,12 +18,14 @@ export interface FailedBranches {
   readonly hadRivals: boolean;
   /** See `RetryOrder.isCatchingUp`. */
   readonly isCatchingUp: boolean;
+  /** See `ResultSequencer.isReordered`. */
+  readonly isReordered: boolean;
   readonly loops: BranchLoops;
   isRetrying(key: string): boolean;
   readonly turnsOfRetry: ReadonlySet<string>;
 }
 
-/** Bun's traces show no members of `Promise.all`, so there only a rival result reveals another branch. */
+/** A trace can make a branch look sequential, as on Bun or inside `p-map`, so a rival result also counts. */
 export function isOnlyBranch({ code }: Pick<Call, "code">, { hadRivals }: FailedBranches): boolean {
-  return code?.isOutsideBranches === true && (tracesShowBranches() || !hadRivals);
+  return code?.isOutsideBranches === true && !hadRivals;
 }

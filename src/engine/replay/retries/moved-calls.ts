@@ -5,7 +5,7 @@ import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { type EarlierCall, type EarlierCalls, isQueued } from "./earlier-calls.ts";
 import type { FailedBranches } from "./failed-branches.ts";
 
-/** For each name, the arguments of its latest task before the first failure. Only such tasks may be the items of a queue. */
+/** For each name, the arguments of its latest task before the first failure. */
 export type TasksBeforeFailure = ReadonlyMap<string, readonly unknown[]>;
 
 export class MovedCalls {
@@ -18,6 +18,7 @@ export class MovedCalls {
   readonly #earlier: EarlierCalls;
   readonly #branches: FailedBranches;
   readonly #problems: ReplayProblems;
+  readonly #takenFromQueue: Set<string> = new Set();
   readonly #before: TasksBeforeFailure;
   /** The closures that have followed another result than before, each with the branch that made it now. */
   readonly #taken: { readonly earlier: EarlierCall; readonly members: string }[] = [];
@@ -29,6 +30,12 @@ export class MovedCalls {
     this.#before = before;
   }
 
+  /** Whether a limiter may now start this call after another branch's result. It cannot while retried branches catch up. */
+  mayChangeTurn(earlier: EarlierCall): boolean {
+    const { continuations, overtaken } = this.#branches.loops;
+    return isQueued(earlier) && (!continuations.exist || this.hasQueue || overtaken.size > 0);
+  }
+
   isNameShared({ name }: Call): boolean {
     return this.#before.has(name) || this.names.has(name);
   }
@@ -38,6 +45,14 @@ export class MovedCalls {
     const before = this.#before.get(name);
     if (before && hashArguments(before) !== args) return true;
     return this.#earlier.withName(name).some((each) => each.args !== args);
+  }
+
+  /** Whether the earlier call continues a job that this execution has not started, or that still awaits the preceding result. */
+  awaitsOwnTurn(earlier: EarlierCall): boolean {
+    if (!earlier.isInsideJob || earlier.isHandler) return false;
+    const before = this.#earlier.unclaimedBefore(earlier);
+    if (!before) return this.#branches.loops.isPending(earlier.turn);
+    return before.isInsideJob ? this.awaitsOwnTurn(before) : !before.isHandler && this.#before.has(before.name);
   }
 
   isOvertaken({ newIteration }: EarlierCall): boolean {
@@ -63,6 +78,19 @@ export class MovedCalls {
       this.#problems.fail("replay-order-changed", call);
     if (code?.showsBranch && (hasMoved || this.#earlier.unclaimedBefore(earlier)))
       this.#taken.push({ earlier, members: hasMoved ? code.members : "" });
+  }
+
+  /**
+   * Fails if a retried branch has added a call to a limiter's queue, where it may have preceded equal ones and got their results.
+   *
+   * @param earlier The call that this one repeats, if any.
+   */
+  checkQueue(call: Call, args: string, earlier: EarlierCall | undefined): void {
+    const { loops, isReordered } = this.#branches;
+    if (!isReordered || !loops.queuedNames.has(call.name)) return;
+    const isSameBranch = earlier?.path?.members && call.code?.members && !call.code.isFromOtherBranch(earlier.path);
+    if (!earlier && this.#takenFromQueue.has(call.name + args)) this.#problems.fail("replay-after-failure", call);
+    if (earlier && !isSameBranch) this.#takenFromQueue.add(call.name + args);
   }
 
   /** Fails if a call has taken the position that another branch now asks for, since their traces ended too early to show that. */

@@ -81,7 +81,8 @@ export class RetryComparison {
       return Boolean(path?.occurrence && code?.compare(path, code.isDescribedBy(call.args, path)) === "other");
     if (this.#isUnreached(call, earlier)) return true;
     if (!path || !code || !(path.occurrence || this.#needsPlace(call, earlier))) return false;
-    if (this.#mayBeConstant(call, earlier) && !isQueued(earlier) && this.#isInOtherIteration(earlier)) return true;
+    if (this.#mayBeConstant(call, earlier) && !this.#moved.mayChangeTurn(earlier) && this.#isInOtherIteration(earlier))
+      return true;
     return this.#hasOtherCode(call, code, earlier, path) || this.#isFromOtherBranch(call, earlier);
   }
 
@@ -103,15 +104,13 @@ export class RetryComparison {
 
   /** Whether the earlier call belongs to an iteration or branch that has yet to repeat it. */
   #isUnreached(call: Call, earlier: EarlierCall): boolean {
+    const mayBeConstant = this.#mayBeConstant(call, earlier);
+    if (mayBeConstant && this.#moved.awaitsOwnTurn(earlier)) return true;
     if (this.#moved.hasQueue) return false;
     const { loops, isCatchingUp } = this.#branches;
     const isAhead = earlier.iteration !== undefined && !loops.hasReached(earlier.iteration);
-    if (
-      isAhead &&
-      (this.#needsPlace(call, earlier) || this.#earlier.followsSameName(earlier) || isOnlyBranch(call, this.#branches))
-    )
-      return true;
-    if (!this.#mayBeConstant(call, earlier)) return false;
+    if (isAhead && (this.#needsPlace(call, earlier) || isOnlyBranch(call, this.#branches))) return true;
+    if (!mayBeConstant) return false;
     if (isAhead && !earlier.newIteration && this.#earlier.unclaimedBefore(earlier)) return true;
     // The other branches stand still while one catches up.
     return isCatchingUp && loops.isPending(this.#earlier.firstUnclaimed(earlier).turn);

@@ -7,7 +7,8 @@
  */
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { failedSuffix, isChildKey, type PendingResults, withoutOutcome } from "../result-keys.ts";
-import type { BranchLoops, Continuation } from "./branch-loops.ts";
+import type { BranchLoops } from "./branch-loops.ts";
+import type { Continuation } from "./continuations.ts";
 
 /** Stands for a result that is due but not ready. */
 export const awaitedResult = "awaited";
@@ -82,7 +83,7 @@ export class RetryOrder {
   }
 
   #startCatchingUp(entry: string, results: PendingResults): void {
-    for (const continuation of this.#loops.continuationsAt(entry)) {
+    for (const continuation of this.#loops.continuations.at(entry)) {
       const key = withoutOutcome(continuation.failure);
       // A child's replacement may suspend the function, so no result can wait for it.
       if (isChildKey(key)) this.#loops.overtaken.add(continuation.after);

@@ -1,5 +1,5 @@
 /** Keeps the result and idempotency key of a task in a `catch` block from the next task, if a retry no longer enters that block. */
-import { type CodePath, type EarlierCall, hashArguments } from "../../durable-calls/call-signature.ts";
+import { type EarlierCall, hashArguments } from "../../durable-calls/call-signature.ts";
 import type { CallIdentity } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
@@ -68,13 +68,20 @@ function isOtherCall(
   if (comparison === "other" && isEqual && !code!.hasOtherSource(path!))
     problems.warnOncePerNode("replay-both-paths", call);
   if (comparison === "other") return true;
-  if (!mayRepeat) return !(hasSameName && path && keepsResult(call, path, followsOutcome(identity, earlier), problems));
-  if (
-    comparison === "same" &&
-    !isDescribed &&
-    (path?.branch || identity.owner.runningChildren === 0 || followsOutcome(identity, earlier))
-  )
-    problems.warnOncePerNode("replay-closure-kept", call);
+  if (!mayRepeat && hasSameName && path?.isLeftBehind && path.members && !code?.isFromOtherBranch(path)) {
+    // Release 0.3 identified such a call by its position, whatever its arguments.
+    problems.failOrWarn("replay-after-failure", call);
+    return false;
+  }
+  if (!mayRepeat) {
+    if (hasSameName && !mayUseOutcome(call, identity, earlier))
+      problems.warnOncePerNode("replay-retry-arguments", call);
+    return true;
+  }
+  // The call of an independent branch follows the same result as before, and comes before the failed call has ended.
+  const followsOutcome =
+    path?.branch || identity.owner.runningChildren === 0 || (earlier.turn && earlier.turn !== identity.signature?.turn);
+  if (comparison === "same" && !isDescribed && followsOutcome) problems.warnOncePerNode("replay-closure-kept", call);
   const hasChanged = !isEqual && comparison === "same" && !hasFailedAgain;
   if (comparison !== "unknown" && comparison !== "unproven" && !hasChanged) return false;
   // An execution before a deploy may have told the two apart.
@@ -83,20 +90,13 @@ function isOtherCall(
   return false;
 }
 
-/** The call of an independent branch follows the same result as before, and comes before the failed call has ended. */
-function followsOutcome({ owner, signature }: Identity, { turn }: EarlierCall): boolean {
-  return turn ? turn !== signature?.turn : owner.runningChildren === 0;
-}
-
-/** Decides about a task with new arguments. One in a branch that the failure never reached keeps its result, as in any replay. */
-function keepsResult(call: Call, path: CodePath, mayFollowJoin: boolean, problems: ReplayProblems): boolean {
-  const { code } = call;
-  if (!code) return false;
-  const isSameBranch = path.members !== "" && code.members !== "" && !code.isFromOtherBranch(path);
-  if (isSameBranch && !path.branch && !code.mayBeOtherItem) return true;
-  const usesOutcome = path.branch ? path.branch !== "unknown" : code.isOutsideBranches && mayFollowJoin;
-  if (!usesOutcome || code.mayBeOtherItem) problems.warnOncePerNode("replay-retry-arguments", call);
-  return false;
+/** Whether a task is in the failed branch or follows its end, so that new arguments are to be expected. */
+function mayUseOutcome({ code }: Call, { owner, signature }: Identity, { after, turn }: EarlierCall): boolean {
+  const path = after?.[2];
+  if (!code || !path) return true;
+  if (code.isInLoop) return false;
+  if (path.branch) return path.branch !== "unknown";
+  return code.isOutsideBranches && (turn ? turn !== signature?.turn : owner.runningChildren === 0);
 }
 
 function isStoredAhead({ name, code }: Call, { owner, slot }: Identity): boolean {
