@@ -106,6 +106,11 @@ export class AttemptEnding {
     return this.#interrupted !== undefined;
   }
 
+  /** Whether the other branches have used up their time since the function was interrupted. */
+  get isCuttingShort(): boolean {
+    return this.isInterrupted && !this.#isClosed && this.#rounds?.isOver === true;
+  }
+
   /** Whether a wait pauses the function although it may have lost a hidden race, and a trial has not shown that. */
   get keepsPossibleLoser(): boolean {
     return this.#mayAwaitRaceLoser && this.pauses.isCaught && !this.#trial?.isRequested;

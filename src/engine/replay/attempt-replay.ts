@@ -174,6 +174,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   admit(isClosure = false): Promise<never> | undefined {
     if (this.#attempt.onContinued) return this.#attempt.leaveToReplay();
     const refusal = this.#problems.error ?? this.ending.refuseCall();
+    if (refusal && this.ending.isCuttingShort) this.#identifier.late.onCutShort();
     if (refusal) return rejected(refusal);
     this.#attempt.hasLostCall ||= this.#attempt.isAbandoned;
     this.#onCall(isClosure);

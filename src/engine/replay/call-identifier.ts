@@ -201,7 +201,7 @@ export class CallIdentifier {
   /** A call that was made in another turn than the stored one may come from another branch. */
   #verify(call: Call, { turn, key }: CallSignature, stored: StoredCall): void {
     const { after } = stored;
-    if (key && stored.key && stored.key !== key) this.late.onChangedArguments(call);
+    if (key && stored.key) this.late.onArgumentsCompared(call, stored.key === key);
     if (!this.#problems.isStrict) {
       const mayBeReordered = this.#attempt.timing.hasPlainIo || stored.turn === plainIoTurn;
       if (!mayBeReordered || stored.name !== call.name) return;

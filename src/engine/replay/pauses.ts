@@ -59,7 +59,7 @@ export class Pauses {
   #probe: PausedCall | undefined;
   /** The wait that would have thrown first without the probe. */
   #firstNew: PausedCall | undefined;
-  /** The calls whose questions an earlier execution has shown, each with `isReported`. The caller may be answering them. */
+  /** The calls whose questions an earlier execution has shown, which the caller may be answering. The value is false for a late call. */
   readonly #stillOpen: Map<PausedCall, boolean> = new Map();
   /** Whether the barrier outlasts the current turn. */
   #isFirm = false;

@@ -3,7 +3,7 @@ import { plainIoTurn } from "../../durable-calls/call-timing.ts";
 import type { Slot } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
-import type { CallOrigins } from "./call-origins.ts";
+import type { CallOrigin, CallOrigins } from "./call-origins.ts";
 import { type LateCall, nameKey, pauseTurn } from "./late-call.ts";
 import type { LateContext, LateHistory, Turns } from "./late-history.ts";
 import type { QueuedJobs } from "./queued-jobs.ts";
@@ -45,7 +45,7 @@ export class ChangedCalls {
     this.#jobs = jobs;
   }
 
-  onRepeated({ name, origin }: LateCall): void {
+  onRepeated(name: string, origin: CallOrigin | undefined): void {
     if (origin) this.#stableSources.add(name + origin.source);
   }
 

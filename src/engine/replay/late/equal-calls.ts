@@ -80,11 +80,13 @@ export class EqualCalls {
       this.#problems.warn("replay-ambiguous-call", call);
   }
 
-  /** A question after a task that runs again in every execution would be new each time, and never get its answer. */
-  checkLostQuestion(call: Call, candidates: readonly LateCall[]): void {
+  /** A question or wait after a task that runs again in every execution would be new each time, and never end. */
+  checkLostWait(call: Call, candidates: readonly LateCall[]): void {
     const content = contentOf(this.#attempt, call);
     const isLost = (late: LateCall) => !this.#history.claimed.has(late) && this.#history.followsSkippedCall(late);
-    if (candidates.filter((late) => late.content === content && isLost(late)).length > 1)
+    const lost = candidates.filter((late) => late.content === content && isLost(late));
+    // The second part of a label numbers the execution that made the call.
+    if (new Set(lost.map(({ slot }) => String(slot).split("-")[1])).size > 1)
       this.#problems.fail("replay-ambiguous-call", call);
   }
 

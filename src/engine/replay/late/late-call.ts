@@ -40,6 +40,8 @@ export interface LateCall extends CallName {
   readonly iteration?: Iteration | undefined;
   /** See `ResultOrder.retriedCount`. */
   readonly retriedCount?: number;
+  /** Set on the last call of an execution that paused before its other branches had ended. */
+  readonly isCutShort?: true;
   /** Set if a new sleep has replaced this one. */
   readonly isReplaced?: true;
 }

@@ -45,6 +45,7 @@ export class LateCalls {
   readonly #namesBeforeQuestion: Set<string> = new Set();
   readonly #labelPrefix: string;
   #unstored: LateCall[] = [];
+  #isCutShort = false;
   #trail = "";
   /** The turn of the latest unanswered question. */
   #questionTurn: string | undefined;
@@ -106,9 +107,18 @@ export class LateCalls {
         this.#problems.warn("replay-call-changed", call);
   }
 
-  /** Notes that a call with a position has other arguments than before. */
-  onChangedArguments({ name }: Call): void {
-    this.#changed.changingNames.add(name);
+  /** Notes whether a call with a position has the same arguments as before. */
+  onArgumentsCompared(call: Call, areEqual: boolean): void {
+    if (areEqual) this.#changed.onRepeated(call.name, this.#origins.originOf(call));
+    else this.#changed.changingNames.add(call.name);
+  }
+
+  /** Notes that the pause has kept a branch from making its next call. */
+  onCutShort(): void {
+    if (this.#isCutShort) return;
+    this.#isCutShort = true;
+    const last = [...this.#history.made.values()].findLast(({ origin }) => origin);
+    if (last) this.#store({ ...last, isCutShort: true });
   }
 
   checkReturn(): void {
@@ -128,6 +138,8 @@ export class LateCalls {
     const repeated = call.name === "sleep" && call.kind === "wait" ? undefined : this.#equal.find(call, content);
     if (repeated && call.kind !== "wait") this.#checkRepeat(call, repeated, candidates);
     if (repeated) return this.#claimSafely(repeated);
+    if (call.kind === "wait" && this.isPastQuestion && this.#history.leftInTurn(call).length === 0)
+      this.#equal.checkLostWait(call, candidates);
     this.#jobs.checkNew(call, content);
     return this.#pooled.find(call, content, candidates) ?? this.#changed.find(call, content, candidates);
   }
@@ -145,7 +157,7 @@ export class LateCalls {
           !this.#history.followsRetriedFailure(late) &&
           late.turn !== plainIoTurn,
       ) ?? this.#equal.find(call, contentOf(this.#attempt, call));
-    if (!repeated && this.isPastQuestion) this.#equal.checkLostQuestion(call, candidates);
+    if (!repeated && this.isPastQuestion) this.#equal.checkLostWait(call, candidates);
     return repeated && this.#history.claim(repeated);
   }
 
@@ -241,7 +253,7 @@ export class LateCalls {
   #checkRepeat(call: Call, late: LateCall, candidates: readonly LateCall[]): void {
     this.#equal.checkRepeat(call, late, this.isPastQuestion);
     if (!this.#attempt.timing.hasPlainIo) this.#jobs.checkRepeat(call, late, candidates);
-    this.#changed.onRepeated(late);
+    this.#changed.onRepeated(late.name, late.origin);
   }
 
   /** An unfinished task would send its key at once, although a later call of this turn may show that it belongs to another. */

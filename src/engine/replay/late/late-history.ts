@@ -65,6 +65,11 @@ export class LateHistory {
     return call !== undefined && this.#origins.compare(call, origin).site !== "other";
   }
 
+  /** Whether this execution has called the same name with other arguments, which therefore identify items. */
+  hasOtherArguments({ name, content }: LateCall): boolean {
+    return [...this.#calls].some(([other, call]) => call.name === name && other !== content);
+  }
+
   candidatesFor(call: Call): readonly LateCall[] {
     const earlier = this.earlier.size > 0 && this.earlier.get(nameKey(call));
     if (!earlier) return [];

@@ -77,6 +77,7 @@ export class PooledCalls {
 
   #isItemOfQueue(call: Call, late: LateCall): boolean {
     if (call.args.length === 0) return (late.placeInLoop ?? this.#turns.branches.loops.placeInLoop) === "first";
+    if (!late.isUnwinding && this.#history.hasOtherArguments(late)) return true;
     return late.placeInLoop !== undefined || this.#history.hasMovedCall || this.#history.precedesRetry(late);
   }
 }

@@ -16,6 +16,8 @@ export class QueuedJobs {
   readonly #doubtful: Map<string, LateCall> = new Map();
   /** The calls that were repeated before their turns. After a skipped `catch` block, that turn never comes. */
   readonly #byTurnAhead: Map<string | undefined, LateCall> = new Map();
+  /** Likewise, a call whose limiter an answered branch may have entered before it. */
+  readonly #queued: Map<string, LateCall> = new Map();
   readonly #problems: ReplayProblems;
   readonly #origins: CallOrigins;
   readonly #history: LateHistory;
@@ -26,7 +28,7 @@ export class QueuedJobs {
     this.#history = history;
   }
 
-  /** Whether a call seems to come from another job than the earlier one, whose turn it has taken over. */
+  /** Whether a call seems to come from another job than the earlier one, whose turn it has taken over. A job of equal depth is left to `checkNew`. */
   isOtherJob(call: Call, { origin }: LateCall): boolean {
     if (this.#origins.isFromSameBranch(call, origin)) return false;
     return this.#origins.isFromOtherBranch(call, origin) || this.#origins.isShallower(call, origin);
@@ -48,7 +50,11 @@ export class QueuedJobs {
     const mayBeQueued = !isInTurn || (followsQuestion && late.origin?.isResumed);
     // Bun's traces show some branches as sequential code.
     const isSequential = this.#origins.isSequential(call) && !this.#origins.isShallower(call, late.origin);
-    if (isOtherJob || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
+    const isOtherBranch = this.#origins.isFromOtherBranch(call, late.origin);
+    if (isOtherJob || isOtherBranch || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
+    const wasQueued = late.placeInLoop === "first" && !isSequential && this.#history.answerTurn !== undefined;
+    if (wasQueued || (isInTurn && late.turn === this.#history.answerTurn))
+      this.#queued.set(late.content, late);
     if (!this.#history.hasPassed(late)) this.#byTurnAhead.set(late.turn, late);
   }
 
@@ -56,6 +62,11 @@ export class QueuedJobs {
   checkNew(call: Call, content: string): void {
     const late = this.#doubtful.get(content);
     if (late && this.#isSameStatement(call, late)) this.#refuse(call);
+    const queued = this.#queued.get(content);
+    if (!queued || this.#origins.isSequential(call) || !this.#isSameStatement(call, queued)) return;
+    // The call may also be the next one of a queue that the pause had stopped.
+    if (![...this.#history.earlier.values()].flat().some(({ isCutShort }) => isCutShort)) this.#refuse(call);
+    this.#problems.failOrWarn("replay-ambiguous-call", call);
   }
 
   /** Whether to assume that another job makes the same call, instead of waiting for `checkNew` to show it. */

@@ -32,6 +32,8 @@ export interface Step {
   readonly site: string | undefined;
   /** See `branchOf`. Set only once a call has failed. */
   readonly members: string | undefined;
+  /** See `CallTimingTracker.depth`. */
+  readonly depth: number;
   /** The same call in the previous iteration. Set only once a call has failed. */
   readonly repeats: Step | undefined;
   /** The failed calls after which this one starts the loop again. */
@@ -186,10 +188,15 @@ export class BranchLoops {
     const members = isPastFailure ? branchOf(readFrames(trace!)) : undefined;
     const joined = isPastFailure ? this.#findJoinedCall(site, members!, trace!) : undefined;
     const repeats = joined ?? (isPastFailure ? this.#findSameCall(site) : undefined);
-    const caught = joined ? [this.#uncaughtFailure!] : repeats ? this.#findCaught(repeats) : [];
+    const { depth } = this.#attempt.timing;
+    // The calls of a fan-out start their iteration together.
+    const last = this.#callsInTurn.at(-1);
+    const sibling = last?.depth === depth && last.caught.length > 0 ? last : undefined;
+    const caught = sibling?.caught ?? (joined ? [this.#uncaughtFailure!] : repeats ? this.#findCaught(repeats) : []);
     for (const { result } of caught) this.#continued.add(result!.failure!);
-    const iteration = caught.length > 0 ? { after: repeats!.result!.turn } : previous?.iteration;
-    this.#lastCall = { previous, name, site, members, repeats, caught, iteration };
+    const iteration =
+      sibling?.iteration ?? (caught.length > 0 ? { after: repeats!.result!.turn } : previous?.iteration);
+    this.#lastCall = { previous, name, site, members, depth, repeats, caught, iteration };
     if (isPastFailure) this.#callsInTurn.push(this.#lastCall);
     if (joined) this.#joinedIteration = iteration;
     return this.#lastCall;
@@ -234,7 +241,7 @@ export class BranchLoops {
     if (step.repeats) this.#repeatedTurns.add(step.repeats.result!.turn);
     if (turn === undefined) return;
     this.#byTurn.set(turn, step);
-    if (step.caught.length > 0) step.iteration!.turn = turn;
+    if (step.caught.length > 0) step.iteration!.turn ??= turn;
   }
 
   /** Await this before a call's promise is rejected. */

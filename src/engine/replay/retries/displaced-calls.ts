@@ -104,7 +104,7 @@ export class DisplacedCalls {
 
   #find(call: Call, args: string): number | undefined {
     let next = this.#earlier.next;
-    const keepsTurn = !this.#branches.loops.queuedNames.has(call.name);
+    const keepsTurn = !this.#branches.loops.queuedNames.has(call.name) && !this.#earlier.hasOverdueJob(call.name, args);
     if (next && keepsTurn && this.#earlier.isInTurn(next) && this.comparison.isEqual(call, args, next))
       return undefined;
     const handler = this.#findHandler(call, args);

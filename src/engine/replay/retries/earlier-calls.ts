@@ -78,6 +78,20 @@ export class EarlierCalls {
     return this.#byContent.get(name + args) ?? [];
   }
 
+  /** Whether an equal call has missed the turn in which a limiter may have started it. */
+  hasOverdueJob(name: string, args: string): boolean {
+    const mayBeJob = (each: EarlierCall) => each.isInsideJob === false && !each.path?.branch && !each.path?.members;
+    return [...this.passed.values()].some(
+      (each) =>
+        each.name === name &&
+        each.args === args &&
+        mayBeJob(each) &&
+        !this.unclaimedBefore(each) &&
+        !this.#branches.loops.isPending(each.turn) &&
+        !this.isInTurn(each),
+    );
+  }
+
   isUnclaimed({ position }: EarlierCall): boolean {
     return position >= this.#attempt.positions[this.#kind] || this.passed.has(position);
   }

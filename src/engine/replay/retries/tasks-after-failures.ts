@@ -34,7 +34,7 @@ export function warnIfShifted(call: Call, { owner }: Identity, problems: ReplayP
   const namesakes = call.id === undefined && shiftedTasks.get(owner)?.get(call.name);
   if (!namesakes) return;
   const args = hashArguments(call.args);
-  const isEqual = ({ after }: EarlierCall) => after![1] === args && call.code?.compare(after![2]!) === "same";
+  const isEqual = ({ after }: EarlierCall) => after![1] === args && call.code?.hasOtherSource(after![2]!) === false;
   if (namesakes.some(isEqual)) problems.warnOncePerNode("replay-both-paths", call);
 }
 
