@@ -157,6 +157,22 @@ beforeAll(async () => {
   for (let seed = 1; seed <= 20; seed++) await check(seed);
 });
 
+test.each([
+  ["an answered job does not get the closure of the job that took its slot", 2819],
+  ["nor one that it reaches after as many awaits", 16053],
+  ["nor one that a limiter around each task has delayed", 1003221],
+  ["a job with other arguments is a new call", 3252],
+  ["an unfinished job keeps its key until a refusal", 3269],
+  ["a retry finds the jobs that followed a failure behind a mutex", 967],
+  ["and those that start with another statement", 7318],
+  ["a job keeps a call with constant arguments", 2754],
+  ["a failed attempt starts no job for a pause", 316],
+  ["a call with a new timestamp keeps its turn", 4339],
+  ["a question after a task that always runs again is refused", 21104],
+])("%s", async (_title, seed) => {
+  expect(await check(seed)).toBeUndefined();
+});
+
 test("each job keeps its results, answer and keys", { timeout: 120_000 + programCount * 500 }, async () => {
   const firstSeed = givenSeed() ?? 1;
   const failures: string[] = [];

@@ -211,6 +211,11 @@ test.each([
   ["a retried loop does not take the late call of a later iteration", 1001599],
   ["a pool that follows a retried failure keeps its order", 1002124],
   ["a new call does not take that of a helper's next use", 1003444],
+  ["a wake keeps every question that has been shown", 62471],
+  ["an unstored child's fallback is not an iteration", 1011416],
+  ["a limiter's job is not taken for one whose arguments have changed", 201377],
+  ["a catch block keeps its call in another worker", 1003343],
+  ["a branch that catches up leaves another's later call alone", 4438],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });

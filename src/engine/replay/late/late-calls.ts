@@ -216,6 +216,7 @@ export class LateCalls {
     this.#trail = hash(`${this.#trail}/${isAnswered ? slot : ""}`);
     if (isAnswered) {
       this.#history.answerTurn = this.#attempt.timing.turn;
+      this.#history.answerIndex = this.#attempt.timing.callCount;
       return;
     }
     this.questionCount++;

@@ -37,6 +37,8 @@ export class LateHistory {
   callsInTurn = 0;
   /** The turn of the latest answer. */
   answerTurn: string | undefined;
+  /** `CallTimingTracker.callCount` at that answer. */
+  answerIndex = 0;
   /** The contents of several calls of this execution, which identify no item. */
   readonly repeated: Set<string> = new Set();
   /** Whether a task or subgraph has been repeated in another turn. */
@@ -51,6 +53,11 @@ export class LateHistory {
     this.#attempt = attempt;
     this.#turns = turns;
     this.#origins = origins;
+  }
+
+  get isFirstAfterAnswer(): boolean {
+    const { turn, callCount } = this.#attempt.timing;
+    return turn === this.answerTurn && callCount === this.answerIndex + 1;
   }
 
   /** Call this for each task and subgraph that shares its name with an earlier late call. */

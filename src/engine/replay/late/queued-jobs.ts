@@ -53,8 +53,7 @@ export class QueuedJobs {
     const isOtherBranch = this.#origins.isFromOtherBranch(call, late.origin);
     if (isOtherJob || isOtherBranch || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
     const wasQueued = late.placeInLoop === "first" && !isSequential && this.#history.answerTurn !== undefined;
-    if (wasQueued || (isInTurn && late.turn === this.#history.answerTurn))
-      this.#queued.set(late.content, late);
+    if (wasQueued || (isInTurn && this.#history.isFirstAfterAnswer)) this.#queued.set(late.content, late);
     if (!this.#history.hasPassed(late)) this.#byTurnAhead.set(late.turn, late);
   }
 

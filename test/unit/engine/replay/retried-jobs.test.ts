@@ -1,0 +1,86 @@
+/** One of three jobs fails once, and the node is retried after the others have finished. */
+import { describe, expect, test } from "vitest";
+import type { NodeRunContext } from "../../../../src/mod.ts";
+import { lacksV8Traces, type Outside, runProgram, setups } from "./program.ts";
+
+const names = ["Ada", "Bo", "Cy"];
+
+async function collectErrors(job: (name: string) => Promise<string>): Promise<string[]> {
+  const [results, errors]: [string[], unknown[]] = [[], []];
+  for (const name of names) {
+    try {
+      results.push(await job(name));
+    } catch (error) {
+      if (!String(error).includes("Offline")) throw error;
+      errors.push(error);
+    }
+  }
+  if (errors.length > 0) throw errors[0];
+  return results;
+}
+
+function createService() {
+  let hasFailed = false;
+  return (ctx: NodeRunContext, { io, effect }: Outside, step: string, name: string) =>
+    ctx.task(step, async () => {
+      await io(5);
+      if (hasFailed || step !== "pay") return effect(`${step} ${name}`);
+      hasFailed = true;
+      throw new Error("Offline");
+    });
+}
+
+function effectsOf(...steps: string[]): string[] {
+  return steps.flatMap((step) => names.map((name) => `${step} ${name}`));
+}
+
+describe.each(setups.filter(({ isStrict }) => !isStrict))("a retry of $title", (given) => {
+  const setup = { ...given, maxAttempts: 3 };
+
+  test("keeps the task after each job's sleep", async () => {
+    const call = createService();
+    const report = await runProgram(
+      (ctx, outside) =>
+        collectErrors(async (name) => {
+          await call(ctx, outside, "pay", name);
+          await ctx.sleep(50);
+          return await call(ctx, outside, "mail", name);
+        }),
+      setup,
+    );
+    expect(report.error ?? report.output).toEqual(effectsOf("mail"));
+    expect(report.effects.toSorted()).toEqual(effectsOf("mail", "pay"));
+  });
+
+  test.skipIf(lacksV8Traces)("keeps the task after each job's Promise.all", async () => {
+    const call = createService();
+    const report = await runProgram(
+      (ctx, outside) =>
+        collectErrors(async (name) => {
+          await Promise.all([call(ctx, outside, "pay", name), call(ctx, outside, "book", name)]);
+          return await call(ctx, outside, "mail", name);
+        }),
+      setup,
+    );
+    expect(report.error ?? report.output).toEqual(effectsOf("mail"));
+    expect(report.effects.toSorted()).toEqual(effectsOf("book", "mail", "pay"));
+  });
+
+  test("runs another branch's task again if the failure had changed its argument", async () => {
+    const call = createService();
+    const report = await runProgram(async (ctx, outside) => {
+      const errors: unknown[] = [];
+      const count = async () => {
+        await ctx.task("wait", outside.io, 100);
+        return await ctx.task("report", String, errors.length);
+      };
+      const [, text] = await Promise.all([
+        call(ctx, outside, "pay", "Ada").catch((error) => errors.push(error)),
+        count(),
+      ]);
+      if (errors.length > 0) throw errors[0];
+      return text;
+    }, setup);
+    expect(report).toMatchObject({ output: "0", warnings: ["replay-retry-arguments"] });
+  });
+});
