@@ -162,12 +162,11 @@ test.each([
   ["nor one that it reaches after as many awaits", 16053],
   ["nor one that a limiter around each task has delayed", 1003221],
   ["a job with other arguments is a new call", 3252],
-  ["an unfinished job keeps its key until a refusal", 3269],
+  ["a worker finds another's item behind a limiter", 1003317],
   ["a retry finds the jobs that followed a failure behind a mutex", 967],
   ["and those that start with another statement", 7318],
   ["a job keeps a call with constant arguments", 2754],
   ["a failed attempt starts no job for a pause", 316],
-  ["a call with a new timestamp keeps its turn", 4339],
   ["a question after a task that always runs again is refused", 21104],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();

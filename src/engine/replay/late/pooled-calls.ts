@@ -33,7 +33,10 @@ export class PooledCalls {
   find(call: Call, content: string, candidates: readonly LateCall[]): Promise<Slot> | undefined {
     const history = this.#history;
     const [equal, other] = candidates.filter((late) => late.content === content && !history.claimed.has(late));
-    if (!equal || other || history.repeated.has(content) || !history.hasEqualCall(equal)) return undefined;
+    if (!equal || other || history.repeated.has(content)) return undefined;
+    // A limiter reaches one task through several callers, depending on whether it had to wait.
+    const isSameItem = equal.origin?.members && !equal.isUnwinding && history.hasOtherArguments(equal);
+    if (!isSameItem && !history.hasEqualCall(equal)) return undefined;
     const { turn } = this.#attempt.timing;
     const isItem = this.#isItemOfQueue(call, equal);
     const mayBeWorker = call.args.length > 0 && turn === history.answerTurn && equal.origin?.members;
