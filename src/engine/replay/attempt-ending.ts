@@ -143,6 +143,9 @@ export class AttemptEnding {
 
   refuseQuestion(): GraphInterrupt | undefined {
     const { barrier } = this.pauses;
+    // The further calls of an endless loop stay pending, so that it cannot block the process.
+    if (this.#pauseAfterFailure && ++this.#refusedCalls >= maxRefusedCalls)
+      this.#attempt.onContinued ??= () => undefined;
     if (!barrier || this.hasFinished) return this.#pauseAfterFailure;
     if (!this.#interrupted || this.#isReleasing) this.#onCaught();
     if (++this.#refusedCalls === maxRefusedCalls) this.#abandon(barrier);

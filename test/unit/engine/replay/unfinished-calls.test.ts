@@ -21,3 +21,24 @@ test("a task with a new timestamp is not held back for an unfinished one", async
   });
   expect(report).toMatchObject({ output: "0yes", elapsedMs: 0 });
 });
+
+test("a failed attempt stops a branch that keeps catching its refused calls", async () => {
+  const maxTries = 30_000;
+  let tries = 0;
+  const report = await runProgram(
+    (ctx, { execution, io }) => {
+      const insist = async () => {
+        await ctx.task("load", io, 10);
+        while (tries++ < maxTries) if (await ctx.task("save", () => true).catch(() => false)) return "saved";
+        return "gave up";
+      };
+      const check = async () => {
+        await ctx.task("check", io, 5);
+        if (execution === 0) throw new Error("Offline");
+      };
+      return Promise.all([insist(), check(), ctx.task("ask", () => ctx.interrupt("Ada"))]);
+    },
+    { maxAttempts: 2 },
+  );
+  expect(report.error ?? report.output).toEqual(["saved", undefined, "yes"]);
+});
