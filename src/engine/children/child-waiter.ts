@@ -192,6 +192,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     const trace = this.postponedTrace ?? captureTrace(childTraceFrames);
     this.postponedTrace = undefined;
     const step = loops.onCall(childKey, encodeSite(trace, siteFrames, true), trace);
+    step.promise = promise;
     loops.onStarted(step);
     if (step.members) loops.storeContinuation(step, true);
     const found = this.track(async () => {
@@ -280,7 +281,6 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     return {
       deliver,
       step: ready.step,
-      promise: ready.promise,
       findOccurrence: () => ("error" in result ? occurrence : ready.precedingOccurrence),
     };
   }

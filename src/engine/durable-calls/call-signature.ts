@@ -28,6 +28,8 @@ export interface CallSignature extends CallHistory {
 
 /** The code that made a call after a failure. */
 export interface CodePath {
+  /** Where traces do not show who awaits a call, this is set if its statement first came after the failed one, unlike a queued job's. */
+  isAfterFailedStatement?: true;
   /** See `CallFailure.occurrence`. */
   readonly occurrence: string;
   /**

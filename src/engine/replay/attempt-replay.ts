@@ -427,6 +427,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       this.#identifier.caches.checkTask(call, pending.taskId, isRepeatable ? identity.slot : undefined);
     const key = this.#resultKey(call, identity);
     pending.key = key;
+    pending.step.promise = result;
     const index = attempt.children?.length ?? 0;
     const { resumedCount } = attempt;
     this.sequencer.onCalled(key);
@@ -437,7 +438,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const deliver = (hasFailed: boolean, pass: () => void) =>
       this.sequencer.onResult(key, hasFailed, {
         step: pending.step,
-        promise: result,
         findOccurrence: () => occurrence,
         deliver: () => {
           if (this.#problems.error) result.reject(this.#problems.error);

@@ -73,10 +73,21 @@ export class CallSite {
 
   /** The frames from the call up to the start of the node or task. */
   get frames(): readonly Frame[] {
+    return this.#callers.map(toFrame);
+  }
+
+  /** The index in `frames` of the function that is running the innermost callback, unless it is built in. It may be a limiter. */
+  get wrapperDepth(): number | undefined {
+    const callers = this.#callers;
+    const depth = callers.findIndex((frame) => !frame.getFunctionName()) + 1;
+    return depth > 0 && callers[depth]?.getLineNumber() && !callers[depth].isAsync?.() ? depth : undefined;
+  }
+
+  get #callers(): readonly RuntimeFrame[] {
     const frames = readFrames(this.#error);
     const engine = frames.findIndex((frame) => /^(runDurableCall|#invoke)$/.test(frame.getFunctionName() ?? ""));
     // The frame after that one is the method of `ctx`.
-    return frames.slice(engine < 0 ? 0 : engine + 2).map(toFrame);
+    return frames.slice(engine < 0 ? 0 : engine + 2);
   }
 }
 

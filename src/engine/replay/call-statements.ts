@@ -27,7 +27,9 @@ export function readCallerFrames(trace: Error): RuntimeFrame[] {
   );
   return frames
     .slice(engine + 1)
-    .filter((frame) => !isBuiltIn(frame) && frame.getFunctionName() !== "awaitTracedFunction");
+    .filter(
+      (frame) => !isBuiltIn(frame) && !/^(awaitTracedFunction|noteAdoption)$/.test(frame.getFunctionName() ?? ""),
+    );
 }
 
 function isBuiltIn(frame: RuntimeFrame): boolean {

@@ -151,7 +151,8 @@ export class ResultOrder {
       const hasLaterTurn = !isChildKey(key) && this.#lastEntries.get(key)! > index;
       if (!hasLaterTurn && results.has(key)) {
         if (key.endsWith(failedSuffix)) this.#onFailure(index);
-        this.#cursor = next;
+        // After a repeated `finally` block, the retried job may still have calls to make before the next one starts.
+        if (key.endsWith(failedSuffix) || !this.#retry.isCatchingUpAt(key)) this.#cursor = next;
         return key;
       }
       if (!hasLaterTurn && this.#waitsFor(key, isFailedBranch, results)) return awaitedResult;

@@ -3,7 +3,6 @@
  * concurrent, their order is stored before the task acts on it. Sequential calls cause no such write.
  */
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
-import type { ObservedPromise } from "./observed-promise.ts";
 import type { Call } from "./replay-problems.ts";
 import { childKey, failedSuffix, isChildKey, type PendingResults, withoutOutcome } from "./result-keys.ts";
 import { type NextResult, ResultOrder } from "./result-order.ts";
@@ -15,7 +14,6 @@ import { RetryOrder } from "./retries/retry-order.ts";
 /** A result that has been read, and can be passed to the function without delay. */
 export interface Delivery {
   readonly step: Step;
-  readonly promise?: Pick<ObservedPromise<unknown>, "traceableResolve">;
   /** Returns the name of the turn that the result starts. */
   deliver(): string;
   /** Returns the failure that this result is, or that led to its call. Called after `deliver`. */
@@ -255,7 +253,7 @@ export class ResultSequencer {
       }
       const delivery = isChild ? await this.children!.takeResult(next.key) : this.#held.get(next.key)!;
       const isFailure = next.key.endsWith(failedSuffix);
-      if (isFailure && delivery.promise) await this.loops.traceFailure(delivery.step, delivery.promise);
+      if (isFailure && delivery.step.promise) await this.loops.traceFailure(delivery.step);
       if (!isChild) this.#held.delete(next.key);
       this.isHandlingFailure = isFailure;
       this.#deliver(delivery, next.key);

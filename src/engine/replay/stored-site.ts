@@ -7,6 +7,8 @@ import { describeFrame, readCallerFrames } from "./call-statements.ts";
 const completeMark = ";";
 
 const siteLength = 6;
+/** A site that is not stored can reach past more helpers, to the statements of the loop that calls them. */
+const loopSiteLength = 12;
 
 interface Frame {
   readonly text: string;
@@ -61,7 +63,10 @@ export function compareStoredSites(ownSite: string, storedSite: string): "certai
 
 /** Returns the site that `repeatsSite` compares. Within one execution, a position is enough to identify an anonymous function. */
 export function siteInLoop(trace: Error | undefined, stored: string | undefined): string | undefined {
-  return (tracesShowBranches() && stored) || (trace && encodeSite(trace, undefined, true));
+  if (!trace) return undefined;
+  const length = Math.min(readRunningFrames(trace).length, loopSiteLength);
+  if (length <= siteLength && tracesShowBranches() && stored) return stored;
+  return encodeSite(trace, Math.max(length, siteLength), true);
 }
 
 /** Whether a call comes from the same code as an earlier one of its execution, as in a loop or a recursion. */
@@ -89,26 +94,45 @@ export function repeatsSite(ownSite: string, earlierSite: string | undefined): b
  * and the trace begins in a library or at a statement that both share.
  */
 export function isStartedByLimiter(trace: Error, ownSite: string, precedingSite: string): boolean {
-  const [own, preceding] = [decodeSite(ownSite).filter(({ isSuspended }) => !isSuspended), decodeSite(precedingSite)];
+  const [own, preceding] = [decodeRunning(ownSite), decodeSite(precedingSite)];
   const isShared = (frame: Frame) => preceding.some(({ statement }) => statement === frame.statement);
   const hasMovedOn = (frame: Frame) => !isShared(frame) && preceding.some(({ owner }) => owner === frame.owner);
   if (own.length === 0 || own.some(hasMovedOn) || repeatsSite(ownSite, precedingSite)) return false;
-  const outermost = readCallerFrames(trace).findLast((frame) => !frame.isAsync?.());
+  const outermost = readRunningFrames(trace).at(-1);
   return isInLibrary(outermost) || own.slice(own.findIndex((frame) => !isShared(frame))).some(isShared);
+}
+
+/** Whether a call has all the running functions of an earlier one, and further callers. */
+export function extendsSite(ownSite: string, earlierSite: string): boolean {
+  const [own, earlier] = [decodeRunning(ownSite), decodeRunning(earlierSite)];
+  return own.length > earlier.length && earlier.every(({ text }, depth) => text === own[depth]!.text);
+}
+
+/** Whether a library or another function has started the call through a callback. */
+export function isInCallback(trace: Error, site: string): boolean {
+  const isWrapped = decodeRunning(site).some(({ mayBeWrapper }) => mayBeWrapper);
+  return isWrapped || isInLibrary(readRunningFrames(trace).at(-1));
 }
 
 /** Whether the outermost running function made its first call, among all these sites, from another statement. */
 export function followsOwnCall(trace: Error, ownSite: string, sites: Iterable<string>): boolean {
-  const running = (site: string) => decodeSite(site).filter(({ isSuspended }) => !isSuspended);
-  const outermost = running(ownSite).at(-1);
-  const frames = readCallerFrames(trace).filter((frame) => !frame.isAsync?.());
-  if (!outermost || frames.length > siteLength || isInLibrary(frames.at(-1))) return false;
-  const first = [...sites].flatMap(running).find(({ owner }) => owner === outermost.owner);
+  const outermost = decodeRunning(ownSite).at(-1);
+  const frames = readRunningFrames(trace);
+  if (!outermost || frames.length > loopSiteLength || isInLibrary(frames.at(-1))) return false;
+  const first = [...sites].flatMap(decodeRunning).find(({ owner }) => owner === outermost.owner);
   return first?.statement !== outermost.statement;
+}
+
+function readRunningFrames(trace: Error): RuntimeFrame[] {
+  return readCallerFrames(trace).filter((frame) => !frame.isAsync?.());
 }
 
 function isInLibrary(frame: RuntimeFrame | undefined): boolean {
   return frame?.getFileName()?.includes("node_modules") === true;
+}
+
+function decodeRunning(site: string): Frame[] {
+  return decodeSite(site).filter(({ isSuspended }) => !isSuspended);
 }
 
 function decodeSite(site: string): Frame[] {

@@ -86,7 +86,9 @@ function needsApproval(item: string): boolean {
 function mayBeRefused({ items, check, pay, mail, isStrict, extra }: Program): boolean {
   const used = [check, pay, mail];
   if (used.every((style) => !style || distinctStyles.includes(style))) return isStrict;
-  return isStrict || extra === "limitsTasks" || used.includes("timestamp") || items.some(needsApproval);
+  // A retried job cannot catch up if it has to queue or sleep.
+  const mayBeOvertaken = extra === "limitsTasks" || extra === "sleeps";
+  return isStrict || mayBeOvertaken || used.includes("timestamp") || items.some(needsApproval);
 }
 
 /** Returns a description of the program's failure, if it has one. */
@@ -104,7 +106,10 @@ async function check(seed: number): Promise<string | undefined> {
     const build = ({ saver, ports }: SimulatedProcess) => {
       const work = async (request: string) => {
         const key = getConfig().idempotencyKey;
-        if (!requests.has(key) && [...requests.values()].includes(request)) problem ??= `${request} has two keys`;
+        const keyCount = [...requests.values()].filter((each) => each === request).length;
+        // As in plain code, a `finally` block may run both after the failure and after the success.
+        const maxKeys = request.startsWith("unlock flaky") ? 2 : 1;
+        if (!requests.has(key) && keyCount >= maxKeys) problem ??= `${request} has two keys`;
         if ((requests.get(key) ?? request) !== request) problem ??= `${request} has the key of ${requests.get(key)}`;
         requests.set(key, request);
         await new Promise<void>((resolve) => ports.timers.after(random() * 12, resolve));

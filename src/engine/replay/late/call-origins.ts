@@ -48,6 +48,7 @@ export class CallOrigins {
   readonly #sites: WeakMap<Call, TracedCall> = new WeakMap();
   readonly #origins: WeakMap<Call, CallOrigin> = new WeakMap();
   #firstSite: CallSite | undefined;
+  #answerSite: CallSite | undefined;
   #revision: string | undefined;
   /** The number of questions that have thrown since the last microtask. */
   #justThrown = 0;
@@ -66,6 +67,10 @@ export class CallOrigins {
   /** See `CallOrigin.isResumed`. */
   get isResumed(): boolean {
     return this.#justThrown === 0;
+  }
+
+  onAnswer(): void {
+    this.#answerSite = new CallSite();
   }
 
   onUnansweredQuestion(): void {
@@ -97,6 +102,24 @@ export class CallOrigins {
     const site = compareSites(origin.frames, stored.frames);
     const hasOtherCallers = haveOtherCallers(stored.frames, origin.frames, stored.isResumed === true);
     return { site: site === "unknown" && hasOtherSource ? "other" : site, hasOtherSource, hasOtherCallers };
+  }
+
+  /** Whether two calls differ only in how a wrapper came to run their callback, as when a limiter has queued one of them. */
+  differsAtWrapper(call: Call, stored: CallOrigin): boolean {
+    const shared = this.originOf(call)!.frames.findIndex(
+      (frame, depth) => String(frame) !== String(stored.frames[depth]),
+    );
+    const depth = this.#sites.get(call)!.site.wrapperDepth;
+    return depth === (shared < 0 ? this.originOf(call)!.frames.length : shared) - 1;
+  }
+
+  /** Whether a function that may be a limiter wraps this call, but not the latest answered question. */
+  hasOwnWrapper(call: Call): boolean {
+    const site = this.#sites.get(call)?.site;
+    const callback = site?.frames[(site.wrapperDepth ?? 0) - 1];
+    const wrapper = site?.frames[site.wrapperDepth ?? -1];
+    const isInQuestion = (frame: Frame) => this.#answerSite?.frames.some((each) => String(each) === String(frame));
+    return wrapper !== undefined && !(isInQuestion(wrapper) && isInQuestion(callback!));
   }
 
   isFromOtherBranch(call: Call, stored: CallOrigin | undefined): boolean {

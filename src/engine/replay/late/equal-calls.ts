@@ -69,7 +69,12 @@ export class EqualCalls {
   /** A `finally` block repeats its call after the answer. A `catch` block does not, so an equal call may only share its name. */
   checkRepeat(call: Call, late: LateCall, isPastQuestion: boolean): void {
     const { site, hasOtherSource, hasOtherCallers } = this.#origins.compare(call, late.origin);
-    if (late.isUnwinding && hasOtherCallers) this.#problems.fail("replay-ambiguous-call", call);
+    if (
+      late.isUnwinding &&
+      hasOtherCallers &&
+      (this.#problems.isStrict || !this.#origins.differsAtWrapper(call, late.origin!))
+    )
+      this.#problems.fail("replay-ambiguous-call", call);
     if ((late.isUnwinding || late.turn === pauseTurn) && site === "same")
       this.#repeatTurns.set(late, this.#attempt.timing.turn);
     const mayBeFromCatch = late.isUnwinding && call.args.length === 0;

@@ -14,7 +14,7 @@ import { type LateCall, pauseTurn } from "./late-call.ts";
 import type { LateContext, LateHistory, Turns } from "./late-history.ts";
 
 export class PooledCalls {
-  readonly #waiting: Set<{ readonly turn: string | undefined; decide(): void }> = new Set();
+  readonly #waiting: Set<{ readonly turn: string | undefined; readonly isItem: boolean; decide(): void }> = new Set();
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #turns: Turns;
@@ -47,7 +47,7 @@ export class PooledCalls {
       history.hasMovedCall = true;
       return history.claim(equal);
     };
-    return new Promise((resolve) => this.#waiting.add({ turn: equal.turn, decide: () => resolve(decide()) }));
+    return new Promise((resolve) => this.#waiting.add({ turn: equal.turn, isItem, decide: () => resolve(decide()) }));
   }
 
   /** Decides the calls that wait for this turn, or without a turn the first one. Returns whether there was any. */
@@ -79,6 +79,8 @@ export class PooledCalls {
   }
 
   #isItemOfQueue(call: Call, late: LateCall): boolean {
+    // An item may start several calls together.
+    if ([...this.#waiting].some(({ turn, isItem }) => isItem && turn === late.turn)) return true;
     if (call.args.length === 0) return (late.placeInLoop ?? this.#turns.branches.loops.placeInLoop) === "first";
     if (!late.isUnwinding && this.#history.hasOtherArguments(late)) return true;
     return late.placeInLoop !== undefined || this.#history.hasMovedCall || this.#history.precedesRetry(late);

@@ -51,6 +51,8 @@ export class QueuedJobs {
     // Bun's traces show some branches as sequential code.
     const isSequential = this.#origins.isSequential(call) && !this.#origins.isShallower(call, late.origin);
     const isOtherBranch = this.#origins.isFromOtherBranch(call, late.origin);
+    // An unfinished task would run with the other branch's key.
+    if (isOtherBranch && equal.length > 1 && !this.#history.hasResult(late)) this.#refuse(call);
     if (isOtherJob || isOtherBranch || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
     const wasQueued = late.placeInLoop === "first" && !isSequential && this.#history.answerTurn !== undefined;
     if (wasQueued || (isInTurn && this.#history.isFirstAfterAnswer)) this.#queued.set(late.content, late);

@@ -8,12 +8,18 @@
  */
 
 import type { CodePath } from "../../durable-calls/call-signature.ts";
-import { areOtherBranches, branchOf, isAwaitedByFunction, readFrames } from "../../durable-calls/stack-trace.ts";
+import {
+  areOtherBranches,
+  branchOf,
+  isAwaitedByFunction,
+  readFrames,
+  tracesShowBranches,
+} from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { traceAwaiters } from "../call-site.ts";
 import type { ObservedPromise } from "../observed-promise.ts";
 import type { Call } from "../replay-problems.ts";
-import { followsOwnCall, isStartedByLimiter, repeatsSite } from "../stored-site.ts";
+import { extendsSite, followsOwnCall, isInCallback, isStartedByLimiter, repeatsSite } from "../stored-site.ts";
 import { Continuations } from "./continuations.ts";
 
 /** The call with which a branch has started its loop again after a failure. */
@@ -51,6 +57,10 @@ export interface Step {
   awaitedBy?: string;
   /** The failed call of the same job, if this one may be in its `catch` or `finally` block. */
   handles?: Step;
+  /** What the function holds for the call. The members of one `Promise.all` share their `rejectionHandler`. */
+  promise?: Pick<ObservedPromise<unknown>, "rejectionHandler" | "traceableResolve"> | undefined;
+  /** Keeps that handler once the result has been delivered, if a call has failed. */
+  join?: unknown;
 }
 
 const jobPrefix = "job-";
@@ -60,6 +70,8 @@ export class BranchLoops {
   current: Step | undefined;
   /** Whether a call of this execution has failed while others were running. */
   hasFailedWithRivals = false;
+  /** Whether the latest result is the failure of a call that ran beside others, even if those have ended first. */
+  isAfterFailedMember = false;
   /** The `after` of each iteration that other results have overtaken, as when the retried branch has to sleep first. */
   readonly overtaken: Set<string> = new Set();
   /** The names of the tasks that a limiter has started after other code's results. Their turns do not show their branches. */
@@ -75,6 +87,7 @@ export class BranchLoops {
   readonly #repeatedTurns: Set<string> = new Set();
   /** For each failure, the site of the call that followed it. */
   readonly #sitesAfterFailures: Map<string, string | undefined> = new Map();
+  #hasFailedMember = false;
   #lastCall: Step | undefined;
   readonly #callsInTurn: Step[] = [];
   /** The latest failed call, until an iteration has followed it. */
@@ -108,6 +121,12 @@ export class BranchLoops {
     return this.#lastCall?.repeats !== undefined;
   }
 
+  /** Whether the latest call comes from the same statement as the one before it in its turn. */
+  get isInFanOut(): boolean {
+    const site = this.#lastCall?.site;
+    return site !== undefined && site === this.#callsInTurn.at(-2)?.site;
+  }
+
   /** The iteration that the latest call starts, if any. */
   get newIteration(): Iteration | undefined {
     return this.#lastCall?.caught.length ? this.#lastCall.iteration : undefined;
@@ -122,6 +141,7 @@ export class BranchLoops {
   hasContinuedAfter(thrown: unknown): boolean {
     const { failures } = this.#attempt;
     const causes = failures.causesOf(thrown);
+    if (this.#hasFailedMember) return true;
     // An error of the function's own retries its failed children.
     if (causes.length === 0) return this.#continued.size > 0;
     const isCollected = thrown instanceof AggregateError && !causes.includes(thrown);
@@ -145,6 +165,21 @@ export class BranchLoops {
     return [...this.#byTurn].flatMap(([key, step]) =>
       !step.result && findStep(step, (each) => each === earlier) ? key : [],
     );
+  }
+
+  /** Lists the undelivered calls that one `Promise.all` awaits together with this one. */
+  joinedWith(turn: string): string[] {
+    const handler = this.#byTurn.get(turn)?.promise?.rejectionHandler;
+    if (!handler) return [];
+    return [...this.#byTurn].flatMap(([key, { promise }]) =>
+      key !== turn && promise?.rejectionHandler === handler ? key : [],
+    );
+  }
+
+  /** Whether the current result and this undelivered call are members of one `Promise.all` or race. */
+  isJoinedWith(turn: string): boolean {
+    const join = this.current?.join;
+    return join !== undefined && join === this.#byTurn.get(turn)?.promise?.rejectionHandler;
   }
 
   hasFailed(turn: string): boolean {
@@ -173,7 +208,7 @@ export class BranchLoops {
     if (!earlier?.result) return undefined;
     let hasFailed = false;
     for (let step = this.current; step; step = step.previous) {
-      if (step === earlier) return hasFailed ? "failed" : "follows";
+      if (step === earlier || (step.join && step.join === earlier.join)) return hasFailed ? "failed" : "follows";
       if (step.repeats === earlier) return "left";
       hasFailed ||= step.result!.failure !== undefined;
     }
@@ -187,7 +222,7 @@ export class BranchLoops {
     const isPastFailure = site && this.#isPastFailure();
     const members = isPastFailure ? branchOf(readFrames(trace!)) : undefined;
     const joined = isPastFailure ? this.#findJoinedCall(site, members!, trace!) : undefined;
-    const repeats = joined ?? (isPastFailure ? this.#findSameCall(site) : undefined);
+    const repeats = joined ?? (isPastFailure ? this.#findSameCall(name, site) : undefined);
     const { depth } = this.#attempt.timing;
     // The calls of a fan-out start their iteration together.
     const last = this.#callsInTurn.at(-1);
@@ -208,9 +243,21 @@ export class BranchLoops {
     const mayMove = code !== undefined && this.#isPastFailure() && !isSequential;
     if (code) code.isInLoop = this.isRepeating;
     this.continuations.onTask(call, mayMove);
-    if (!mayMove || this.queuedNames.has(name) || !this.isStartedByLimiter(call)) return;
+    if (!mayMove) return;
+    const isQueued = this.queuedNames.has(name) || this.isStartedByLimiter(call) || this.#isQueuedByHelper(code.trace);
+    // Bun does not tell anonymous functions apart, so there other code can look like a limiter.
+    code.isQueued = isQueued && tracesShowBranches();
+    if (!isQueued || this.queuedNames.has(name)) return;
     this.queuedNames.add(name);
     this.continuations.retractQueued(hasRetried);
+  }
+
+  /** A helper that queues every task gives them all one site, so only their names show that other code has made the latest call. */
+  #isQueuedByHelper(trace: Error): boolean {
+    const { name, site = "", members, previous } = this.#lastCall!;
+    if (!previous || previous.name === name || !repeatsSite(site, previous.site)) return false;
+    const isSameBranch = members && !areOtherBranches(members, previous.awaitedBy ?? previous.members);
+    return !isSameBranch && isInCallback(trace, site);
   }
 
   /** Call this for the latest call. */
@@ -221,7 +268,8 @@ export class BranchLoops {
 
   /** Whether the latest call comes from a resumed function that starts with another call. No limiter has then started it. */
   isInsideJob(trace: Error): boolean {
-    const { site } = this.#lastCall!;
+    // The calls of a fan-out start their job together.
+    const { site } = this.#callsInTurn.find(({ depth }) => depth === this.#lastCall!.depth) ?? this.#lastCall!;
     return site !== undefined && followsOwnCall(trace, site, this.#sites);
   }
 
@@ -245,9 +293,9 @@ export class BranchLoops {
   }
 
   /** Await this before a call's promise is rejected. */
-  traceFailure(step: Step, result: Pick<ObservedPromise<unknown>, "traceableResolve">): Promise<void> {
+  traceFailure(step: Step): Promise<void> {
     return new Promise((resolve) =>
-      traceAwaiters(result.traceableResolve, this.#attempt.functionEnd, (awaiters) => {
+      traceAwaiters(step.promise!.traceableResolve, this.#attempt.functionEnd, (awaiters) => {
         step.awaitedBy = awaiters.members;
         resolve();
       }),
@@ -261,9 +309,13 @@ export class BranchLoops {
       if (this.#joinedIteration && each.caught.length === 0) each.iteration = this.#joinedIteration;
     if (calls.some(({ caught }) => caught.includes(this.#uncaughtFailure!))) this.#uncaughtFailure = undefined;
     if (result.failure) this.#uncaughtFailure = step;
+    this.isAfterFailedMember = Boolean(result.failure && (step.awaitedBy || step.previous !== this.current));
+    this.#hasFailedMember ||= this.isAfterFailedMember;
     this.#joinedIteration = undefined;
     this.onStarted(step, result.turn);
     step.result = result;
+    if (this.#isPastFailure()) step.join = step.promise?.rejectionHandler;
+    step.promise = undefined;
     this.current = step;
   }
 
@@ -272,7 +324,8 @@ export class BranchLoops {
    *
    * @param turn The call's own, if it has been identified.
    */
-  markNextJob(step: Step, turn: string | undefined, { branch, members }: CodePath): boolean {
+  markNextJob(step: Step, turn: string | undefined, path: CodePath): boolean {
+    const { branch, members } = path;
     const failed = step.previous?.result?.failure ? step.previous : step.previous?.handles;
     if (!failed) return false;
     const isPastJoin = followsJoin(members, failed);
@@ -282,6 +335,7 @@ export class BranchLoops {
     // A trace may also hide who awaits a `catch` or `finally` block, but its statement first came after the failed one.
     const isJob = isOtherMember || (mayBeJob && this.#rank(step) <= this.#rank(failed));
     if (!isJob && !isPastJoin) step.handles = failed;
+    if (step.handles && !tracesShowBranches()) path.isAfterFailedStatement = true;
     if (!isJob || turn === undefined) return mayBeJob;
     step.caught = [failed];
     step.iteration = { after: jobPrefix + turn, turn };
@@ -309,11 +363,14 @@ export class BranchLoops {
     return findStep(failed, (step) => repeatsSite(site, step.site));
   }
 
-  #findSameCall(site: string): Step | undefined {
+  #findSameCall(name: string, site: string): Step | undefined {
     const last = this.#lastCall;
     // The calls of a fan-out share one search.
     if (last?.site === site && last.previous === this.current) return last.repeats;
-    return findStep(this.current, (step) => repeatsSite(site, step.site));
+    // A limiter hides the statement of a call that had to wait, so only the name shows whether this is the same.
+    const isSame = (step: Step) =>
+      repeatsSite(site, step.site) && (step.name === name || !extendsSite(site, step.site!));
+    return findStep(this.current, isSame);
   }
 
   /** Numbers the statements in the order of their first calls. */

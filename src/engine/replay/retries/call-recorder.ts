@@ -39,10 +39,17 @@ export class CallRecorder {
       newIteration: loops.newIteration,
       awaitedBy: loops.current?.awaitedBy,
       isHandler,
+      retriedCount: this.#branches.retriedCount,
+      ...(loops.isAfterFailedMember && { isAfterFailedMember: true }),
       ...(code && !code.isOutsideBranches && name !== "interrupt" && { isInsideJob: loops.isInsideJob(code.trace) }),
     });
     const mayCleanUp =
-      kind === "task" && code?.path && !code.members && !loops.isRepeating && !loops.hasFailedWithRivals;
+      kind === "task" &&
+      code?.path &&
+      !code.members &&
+      !loops.isRepeating &&
+      !loops.newIteration &&
+      !loops.hasFailedWithRivals;
     if (isHandler || !mayCleanUp) this.#trailing = [];
     if (mayCleanUp) this.#trailing.push({ ...this.#unstored.at(-1)!, cleanupIndex: this.#attempt.timing.callCount });
     // While the function is running, its failures are stored, and a replay repeats its calls.

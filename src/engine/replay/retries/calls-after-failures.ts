@@ -50,6 +50,8 @@ export class CallCode {
   isOnStoredPath = false;
   /** Set if the call repeats a statement of its branch (`branch-loops.ts`). */
   isInLoop = false;
+  /** Set if a limiter wraps this task alone. Its callers then depend on whether it had to wait. */
+  isQueued = false;
   readonly #followsStoredPath: boolean;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
@@ -92,7 +94,8 @@ export class CallCode {
     const hasOtherSource = this.hasOtherSource(stored);
     const own = decodeStatements(this.#encode());
     const visible = endsAtRejectedAll(this.trace) ? withoutHiddenAwaiters(stored, own, this.members) : stored;
-    const found = compareStatements(own, visible, hasOtherSource, this.#isAwaited);
+    const path = this.isQueued && visible.branch ? { ...visible, branch: "unknown" as const } : visible;
+    const found = compareStatements(own, path, hasOtherSource, this.#isAwaited);
     // A helper whose earlier call was repeated may have been started once, and only be awaited from another statement now.
     const mayContinue =
       followsSameCall &&
@@ -190,6 +193,9 @@ function compareStatements(
   const isAlternative = (a: Statement, b: Statement) => isInSameFunction(a, b) && a.isSuspended === b.isSuspended;
   const isUnchanged = own.length > 0 && own.every((each) => stored.some((other) => isInSameScript(each, other)));
   const isHandler = (path.branch === "failed" || path.branch === "callback") && own.length <= maxCompleteStatements;
+  // A `catch` or `finally` block resumes at its own statement. Those that it calls may be hidden as tail calls.
+  const resumed = path.isAfterFailedStatement && stored.findLast(({ isSuspended }) => !isSuspended);
+  if (resumed && ownHas(isInSameScript, resumed) && !ownHas(isSameStatement, resumed)) return "other";
   let isInDoubt = hasOtherSource && isUnchanged;
   for (const [depth, missing] of stored.entries()) {
     if (ownHas(isSameStatement, missing)) continue;

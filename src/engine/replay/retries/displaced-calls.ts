@@ -102,12 +102,24 @@ export class DisplacedCalls {
     return this.comparison.isEqual(call, args, own) ? own : undefined;
   }
 
+  /** No limiter lies between two calls of one job, so the second follows the same result as before. */
+  #findInsideJob(call: Call, args: string): EarlierCall | undefined {
+    const { code, name } = call;
+    if (!code || code.showsBranch || !this.#branches.loops.isInsideJob(code.trace)) return undefined;
+    const isOwn = (each: EarlierCall) =>
+      each.isInsideJob &&
+      this.#earlier.isUnclaimed(each) &&
+      this.#earlier.continuesBranch(each) &&
+      this.comparison.isEqual(call, args, each);
+    return this.#earlier.inTurn.find(isOwn) ?? this.#earlier.withArguments(name, args).find(isOwn);
+  }
+
   #find(call: Call, args: string): number | undefined {
     let next = this.#earlier.next;
     const keepsTurn = !this.#branches.loops.queuedNames.has(call.name) && !this.#earlier.hasOverdueJob(call.name, args);
-    if (next && keepsTurn && this.#earlier.isInTurn(next) && this.comparison.isEqual(call, args, next))
-      return undefined;
-    const handler = this.#findHandler(call, args);
+    const isNextOwn = next && keepsTurn && this.#earlier.isInTurn(next) && !call.code?.isFromOtherBranch(next.path);
+    if (isNextOwn && this.comparison.isEqual(call, args, next!)) return undefined;
+    const handler = this.#findHandler(call, args) ?? this.#findInsideJob(call, args);
     if (handler) return this.#earlier.claim(handler);
     // Several branches may make equal calls. Only a limiter's keep their order, whichever result they follow.
     const showsBranch =

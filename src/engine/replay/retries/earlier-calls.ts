@@ -24,6 +24,10 @@ export interface EarlierCall {
   readonly newIteration?: Iteration | undefined;
   /** See `BranchLoops.isInsideJob`. */
   readonly isInsideJob?: boolean;
+  /** See `BranchLoops.isAfterFailedMember`. */
+  readonly isAfterFailedMember?: true;
+  /** See `ResultOrder.retriedCount`. While it is unchanged, an execution repeats the one that made the call. */
+  readonly retriedCount?: number;
   /** For a handler, see `Step.awaitedBy`. */
   readonly awaitedBy?: string | undefined;
 }
@@ -157,5 +161,5 @@ export function mayHandleFailure(earlier: EarlierCall): boolean {
 
 /** Whether the call may have started a limiter's next job. */
 export function isQueued({ path }: EarlierCall): boolean {
-  return path?.branch === "unknown";
+  return path?.branch === "unknown" && !path.isAfterFailedStatement;
 }

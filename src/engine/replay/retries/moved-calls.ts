@@ -1,6 +1,6 @@
 /** Follows the calls of a retry that come after another result than before, and reports those that could be another branch's. */
 import { hashArguments } from "../../durable-calls/call-signature.ts";
-import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
+import { areOtherBranches, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { type EarlierCall, type EarlierCalls, isQueued } from "./earlier-calls.ts";
 import type { FailedBranches } from "./failed-branches.ts";
@@ -33,7 +33,10 @@ export class MovedCalls {
   /** Whether a limiter may now start this call after another branch's result. It cannot while retried branches catch up. */
   mayChangeTurn(earlier: EarlierCall): boolean {
     const { continuations, overtaken } = this.#branches.loops;
-    return isQueued(earlier) && (!continuations.exist || this.hasQueue || overtaken.size > 0);
+    const before = this.#earlier.unclaimedBefore(earlier);
+    const followsOtherJob =
+      earlier.isInsideJob === false && areOtherBranches(earlier.path?.members, before?.path?.members);
+    return (isQueued(earlier) || followsOtherJob) && (!continuations.exist || this.hasQueue || overtaken.size > 0);
   }
 
   isNameShared({ name }: Call): boolean {
@@ -72,10 +75,10 @@ export class MovedCalls {
     const isNameShared = this.isNameShared(call);
     if (isOtherBranch && isNameShared && this.isOvertaken(earlier)) this.#problems.fail("replay-after-failure", call);
     if (mayBeOther || (hasMoved && isNameShared)) this.#problems.failOrWarn("replay-after-failure", call);
-    // The calls after a join may skip the `catch` block of any member.
+    // The calls after a join may skip the `catch` block of any member, and a queued job that of the job before it.
     const skipped = this.#earlier.unclaimedBefore(earlier);
-    if (hasMoved && isNameShared && skipped && !(skipped.isHandler && code?.showsBranch))
-      this.#problems.fail("replay-order-changed", call);
+    const maySkip = skipped?.isHandler && (code?.showsBranch || this.isOvertaken(earlier));
+    if (hasMoved && isNameShared && skipped && !maySkip) this.#problems.fail("replay-order-changed", call);
     if (code?.showsBranch && (hasMoved || this.#earlier.unclaimedBefore(earlier)))
       this.#taken.push({ earlier, members: hasMoved ? code.members : "" });
   }

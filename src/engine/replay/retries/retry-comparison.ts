@@ -2,6 +2,7 @@
 import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
 import type { CallTimingTracker } from "../../durable-calls/call-timing.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
+import { isChildKey } from "../result-keys.ts";
 import type { CallCode } from "./calls-after-failures.ts";
 import { type EarlierCall, type EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
 import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
@@ -42,13 +43,21 @@ export class RetryComparison {
   }
 
   /** Whether a call may repeat the earlier one with other arguments, such as a new timestamp. */
-  mayHaveChangedTo({ name, code }: Call, args: string, earlier: EarlierCall): boolean {
+  mayHaveChangedTo({ kind, name, code }: Call, args: string, earlier: EarlierCall): boolean {
+    const isReplayed = earlier.retriedCount === this.#branches.retriedCount && this.#earlier.isInTurn(earlier);
+    if (isReplayed && earlier.name === name && !this.#timing.hasPlainIo) return true;
     if (this.#isShiftedCleanup(earlier)) return false;
     const { path, turn } = earlier;
     const { loops, isHandlingFailure } = this.#branches;
     // Outside any branch, the same statement may follow both a failure and its retry.
+    // After `allSettled`, though, it may now get the retried item before the same items as before.
+    const mayBeOtherItem = kind === "task" && earlier.isAfterFailedMember && !isChildKey(turn!);
     const followsBoth =
-      path?.isAwaited && !path.members && turn === loops.turn && code?.compareCode(path, false) === "same";
+      !mayBeOtherItem &&
+      path?.isAwaited &&
+      !path.members &&
+      turn === loops.turn &&
+      code?.compareCode(path, false) === "same";
     if (!this.#earlier.isInTurn(earlier) && !followsBoth) return false;
     if (!this.#earlier.has(earlier.position)) return true;
     if (this.#moved.hasMovedCall || earlier.name !== name || (earlier.path && code?.hasOtherSource(earlier.path)))
@@ -70,7 +79,8 @@ export class RetryComparison {
 
   /** As in release 0.3, the last tasks before the function failed run again once the retry has done more work. */
   #isShiftedCleanup({ cleanupIndex }: EarlierCall): boolean {
-    return cleanupIndex !== undefined && cleanupIndex !== this.#timing.callCount && !this.#branches.loops.isRepeating;
+    const isOneOfSeveral = this.#branches.loops.isRepeating || this.#branches.loops.isInFanOut;
+    return cleanupIndex !== undefined && cleanupIndex !== this.#timing.callCount && !isOneOfSeveral;
   }
 
   #isOtherCall(call: Call, earlier: EarlierCall): boolean {
@@ -81,8 +91,8 @@ export class RetryComparison {
       return Boolean(path?.occurrence && code?.compare(path, code.isDescribedBy(call.args, path)) === "other");
     if (this.#isUnreached(call, earlier)) return true;
     if (!path || !code || !(path.occurrence || this.#needsPlace(call, earlier))) return false;
-    if (this.#mayBeConstant(call, earlier) && !this.#moved.mayChangeTurn(earlier) && this.#isInOtherIteration(earlier))
-      return true;
+    const mayChangeTurn = code.isQueued || this.#moved.mayChangeTurn(earlier);
+    if (this.#mayBeConstant(call, earlier) && !mayChangeTurn && this.#isInOtherIteration(earlier)) return true;
     return this.#hasOtherCode(call, code, earlier, path) || this.#isFromOtherBranch(call, earlier);
   }
 
@@ -135,6 +145,9 @@ export class RetryComparison {
     if (awaitedBy !== members && awaitedBy.endsWith(members)) return loops.hasLoopedSince(turn, members);
     const relation = loops.relationTo(turn);
     if (relation) return relation !== "follows";
+    // The job's own `catch` or `finally` block has to wait for its retried call.
+    const isOwnBlock = earlier.isInsideJob || earlier.path!.isAfterFailedStatement;
+    if (isOwnBlock && loops.isPending(turn) && !loops.isJoinedWith(turn)) return true;
     return isHandlingFailure && turnsOfRetry.has(turn) && !loops.hasFailed(turn);
   }
 

@@ -13,14 +13,21 @@ import type { Continuation } from "./continuations.ts";
 /** Stands for a result that is due but not ready. */
 export const awaitedResult = "awaited";
 
+interface RetriedBranch {
+  readonly continuation: Continuation;
+  /** Its undelivered calls. They are delivered in this order, which needs no write. */
+  readonly calls: string[];
+  /** The other members of the retried call's `Promise.all`. Its failure had left them behind, but the branch now needs them. */
+  readonly joined: string[];
+}
+
 export class RetryOrder {
   readonly #attempt: TaskAttempt;
   readonly #loops: BranchLoops;
   readonly #called: Set<string> = new Set();
   /** The entries that were passed over before their calls had been made. */
   readonly #postponed: Set<string> = new Set();
-  /** The branch that is catching up, with its undelivered calls. They are delivered in this order, which needs no write. */
-  #catchingUp: { readonly continuation: Continuation; readonly calls: string[] } | undefined;
+  #catchingUp: RetriedBranch | undefined;
 
   constructor(attempt: TaskAttempt, loops: BranchLoops) {
     this.#attempt = attempt;
@@ -36,10 +43,13 @@ export class RetryOrder {
     return this.#catchingUp !== undefined;
   }
 
+  isCatchingUpAt(entry: string): boolean {
+    return this.#catchingUp?.continuation.entry === entry;
+  }
+
   onCalled(key: string): void {
     this.#called.add(key);
-    // Whether a wait has ended differs between executions.
-    if (!key.startsWith("wait")) this.#catchingUp?.calls.push(key);
+    if (isWork(key)) this.#catchingUp?.calls.push(key);
   }
 
   onPassedOver(entry: string): void {
@@ -52,17 +62,14 @@ export class RetryOrder {
    * @param hasOwnTurn Whether a result has another place in the stored order.
    */
   catchUp(entry: string, results: PendingResults, hasOwnTurn: (key: string) => boolean): string | undefined {
-    if (this.#catchingUp?.continuation.entry !== entry) this.#startCatchingUp(entry, results);
+    if (!this.isCatchingUpAt(entry)) this.#startCatchingUp(entry, results);
     if (!this.#catchingUp) return undefined;
-    const { continuation, calls } = this.#catchingUp;
-    const hasCaughtUp = this.#loops.hasReached(continuation);
-    for (; !hasCaughtUp && calls.length > 0; calls.shift()) {
-      const key = calls[0]!;
-      if (!hasOwnTurn(key) && results.expects(key) && results.waitForRetry()) return awaitedResult;
-      const ready = findOutcome(key, results);
-      if (ready && !hasOwnTurn(ready)) return ready;
+    const { continuation, calls, joined } = this.#catchingUp;
+    if (!this.#loops.hasReached(continuation)) {
+      const next = takeNext(calls, results, hasOwnTurn) ?? takeNext(joined, results, () => false);
+      if (next) return next;
+      this.#loops.overtaken.add(continuation.after);
     }
-    if (!hasCaughtUp) this.#loops.overtaken.add(continuation.after);
     this.#postponed.delete(entry);
     this.#catchingUp = undefined;
     return undefined;
@@ -87,14 +94,31 @@ export class RetryOrder {
       const key = withoutOutcome(continuation.failure);
       // A child's replacement may suspend the function, so no result can wait for it.
       if (isChildKey(key)) this.#loops.overtaken.add(continuation.after);
-      else if (results.expects(key) || findOutcome(key, results)) this.#catchingUp = { continuation, calls: [key] };
+      else if (results.expects(key) || findOutcome(key, results))
+        this.#catchingUp = { continuation, calls: [key], joined: this.#loops.joinedWith(key).filter(isWork) };
       else if (!this.#loops.hasReached(continuation)) {
         // A crash has interrupted the branch while it was catching up.
-        const calls = this.#loops.pendingAfter(key).filter((each) => !each.startsWith("wait"));
-        if (calls.length > 0) this.#catchingUp = { continuation, calls };
+        const calls = this.#loops.pendingAfter(key).filter(isWork);
+        if (calls.length > 0) this.#catchingUp = { continuation, calls, joined: [] };
       }
     }
   }
+}
+
+/** No branch catches up through a wait, since whether that has ended differs between executions. */
+function isWork(key: string): boolean {
+  return !key.startsWith("wait");
+}
+
+/** Returns the first result of these calls, and removes the calls before it. */
+function takeNext(calls: string[], results: PendingResults, hasOwnTurn: (key: string) => boolean): string | undefined {
+  for (; calls.length > 0; calls.shift()) {
+    const key = calls[0]!;
+    if (!hasOwnTurn(key) && results.expects(key) && results.waitForRetry()) return awaitedResult;
+    const ready = findOutcome(key, results);
+    if (ready && !hasOwnTurn(ready)) return ready;
+  }
+  return undefined;
 }
 
 function findOutcome(key: string, results: PendingResults): string | undefined {
