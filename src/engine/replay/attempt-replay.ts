@@ -431,6 +431,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const index = attempt.children?.length ?? 0;
     const { resumedCount } = attempt;
     this.sequencer.onCalled(key);
+    this.sequencer.retries.onCalled(call.name, key);
     this.sequencer.loops.onStarted(pending.step, key);
     this.#restarted?.onStarted(call, identity.slot, key);
     const isLate = this.#identifier.late.isPastQuestion;
@@ -594,9 +595,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       if (children.size > 0) this.#problems.warn("replay-call-changed", { kind: "child", name });
     if (this.ending.hasIgnoredWait) this.#problems.warn("replay-wait-ignored", wait);
     try {
-      this.#identifier.caches.checkReturn();
-      this.#identifier.late.checkReturn();
-      this.#identifier.checkLegacyAnswer();
+      this.#identifier.checkReturn();
       if (this.#identifier.late.isPastQuestion) this.#problems.failOrWarn("replay-interrupt-caught", question);
     } catch {
       // The error has been recorded as the attempt's outcome.

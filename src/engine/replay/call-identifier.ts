@@ -93,6 +93,14 @@ export class CallIdentifier {
     this.#displaced.task?.comparison.warnOfPassedTasks();
   }
 
+  /** Call this when the function has returned. Throws if it may have used another call's result. */
+  checkReturn(): void {
+    this.caches.checkReturn();
+    this.late.checkReturn();
+    this.#displaced.task?.equalCalls.checkReturn();
+    this.checkLegacyAnswer();
+  }
+
   /** Call this when the function has failed or paused. */
   storeCalls(): void {
     for (const displaced of Object.values(this.#displaced)) displaced.recorder.store(this.#attempt.failures.persisting);

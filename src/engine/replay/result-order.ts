@@ -57,6 +57,7 @@ export class ResultOrder {
   readonly #retry: RetryOrder;
   /** The index of the entry that sets `isPastFailure`. The retry of an earlier failure has given out positions without the order. */
   #firstFailure = Number.POSITIVE_INFINITY;
+  #firstEntries: ReadonlyMap<string, number> | undefined;
   #cursor = 0;
   /** How many entries a call or an earlier execution may have relied on. */
   #usedCount: number;
@@ -79,6 +80,12 @@ export class ResultOrder {
   /** Whether an earlier execution has continued past this result. */
   includes(key: string): boolean {
     return this.#lastEntries.has(key);
+  }
+
+  /** The index of a result's first entry, if an earlier execution has stored one. */
+  firstTurnOf(key: string): number | undefined {
+    this.#firstEntries ??= new Map(this.#stored.items.map((each, index) => [each, index] as const).reverse());
+    return this.includes(key) ? this.#firstEntries.get(key) : undefined;
   }
 
   /** How many failures of branches this execution has passed over. */

@@ -9,6 +9,7 @@ import { type NextResult, ResultOrder } from "./result-order.ts";
 import { BranchLoops, type Step } from "./retries/branch-loops.ts";
 import { isOnlyBranch } from "./retries/failed-branches.ts";
 import type { RestartedCalls } from "./retries/restarted-calls.ts";
+import { RetriedResults } from "./retries/retried-results.ts";
 import { RetryOrder } from "./retries/retry-order.ts";
 
 /** A result that has been read, and can be passed to the function without delay. */
@@ -53,11 +54,10 @@ export class ResultSequencer {
   isHandlingFailure = false;
   /** Set once a child has replaced a failed one. A replay may get that failure instead, which the log has at an earlier place. */
   hasReplacedChild = false;
-  /** Whether a retried call's first result has come before a result of the failed attempt. */
-  isReordered = false;
   /** The turns since a retry has passed over a branch's failure. */
   readonly turnsOfRetry: Set<string> = new Set();
   readonly loops: BranchLoops;
+  readonly retries: RetriedResults;
   readonly #attempt: TaskAttempt;
   readonly #listener: SequencerListener;
   readonly #order: ResultOrder;
@@ -70,7 +70,6 @@ export class ResultSequencer {
   #due: NextResult | undefined;
   /** Includes paused calls, which a later execution delivers. */
   #undelivered = 0;
-  #hasRetriedResult = false;
   #isRunning = false;
   #isAwake = false;
   #isLegacy: boolean | undefined;
@@ -84,6 +83,7 @@ export class ResultSequencer {
     this.loops = new BranchLoops(attempt, () => this.isPastFailure);
     this.#retry = new RetryOrder(attempt, this.loops);
     this.#order = new ResultOrder(attempt, this.#retry);
+    this.retries = new RetriedResults(this.#order);
   }
 
   get isOver(): boolean {
@@ -296,9 +296,7 @@ export class ResultSequencer {
 
   #deliver(delivery: Delivery, key: string): void {
     if (!isChildKey(key)) this.#undelivered--;
-    this.isReordered ||= this.#hasRetriedResult && this.#order.includes(key);
-    this.#hasRetriedResult ||=
-      this.hasRetriedBranch && !this.#order.includes(key) && this.#order.includes(key + failedSuffix);
+    this.retries.onDelivered(delivery.step.name, key);
     this.deliveredCount++;
     const turn = delivery.deliver();
     const occurrence = delivery.findOccurrence?.();

@@ -108,6 +108,10 @@ export function extendsSite(ownSite: string, earlierSite: string): boolean {
   return own.length > earlier.length && earlier.every(({ text }, depth) => text === own[depth]!.text);
 }
 
+export function startInOneFunction(a: string, b: string): boolean {
+  return a === b || decodeRunning(a).at(-1)?.owner === decodeRunning(b).at(-1)?.owner;
+}
+
 /** Whether a library or another function has started the call through a callback. */
 export function isInCallback(trace: Error, site: string): boolean {
   const isWrapped = decodeRunning(site).some(({ mayBeWrapper }) => mayBeWrapper);

@@ -105,12 +105,13 @@ export class CallOrigins {
   }
 
   /** Whether two calls differ only in how a wrapper came to run their callback, as when a limiter has queued one of them. */
-  differsAtWrapper(call: Call, stored: CallOrigin): boolean {
-    const shared = this.originOf(call)!.frames.findIndex(
-      (frame, depth) => String(frame) !== String(stored.frames[depth]),
-    );
-    const depth = this.#sites.get(call)!.site.wrapperDepth;
-    return depth === (shared < 0 ? this.originOf(call)!.frames.length : shared) - 1;
+  differsAtWrapper(call: Call, stored: CallOrigin | undefined): boolean {
+    const depth = this.#sites.get(call)?.site.wrapperDepth;
+    if (!stored || depth === undefined) return false;
+    const { frames } = this.originOf(call)!;
+    const areEqualUpTo = (last: number) =>
+      String(frames.slice(0, last + 1)) === String(stored.frames.slice(0, last + 1));
+    return areEqualUpTo(depth) && !areEqualUpTo(depth + 1);
   }
 
   /** Whether a function that may be a limiter wraps this call, but not the latest answered question. */

@@ -72,7 +72,7 @@ export class EqualCalls {
     if (
       late.isUnwinding &&
       hasOtherCallers &&
-      (this.#problems.isStrict || !this.#origins.differsAtWrapper(call, late.origin!))
+      (this.#problems.isStrict || !this.#origins.differsAtWrapper(call, late.origin))
     )
       this.#problems.fail("replay-ambiguous-call", call);
     if ((late.isUnwinding || late.turn === pauseTurn) && site === "same")

@@ -47,13 +47,14 @@ export class QueuedJobs {
     const followsQuestion = late.turn === pauseTurn || (isInTurn && late.turn === this.#history.answerTurn);
     const isOtherJob = followsQuestion && this.isOtherJob(call, late);
     if (isOtherJob && (equal.length > 1 || this.#mayBeShared(call, late))) this.#refuse(call);
-    const mayBeQueued = !isInTurn || (followsQuestion && late.origin?.isResumed);
+    const mayBeQueued =
+      !isInTurn || this.#origins.differsAtWrapper(call, late.origin) || (followsQuestion && late.origin?.isResumed);
     // Bun's traces show some branches as sequential code.
-    const isSequential = this.#origins.isSequential(call) && !this.#origins.isShallower(call, late.origin);
+    const isSequential = this.#isSequential(call, late) && !this.#origins.isShallower(call, late.origin);
     const isOtherBranch = this.#origins.isFromOtherBranch(call, late.origin);
     // An unfinished task would run with the other branch's key.
     if (isOtherBranch && equal.length > 1 && !this.#history.hasResult(late)) this.#refuse(call);
-    if (isOtherJob || isOtherBranch || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
+    if (this.isOtherJob(call, late) || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
     const wasQueued = late.placeInLoop === "first" && !isSequential && this.#history.answerTurn !== undefined;
     if (wasQueued || (isInTurn && this.#history.isFirstAfterAnswer)) this.#queued.set(late.content, late);
     if (!this.#history.hasPassed(late)) this.#byTurnAhead.set(late.turn, late);
@@ -64,10 +65,15 @@ export class QueuedJobs {
     const late = this.#doubtful.get(content);
     if (late && this.#isSameStatement(call, late)) this.#refuse(call);
     const queued = this.#queued.get(content);
-    if (!queued || this.#origins.isSequential(call) || !this.#isSameStatement(call, queued)) return;
+    if (!queued || this.#isSequential(call, queued) || !this.#isSameStatement(call, queued)) return;
     // The call may also be the next one of a queue that the pause had stopped.
     if (![...this.#history.earlier.values()].flat().some(({ isCutShort }) => isCutShort)) this.#refuse(call);
     this.#problems.failOrWarn("replay-ambiguous-call", call);
+  }
+
+  /** A member of `Promise.race` looks like sequential code too. */
+  #isSequential(call: Call, late: LateCall): boolean {
+    return this.#origins.isSequential(call) && (late.isUnwinding || !this.#origins.hasOwnWrapper(call));
   }
 
   /** Whether to assume that another job makes the same call, instead of waiting for `checkNew` to show it. */

@@ -19,7 +19,14 @@ import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { traceAwaiters } from "../call-site.ts";
 import type { ObservedPromise } from "../observed-promise.ts";
 import type { Call } from "../replay-problems.ts";
-import { extendsSite, followsOwnCall, isInCallback, isStartedByLimiter, repeatsSite } from "../stored-site.ts";
+import {
+  extendsSite,
+  followsOwnCall,
+  isInCallback,
+  isStartedByLimiter,
+  repeatsSite,
+  startInOneFunction,
+} from "../stored-site.ts";
 import { Continuations } from "./continuations.ts";
 
 /** The call with which a branch has started its loop again after a failure. */
@@ -36,6 +43,8 @@ export interface Step {
   readonly name: string;
   /** See `encodeSite`. */
   readonly site: string | undefined;
+  /** The site of the first call that was made together with this one. */
+  readonly firstSite: string | undefined;
   /** See `branchOf`. Set only once a call has failed. */
   readonly members: string | undefined;
   /** See `CallTimingTracker.depth`. */
@@ -110,9 +119,10 @@ export class BranchLoops {
   /** Says where the latest call is in its branch's loop, from the second iteration on. */
   get placeInLoop(): "first" | "later" | undefined {
     const site = this.#lastCall?.site;
-    const same = site && findStep(this.current, (step) => repeatsSite(site, step.site));
+    const same =
+      site && findStep(this.current, (step) => repeatsSite(site, step.site) || repeatsSite(site, step.firstSite));
     if (!same) return undefined;
-    const rank = this.#rank(same);
+    const rank = this.#rank(repeatsSite(site, same.site) ? same : { site: same.firstSite });
     return findStep(this.current, (step) => step === same || this.#rank(step) < rank) === same ? "first" : "later";
   }
 
@@ -176,6 +186,12 @@ export class BranchLoops {
     );
   }
 
+  /** Whether the current result is that of the same statement as this turn's, in a job that started at another point. */
+  isOtherJobThan(turn: string): boolean {
+    const [own, other] = [this.current, this.#byTurn.get(turn)];
+    return Boolean(own?.site && other && repeatsSite(own.site, other.site) && own.previous !== other.previous);
+  }
+
   /** Whether the current result and this undelivered call are members of one `Promise.all` or race. */
   isJoinedWith(turn: string): boolean {
     const join = this.current?.join;
@@ -231,7 +247,9 @@ export class BranchLoops {
     for (const { result } of caught) this.#continued.add(result!.failure!);
     const iteration =
       sibling?.iteration ?? (caught.length > 0 ? { after: repeats!.result!.turn } : previous?.iteration);
-    this.#lastCall = { previous, name, site, members, depth, repeats, caught, iteration };
+    const isTogether = this.#lastCall?.depth === depth && this.#lastCall.previous === previous;
+    const firstSite = isTogether ? this.#lastCall!.firstSite : site;
+    this.#lastCall = { previous, name, site, firstSite, members, depth, repeats, caught, iteration };
     if (isPastFailure) this.#callsInTurn.push(this.#lastCall);
     if (joined) this.#joinedIteration = iteration;
     return this.#lastCall;
@@ -245,11 +263,16 @@ export class BranchLoops {
     this.continuations.onTask(call, mayMove);
     if (!mayMove) return;
     const isQueued = this.queuedNames.has(name) || this.isStartedByLimiter(call) || this.#isQueuedByHelper(code.trace);
-    // Bun does not tell anonymous functions apart, so there other code can look like a limiter.
-    code.isQueued = isQueued && tracesShowBranches();
+    // Other helpers can look like a limiter, but they do not hide the branch.
+    code.isQueued = isQueued && tracesShowBranches() && !code.showsBranch && this.isInCallback(code.trace);
     if (!isQueued || this.queuedNames.has(name)) return;
     this.queuedNames.add(name);
     this.continuations.retractQueued(hasRetried);
+  }
+
+  /** Call this for the latest call. */
+  isInCallback(trace: Error): boolean {
+    return isInCallback(trace, this.#lastCall!.site ?? "");
   }
 
   /** A helper that queues every task gives them all one site, so only their names show that other code has made the latest call. */
@@ -268,9 +291,11 @@ export class BranchLoops {
 
   /** Whether the latest call comes from a resumed function that starts with another call. No limiter has then started it. */
   isInsideJob(trace: Error): boolean {
+    const { site, firstSite = site } = this.#lastCall!;
     // The calls of a fan-out start their job together.
-    const { site } = this.#callsInTurn.find(({ depth }) => depth === this.#lastCall!.depth) ?? this.#lastCall!;
-    return site !== undefined && followsOwnCall(trace, site, this.#sites);
+    return (
+      site !== undefined && followsOwnCall(trace, startInOneFunction(site, firstSite!) ? firstSite! : site, this.#sites)
+    );
   }
 
   /** A loop may rethrow only its first error. The retry also repeats the later calls whose failures took the same path. */
@@ -374,7 +399,7 @@ export class BranchLoops {
   }
 
   /** Numbers the statements in the order of their first calls. */
-  #rank({ site }: Step): number {
+  #rank({ site }: Pick<Step, "site">): number {
     return site ? [...this.#sites].findIndex((each) => repeatsSite(each, site)) : Number.POSITIVE_INFINITY;
   }
 

@@ -3,7 +3,7 @@ import { hashArguments } from "../../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call } from "../replay-problems.ts";
 import type { EarlierCall, EarlierCalls } from "./earlier-calls.ts";
-import type { FailedBranches } from "./failed-branches.ts";
+import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
 
 export class CallRecorder {
   readonly #attempt: TaskAttempt;
@@ -41,7 +41,9 @@ export class CallRecorder {
       isHandler,
       retriedCount: this.#branches.retriedCount,
       ...(loops.isAfterFailedMember && { isAfterFailedMember: true }),
-      ...(code && !code.isOutsideBranches && name !== "interrupt" && { isInsideJob: loops.isInsideJob(code.trace) }),
+      ...(code &&
+        !isOnlyBranch({ code }, this.#branches) &&
+        name !== "interrupt" && { isInsideJob: loops.isInsideJob(code.trace) }),
     });
     const mayCleanUp =
       kind === "task" &&
@@ -49,6 +51,7 @@ export class CallRecorder {
       !code.members &&
       !loops.isRepeating &&
       !loops.newIteration &&
+      !hasFailed &&
       !loops.hasFailedWithRivals;
     if (isHandler || !mayCleanUp) this.#trailing = [];
     if (mayCleanUp) this.#trailing.push({ ...this.#unstored.at(-1)!, cleanupIndex: this.#attempt.timing.callCount });

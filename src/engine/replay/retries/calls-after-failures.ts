@@ -94,7 +94,10 @@ export class CallCode {
     const hasOtherSource = this.hasOtherSource(stored);
     const own = decodeStatements(this.#encode());
     const visible = endsAtRejectedAll(this.trace) ? withoutHiddenAwaiters(stored, own, this.members) : stored;
-    const path = this.isQueued && visible.branch ? { ...visible, branch: "unknown" as const } : visible;
+    const path =
+      visible.branch && (this.isQueued || resumesInWrapper(own, stored))
+        ? { ...visible, branch: "unknown" as const }
+        : visible;
     const found = compareStatements(own, path, hasOtherSource, this.#isAwaited);
     // A helper whose earlier call was repeated may have been started once, and only be awaited from another statement now.
     const mayContinue =
@@ -164,6 +167,18 @@ export class CallCode {
     this.#encoded ??= encodeStatements(this.trace);
     return this.#encoded;
   }
+}
+
+function countRunning(statements: readonly Statement[]): number {
+  return statements.filter(({ isSuspended }) => !isSuspended).length;
+}
+
+/** Whether a function has waited before it ran a callback, which it ran at once for the stored call, as a semaphore does. */
+function resumesInWrapper(own: readonly Statement[], path: CodePath): boolean {
+  const [length, stored] = [countRunning(own), decodeStatements(path.statements)];
+  // The first anonymous function is the method of `ctx`.
+  if (!tracesShowBranches() || length < 3 || own[length - 2]!.name || countRunning(stored) <= length) return false;
+  return own.slice(0, length).every((each, depth) => isSameStatement(each, stored[depth]!));
 }
 
 /** Shortens a stored path to the length of a trace that has ended early, if both agree up to there. */

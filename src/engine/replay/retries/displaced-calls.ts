@@ -12,14 +12,16 @@ import { hashArguments } from "../../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { CallRecorder } from "./call-recorder.ts";
-import { type EarlierCall, EarlierCalls, isQueued } from "./earlier-calls.ts";
-import type { FailedBranches } from "./failed-branches.ts";
+import { type EarlierCall, EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
+import { EqualCallCheck } from "./equal-call-check.ts";
+import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
 import { MovedCalls, type TasksBeforeFailure } from "./moved-calls.ts";
 import { RetryComparison } from "./retry-comparison.ts";
 
 export class DisplacedCalls {
   readonly recorder: CallRecorder;
   readonly comparison: RetryComparison;
+  readonly equalCalls: EqualCallCheck;
   readonly #problems: ReplayProblems;
   readonly #branches: FailedBranches;
   readonly #earlier: EarlierCalls;
@@ -36,6 +38,7 @@ export class DisplacedCalls {
     this.#branches = branches;
     this.#earlier = new EarlierCalls(attempt, kind, branches);
     this.#moved = new MovedCalls(this.#earlier, branches, problems, before);
+    this.equalCalls = new EqualCallCheck(this.#earlier, branches, problems);
     this.recorder = new CallRecorder(attempt, this.#earlier, branches);
     this.comparison = new RetryComparison(this.#earlier, this.#moved, branches, problems, attempt.timing);
   }
@@ -50,7 +53,9 @@ export class DisplacedCalls {
     if (this.#branches.hasRetriedBranch) {
       const args = hashArguments(call.args);
       passed = this.#find(call, args);
-      this.#moved.checkQueue(call, args, passed === undefined ? this.#earlier.next : this.#earlier.at(passed));
+      const earlier = passed === undefined ? this.#earlier.next : this.#earlier.at(passed);
+      if (earlier) this.equalCalls.onRepeat(call, earlier);
+      else this.equalCalls.onNew(call, args);
     }
     this.#moved.names.add(call.name);
     return passed;
@@ -105,13 +110,15 @@ export class DisplacedCalls {
   /** No limiter lies between two calls of one job, so the second follows the same result as before. */
   #findInsideJob(call: Call, args: string): EarlierCall | undefined {
     const { code, name } = call;
-    if (!code || code.showsBranch || !this.#branches.loops.isInsideJob(code.trace)) return undefined;
+    if (!code || code.members || isOnlyBranch(call, this.#branches) || !this.#branches.loops.isInsideJob(code.trace))
+      return undefined;
     const isOwn = (each: EarlierCall) =>
-      each.isInsideJob &&
+      each.isInsideJob !== false &&
       this.#earlier.isUnclaimed(each) &&
       this.#earlier.continuesBranch(each) &&
       this.comparison.isEqual(call, args, each);
-    return this.#earlier.inTurn.find(isOwn) ?? this.#earlier.withArguments(name, args).find(isOwn);
+    if (this.isStoredInTurn(call)) return this.#earlier.inTurn.find(isOwn);
+    return this.#earlier.withArguments(name, args).find((each) => mayHandleFailure(each) && isOwn(each));
   }
 
   #find(call: Call, args: string): number | undefined {

@@ -1,5 +1,5 @@
 /** The calls of one kind that earlier attempts made after a failure, and which of them this execution has repeated or passed. */
-import type { CodePath } from "../../durable-calls/call-signature.ts";
+import type { CodePath, StoredCall } from "../../durable-calls/call-signature.ts";
 import type { CallKind } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { StoredList } from "../stored-list.ts";
@@ -140,12 +140,17 @@ export class EarlierCalls {
     return before !== undefined && before.name !== earlier.name && before.name === this.#branches.loops.current?.name;
   }
 
+  /** Returns what a task has stored, if it has finished. */
+  resultOf({ position }: Pick<EarlierCall, "position">): StoredCall | undefined {
+    const { options, taskId } = this.#attempt;
+    return this.#kind === "task" ? options.calls.stored(`${taskId}/${position}`) : undefined;
+  }
+
   /** Returns the call that an earlier execution made at a position. One that crashed has stored only its finished tasks. */
   at(position: number): EarlierCall | undefined {
-    const { options, taskId } = this.#attempt;
     const earlier = this.#byPosition.get(position);
-    if (earlier || this.#kind !== "task") return earlier;
-    const stored = options.calls.stored(`${taskId}/${position}`);
+    if (earlier) return earlier;
+    const stored = this.resultOf({ position });
     return (
       stored && { position, name: stored.name, args: stored.after?.[1], turn: stored.turn, path: stored.after?.[2] }
     );

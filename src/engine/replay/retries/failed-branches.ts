@@ -1,6 +1,7 @@
 /** What the order of results shows about failures and their retries. `ResultSequencer` implements it. */
 import type { Call } from "../replay-problems.ts";
 import type { BranchLoops } from "./branch-loops.ts";
+import type { RetriedResults } from "./retried-results.ts";
 
 export interface FailedBranches {
   /** See `ResultOrder.isPastFailure`. */
@@ -18,8 +19,7 @@ export interface FailedBranches {
   readonly hadRivals: boolean;
   /** See `RetryOrder.isCatchingUp`. */
   readonly isCatchingUp: boolean;
-  /** See `ResultSequencer.isReordered`. */
-  readonly isReordered: boolean;
+  readonly retries: RetriedResults;
   readonly loops: BranchLoops;
   isRetrying(key: string): boolean;
   readonly turnsOfRetry: ReadonlySet<string>;

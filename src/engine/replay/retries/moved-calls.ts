@@ -18,7 +18,6 @@ export class MovedCalls {
   readonly #earlier: EarlierCalls;
   readonly #branches: FailedBranches;
   readonly #problems: ReplayProblems;
-  readonly #takenFromQueue: Set<string> = new Set();
   readonly #before: TasksBeforeFailure;
   /** The closures that have followed another result than before, each with the branch that made it now. */
   readonly #taken: { readonly earlier: EarlierCall; readonly members: string }[] = [];
@@ -68,6 +67,7 @@ export class MovedCalls {
     const { args, code } = call;
     const hasMoved = !this.#earlier.continuesBranch(earlier);
     this.hasMovedCall ||= hasMoved || (earlier.isHandler === true && args.length > 0);
+    if (hasMoved) this.#checkOvertaken(call, earlier);
     if (args.length > 0) return;
     const isOtherBranch = code?.isFromOtherBranch(earlier.path) === true;
     this.hasQueue ||= isOtherBranch || (isQueued(earlier) && (hasMoved || !this.#branches.isCatchingUp));
@@ -83,17 +83,24 @@ export class MovedCalls {
       this.#taken.push({ earlier, members: hasMoved ? code.members : "" });
   }
 
-  /**
-   * Fails if a retried branch has added a call to a limiter's queue, where it may have preceded equal ones and got their results.
-   *
-   * @param earlier The call that this one repeats, if any.
-   */
-  checkQueue(call: Call, args: string, earlier: EarlierCall | undefined): void {
-    const { loops, isReordered } = this.#branches;
-    if (!isReordered || !loops.queuedNames.has(call.name)) return;
-    const isSameBranch = earlier?.path?.members && call.code?.members && !call.code.isFromOtherBranch(earlier.path);
-    if (!earlier && this.#takenFromQueue.has(call.name + args)) this.#problems.fail("replay-after-failure", call);
-    if (earlier && !isSameBranch) this.#takenFromQueue.add(call.name + args);
+  /** A limiter starts the same job whichever result frees its slot. Chains of `then` start another. */
+  #checkOvertaken(call: Call, earlier: EarlierCall): void {
+    const { code } = call;
+    if (
+      !code ||
+      !earlier.path ||
+      call.kind !== "task" ||
+      !this.isOvertaken(earlier) ||
+      code.hasSameCallee(earlier.path)
+    )
+      return;
+    const before = this.#before.get(call.name);
+    if (!before || hashArguments(before) !== earlier.args) return;
+    const isSameJob =
+      code.members && earlier.path.members
+        ? !code.isFromOtherBranch(earlier.path)
+        : code.isOutsideBranches || this.#branches.loops.isInCallback(code.trace);
+    if (!isSameJob) this.#problems.fail("replay-after-failure", call);
   }
 
   /** Fails if a call has taken the position that another branch now asks for, since their traces ended too early to show that. */

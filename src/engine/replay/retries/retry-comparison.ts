@@ -1,6 +1,7 @@
 /** Decides whether a call of a retry may be one that an earlier attempt made, from its arguments, its code and its place in a loop. */
 import { type CodePath, hashArguments } from "../../durable-calls/call-signature.ts";
 import type { CallTimingTracker } from "../../durable-calls/call-timing.ts";
+import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { isChildKey } from "../result-keys.ts";
 import type { CallCode } from "./calls-after-failures.ts";
@@ -54,6 +55,10 @@ export class RetryComparison {
     const mayBeOtherItem = kind === "task" && earlier.isAfterFailedMember && !isChildKey(turn!);
     const followsBoth =
       !mayBeOtherItem &&
+      !(
+        earlier.isHandler &&
+        this.#earlier.inTurn.some((each) => !each.isHandler && each.name === name && this.#earlier.isUnclaimed(each))
+      ) &&
       path?.isAwaited &&
       !path.members &&
       turn === loops.turn &&
@@ -148,6 +153,7 @@ export class RetryComparison {
     // The job's own `catch` or `finally` block has to wait for its retried call.
     const isOwnBlock = earlier.isInsideJob || earlier.path!.isAfterFailedStatement;
     if (isOwnBlock && loops.isPending(turn) && !loops.isJoinedWith(turn)) return true;
+    if (earlier.isInsideJob && tracesShowBranches() && loops.isOtherJobThan(turn)) return true;
     return isHandlingFailure && turnsOfRetry.has(turn) && !loops.hasFailed(turn);
   }
 

@@ -1,0 +1,98 @@
+/** Compares the results of a retry with those of the failed attempt. The calls of one name count as one stage of the function. */
+import { failedSuffix } from "../result-keys.ts";
+import type { ResultOrder } from "../result-order.ts";
+
+interface Stage {
+  /** The number of stages that began before this one. */
+  readonly rank: number;
+  /** The keys of its calls. */
+  readonly keys: string[];
+  /** The latest stored turn among the results that it has delivered. */
+  lastTurn: number;
+  pendingCount: number;
+  /** The number of stages at its latest result. Those from this rank on began afterwards. */
+  endRank: number;
+  /** The indexes in `keys` of the calls that had failed and have now succeeded. */
+  readonly retried: number[];
+}
+
+export class RetriedResults {
+  /** Whether a retried call's first result has come before a result of the failed attempt. */
+  hasOvertaken = false;
+  readonly #order: ResultOrder;
+  readonly #stages: Map<string, Stage> = new Map();
+  readonly #retriedStages: Set<Stage> = new Set();
+  #hasNewResult = false;
+  #lastTurn = -1;
+  /** The first rank up to which two results have changed places. */
+  #reorderedRank = Number.POSITIVE_INFINITY;
+
+  constructor(order: ResultOrder) {
+    this.#order = order;
+  }
+
+  onCalled(name: string, key: string): void {
+    if (!this.#order.hasFailedBranch) return;
+    if (!this.#stages.has(name))
+      this.#stages.set(name, {
+        rank: this.#stages.size,
+        keys: [],
+        lastTurn: -1,
+        pendingCount: 0,
+        endRank: 0,
+        retried: [],
+      });
+    const stage = this.#stages.get(name)!;
+    stage.keys.push(key);
+    stage.pendingCount++;
+  }
+
+  onDelivered(name: string, key: string): void {
+    const stage = this.#stages.get(name);
+    if (stage) {
+      stage.pendingCount--;
+      stage.endRank = this.#stages.size;
+    }
+    if (this.#order.retriedCount === 0) return;
+    const isRetried = this.#order.includes(key + failedSuffix);
+    this.hasOvertaken ||= this.#hasNewResult && this.#order.includes(key);
+    this.#hasNewResult ||= isRetried && !this.#order.includes(key);
+    if (!stage || key.endsWith(failedSuffix)) return;
+    if (isRetried) {
+      stage.retried.push(stage.keys.indexOf(key));
+      this.#retriedStages.add(stage);
+    }
+    const turn = this.#order.firstTurnOf(key);
+    if (turn !== undefined) this.#compareTurn(stage, turn);
+  }
+
+  /** Whether results of earlier stages have changed places, so that their branches queue this call in another order. */
+  hasReorderedBefore(name: string): boolean {
+    return this.#reorderedRank < this.#rankOf(name);
+  }
+
+  /**
+   * Whether a finished stage may have given this one other items than before. Retried items at the end of a list move no others.
+   *
+   * @param mayAlternate Whether the two stages may also take turns, as in a loop over batches.
+   */
+  mayChangeItemsOf(name: string, mayAlternate: boolean): boolean {
+    const own = this.#rankOf(name);
+    return [...this.#retriedStages].some(({ rank, endRank, pendingCount, keys, retried }) => {
+      const precedes = pendingCount === 0 && (mayAlternate ? rank < own : endRank <= own);
+      return precedes && retried.some((index) => index < keys.length - retried.length);
+    });
+  }
+
+  #compareTurn(stage: Stage, turn: number): void {
+    const isOvertaken = turn < this.#lastTurn && stage.rank < this.#reorderedRank;
+    const overtaker = isOvertaken && [...this.#stages.values()].find(({ lastTurn }) => lastTurn > turn);
+    if (overtaker) this.#reorderedRank = Math.min(this.#reorderedRank, Math.max(overtaker.rank, stage.rank));
+    stage.lastTurn = Math.max(stage.lastTurn, turn);
+    this.#lastTurn = Math.max(this.#lastTurn, turn);
+  }
+
+  #rankOf(name: string): number {
+    return this.#stages.get(name)?.rank ?? this.#stages.size;
+  }
+}
