@@ -173,12 +173,38 @@ test.each([
   ["a job keeps a call with constant arguments", 2754],
   ["a failed attempt starts no job for a pause", 316],
   ["a question after a task that always runs again is refused", 21104],
+  ["a finally block stays with its job", 1003143],
+  ["also in a second retry", 1010224],
+  ["and while the other job's call is being retried", 1010641],
+  ["and under Promise.race", 1020721],
+  ["a job catches up past its finally block", 1003305],
+  ["and through the other members of its Promise.all", 1012233],
+  ["and then starts the next job", 1012003],
+  ["a job's second call of one turn is no cleanup", 1012245],
+  ["nor is a call after the function has failed", 1020893],
+  ["a job keeps its turn after another's allSettled", 1011359],
+  ["a catch block behind deep helpers is not an iteration", 1002974],
+  ["nor one after a queued call", 1011337],
+  ["a timestamp before a sleep does not repeat its task at every wake", 1010370],
+  ["a worker finds all calls that another's item has started together", 1002056],
+  ["whichever of them ended last", 1020553],
+  ["a call is found whether or not it had to wait for a limiter", 1002657],
+  ["also in a retry", 1012839],
+  ["and behind a semaphore", 1021123],
+  ["an answered job's call is not a queued one with changed arguments", 1010715],
+  ["a helper that queues every task swaps no results", 1002342],
+  ["nor do results that have changed places", 1021690],
+  ["nor an answer under Promise.race", 1031179],
+  ["an answered job does not run with another's key", 1010533],
+  ["a sleeping job's successor is not given to another chain", 1020593],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });
 
-test("each job keeps its results, answer and keys", { timeout: 120_000 + programCount * 500 }, async () => {
-  const firstSeed = givenSeed() ?? 1;
+const firstSeeds = givenSeed() === undefined ? [1, firstExtraSeed] : [givenSeed()!];
+const timeout = 120_000 + programCount * 500;
+
+test.each(firstSeeds)("each job keeps its results, answer and keys, from seed %i", { timeout }, async (firstSeed) => {
   const failures: string[] = [];
   for (let seed = firstSeed; seed < firstSeed + programCount; seed++) {
     const failure = await check(seed);

@@ -216,6 +216,7 @@ test.each([
   ["a limiter's job is not taken for one whose arguments have changed", 201377],
   ["a catch block keeps its call in another worker", 1003343],
   ["a branch that catches up leaves another's later call alone", 4438],
+  ["a catch block's helper is not taken for a limiter", 20081],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });

@@ -66,6 +66,24 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("a retry of $title", (
     expect(report.effects.toSorted()).toEqual(effectsOf("book", "mail", "pay"));
   });
 
+  test("tells a branch's next call from that of its catch block, although they share a helper", async () => {
+    const call = createService();
+    const report = await runProgram((ctx, outside) => {
+      const mail = async (text: string) => await call(ctx, outside, "mail", text);
+      const checkOut = async () => {
+        try {
+          await call(ctx, outside, "pay", "Ada");
+        } catch (error) {
+          await mail("failed");
+          throw error;
+        }
+        return await mail("paid");
+      };
+      return Promise.all([checkOut(), ctx.task("wait", () => outside.io(100).then(() => "done"))]);
+    }, setup);
+    expect(report.error ?? report.output).toEqual(["mail paid", "done"]);
+  });
+
   test("runs another branch's task again if the failure had changed its argument", async () => {
     const call = createService();
     const report = await runProgram(async (ctx, outside) => {
