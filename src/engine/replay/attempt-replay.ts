@@ -128,6 +128,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         this.ending.onProgress();
       },
       onIdle: () => {
+        if (this.sequencer.isDrained) this.#identifier.onDrained();
         const isBusy = attempt.runningChildren > 0 || this.sequencer.children?.isBusy;
         if (isBusy || !this.#identifier.late.releaseWaitingCall()) this.ending.onIdle();
       },

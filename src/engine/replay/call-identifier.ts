@@ -106,6 +106,11 @@ export class CallIdentifier {
     for (const displaced of Object.values(this.#displaced)) displaced.recorder.store(this.#attempt.failures.persisting);
   }
 
+  /** Call this when the function has failed, and no call of it is running or paused. */
+  onDrained(): void {
+    if (!this.late.isPastQuestion) this.#displaced.task?.recorder.onDrained();
+  }
+
   /** Numbers a wait among those with positions, which they share with questions. A retry may reach them in another order. */
   numberWait(position: number): number {
     const displaced = this.#displaced.wait;

@@ -76,7 +76,7 @@ export class CallSite {
     return this.#callers.map(toFrame);
   }
 
-  /** The index in `frames` of the function that is running the innermost callback, unless it is built in. It may be a limiter. */
+  /** The index in `frames` of the caller of the innermost anonymous function, unless it is built in. A limiter would be there. */
   get wrapperDepth(): number | undefined {
     const callers = this.#callers;
     const depth = callers.findIndex((frame) => !frame.getFunctionName()) + 1;

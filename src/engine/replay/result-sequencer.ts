@@ -109,6 +109,11 @@ export class ResultSequencer {
     return this.#order.hasFailed;
   }
 
+  /** Whether the function has failed, and has since got all its results. */
+  get isDrained(): boolean {
+    return this.hasFailed && this.#undelivered === 0 && !this.children?.hasUndelivered && !this.isOver;
+  }
+
   get isCatchingUp(): boolean {
     return this.#retry.isCatchingUp;
   }

@@ -20,7 +20,9 @@ const programCount = Number(process.env.AGENTMATIC_TEST_PROGRAMS || defaultCount
 const distinctStyles = ["item", "name"];
 const styles = [...distinctStyles, "closure", "closure", "constant", "timestamp"];
 
-const firstExtraSeed = 1_000_000;
+/** Each million seeds add one of these to the jobs. */
+const extras = [[undefined], ["sleeps", "joins", "unlocks", "limitsTasks"], ["pages"]];
+const seedsPerGroup = 1_000_000;
 
 function generateProgram(seed: number) {
   const random = generator(seed);
@@ -39,8 +41,7 @@ function generateProgram(seed: number) {
     isStrict: pick([true, false, false]),
     join: pick(["all", "all", "all", "settled"]),
     variant: pick([undefined, undefined, "yields", "audits", "skipsChecks"]),
-    // Later seeds also have sleeps, joins and cleanups inside the jobs, or a limiter around each task.
-    extra: seed >= firstExtraSeed ? pick(["sleeps", "joins", "unlocks", "limitsTasks"]) : undefined,
+    extra: pick<string | undefined>(extras[Math.floor(seed / seedsPerGroup) % extras.length]!),
   };
 }
 
@@ -63,8 +64,10 @@ function run(program: Program, calls: Calls): Promise<unknown> {
     if (variant === "yields") await undefined;
     if (item.startsWith("denied")) return results;
     try {
-      const payment = calls.task(pay, "pay", item);
-      results.push(await (extra === "joins" ? joins[join]!([payment, calls.task(pay, "book", item)]) : payment));
+      for (const page of extra === "pages" ? pagesOf(item) : [item]) {
+        const payment = calls.task(pay, "pay", page);
+        results.push(await (extra === "joins" ? joins[join]!([payment, calls.task(pay, "book", item)]) : payment));
+      }
     } catch (error) {
       if (log) await calls.task(log, "log", item);
       throw error;
@@ -77,6 +80,11 @@ function run(program: Program, calls: Calls): Promise<unknown> {
   };
   const jobs = items.map((item) => () => handle(item));
   return schedulers[scheduler]!(jobs, slots, joins[join]!);
+}
+
+/** The item itself, which may fail, comes first, second or last. */
+function pagesOf(item: string): string[] {
+  return [`tax on ${item}`, `fee for ${item}`].toSpliced(Number(item.at(-1)) % 3, 0, item);
 }
 
 function needsApproval(item: string): boolean {
@@ -201,7 +209,8 @@ test.each([
   expect(await check(seed)).toBeUndefined();
 });
 
-const firstSeeds = givenSeed() === undefined ? [1, firstExtraSeed] : [givenSeed()!];
+const firstSeeds =
+  givenSeed() === undefined ? extras.map((_extra, group) => group * seedsPerGroup + 1) : [givenSeed()!];
 const timeout = 120_000 + programCount * 500;
 
 test.each(firstSeeds)("each job keeps its results, answer and keys, from seed %i", { timeout }, async (firstSeed) => {

@@ -48,7 +48,6 @@ export class CallOrigins {
   readonly #sites: WeakMap<Call, TracedCall> = new WeakMap();
   readonly #origins: WeakMap<Call, CallOrigin> = new WeakMap();
   #firstSite: CallSite | undefined;
-  #answerSite: CallSite | undefined;
   #revision: string | undefined;
   /** The number of questions that have thrown since the last microtask. */
   #justThrown = 0;
@@ -67,10 +66,6 @@ export class CallOrigins {
   /** See `CallOrigin.isResumed`. */
   get isResumed(): boolean {
     return this.#justThrown === 0;
-  }
-
-  onAnswer(): void {
-    this.#answerSite = new CallSite();
   }
 
   onUnansweredQuestion(): void {
@@ -109,18 +104,8 @@ export class CallOrigins {
     const depth = this.#sites.get(call)?.site.wrapperDepth;
     if (!stored || depth === undefined) return false;
     const { frames } = this.originOf(call)!;
-    const areEqualUpTo = (last: number) =>
-      String(frames.slice(0, last + 1)) === String(stored.frames.slice(0, last + 1));
-    return areEqualUpTo(depth) && !areEqualUpTo(depth + 1);
-  }
-
-  /** Whether a function that may be a limiter wraps this call, but not the latest answered question. */
-  hasOwnWrapper(call: Call): boolean {
-    const site = this.#sites.get(call)?.site;
-    const callback = site?.frames[(site.wrapperDepth ?? 0) - 1];
-    const wrapper = site?.frames[site.wrapperDepth ?? -1];
-    const isInQuestion = (frame: Frame) => this.#answerSite?.frames.some((each) => String(each) === String(frame));
-    return wrapper !== undefined && !(isInQuestion(wrapper) && isInQuestion(callback!));
+    const [own, other] = [frames, stored.frames].map((each) => String(each.slice(0, depth + 1)));
+    return own === other && frames[depth + 1]?.[0] !== stored.frames[depth + 1]?.[0];
   }
 
   isFromOtherBranch(call: Call, stored: CallOrigin | undefined): boolean {

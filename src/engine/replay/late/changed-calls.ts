@@ -85,7 +85,9 @@ export class ChangedCalls {
   #mayBeOtherJob(call: Call, late: LateCall): boolean {
     if (call.kind === "wait") return false;
     if (this.#history.precedesRetry(late) || this.#jobs.isOtherJob(call, late)) return true;
-    const mayHaveTakenSlot = this.#history.isFirstAfterAnswer && this.#origins.hasOwnWrapper(call);
+    const mayHaveTakenSlot =
+      this.#history.isFirstAfterAnswer &&
+      this.#history.earlier.get(nameKey(call))!.some(({ origin }) => this.#origins.differsAtWrapper(call, origin));
     const wasQueued = late.placeInLoop === "first" && !late.origin?.members;
     if ((mayHaveTakenSlot || wasQueued) && !this.changingNames.has(late.name)) return true;
     return this.#stableSources.has(late.name + late.origin?.source);

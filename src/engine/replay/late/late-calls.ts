@@ -217,7 +217,6 @@ export class LateCalls {
     if (isAnswered) {
       this.#history.answerTurn = this.#attempt.timing.turn;
       this.#history.answerIndex = this.#attempt.timing.callCount;
-      if (this.#history.earlier.size > 0) this.#origins.onAnswer();
       return;
     }
     this.questionCount++;

@@ -71,9 +71,9 @@ export class QueuedJobs {
     this.#problems.failOrWarn("replay-ambiguous-call", call);
   }
 
-  /** A member of `Promise.race` looks like sequential code too. */
+  /** A member of `Promise.race` looks like sequential code too, but only a branch can have waited for a limiter. */
   #isSequential(call: Call, late: LateCall): boolean {
-    return this.#origins.isSequential(call) && (late.isUnwinding || !this.#origins.hasOwnWrapper(call));
+    return this.#origins.isSequential(call) && (late.isUnwinding || !this.#origins.differsAtWrapper(call, late.origin));
   }
 
   /** Whether to assume that another job makes the same call, instead of waiting for `checkNew` to show it. */

@@ -35,6 +35,8 @@ export interface Iteration {
   readonly after: string;
   /** The call's own turn. A child has one only once it has ended. */
   turn?: string;
+  /** The call's site, which tells it from the next call of an inner loop. */
+  readonly site?: string | undefined;
 }
 
 /** A call, linked to the one whose result it followed. */
@@ -93,7 +95,8 @@ export class BranchLoops {
   /** In the order of their first calls. */
   readonly #sites: Set<string> = new Set();
   readonly #byTurn: Map<string, Step> = new Map();
-  readonly #repeatedTurns: Set<string> = new Set();
+  /** By turn, the site of the call that has repeated its statement. */
+  readonly #repeatSites: Map<string, string> = new Map();
   /** For each failure, the site of the call that followed it. */
   readonly #sitesAfterFailures: Map<string, string | undefined> = new Map();
   #hasFailedMember = false;
@@ -124,6 +127,11 @@ export class BranchLoops {
     if (!same) return undefined;
     const rank = this.#rank(repeatsSite(site, same.site) ? same : { site: same.firstSite });
     return findStep(this.current, (step) => step === same || this.#rank(step) < rank) === same ? "first" : "later";
+  }
+
+  /** See `Step.depth`. */
+  get depth(): number {
+    return this.#lastCall!.depth;
   }
 
   /** Whether the latest call has a `Step.repeats`. */
@@ -210,9 +218,10 @@ export class BranchLoops {
     return false;
   }
 
-  hasReached({ after, turn = "" }: Iteration): boolean {
+  hasReached({ after, turn = "", site = "" }: Iteration): boolean {
     if (after.startsWith(jobPrefix)) return this.#byTurn.has(after.slice(jobPrefix.length));
-    return this.#repeatedTurns.has(after) || this.#byTurn.has(turn);
+    const repeatSite = this.#repeatSites.get(after);
+    return (repeatSite !== undefined && !extendsSite(site, repeatSite)) || this.#byTurn.has(turn);
   }
 
   /**
@@ -246,7 +255,7 @@ export class BranchLoops {
     const caught = sibling?.caught ?? (joined ? [this.#uncaughtFailure!] : repeats ? this.#findCaught(repeats) : []);
     for (const { result } of caught) this.#continued.add(result!.failure!);
     const iteration =
-      sibling?.iteration ?? (caught.length > 0 ? { after: repeats!.result!.turn } : previous?.iteration);
+      sibling?.iteration ?? (caught.length > 0 ? { after: repeats!.result!.turn, site } : previous?.iteration);
     const isTogether = this.#lastCall?.depth === depth && this.#lastCall.previous === previous;
     const firstSite = isTogether ? this.#lastCall!.firstSite : site;
     this.#lastCall = { previous, name, site, firstSite, members, depth, repeats, caught, iteration };
@@ -264,7 +273,7 @@ export class BranchLoops {
     if (!mayMove) return;
     const isQueued = this.queuedNames.has(name) || this.isStartedByLimiter(call) || this.#isQueuedByHelper(code.trace);
     // Other helpers can look like a limiter, but they do not hide the branch.
-    code.isQueued = isQueued && tracesShowBranches() && !code.showsBranch && this.isInCallback(code.trace);
+    code.hasOwnLimiter = isQueued && tracesShowBranches() && !code.showsBranch && this.isInCallback(code.trace);
     if (!isQueued || this.queuedNames.has(name)) return;
     this.queuedNames.add(name);
     this.continuations.retractQueued(hasRetried);
@@ -311,7 +320,7 @@ export class BranchLoops {
 
   /** Call this once a call has been identified. */
   onStarted(step: Step, turn?: string): void {
-    if (step.repeats) this.#repeatedTurns.add(step.repeats.result!.turn);
+    if (step.repeats) this.#repeatSites.set(step.repeats.result!.turn, step.site!);
     if (turn === undefined) return;
     this.#byTurn.set(turn, step);
     if (step.caught.length > 0) step.iteration!.turn ??= turn;
@@ -374,10 +383,7 @@ export class BranchLoops {
       const entry = previous!.result!.key;
       // A trace ends early once a `Promise.all` has been rejected.
       const isCaught = isOwnBranch && members && (awaitedBy.endsWith(members) || awaitedBy.startsWith(`${members}/`));
-      this.continuations.add(
-        { entry, failure: result!.key, after: iteration!.after, isQueued: !isCaught },
-        result!.failure!,
-      );
+      this.continuations.add({ entry, failure: result!.key, ...iteration!, isQueued: !isCaught }, result!.failure!);
     }
   }
 

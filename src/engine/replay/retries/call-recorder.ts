@@ -10,6 +10,9 @@ export class CallRecorder {
   readonly #earlier: EarlierCalls;
   readonly #branches: FailedBranches;
   readonly #unstored: EarlierCall[] = [];
+  readonly #contents: Set<string> = new Set();
+  /** The latest call with each name and arguments that several have had. */
+  readonly #lastEqual: Map<string, EarlierCall> = new Map();
   /** The latest tasks, if they are outside any loop or branch. */
   #trailing: EarlierCall[] = [];
 
@@ -39,12 +42,18 @@ export class CallRecorder {
       newIteration: loops.newIteration,
       awaitedBy: loops.current?.awaitedBy,
       isHandler,
+      depth: this.#attempt.timing.depth,
       retriedCount: this.#branches.retriedCount,
       ...(loops.isAfterFailedMember && { isAfterFailedMember: true }),
       ...(code &&
         !isOnlyBranch({ code }, this.#branches) &&
         name !== "interrupt" && { isInsideJob: loops.isInsideJob(code.trace) }),
     });
+    const recorded = this.#unstored.at(-1)!;
+    const content = name + recorded.args;
+    if (this.#contents.has(content) || (recorded.newIteration && args.length === 0))
+      this.#lastEqual.set(content, recorded);
+    this.#contents.add(content);
     const mayCleanUp =
       kind === "task" &&
       code?.path &&
@@ -54,9 +63,19 @@ export class CallRecorder {
       !hasFailed &&
       !loops.hasFailedWithRivals;
     if (isHandler || !mayCleanUp) this.#trailing = [];
-    if (mayCleanUp) this.#trailing.push({ ...this.#unstored.at(-1)!, cleanupIndex: this.#attempt.timing.callCount });
+    if (mayCleanUp) this.#trailing.push({ ...recorded, cleanupIndex: this.#attempt.timing.callCount });
     // While the function is running, its failures are stored, and a replay repeats its calls.
     if (hasFailedBranch && (isHandler || hasFailed)) this.store(failures.persist());
+  }
+
+  /** Call this when all branches of the failed function have ended. */
+  onDrained(): void {
+    const inLoops = [...this.#lastEqual.values()].filter(
+      (each) => each.iteration ?? each.newIteration ?? each.isInsideJob === false,
+    );
+    this.#lastEqual.clear();
+    this.#unstored.push(...inLoops.map((each) => ({ ...each, isLast: true as const })));
+    if (inLoops.length > 0) this.store(this.#attempt.failures.persisting);
   }
 
   /** The attempt's next call and its retry wait for the write. */

@@ -51,7 +51,7 @@ export class CallCode {
   /** Set if the call repeats a statement of its branch (`branch-loops.ts`). */
   isInLoop = false;
   /** Set if a limiter wraps this task alone. Its callers then depend on whether it had to wait. */
-  isQueued = false;
+  hasOwnLimiter = false;
   readonly #followsStoredPath: boolean;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
@@ -95,7 +95,7 @@ export class CallCode {
     const own = decodeStatements(this.#encode());
     const visible = endsAtRejectedAll(this.trace) ? withoutHiddenAwaiters(stored, own, this.members) : stored;
     const path =
-      visible.branch && (this.isQueued || resumesInWrapper(own, stored))
+      visible.branch && (this.hasOwnLimiter || (resumesInWrapper(own) && isResumedIn(own, stored)))
         ? { ...visible, branch: "unknown" as const }
         : visible;
     const found = compareStatements(own, path, hasOtherSource, this.#isAwaited);
@@ -146,6 +146,12 @@ export class CallCode {
     );
   }
 
+  /** Whether a function makes this call after an `await`, and made the stored one from the same statement before its first. */
+  isResumedIn(stored: CodePath): boolean {
+    const own = decodeStatements(this.#encode());
+    return isResumedIn(own, stored) && !resumesInWrapper(own);
+  }
+
   hasOtherSource(stored: CodePath): boolean {
     return stored.source !== hash(String(this.#run));
   }
@@ -173,12 +179,20 @@ function countRunning(statements: readonly Statement[]): number {
   return statements.filter(({ isSuspended }) => !isSuspended).length;
 }
 
-/** Whether a function has waited before it ran a callback, which it ran at once for the stored call, as a semaphore does. */
-function resumesInWrapper(own: readonly Statement[], path: CodePath): boolean {
+/** Whether a call has the innermost running statements of the stored one, but not their callers. */
+function isResumedIn(own: readonly Statement[], path: CodePath): boolean {
   const [length, stored] = [countRunning(own), decodeStatements(path.statements)];
-  // The first anonymous function is the method of `ctx`.
-  if (!tracesShowBranches() || length < 3 || own[length - 2]!.name || countRunning(stored) <= length) return false;
-  return own.slice(0, length).every((each, depth) => isSameStatement(each, stored[depth]!));
+  return (
+    length > 0 &&
+    length < countRunning(stored) &&
+    own.slice(0, length).every((each, depth) => isSameStatement(each, stored[depth]!))
+  );
+}
+
+/** Whether the resumed function is running a callback, as a semaphore does. The first anonymous function is the method of `ctx`. */
+function resumesInWrapper(own: readonly Statement[]): boolean {
+  const length = countRunning(own);
+  return tracesShowBranches() && length > 2 && !own[length - 2]!.name;
 }
 
 /** Shortens a stored path to the length of a trace that has ended early, if both agree up to there. */
@@ -192,6 +206,14 @@ function differsOnlyInAwaiters(own: readonly Statement[], { statements }: CodePa
   return decodeStatements(statements).every(
     (stored) => stored.isSuspended || own.some((each) => isSameStatement(each, stored)),
   );
+}
+
+/** Without the awaiters of a call, a `catch` block shows only by the statement at which it resumes. Those that it calls may be hidden. */
+function resumesElsewhere(own: readonly Statement[], stored: readonly Statement[], path: CodePath): boolean {
+  const running = stored.filter(({ isSuspended }) => !isSuspended);
+  const isMissing = (statement: Statement) =>
+    own.some(({ script }) => script === statement.script) && !own.some((each) => isSameStatement(each, statement));
+  return running.length > 0 && (path.isAfterFailedStatement ? running.slice(-1) : running).every(isMissing);
 }
 
 /** The result is `other` only if unchanged code shows that, so a deploy repeats no finished task. */
@@ -208,9 +230,7 @@ function compareStatements(
   const isAlternative = (a: Statement, b: Statement) => isInSameFunction(a, b) && a.isSuspended === b.isSuspended;
   const isUnchanged = own.length > 0 && own.every((each) => stored.some((other) => isInSameScript(each, other)));
   const isHandler = (path.branch === "failed" || path.branch === "callback") && own.length <= maxCompleteStatements;
-  // A `catch` or `finally` block resumes at its own statement. Those that it calls may be hidden as tail calls.
-  const resumed = path.isAfterFailedStatement && stored.findLast(({ isSuspended }) => !isSuspended);
-  if (resumed && ownHas(isInSameScript, resumed) && !ownHas(isSameStatement, resumed)) return "other";
+  if (path.branch && !tracesShowBranches() && resumesElsewhere(own, stored, path)) return "other";
   let isInDoubt = hasOtherSource && isUnchanged;
   for (const [depth, missing] of stored.entries()) {
     if (ownHas(isSameStatement, missing)) continue;

@@ -6,10 +6,9 @@ import { hashArguments } from "../../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call } from "../replay-problems.ts";
 import { StoredList } from "../stored-list.ts";
+import type { Iteration } from "./branch-loops.ts";
 
-export interface Continuation {
-  /** See `Iteration.after`. */
-  readonly after: string;
+export interface Continuation extends Iteration {
   /** The key of the failure, and that of the result which led to the next item. */
   readonly failure: string;
   readonly entry: string;

@@ -2,23 +2,28 @@
  * Refuses a retry whose equal tasks may have changed places. Only their order identifies them, and a call that now succeeds can change it:
  *
  * - Behind a limiter around each task, its branch enters the queue among the stored calls.
+ * - In nested loops, its item makes further calls, which look like those of the next item.
  * - In a loop over the successful or the failed items, it adds or removes one.
  */
 import { hashArguments } from "../../durable-calls/call-signature.ts";
-import type { Call, CallName, ReplayProblems } from "../replay-problems.ts";
-import type { EarlierCall, EarlierCalls } from "./earlier-calls.ts";
+import type { Call, ReplayProblems } from "../replay-problems.ts";
+import { type EarlierCall, type EarlierCalls, isQueued } from "./earlier-calls.ts";
 import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
 
 export class EqualCallCheck {
   readonly #earlier: EarlierCalls;
   readonly #branches: FailedBranches;
   readonly #problems: ReplayProblems;
-  /** By name and arguments, a call that was repeated from a queue, or in a loop after the failure. */
+  /** By content (name and arguments), a call that was repeated from a queue, or in a loop after the failure. */
   readonly #repeated: Map<string, EarlierCall> = new Map();
-  /** Those that a retried branch may have preceded in the queue. */
+  /** The contents of the calls that a retried branch may have preceded in the queue. */
   readonly #overtakable: Set<string> = new Set();
-  /** Those that have been repeated since a task last had to run. */
+  /** The contents that a loop over a retried stage's items has repeated. A task that has to run clears them, since it may add work. */
   readonly #listed: Set<string> = new Set();
+  /** The turns of the repeated tasks that had finished. */
+  readonly #finishedTurns: Set<string> = new Set();
+  /** The contents of the new calls. */
+  readonly #added: Set<string> = new Set();
 
   constructor(earlier: EarlierCalls, branches: FailedBranches, problems: ReplayProblems) {
     this.#earlier = earlier;
@@ -31,7 +36,8 @@ export class EqualCallCheck {
     const { path, name, args, retriedCount } = earlier;
     if (retriedCount === this.#branches.retriedCount || (path && call.code?.hasSameCallee(path))) return;
     const isFinished = this.#earlier.resultOf(earlier) !== undefined;
-    if (!isFinished) this.#listed.clear();
+    if (isFinished) this.#finishedTurns.add(`task${earlier.position}`);
+    else this.#listed.clear();
     if (this.#branches.loops.queuedNames.has(name)) this.#checkQueued(call, earlier);
     if (!path?.isLeftBehind && this.#branches.retries.mayChangeItemsOf(name, isOnlyBranch(call, this.#branches))) {
       if (isFinished) this.#listed.add(name + args);
@@ -41,9 +47,19 @@ export class EqualCallCheck {
 
   /** Call this for a call that repeats none. It may be the one whose result another has got. */
   onNew(call: Call, args: string): void {
-    const { isRepeating, isInFanOut } = this.#branches.loops;
-    const extendsList = this.#listed.has(call.name + args) && (isRepeating || isInFanOut);
-    if (extendsList || this.#overtakable.has(call.name + args)) this.#refuse(call);
+    const { loops, retries } = this.#branches;
+    const content = call.name + args;
+    if (this.#overtakable.has(content) || this.#extendsLoop(call, args)) this.#refuse(call);
+    if (
+      this.#listed.has(content) &&
+      (loops.isRepeating || loops.isInFanOut) &&
+      retries.hasPassedRetriedItem(call.name)
+    ) {
+      // Calls with the same arguments are usually interchangeable, as those of a counter are.
+      if (call.args.length === 0) this.#refuse(call);
+      this.#problems.failOrWarn("replay-after-failure", call);
+    }
+    this.#added.add(content);
     this.#listed.clear();
   }
 
@@ -53,8 +69,26 @@ export class EqualCallCheck {
     for (const left of this.#earlier.unclaimed) {
       const repeated = this.#repeated.get(left.name + left.args);
       const isEqual = repeated && repeated.path?.statements === left.path?.statements;
-      if (isEqual && resultOf(repeated) !== resultOf(left)) this.#refuse({ kind: "task", name: left.name });
+      if (isEqual && resultOf(repeated) !== resultOf(left))
+        this.#problems.failOrWarn("replay-after-failure", { kind: "task", name: left.name });
     }
+  }
+
+  /** Whether a loop or queue that the failed attempt had finished now has a further call. The retried item has then taken another's. */
+  #extendsLoop({ name, code }: Call, args: string): boolean {
+    const { loops, retriedCount } = this.#branches;
+    const equal = this.#earlier.withArguments(name, args);
+    const last = equal.at(-1);
+    if (!last?.isLast || last.retriedCount === retriedCount || this.#added.has(name + args)) return false;
+    if (!loops.isRepeating || code?.hasSameCallee(last.path!) || equal.some((each) => this.#earlier.isUnclaimed(each)))
+      return false;
+    // A loop that had ended with a failure may simply continue.
+    if (!this.#finishedTurns.has(loops.turn)) return false;
+    // The next batch of an outer loop looks the same, except that a limiter starts its own next job after fewer awaits.
+    const isFromQueue =
+      equal.some((each) => each.isHandler && isQueued(each)) &&
+      equal.some((each) => !each.isHandler && each.depth! >= loops.depth);
+    return isFromQueue || (this.#problems.isStrict && equal.some((each) => each.newIteration));
   }
 
   #checkQueued(call: Call, earlier: EarlierCall): void {
@@ -67,7 +101,7 @@ export class EqualCallCheck {
     this.#repeated.set(name + args, earlier);
   }
 
-  #refuse(call: CallName): never {
+  #refuse(call: Call): never {
     this.#problems.fail("replay-after-failure", call);
   }
 }

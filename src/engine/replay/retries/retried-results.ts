@@ -24,7 +24,7 @@ export class RetriedResults {
   readonly #retriedStages: Set<Stage> = new Set();
   #hasNewResult = false;
   #lastTurn = -1;
-  /** The first rank up to which two results have changed places. */
+  /** Two results have changed places within the stages up to this rank. */
   #reorderedRank = Number.POSITIVE_INFINITY;
 
   constructor(order: ResultOrder) {
@@ -72,15 +72,26 @@ export class RetriedResults {
   }
 
   /**
-   * Whether a finished stage may have given this one other items than before. Retried items at the end of a list move no others.
+   * Whether a retried stage has ended before this one, and may have given it other items.
    *
    * @param mayAlternate Whether the two stages may also take turns, as in a loop over batches.
    */
   mayChangeItemsOf(name: string, mayAlternate: boolean): boolean {
     const own = this.#rankOf(name);
-    return [...this.#retriedStages].some(({ rank, endRank, pendingCount, keys, retried }) => {
-      const precedes = pendingCount === 0 && (mayAlternate ? rank < own : endRank <= own);
-      return precedes && retried.some((index) => index < keys.length - retried.length);
+    return [...this.#retriedStages].some(
+      ({ rank, endRank, pendingCount }) => pendingCount === 0 && (mayAlternate ? rank < own : endRank <= own),
+    );
+  }
+
+  /** Whether this stage's calls so far reach past a retried item. A loop that had stopped at that item moves no others. */
+  hasPassedRetriedItem(name: string): boolean {
+    const count = this.#stages.get(name)?.keys.length ?? 0;
+    return [...this.#retriedStages].some(({ keys, retried }) => {
+      const index = retried.reduce((a, b) => Math.min(a, b));
+      const otherCount = keys.length - retried.length;
+      const isAtEnd = index === otherCount;
+      // A loop may also make the failed item's call before it stops.
+      return !isAtEnd && (count > index + 1 || count === otherCount);
     });
   }
 

@@ -44,25 +44,14 @@ export class RetryComparison {
   }
 
   /** Whether a call may repeat the earlier one with other arguments, such as a new timestamp. */
-  mayHaveChangedTo({ kind, name, code }: Call, args: string, earlier: EarlierCall): boolean {
+  mayHaveChangedTo(call: Call, args: string, earlier: EarlierCall): boolean {
+    const { name, code } = call;
     const isReplayed = earlier.retriedCount === this.#branches.retriedCount && this.#earlier.isInTurn(earlier);
     if (isReplayed && earlier.name === name && !this.#timing.hasPlainIo) return true;
     if (this.#isShiftedCleanup(earlier)) return false;
-    const { path, turn } = earlier;
-    const { loops, isHandlingFailure } = this.#branches;
-    // Outside any branch, the same statement may follow both a failure and its retry.
-    // After `allSettled`, though, it may now get the retried item before the same items as before.
-    const mayBeOtherItem = kind === "task" && earlier.isAfterFailedMember && !isChildKey(turn!);
-    const followsBoth =
-      !mayBeOtherItem &&
-      !(
-        earlier.isHandler &&
-        this.#earlier.inTurn.some((each) => !each.isHandler && each.name === name && this.#earlier.isUnclaimed(each))
-      ) &&
-      path?.isAwaited &&
-      !path.members &&
-      turn === loops.turn &&
-      code?.compareCode(path, false) === "same";
+    const { path } = earlier;
+    const { isHandlingFailure } = this.#branches;
+    const followsBoth = this.#followsBothOutcomes(call, earlier);
     if (!this.#earlier.isInTurn(earlier) && !followsBoth) return false;
     if (!this.#earlier.has(earlier.position)) return true;
     if (this.#moved.hasMovedCall || earlier.name !== name || (earlier.path && code?.hasOtherSource(earlier.path)))
@@ -82,6 +71,19 @@ export class RetryComparison {
     }
   }
 
+  /** Outside any branch, the same statement may follow both a failure and its retry. */
+  #followsBothOutcomes(
+    { kind, name, code }: Call,
+    { path, turn, isHandler, isAfterFailedMember }: EarlierCall,
+  ): boolean {
+    if (!path?.isAwaited || path.members || turn !== this.#branches.loops.turn) return false;
+    // After `allSettled`, it may now get the retried item before the same items as before.
+    if (kind === "task" && isAfterFailedMember && !isChildKey(turn)) return false;
+    const followedSuccess = (each: EarlierCall) =>
+      !each.isHandler && each.name === name && this.#earlier.isUnclaimed(each);
+    return !(isHandler && this.#earlier.inTurn.some(followedSuccess)) && code?.compareCode(path, false) === "same";
+  }
+
   /** As in release 0.3, the last tasks before the function failed run again once the retry has done more work. */
   #isShiftedCleanup({ cleanupIndex }: EarlierCall): boolean {
     const isOneOfSeveral = this.#branches.loops.isRepeating || this.#branches.loops.isInFanOut;
@@ -94,9 +96,9 @@ export class RetryComparison {
     if (this.#hasOwnPlace(call, earlier)) return true;
     if (this.#earlier.isInTurn(earlier))
       return Boolean(path?.occurrence && code?.compare(path, code.isDescribedBy(call.args, path)) === "other");
-    if (this.#isUnreached(call, earlier)) return true;
+    if (this.#isUnreached(call, earlier) || this.#isInNextItem(call, earlier)) return true;
     if (!path || !code || !(path.occurrence || this.#needsPlace(call, earlier))) return false;
-    const mayChangeTurn = code.isQueued || this.#moved.mayChangeTurn(earlier);
+    const mayChangeTurn = code.hasOwnLimiter || this.#moved.mayChangeTurn(earlier);
     if (this.#mayBeConstant(call, earlier) && !mayChangeTurn && this.#isInOtherIteration(earlier)) return true;
     return this.#hasOtherCode(call, code, earlier, path) || this.#isFromOtherBranch(call, earlier);
   }
@@ -115,6 +117,14 @@ export class RetryComparison {
   #hasOwnPlace(call: Call, earlier: EarlierCall): boolean {
     if (!this.#earlier.followsSameName(earlier) || !isOnlyBranch(call, this.#branches)) return false;
     return this.#earlier.inTurn.some(({ name }) => name === call.name);
+  }
+
+  /** Whether the call continues an inner loop, while the earlier one belongs to an item for which its function was called anew. */
+  #isInNextItem(call: Call, earlier: EarlierCall): boolean {
+    if (!this.#branches.loops.isRepeating || !this.#mayBeConstant(call, earlier)) return false;
+    let start: EarlierCall | undefined = earlier;
+    while (start && !start.newIteration) start = this.#earlier.unclaimedBefore(start);
+    return Boolean(start?.path && call.code?.isResumedIn(start.path));
   }
 
   /** Whether the earlier call belongs to an iteration or branch that has yet to repeat it. */
@@ -149,7 +159,9 @@ export class RetryComparison {
     // A call after `Promise.all` or `allSettled` follows whichever member ends last.
     if (awaitedBy !== members && awaitedBy.endsWith(members)) return loops.hasLoopedSince(turn, members);
     const relation = loops.relationTo(turn);
-    if (relation) return relation !== "follows";
+    // The retried job may have a loop of its own before the next job starts.
+    const mayStartJob = earlier.isInsideJob === false && !earlier.isHandler && tracesShowBranches();
+    if (relation) return relation !== "follows" && !(relation === "left" && mayStartJob);
     // The job's own `catch` or `finally` block has to wait for its retried call.
     const isOwnBlock = earlier.isInsideJob || earlier.path!.isAfterFailedStatement;
     if (isOwnBlock && loops.isPending(turn) && !loops.isJoinedWith(turn)) return true;
