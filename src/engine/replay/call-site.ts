@@ -76,11 +76,16 @@ export class CallSite {
     return this.#callers.map(toFrame);
   }
 
-  /** The index in `frames` of the caller of the innermost anonymous function, unless it is built in. A limiter would be there. */
+  /** The index in `frames` of the caller of the innermost anonymous function, if that may be a limiter. */
   get wrapperDepth(): number | undefined {
+    // Bun shows every async arrow function as anonymous.
+    if (!tracesShowBranches()) return undefined;
     const callers = this.#callers;
     const depth = callers.findIndex((frame) => !frame.getFunctionName()) + 1;
-    return depth > 0 && callers[depth]?.getLineNumber() && !callers[depth].isAsync?.() ? depth : undefined;
+    const [callback, wrapper] = [callers[depth - 1], callers[depth]];
+    return callback && wrapper?.getLineNumber() && !wrapper.isAsync?.() && !mayEnclose(wrapper, callback)
+      ? depth
+      : undefined;
   }
 
   get #callers(): readonly RuntimeFrame[] {
@@ -171,6 +176,13 @@ function isSameFunction(a: RuntimeFrame, b: RuntimeFrame): boolean {
       ? `${frame.getEnclosingLineNumber()}:${frame.getEnclosingColumnNumber?.()}`
       : frame.getFunctionName();
   return Boolean(locate(a)) && locate(a) === locate(b) && a.getFileName() === b.getFileName();
+}
+
+/** Whether a function may itself define the one that it calls, as in `(async () => …)()`. */
+function mayEnclose(caller: RuntimeFrame, callee: RuntimeFrame): boolean {
+  const line = callee.getLineNumber() ?? 0;
+  const isInside = (caller.getEnclosingLineNumber?.() ?? 0) <= line && line <= caller.getLineNumber()!;
+  return isInside && caller.getFileName() === callee.getFileName();
 }
 
 function toFrame(frame: RuntimeFrame): Frame {

@@ -205,6 +205,9 @@ test.each([
   ["nor an answer under Promise.race", 1031179],
   ["an answered job does not run with another's key", 1010533],
   ["a sleeping job's successor is not given to another chain", 1020593],
+  ["a job's next page is not the next job's first", 2000248],
+  ["nor if only their branches differ", 2001304],
+  ["a job's own loop does not hide the next job", 2000178],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });

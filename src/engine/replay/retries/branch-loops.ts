@@ -35,7 +35,8 @@ export interface Iteration {
   readonly after: string;
   /** The call's own turn. A child has one only once it has ended. */
   turn?: string;
-  /** The call's site, which tells it from the next call of an inner loop. */
+  /** These tell the call from the next one of an inner loop. */
+  readonly members?: string | undefined;
   readonly site?: string | undefined;
 }
 
@@ -95,8 +96,8 @@ export class BranchLoops {
   /** In the order of their first calls. */
   readonly #sites: Set<string> = new Set();
   readonly #byTurn: Map<string, Step> = new Map();
-  /** By turn, the site of the call that has repeated its statement. */
-  readonly #repeatSites: Map<string, string> = new Map();
+  /** By turn, the call that has repeated its statement. */
+  readonly #repeats: Map<string, Step> = new Map();
   /** For each failure, the site of the call that followed it. */
   readonly #sitesAfterFailures: Map<string, string | undefined> = new Map();
   #hasFailedMember = false;
@@ -155,7 +156,7 @@ export class BranchLoops {
     return findStep(this.current, ({ result }) => result!.failure !== undefined)?.result?.turn;
   }
 
-  /** Whether the calls after the failures that caused the function's error are more than its `catch` and `finally` blocks. */
+  /** Whether the calls after the failures that caused the function's error may be more than its `catch` and `finally` blocks. */
   hasContinuedAfter(thrown: unknown): boolean {
     const { failures } = this.#attempt;
     const causes = failures.causesOf(thrown);
@@ -218,10 +219,11 @@ export class BranchLoops {
     return false;
   }
 
-  hasReached({ after, turn = "", site = "" }: Iteration): boolean {
+  hasReached({ after, turn = "", site = "", members }: Iteration): boolean {
     if (after.startsWith(jobPrefix)) return this.#byTurn.has(after.slice(jobPrefix.length));
-    const repeatSite = this.#repeatSites.get(after);
-    return (repeatSite !== undefined && !extendsSite(site, repeatSite)) || this.#byTurn.has(turn);
+    if (this.#byTurn.has(turn)) return true;
+    const repeat = this.#repeats.get(after);
+    return repeat !== undefined && !extendsSite(site, repeat.site!) && !areOtherBranches(members, repeat.members);
   }
 
   /**
@@ -255,7 +257,7 @@ export class BranchLoops {
     const caught = sibling?.caught ?? (joined ? [this.#uncaughtFailure!] : repeats ? this.#findCaught(repeats) : []);
     for (const { result } of caught) this.#continued.add(result!.failure!);
     const iteration =
-      sibling?.iteration ?? (caught.length > 0 ? { after: repeats!.result!.turn, site } : previous?.iteration);
+      sibling?.iteration ?? (caught.length > 0 ? { after: repeats!.result!.turn, site, members } : previous?.iteration);
     const isTogether = this.#lastCall?.depth === depth && this.#lastCall.previous === previous;
     const firstSite = isTogether ? this.#lastCall!.firstSite : site;
     this.#lastCall = { previous, name, site, firstSite, members, depth, repeats, caught, iteration };
@@ -320,7 +322,7 @@ export class BranchLoops {
 
   /** Call this once a call has been identified. */
   onStarted(step: Step, turn?: string): void {
-    if (step.repeats) this.#repeatSites.set(step.repeats.result!.turn, step.site!);
+    if (step.repeats) this.#repeats.set(step.repeats.result!.turn, step);
     if (turn === undefined) return;
     this.#byTurn.set(turn, step);
     if (step.caught.length > 0) step.iteration!.turn ??= turn;

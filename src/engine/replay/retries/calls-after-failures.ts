@@ -147,9 +147,9 @@ export class CallCode {
   }
 
   /** Whether a function makes this call after an `await`, and made the stored one from the same statement before its first. */
-  isResumedIn(stored: CodePath): boolean {
+  isResumedIn(stored: CodePath, mayBeQueued: boolean): boolean {
     const own = decodeStatements(this.#encode());
-    return isResumedIn(own, stored) && !resumesInWrapper(own);
+    return isResumedIn(own, stored) && !(mayBeQueued && resumesInWrapper(own));
   }
 
   hasOtherSource(stored: CodePath): boolean {

@@ -47,14 +47,9 @@ export class EqualCallCheck {
 
   /** Call this for a call that repeats none. It may be the one whose result another has got. */
   onNew(call: Call, args: string): void {
-    const { loops, retries } = this.#branches;
     const content = call.name + args;
     if (this.#overtakable.has(content) || this.#extendsLoop(call, args)) this.#refuse(call);
-    if (
-      this.#listed.has(content) &&
-      (loops.isRepeating || loops.isInFanOut) &&
-      retries.hasPassedRetriedItem(call.name)
-    ) {
+    if (this.#extendsList(call, args)) {
       // Calls with the same arguments are usually interchangeable, as those of a counter are.
       if (call.args.length === 0) this.#refuse(call);
       this.#problems.failOrWarn("replay-after-failure", call);
@@ -65,18 +60,26 @@ export class EqualCallCheck {
 
   /** Call this when the function has returned. A stored call that is left over may be the one that it should have got. */
   checkReturn(): void {
-    const resultOf = (earlier: EarlierCall) => hashArguments([this.#earlier.resultOf(earlier)?.result]);
     for (const left of this.#earlier.unclaimed) {
       const repeated = this.#repeated.get(left.name + left.args);
       const isEqual = repeated && repeated.path?.statements === left.path?.statements;
-      if (isEqual && resultOf(repeated) !== resultOf(left))
+      if (isEqual && this.#hashResult(repeated) !== this.#hashResult(left))
         this.#problems.failOrWarn("replay-after-failure", { kind: "task", name: left.name });
     }
   }
 
+  /** Whether a loop over a retried stage's items has more calls than before, and the new item need not be the last. */
+  #extendsList({ name }: Call, args: string): boolean {
+    const { loops, retries } = this.#branches;
+    if (!this.#listed.has(name + args) || !(loops.isRepeating || loops.isInFanOut)) return false;
+    const unrepeated = this.#earlier.withArguments(name, args).filter((each) => this.#earlier.isUnclaimed(each));
+    return retries.hasPassedRetriedItem(name, unrepeated.length);
+  }
+
   /** Whether a loop or queue that the failed attempt had finished now has a further call. The retried item has then taken another's. */
   #extendsLoop({ name, code }: Call, args: string): boolean {
-    const { loops, retriedCount } = this.#branches;
+    const { loops, retries, retriedCount } = this.#branches;
+    if (!retries.hasRetried(name)) return false;
     const equal = this.#earlier.withArguments(name, args);
     const last = equal.at(-1);
     if (!last?.isLast || last.retriedCount === retriedCount || this.#added.has(name + args)) return false;
@@ -101,7 +104,19 @@ export class EqualCallCheck {
     this.#repeated.set(name + args, earlier);
   }
 
-  #refuse(call: Call): never {
-    this.#problems.fail("replay-after-failure", call);
+  /** Without `strict`, calls with the same arguments and the same results only warn. */
+  #refuse(call: Call): void {
+    const results = this.#earlier
+      .withArguments(call.name, hashArguments(call.args))
+      .map((each) => this.#hashResult(each));
+    const areInterchangeable = call.args.length > 0 && results.length > 1 && new Set(results).size === 1;
+    if (areInterchangeable) this.#problems.failOrWarn("replay-after-failure", call);
+    else this.#problems.fail("replay-after-failure", call);
+  }
+
+  /** An unfinished task equals no other. */
+  #hashResult(earlier: EarlierCall): string {
+    const stored = this.#earlier.resultOf(earlier);
+    return stored ? hashArguments([stored.result]) : String(earlier.position);
   }
 }

@@ -66,6 +66,10 @@ export class RetriedResults {
     if (turn !== undefined) this.#compareTurn(stage, turn);
   }
 
+  hasRetried(name: string): boolean {
+    return Boolean(this.#stages.get(name)?.retried.length);
+  }
+
   /** Whether results of earlier stages have changed places, so that their branches queue this call in another order. */
   hasReorderedBefore(name: string): boolean {
     return this.#reorderedRank < this.#rankOf(name);
@@ -83,9 +87,9 @@ export class RetriedResults {
     );
   }
 
-  /** Whether this stage's calls so far reach past a retried item. A loop that had stopped at that item moves no others. */
-  hasPassedRetriedItem(name: string): boolean {
-    const count = this.#stages.get(name)?.keys.length ?? 0;
+  /** Whether this stage's stored calls reach past a retried item. A loop that had stopped at that item moves no others. */
+  hasPassedRetriedItem(name: string, unrepeatedCount: number): boolean {
+    const count = (this.#stages.get(name)?.keys.length ?? 0) + unrepeatedCount;
     return [...this.#retriedStages].some(({ keys, retried }) => {
       const index = retried.reduce((a, b) => Math.min(a, b));
       const otherCount = keys.length - retried.length;

@@ -124,7 +124,12 @@ export class RetryComparison {
     if (!this.#branches.loops.isRepeating || !this.#mayBeConstant(call, earlier)) return false;
     let start: EarlierCall | undefined = earlier;
     while (start && !start.newIteration) start = this.#earlier.unclaimedBefore(start);
-    return Boolean(start?.path && call.code?.isResumedIn(start.path));
+    if (!start?.path || !call.code) return false;
+    const mayBeQueued = this.#branches.loops.depth > 0 && !isOnlyBranch(call, this.#branches);
+    return (
+      call.code.isResumedIn(start.path, mayBeQueued) ||
+      (this.#branches.isCatchingUp && call.code.isFromOtherBranch(start.path))
+    );
   }
 
   /** Whether the earlier call belongs to an iteration or branch that has yet to repeat it. */

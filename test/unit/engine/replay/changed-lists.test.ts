@@ -57,7 +57,7 @@ describe.each(setups)("a retry of $title", (given) => {
     });
   });
 
-  test("refuses the fallback of an item that no longer needs one", async () => {
+  test("reports the fallback of an item that no longer needs one", async () => {
     const report = await runProgram(async (ctx, { execution }) => {
       const load = (name: string) => (name === "Ada" && execution > 0 ? name : Promise.reject(new Error("Offline")));
       const outcomes = await Promise.allSettled(names.map((name) => ctx.task("load", load, name)));
@@ -66,6 +66,18 @@ describe.each(setups)("a retry of $title", (given) => {
       if (outcomes[0]!.status === "rejected") throw outcomes[0]!.reason;
       return fallbacks;
     }, setup);
-    expect(report.error ?? report.output).toMatchObject(refusal);
+    if (setup.isStrict) expect(report.error).toMatchObject(refusal);
+    else expect(report.warnings).toContain("replay-after-failure");
+  });
+
+  test.skipIf(setup.isStrict)("continues a loop that had stopped at the failed item", async () => {
+    const report = await runProgram(async (ctx, { execution, effect }) => {
+      const load = (name: string) => (name === "Bo" && execution === 0 ? Promise.reject(new Error("Offline")) : name);
+      for (const outcome of await Promise.allSettled(names.map((name) => ctx.task("load", load, name)))) {
+        if (outcome.status === "rejected") throw outcome.reason;
+        await ctx.task("save", () => effect(outcome.value));
+      }
+    }, setup);
+    expect(report.error ?? report.effects).toEqual(names);
   });
 });

@@ -1,6 +1,7 @@
 /** One of three jobs fails once, and the node is retried after the others have finished. */
 import { describe, expect, test } from "vitest";
 import type { NodeRunContext } from "../../../../src/mod.ts";
+import { createCallbackQueue } from "../../../simulation/replay/schedulers.ts";
 import { lacksV8Traces, type Outside, runProgram, setups } from "./program.ts";
 
 const names = ["Ada", "Bo", "Cy"];
@@ -82,6 +83,46 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("a retry of $title", (
       return Promise.all([checkOut(), ctx.task("wait", () => outside.io(100).then(() => "done"))]);
     }, setup);
     expect(report.error ?? report.output).toEqual(["mail paid", "done"]);
+  });
+
+  test("keeps the pages of each job", async () => {
+    const call = createService();
+    const report = await runProgram(
+      (ctx, outside) =>
+        collectErrors(async (name) => {
+          const results = [];
+          for (const page of [1, 2]) results.push(await call(ctx, outside, "pay", name + page));
+          return results.join();
+        }),
+      setup,
+    );
+    expect(report.error ?? report.output).toEqual(names.map((name) => `pay ${name}1,pay ${name}2`));
+  });
+
+  test("refuses pages that share a queue, before any runs twice", async () => {
+    const call = createService();
+    const report = await runProgram((ctx, outside) => {
+      const limit = createCallbackQueue(1);
+      return Promise.all(
+        names.map(async (name) => {
+          for (const page of [1, 2]) await limit(() => call(ctx, outside, "pay", name + page));
+        }),
+      );
+    }, setup);
+    expect(report.error).toMatchObject({ details: { reason: "replay-after-failure" } });
+    expect(report.effects).toEqual([...new Set(report.effects)]);
+  });
+
+  test("continues with the next batch of a queue", async () => {
+    const call = createService();
+    const report = await runProgram(async (ctx, outside) => {
+      const limit = createCallbackQueue(1);
+      for (const batch of [1, 2])
+        await Promise.all(names.map((name) => limit(() => call(ctx, outside, "pay", name + batch))));
+    }, setup);
+    expect(report.error ?? report.effects.toSorted()).toEqual(
+      names.flatMap((name) => [`pay ${name}1`, `pay ${name}2`]),
+    );
   });
 
   test("runs another branch's task again if the failure had changed its argument", async () => {
