@@ -207,6 +207,8 @@ test.each([
   ["a sleeping job's successor is not given to another chain", 1020593],
   ["a job's next page is not the next job's first", 2000248],
   ["nor if only their branches differ", 2001304],
+  ["or only their awaits", 2000547],
+  ["an unfinished task that gets a new key with its timestamp is reported", 30481],
   ["a job's own loop does not hide the next job", 2000178],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();

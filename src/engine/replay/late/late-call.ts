@@ -4,7 +4,7 @@ import { hashArguments } from "../../durable-calls/call-signature.ts";
 import type { CallKind, Slot } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, CallName } from "../replay-problems.ts";
-import type { Iteration } from "../retries/branch-loops.ts";
+import type { Iteration } from "../retries/continuations.ts";
 import type { CallOrigin } from "./call-origins.ts";
 
 /** The turn in which paused calls throw their interrupts. */

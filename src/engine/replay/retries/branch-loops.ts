@@ -27,18 +27,7 @@ import {
   repeatsSite,
   startInOneFunction,
 } from "../stored-site.ts";
-import { Continuations } from "./continuations.ts";
-
-/** The call with which a branch has started its loop again after a failure. */
-export interface Iteration {
-  /** The turn of the same call in the previous iteration. A job without one has `jobPrefix` and its own turn. */
-  readonly after: string;
-  /** The call's own turn. A child has one only once it has ended. */
-  turn?: string;
-  /** These tell the call from the next one of an inner loop. */
-  readonly members?: string | undefined;
-  readonly site?: string | undefined;
-}
+import { Continuations, type Iteration } from "./continuations.ts";
 
 /** A call, linked to the one whose result it followed. */
 export interface Step {
@@ -219,11 +208,12 @@ export class BranchLoops {
     return false;
   }
 
-  hasReached({ after, turn = "", site = "", members }: Iteration): boolean {
+  hasReached({ after, turn = "", site = "", members, depth }: Iteration): boolean {
     if (after.startsWith(jobPrefix)) return this.#byTurn.has(after.slice(jobPrefix.length));
     if (this.#byTurn.has(turn)) return true;
     const repeat = this.#repeats.get(after);
-    return repeat !== undefined && !extendsSite(site, repeat.site!) && !areOtherBranches(members, repeat.members);
+    if (!repeat || (depth && repeat.depth === 0 && !members)) return false;
+    return !extendsSite(site, repeat.site!) && !areOtherBranches(members, repeat.members);
   }
 
   /**
@@ -257,7 +247,8 @@ export class BranchLoops {
     const caught = sibling?.caught ?? (joined ? [this.#uncaughtFailure!] : repeats ? this.#findCaught(repeats) : []);
     for (const { result } of caught) this.#continued.add(result!.failure!);
     const iteration =
-      sibling?.iteration ?? (caught.length > 0 ? { after: repeats!.result!.turn, site, members } : previous?.iteration);
+      sibling?.iteration ??
+      (caught.length > 0 ? { after: repeats!.result!.turn, site, members, depth } : previous?.iteration);
     const isTogether = this.#lastCall?.depth === depth && this.#lastCall.previous === previous;
     const firstSite = isTogether ? this.#lastCall!.firstSite : site;
     this.#lastCall = { previous, name, site, firstSite, members, depth, repeats, caught, iteration };

@@ -6,7 +6,18 @@ import { hashArguments } from "../../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call } from "../replay-problems.ts";
 import { StoredList } from "../stored-list.ts";
-import type { Iteration } from "./branch-loops.ts";
+
+/** The call with which a branch has started its loop again after a failure. */
+export interface Iteration {
+  /** The turn of the same call in the previous iteration. A job without one has `jobPrefix` and its own turn. */
+  readonly after: string;
+  /** The call's own turn. A child has one only once it has ended. */
+  turn?: string;
+  /** These tell the call from the next one of an inner loop. */
+  readonly members?: string | undefined;
+  readonly depth?: number;
+  readonly site?: string | undefined;
+}
 
 export interface Continuation extends Iteration {
   /** The key of the failure, and that of the result which led to the next item. */

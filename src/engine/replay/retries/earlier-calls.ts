@@ -3,7 +3,7 @@ import type { CodePath, StoredCall } from "../../durable-calls/call-signature.ts
 import type { CallKind } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { StoredList } from "../stored-list.ts";
-import type { Iteration } from "./branch-loops.ts";
+import type { Iteration } from "./continuations.ts";
 import type { FailedBranches } from "./failed-branches.ts";
 
 export interface EarlierCall {

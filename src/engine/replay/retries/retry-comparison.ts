@@ -125,6 +125,9 @@ export class RetryComparison {
     let start: EarlierCall | undefined = earlier;
     while (start && !start.newIteration) start = this.#earlier.unclaimedBefore(start);
     if (!start?.path || !call.code) return false;
+    // A queued job that needed some awaits to start cannot follow a result directly.
+    if (start.depth && this.#branches.loops.depth === 0 && !start.path.members && start.path.branch === "callback")
+      return true;
     const mayBeQueued = this.#branches.loops.depth > 0 && !isOnlyBranch(call, this.#branches);
     return (
       call.code.isResumedIn(start.path, mayBeQueued) ||

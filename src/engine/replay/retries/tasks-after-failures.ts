@@ -91,12 +91,12 @@ function isOtherCall(
 }
 
 /** Whether a task is in the failed branch or follows its end, so that new arguments are to be expected. */
-function mayUseOutcome({ code }: Call, { owner, signature }: Identity, { after, turn }: EarlierCall): boolean {
+function mayUseOutcome({ code }: Call, { signature }: Identity, { after, turn }: EarlierCall): boolean {
   const path = after?.[2];
   if (!code || !path) return true;
   if (code.isInLoop) return false;
   if (path.branch) return path.branch !== "unknown";
-  return code.isOutsideBranches && (turn ? turn !== signature?.turn : owner.runningChildren === 0);
+  return code.isOutsideBranches && turn !== undefined && turn !== signature?.turn;
 }
 
 function isStoredAhead({ name, code }: Call, { owner, slot }: Identity): boolean {
