@@ -143,3 +143,22 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("a retry of $title", (
     expect(report).toMatchObject({ output: "0", warnings: ["replay-retry-arguments"] });
   });
 });
+
+test("strict refuses the retry of nested loops in one function", async () => {
+  const call = createService();
+  const report = await runProgram(
+    async (ctx, outside) => {
+      const errors: unknown[] = [];
+      for (const name of names)
+        try {
+          for (const page of [1, 2]) await call(ctx, outside, "pay", name + page);
+        } catch (error) {
+          errors.push(error);
+        }
+      if (errors.length > 0) throw errors[0];
+    },
+    { isStrict: true, maxAttempts: 3 },
+  );
+  expect(report.error).toMatchObject({ details: { reason: "replay-after-failure" } });
+  expect(report.effects).toEqual(["pay Bo1", "pay Bo2", "pay Cy1", "pay Cy2", "pay Ada1"]);
+});
