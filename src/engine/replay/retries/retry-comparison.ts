@@ -119,7 +119,7 @@ export class RetryComparison {
     return this.#earlier.inTurn.some(({ name }) => name === call.name);
   }
 
-  /** Whether the call continues an inner loop, while the earlier one belongs to an item for which its function was called anew. */
+  /** Whether the call continues an inner loop, while the earlier one belongs to an item for which its function was called again. */
   #isInNextItem(call: Call, earlier: EarlierCall): boolean {
     if (!this.#branches.loops.isRepeating || !this.#mayBeConstant(call, earlier)) return false;
     let start: EarlierCall | undefined = earlier;
