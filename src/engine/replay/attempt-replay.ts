@@ -355,6 +355,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const attempt = this.#attempt;
     const { promise, resolve } = Promise.withResolvers<void>();
     const { isHandlingFailure, hasFailedBranch, hasFailed } = this.sequencer;
+    pending.call.code!.pathComplete = promise;
     // Any other call is stored before it starts.
     if (pending.call.kind === "task" && !(isHandlingFailure && hasFailedBranch) && !hasFailed)
       pending.branchKnown = promise;
@@ -556,6 +557,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #onAwaited<T>(pending: PendingCall<T>): void {
     const { caller } = this.#attempt;
     pending.awaitedAt = this.sequencer.deliveredCount;
+    this.sequencer.loops.onAwaited(pending.step);
     this.sequencer.wake();
     if (caller === this.#attempt) return;
     // A task that awaits a paused call from outside itself would otherwise never end.

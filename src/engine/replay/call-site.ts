@@ -47,6 +47,12 @@ export class CallSite {
     return !tracesShowBranches() || this.isInBranch;
   }
 
+  /** Whether `Promise.allSettled` directly awaits a traced call, in a branch or a queued job. */
+  get isSettledInJob(): boolean {
+    const [first, ...outer] = readFrames(this.#error).filter((frame) => frame.isAsync?.());
+    return first?.getFunctionName() === "allSettled" && (branchOf(outer) !== "" || !this.reachesMarker);
+  }
+
   get isInAbandonedBranch(): boolean {
     return endsAtRejectedAll(this.#error);
   }

@@ -11,6 +11,7 @@ import { isOnlyBranch } from "./retries/failed-branches.ts";
 import type { RestartedCalls } from "./retries/restarted-calls.ts";
 import { RetriedResults } from "./retries/retried-results.ts";
 import { RetryOrder } from "./retries/retry-order.ts";
+import { SettledFailures } from "./retries/settled-failures.ts";
 
 /** A result that has been read, and can be passed to the function without delay. */
 export interface Delivery {
@@ -62,6 +63,7 @@ export class ResultSequencer {
   readonly #listener: SequencerListener;
   readonly #order: ResultOrder;
   readonly #retry: RetryOrder;
+  readonly #settled: SettledFailures;
   readonly #restarted: RestartedCalls | undefined;
   readonly #running: Set<string> = new Set();
   readonly #held: Map<string, Delivery> = new Map();
@@ -82,6 +84,7 @@ export class ResultSequencer {
     this.#listener = listener;
     this.loops = new BranchLoops(attempt, () => this.isPastFailure);
     this.#retry = new RetryOrder(attempt, this.loops);
+    this.#settled = new SettledFailures(attempt, this.loops);
     this.#order = new ResultOrder(attempt, this.#retry);
     this.retries = new RetriedResults(this.#order);
   }
@@ -205,6 +208,8 @@ export class ResultSequencer {
     if (this.#isLegacy || this.isOver) this.#deliver(delivery, key);
     // A call that failed may succeed in a retry, and then takes a new turn.
     else this.#held.set(hasFailed ? key + failedSuffix : key, delivery);
+    if (hasFailed && delivery.step.promise?.rejectionHandler)
+      this.atTurnEnd(() => this.#settled.onFailure(key + failedSuffix, delivery.step));
     this.wake();
   }
 
@@ -346,8 +351,12 @@ export class ResultSequencer {
       if (this.#restarted?.hasOrder && !this.#order.isReplaying) return this.#firstInRestart(this.#restarted);
       const child = this.children?.findResult(childKey);
       if (child) return child;
-      // A child that has ended wins a race against a wait, as it may already have done in an earlier execution.
-      for (const key of this.#held.keys()) if (!this.children?.isBusy || !key.startsWith("wait")) return key;
+      const maySucceed = (key: string) => this.#running.has(key) || this.#held.has(key);
+      for (const [key, { step }] of this.#held) {
+        // A child that has ended wins a race against a wait, as it may already have done in an earlier execution.
+        if (this.children?.isBusy && key.startsWith("wait")) continue;
+        if (this.#order.includes(key) || !this.#settled.isHeldBack(key, step, maySucceed)) return key;
+      }
       return undefined;
     },
   };

@@ -6,6 +6,9 @@ import { describeFrame, readCallerFrames } from "./call-statements.ts";
 /** Ends a site whose chain of `await`s reaches the function of the node or task. */
 const completeMark = ";";
 
+/** Stands for a limiter in `node_modules`, whose frames a site leaves out. */
+const libraryLimiter = "library";
+
 const siteLength = 6;
 /** A site that is not stored can reach past more helpers, to the statements of the loop that calls them. */
 const loopSiteLength = 12;
@@ -100,6 +103,22 @@ export function isStartedByLimiter(trace: Error, ownSite: string, precedingSite:
   if (own.length === 0 || own.some(hasMovedOn) || repeatsSite(ownSite, precedingSite)) return false;
   const outermost = readRunningFrames(trace).at(-1);
   return isInLibrary(outermost) || own.slice(own.findIndex((frame) => !isShared(frame))).some(isShared);
+}
+
+/** For a call that a limiter has started, returns the statement that runs each job, if the preceding call has also come through it. */
+export function findLimiter(trace: Error, ownSite: string, precedingSite: string): string | undefined {
+  if (isInLibrary(readRunningFrames(trace).at(-1))) return libraryLimiter;
+  const preceding = new Set(decodeRunning(precedingSite).map(({ statement }) => statement));
+  const shared = decodeRunning(ownSite).filter(
+    ({ statement, mayBeWrapper }) => mayBeWrapper && preceding.has(statement),
+  );
+  return shared[0]?.statement;
+}
+
+/** Whether a call comes through a result of `findLimiter`. */
+export function comesThrough(trace: Error, site: string, limiter: string): boolean {
+  if (limiter === libraryLimiter) return isInLibrary(readRunningFrames(trace).at(-1));
+  return decodeRunning(site).some(({ statement }) => statement === limiter);
 }
 
 /** Whether a call has all the running functions of an earlier one, and further callers. */

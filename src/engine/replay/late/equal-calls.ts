@@ -78,7 +78,8 @@ export class EqualCalls {
     if ((late.isUnwinding || late.turn === pauseTurn) && site === "same")
       this.#repeatTurns.set(late, this.#attempt.timing.turn);
     const mayBeFromCatch = late.isUnwinding && call.args.length === 0;
-    if (mayBeFromCatch && hasOtherSource && site !== "same") this.#problems.fail("replay-ambiguous-call", call);
+    if (mayBeFromCatch && (site === "other" || (hasOtherSource && site !== "same")))
+      this.#problems.fail("replay-ambiguous-call", call);
     // Sites also look the same if both traces end inside a helper function.
     const isInDoubt = site === "unknown" || (mayBeFromCatch && this.#history.isInTurn(late) && !isPastQuestion);
     if ((late.isUnwinding && isInDoubt) || hasOtherSource || site === "other")
@@ -141,6 +142,7 @@ export class EqualCalls {
     const isAhead =
       late.iteration && !this.#history.isInTurn(late) && !this.#turns.branches.loops.hasReached(late.iteration);
     if (mayBeFromCatch && isAhead) return true;
+    if (!hasOtherSource && this.#origins.differsAtWrapper(call, late.origin)) return false;
     // Branches may reach one memoized or queued call from different places, so a sibling's call must also differ in its function.
     return site === "other" && (hasOtherSource || late.isUnwinding === true || mayBeFromCatch);
   }

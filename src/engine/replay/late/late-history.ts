@@ -126,11 +126,22 @@ export class LateHistory {
   }
 
   followsSkippedCall(late: LateCall): boolean {
+    return this.#unclaimedBefore(late).some((before) => this.hasPassed(before));
+  }
+
+  /** Whether a call continues a job whose first call this execution has yet to make. */
+  followsUnstartedJob(late: LateCall): boolean {
+    return this.#unclaimedBefore(late).some(({ placeInLoop, isQueued }) => isQueued || placeInLoop === "first");
+  }
+
+  /** Lists the calls that led to this one, back to the first that has been repeated. */
+  #unclaimedBefore(late: LateCall): LateCall[] {
     const byTurn = new Map([...this.earlier.values()].flat().map((each) => [`${each.kind}:${each.slot}`, each]));
     const preceding = ({ turn = "" }: LateCall) => byTurn.get(turn);
+    const calls: LateCall[] = [];
     for (let before = preceding(late); before && !this.claimed.has(before); before = preceding(before))
-      if (this.hasPassed(before)) return true;
-    return false;
+      calls.push(before);
+    return calls;
   }
 
   /** Whether a retry may have brought the call to another turn, where its arguments can still identify it. */

@@ -18,6 +18,8 @@ export class QueuedJobs {
   readonly #byTurnAhead: Map<string | undefined, LateCall> = new Map();
   /** Likewise, a call whose limiter an answered branch may have entered before it. */
   readonly #queued: Map<string, LateCall> = new Map();
+  /** The contents of which one call has come too early for its job. */
+  readonly #shifted: Set<string> = new Set();
   readonly #problems: ReplayProblems;
   readonly #origins: CallOrigins;
   readonly #history: LateHistory;
@@ -51,9 +53,12 @@ export class QueuedJobs {
       !isInTurn || this.#origins.differsAtWrapper(call, late.origin) || (followsQuestion && late.origin?.isResumed);
     // Bun's traces show some branches as sequential code.
     const isSequential = this.#isSequential(call, late) && !this.#origins.isShallower(call, late.origin);
-    const isOtherBranch = this.#origins.isFromOtherBranch(call, late.origin);
-    // An unfinished task would run with the other branch's key.
-    if (isOtherBranch && equal.length > 1 && !this.#history.hasResult(late)) this.#refuse(call);
+    const isOwn = (each: LateCall) =>
+      !this.#history.claimed.has(each) && this.#origins.isFromSameBranch(call, each.origin);
+    if (this.#origins.isFromOtherBranch(call, late.origin) && preceding.some(isOwn)) this.#refuse(call);
+    if (!this.#history.hasPassed(late) || this.isOtherJob(call, late)) this.#shifted.add(late.content);
+    // An unfinished task would run with the other job's key before `checkNew` could show that.
+    if (!this.#history.hasResult(late) && this.#mayBeOtherJob(call, late, equal)) this.#refuse(call);
     if (this.isOtherJob(call, late) || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
     const wasQueued = late.placeInLoop === "first" && !isSequential && this.#history.answerTurn !== undefined;
     if (wasQueued || (isInTurn && this.#history.isFirstAfterAnswer)) this.#queued.set(late.content, late);
@@ -69,6 +74,16 @@ export class QueuedJobs {
     // The call may also be the next one of a queue that the pause had stopped.
     if (![...this.#history.earlier.values()].flat().some(({ isCutShort }) => isCutShort)) this.#refuse(call);
     this.#problems.failOrWarn("replay-ambiguous-call", call);
+  }
+
+  #mayBeOtherJob(call: Call, late: LateCall, equal: readonly LateCall[]): boolean {
+    const isOtherBranch = this.#origins.isFromOtherBranch(call, late.origin);
+    if (isOtherBranch && equal.length > 1) return true;
+    if (call.kind !== "task" || this.#history.hasOtherArguments(late)) return false;
+    if (!this.#history.hasPassed(late)) return equal.length > 1 || this.#history.followsUnstartedJob(late);
+    if (isOtherBranch) return this.#history.isInTurn(late);
+    const hasLostBranch = late.origin?.members && !this.#origins.originOf(call)?.members;
+    return equal.length > 1 && (Boolean(hasLostBranch) || this.#shifted.has(late.content));
   }
 
   /** A member of `Promise.race` looks like sequential code too, but only a branch can have waited for a limiter. */

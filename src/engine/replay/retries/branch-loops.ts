@@ -28,6 +28,7 @@ import {
   startInOneFunction,
 } from "../stored-site.ts";
 import { Continuations, type Iteration } from "./continuations.ts";
+import { TaskLimiters } from "./task-limiters.ts";
 
 /** A call, linked to the one whose result it followed. */
 export interface Step {
@@ -60,6 +61,8 @@ export interface Step {
   handles?: Step;
   /** What the function holds for the call. The members of one `Promise.all` share their `rejectionHandler`. */
   promise?: Pick<ObservedPromise<unknown>, "rejectionHandler" | "traceableResolve"> | undefined;
+  /** Set if code began to wait for the call at once. It is the number of calls by then, which the members of a combinator share. */
+  awaitedAtCall?: number;
   /** Keeps that handler once the result has been delivered, if a call has failed. */
   join?: unknown;
 }
@@ -81,6 +84,7 @@ export class BranchLoops {
   /** The failures after which a loop has continued. */
   readonly #continued: Set<string> = new Set();
   readonly #attempt: TaskAttempt;
+  readonly #limiters: TaskLimiters;
   readonly #isPastFailure: () => boolean;
   /** In the order of their first calls. */
   readonly #sites: Set<string> = new Set();
@@ -99,6 +103,7 @@ export class BranchLoops {
 
   constructor(attempt: TaskAttempt, isPastFailure: () => boolean) {
     this.#attempt = attempt;
+    this.#limiters = new TaskLimiters(attempt);
     this.continuations = new Continuations(attempt);
     this.#isPastFailure = isPastFailure;
   }
@@ -184,6 +189,19 @@ export class BranchLoops {
     );
   }
 
+  onAwaited(step: Step): void {
+    const { callCount, depth } = this.#attempt.timing;
+    if (step.previous === this.current && step.depth === depth) step.awaitedAtCall ??= callCount;
+  }
+
+  /** Lists the undelivered calls that were passed to a combinator together with this one. */
+  awaitedWith({ awaitedAtCall }: Step): string[] {
+    if (awaitedAtCall === undefined) return [];
+    return [...this.#byTurn].flatMap(([key, step]) =>
+      step.promise && step.awaitedAtCall === awaitedAtCall ? key : [],
+    );
+  }
+
   /** Whether the current result is that of the same statement as this turn's, in a job that started at another point. */
   isOtherJobThan(turn: string): boolean {
     const [own, other] = [this.current, this.#byTurn.get(turn)];
@@ -264,7 +282,11 @@ export class BranchLoops {
     if (code) code.isInLoop = this.isRepeating;
     this.continuations.onTask(call, mayMove);
     if (!mayMove) return;
-    const isQueued = this.queuedNames.has(name) || this.isStartedByLimiter(call) || this.#isQueuedByHelper(code.trace);
+    const isDequeued = this.isStartedByLimiter(call) || this.#isQueuedByHelper(code.trace);
+    const { site = "", previous } = this.#lastCall!;
+    if (isDequeued && !this.#isInPreviousBranch) this.#limiters.add(code.trace, site, previous!.site!);
+    code.isQueued = this.#limiters.include(code.trace, site);
+    const isQueued = this.queuedNames.has(name) || isDequeued || code.isQueued;
     // Other helpers can look like a limiter, but they do not hide the branch.
     code.hasOwnLimiter = isQueued && tracesShowBranches() && !code.showsBranch && this.isInCallback(code.trace);
     if (!isQueued || this.queuedNames.has(name)) return;
@@ -279,10 +301,15 @@ export class BranchLoops {
 
   /** A helper that queues every task gives them all one site, so only their names show that other code has made the latest call. */
   #isQueuedByHelper(trace: Error): boolean {
-    const { name, site = "", members, previous } = this.#lastCall!;
+    const { name, site = "", previous } = this.#lastCall!;
     if (!previous || previous.name === name || !repeatsSite(site, previous.site)) return false;
-    const isSameBranch = members && !areOtherBranches(members, previous.awaitedBy ?? previous.members);
-    return !isSameBranch && isInCallback(trace, site);
+    return !this.#isInPreviousBranch && isInCallback(trace, site);
+  }
+
+  /** Whether the trace shows that the latest call comes from the branch that got the current result. */
+  get #isInPreviousBranch(): boolean {
+    const { members, previous } = this.#lastCall!;
+    return Boolean(members) && !areOtherBranches(members, previous?.awaitedBy ?? previous?.members);
   }
 
   /** Call this for the latest call. */
@@ -356,12 +383,13 @@ export class BranchLoops {
     const failed = step.previous?.result?.failure ? step.previous : step.previous?.handles;
     if (!failed) return false;
     const isPastJoin = followsJoin(members, failed);
-    const isOtherMember = !isPastJoin && areOtherBranches(members, failed.awaitedBy);
+    const jobMembers = step.previous !== failed && step.previous!.members;
+    const isOtherMember = !isPastJoin && areOtherBranches(members, jobMembers || failed.awaitedBy);
     const mayBeJob = isOtherMember || branch === "unknown";
     if (step.caught.length > 0) return mayBeJob;
     // A trace may also hide who awaits a `catch` or `finally` block, but its statement first came after the failed one.
     const isJob = isOtherMember || (mayBeJob && this.#rank(step) <= this.#rank(failed));
-    if (!isJob && !isPastJoin) step.handles = failed;
+    if (!isJob) step.handles = failed;
     if (step.handles && !tracesShowBranches()) path.isAfterFailedStatement = true;
     if (!isJob || turn === undefined) return mayBeJob;
     step.caught = [failed];
@@ -384,7 +412,9 @@ export class BranchLoops {
   #findJoinedCall(site: string, members: string, trace: Error): Step | undefined {
     const failed = this.#uncaughtFailure;
     if (!failed || !followsJoin(members, failed) || !isAwaitedByFunction(trace)) return undefined;
-    return findStep(failed, (step) => repeatsSite(site, step.site));
+    const same = findStep(failed, (step) => repeatsSite(site, step.site));
+    // The `catch` block of each job makes its call once.
+    return same?.handles && areOtherBranches(members, same.members) ? undefined : same;
   }
 
   #findSameCall(name: string, site: string): Step | undefined {

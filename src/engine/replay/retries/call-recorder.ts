@@ -15,6 +15,8 @@ export class CallRecorder {
   readonly #lastEqual: Map<string, EarlierCall> = new Map();
   /** The latest tasks, if they are outside any loop or branch. */
   #trailing: EarlierCall[] = [];
+  /** The latest `CallCode.pathComplete`. */
+  #pathsComplete: Promise<void> | undefined;
 
   constructor(attempt: TaskAttempt, earlier: EarlierCalls, branches: FailedBranches) {
     this.#attempt = attempt;
@@ -49,6 +51,7 @@ export class CallRecorder {
         !isOnlyBranch({ code }, this.#branches) &&
         name !== "interrupt" && { isInsideJob: loops.isInsideJob(code.trace) }),
     });
+    this.#pathsComplete = code?.pathComplete ?? this.#pathsComplete;
     const recorded = this.#unstored.at(-1)!;
     const content = name + recorded.args;
     if (this.#contents.has(content) || (recorded.newIteration && args.length === 0))
@@ -85,6 +88,7 @@ export class CallRecorder {
     if (hasFailed && !isHandlingFailure && !loops.hasFailedWithRivals) this.#unstored.push(...this.#trailing.splice(0));
     const calls = this.#branches.hasFailedBranch ? this.#unstored.splice(0) : [];
     if (calls.length === 0 || isOver) return;
-    failures.waitBeforeNextCall(Promise.resolve(precedingWrites).then(() => this.#earlier.stored.append(calls)));
+    const ready = Promise.all([precedingWrites, this.#pathsComplete]);
+    failures.waitBeforeNextCall(ready.then(() => this.#earlier.stored.append(calls)));
   }
 }

@@ -46,12 +46,16 @@ export class CallCode {
   readonly trace: Error;
   /** Undefined unless the call follows a failure. */
   readonly path: CodePath | undefined;
+  /** Resolves once `path.branch` is known. A record from before that would make a replay decide differently than its retry. */
+  pathComplete: Promise<void> | undefined;
   /** Whether the latest comparison found that the code has not left the stored path. */
   isOnStoredPath = false;
   /** Set if the call repeats a statement of its branch (`branch-loops.ts`). */
   isInLoop = false;
   /** Set if a limiter wraps this task alone. Its callers then depend on whether it had to wait. */
   hasOwnLimiter = false;
+  /** Set if the task comes through one of the `TaskLimiters`. */
+  isQueued = false;
   readonly #followsStoredPath: boolean;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;

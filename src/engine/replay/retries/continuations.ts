@@ -56,6 +56,11 @@ export class Continuations {
     return this.#earlier.get(entry) ?? [];
   }
 
+  /** Whether one of them starts with the call of this turn. */
+  startsWith(turn: string): boolean {
+    return this.#stored.items.some((each) => !isRetraction(each) && each.turn === turn);
+  }
+
   /** Call this for every task without an `id`. */
   onTask({ name, args }: Call, mayMove: boolean): void {
     const lastArgs = this.#lastArguments.get(name);

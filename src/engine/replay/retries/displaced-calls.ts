@@ -16,6 +16,7 @@ import { type EarlierCall, EarlierCalls, isQueued, mayHandleFailure } from "./ea
 import { EqualCallCheck } from "./equal-call-check.ts";
 import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
 import { MovedCalls, type TasksBeforeFailure } from "./moved-calls.ts";
+import { QueuedTasks } from "./queued-tasks.ts";
 import { RetryComparison } from "./retry-comparison.ts";
 
 export class DisplacedCalls {
@@ -26,6 +27,7 @@ export class DisplacedCalls {
   readonly #branches: FailedBranches;
   readonly #earlier: EarlierCalls;
   readonly #moved: MovedCalls;
+  readonly #queued: QueuedTasks;
 
   constructor(
     attempt: TaskAttempt,
@@ -38,6 +40,7 @@ export class DisplacedCalls {
     this.#branches = branches;
     this.#earlier = new EarlierCalls(attempt, kind, branches);
     this.#moved = new MovedCalls(this.#earlier, branches, problems, before);
+    this.#queued = new QueuedTasks(this.#earlier, branches);
     this.equalCalls = new EqualCallCheck(this.#earlier, branches, problems);
     this.recorder = new CallRecorder(attempt, this.#earlier, branches);
     this.comparison = new RetryComparison(this.#earlier, this.#moved, branches, problems, attempt.timing);
@@ -81,7 +84,7 @@ export class DisplacedCalls {
   isStoredInTurn(call: Call): boolean {
     const inTurn = this.#earlier.inTurn.filter((each) => this.#earlier.isUnclaimed(each));
     const args = inTurn.length > 0 ? hashArguments(call.args) : "";
-    const isOwn = ({ path }: EarlierCall) => call.args.length > 0 || !call.code?.isFromOtherBranch(path);
+    const isOwn = (each: EarlierCall) => this.#isDescribed(call, args) || !call.code?.isFromOtherBranch(each.path);
     return inTurn.some((earlier) => isOwn(earlier) && this.comparison.isEqual(call, args, earlier));
   }
 
@@ -96,6 +99,19 @@ export class DisplacedCalls {
   /** Likewise, for a call of any branch or code. */
   isStored({ name, args }: Call): boolean {
     return this.#earlier.withArguments(name, hashArguments(args)).some((each) => this.#earlier.isUnclaimed(each));
+  }
+
+  #isDescribed(call: Call, args: string): boolean {
+    return call.args.length > 0 && (call.kind !== "task" || !this.#moved.isAnonymous(call, args));
+  }
+
+  /** After a pause or crash, an execution repeats the calls that the same retry has added. */
+  #findReplayed(call: Call, args: string): EarlierCall | undefined {
+    const { retriedCount } = this.#branches;
+    const first = this.#earlier.inTurn.find(
+      (each) => this.#earlier.isUnclaimed(each) && this.comparison.isEqual(call, args, each),
+    );
+    return first?.retriedCount === retriedCount && !call.code?.isFromOtherBranch(first.path) ? first : undefined;
   }
 
   /** Returns the call that a `catch` or `finally` block has made for the current failure before. */
@@ -122,6 +138,13 @@ export class DisplacedCalls {
   }
 
   #find(call: Call, args: string): number | undefined {
+    const replayed = this.#findReplayed(call, args);
+    if (replayed) return replayed.position === this.#earlier.next?.position ? undefined : this.#earlier.claim(replayed);
+    const queued = call.code?.isQueued && this.#queued.find(call, args);
+    if (queued) {
+      this.#moved.onQueued(call, queued);
+      return this.#earlier.claim(queued);
+    }
     let next = this.#earlier.next;
     const keepsTurn = !this.#branches.loops.queuedNames.has(call.name) && !this.#earlier.hasOverdueJob(call.name, args);
     const isNextOwn = next && keepsTurn && this.#earlier.isInTurn(next) && !call.code?.isFromOtherBranch(next.path);
@@ -133,7 +156,7 @@ export class DisplacedCalls {
       (call.code?.showsBranch || this.#branches.loops.continuations.exist) &&
       !this.#moved.hasQueue &&
       this.#branches.loops.overtaken.size === 0;
-    const hasOwn = (call.args.length > 0 || showsBranch) && this.isStoredInTurn(call);
+    const hasOwn = (this.#isDescribed(call, args) || showsBranch) && this.isStoredInTurn(call);
     if (!hasOwn && showsBranch) this.#moved.checkTaken(call, (earlier) => this.comparison.isEqual(call, args, earlier));
     const isEqual = (earlier: EarlierCall) =>
       this.comparison.isEqual(call, args, earlier) && (!hasOwn || isQueued(earlier) || this.#earlier.isInTurn(earlier));

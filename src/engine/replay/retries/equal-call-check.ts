@@ -7,7 +7,7 @@
  */
 import { hashArguments } from "../../durable-calls/call-signature.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
-import { type EarlierCall, type EarlierCalls, isQueued } from "./earlier-calls.ts";
+import { type EarlierCall, type EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
 import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
 
 export class EqualCallCheck {
@@ -38,6 +38,7 @@ export class EqualCallCheck {
     const isFinished = this.#earlier.resultOf(earlier) !== undefined;
     if (isFinished) this.#finishedTurns.add(`task${earlier.position}`);
     else this.#listed.clear();
+    if (this.#branches.retries.hasRetried(name)) this.#unlistCleanups();
     if (this.#branches.loops.queuedNames.has(name)) this.#checkQueued(call, earlier);
     if (!path?.isLeftBehind && this.#branches.retries.mayChangeItemsOf(name, isOnlyBranch(call, this.#branches))) {
       if (isFinished) this.#listed.add(name + args);
@@ -49,6 +50,7 @@ export class EqualCallCheck {
   onNew(call: Call, args: string): void {
     const content = call.name + args;
     if (this.#overtakable.has(content) || this.#extendsLoop(call, args)) this.#refuse(call);
+    if (this.#problems.isStrict && this.#mayTakeStoredItem(call, args)) this.#refuse(call);
     if (this.#extendsList(call, args)) {
       // Calls with the same arguments are usually interchangeable, as those of a counter are.
       if (call.args.length === 0) this.#refuse(call);
@@ -65,6 +67,24 @@ export class EqualCallCheck {
       const isEqual = repeated && repeated.path?.statements === left.path?.statements;
       if (isEqual && this.#hashResult(repeated) !== this.#hashResult(left))
         this.#problems.failOrWarn("replay-after-failure", { kind: "task", name: left.name });
+    }
+  }
+
+  /** Whether a branch may be a pool's worker, and its next item one that another worker had taken. */
+  #mayTakeStoredItem({ name, code }: Call, args: string): boolean {
+    const { loops, retries } = this.#branches;
+    if (!code?.members || !loops.isRepeating || !retries.isFirstStage(name)) return false;
+    const isItem = (each: EarlierCall) => !mayHandleFailure(each) && !code.hasOtherSource(each.path!);
+    return this.#earlier
+      .withArguments(name, args)
+      .some((each) => each.path && this.#earlier.isUnclaimed(each) && isItem(each));
+  }
+
+  /** A call between a failed item and the next one belongs to that item, as in a `finally` block. */
+  #unlistCleanups(): void {
+    for (const content of this.#listed) {
+      const earlier = this.#repeated.get(content)!;
+      if (mayHandleFailure(earlier) && !earlier.isAfterFailedMember) this.#listed.delete(content);
     }
   }
 
@@ -100,6 +120,10 @@ export class EqualCallCheck {
     if (path?.members && call.code?.members && !call.code.isFromOtherBranch(path)) return;
     const isReordered = retries.hasReorderedBefore(name);
     if (isReordered && this.#earlier.withArguments(name, args).length > 1) this.#refuse(call);
+    // An unfinished task would run with the other's key before a surplus call could show that.
+    const cannotWait = this.#problems.isStrict || !this.#earlier.resultOf(earlier);
+    const mayBeEqual = call.args.length === 0 || this.#earlier.withArguments(name, args).length > 1;
+    if (call.code?.isQueued && cannotWait && mayBeEqual && retries.mayAddCallTo(name)) this.#refuse(call);
     if (isReordered || retries.hasOvertaken) this.#overtakable.add(name + args);
     this.#repeated.set(name + args, earlier);
   }

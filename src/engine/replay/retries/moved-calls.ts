@@ -61,6 +61,30 @@ export class MovedCalls {
     return newIteration !== undefined && this.#branches.loops.overtaken.has(newIteration.after);
   }
 
+  /** Call this for a call that `QueuedTasks` has identified. */
+  onQueued(call: Call, earlier: EarlierCall): void {
+    this.hasMovedCall = true;
+    if (this.#earlier.isInTurn(earlier)) return;
+    this.hasQueue ||= !this.#earlier.continuesBranch(earlier) && this.isAnonymous(call, earlier.args);
+    this.#reportIfEqual(call, earlier);
+  }
+
+  /** Calls of the very same function with the same arguments are interchangeable. */
+  #reportIfEqual(call: Call, { args, path }: EarlierCall): void {
+    if (this.isAnonymous(call, args) && !(path && call.code?.hasSameCallee(path)))
+      this.#problems.failOrWarn("replay-after-failure", call);
+  }
+
+  /** Whether another call is known to have the same name and arguments. */
+  isAnonymous(call: Call, args: string | undefined): boolean {
+    const { name } = call;
+    if (call.args.length === 0 && this.isNameShared(call)) return true;
+    const before = this.#before.get(name);
+    return (
+      this.#earlier.withArguments(name, args).length > 1 || (before !== undefined && hashArguments(before) === args)
+    );
+  }
+
   /** Without arguments, nothing shows which of several branches now makes a call that followed another result. */
   checkDistinct(call: Call, earlier: EarlierCall): void {
     if (this.#earlier.isInTurn(earlier)) return;
@@ -68,7 +92,10 @@ export class MovedCalls {
     const hasMoved = !this.#earlier.continuesBranch(earlier);
     this.hasMovedCall ||= hasMoved || (earlier.isHandler === true && args.length > 0);
     if (hasMoved) this.#checkOvertaken(call, earlier);
-    if (args.length > 0) return;
+    if (args.length > 0) {
+      if (hasMoved && call.kind === "task") this.#reportIfEqual(call, earlier);
+      return;
+    }
     const isOtherBranch = code?.isFromOtherBranch(earlier.path) === true;
     this.hasQueue ||= isOtherBranch || (isQueued(earlier) && (hasMoved || !this.#branches.isCatchingUp));
     const mayBeOther = earlier.path?.branch === "failed" && (isOtherBranch || (hasMoved && !tracesShowBranches()));

@@ -66,6 +66,19 @@ export class RetriedResults {
     if (turn !== undefined) this.#compareTurn(stage, turn);
   }
 
+  isFirstStage(name: string): boolean {
+    return this.#rankOf(name) === 0;
+  }
+
+  precedes(name: string, laterName: string): boolean {
+    return this.#rankOf(name) < this.#rankOf(laterName);
+  }
+
+  /** Whether one of several branches has passed an earlier stage for the first time, and may now add a call to this one. */
+  mayAddCallTo(name: string): boolean {
+    return [...this.#retriedStages].some(({ rank, keys }) => rank < this.#rankOf(name) && keys.length > 1);
+  }
+
   hasRetried(name: string): boolean {
     return Boolean(this.#stages.get(name)?.retried.length);
   }

@@ -54,6 +54,7 @@ export class RetryComparison {
     const followsBoth = this.#followsBothOutcomes(call, earlier);
     if (!this.#earlier.isInTurn(earlier) && !followsBoth) return false;
     if (!this.#earlier.has(earlier.position)) return true;
+    if (code?.hasOwnLimiter) return false;
     if (this.#moved.hasMovedCall || earlier.name !== name || (earlier.path && code?.hasOtherSource(earlier.path)))
       return false;
     if (!followsBoth && !code?.isOutsideBranches && this.#stableNames.has(name + path?.source)) return false;
@@ -146,7 +147,9 @@ export class RetryComparison {
     if (!mayBeConstant) return false;
     if (isAhead && !earlier.newIteration && this.#earlier.unclaimedBefore(earlier)) return true;
     // The other branches stand still while one catches up.
-    return isCatchingUp && loops.isPending(this.#earlier.firstUnclaimed(earlier).turn);
+    if (!isCatchingUp) return false;
+    const isInOtherJob = call.kind === "wait" && earlier.iteration?.turn && !loops.relationTo(earlier.iteration.turn);
+    return Boolean(isInOtherJob) || loops.isPending(this.#earlier.firstUnclaimed(earlier).turn);
   }
 
   /** Whether the earlier call belongs to another item or another failure than the current one. */
@@ -168,7 +171,9 @@ export class RetryComparison {
     if (awaitedBy !== members && awaitedBy.endsWith(members)) return loops.hasLoopedSince(turn, members);
     const relation = loops.relationTo(turn);
     // The retried job may have a loop of its own before the next job starts.
-    const mayStartJob = earlier.isInsideJob === false && !earlier.isHandler && tracesShowBranches();
+    const mayStartJob =
+      loops.continuations.startsWith(`task${earlier.position}`) ||
+      (earlier.isInsideJob === false && !(earlier.isHandler && isHandlingFailure) && tracesShowBranches());
     if (relation) return relation !== "follows" && !(relation === "left" && mayStartJob);
     // The job's own `catch` or `finally` block has to wait for its retried call.
     const isOwnBlock = earlier.isInsideJob || earlier.path!.isAfterFailedStatement;
