@@ -373,7 +373,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #onCallInBranch<T>({ step, key }: PendingCall<T>, path: CodePath): void {
     const { sequencer } = this;
     if (sequencer.isOver) return;
-    if (sequencer.loops.markNextJob(step, key, path) && sequencer.onWaitingBranch()) this.#identifier.storeCalls();
+    // A function that has already failed is not waiting for this call, as it would for that of its own `catch` block.
+    const isOtherBranch = sequencer.loops.markNextJob(step, key, path) || sequencer.hasFailed;
+    if (isOtherBranch && sequencer.onWaitingBranch()) this.#identifier.storeCalls();
     sequencer.loops.storeContinuation(step, path.branch !== "unknown");
   }
 

@@ -108,6 +108,11 @@ export class CallOrigins {
     return own === other && frames[depth + 1]?.[0] !== stored.frames[depth + 1]?.[0];
   }
 
+  /** Whether a function that may be a limiter is running the call's callback. */
+  isWrapped(call: Call): boolean {
+    return this.#sites.get(call)?.site.wrapperDepth !== undefined;
+  }
+
   isFromOtherBranch(call: Call, stored: CallOrigin | undefined): boolean {
     return areOtherBranches(this.originOf(call)?.members, stored?.members);
   }

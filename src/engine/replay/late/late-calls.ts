@@ -140,7 +140,7 @@ export class LateCalls {
     if (repeated) return this.#claimSafely(repeated);
     if (call.kind === "wait" && this.isPastQuestion && this.#history.leftInTurn(call).length === 0)
       this.#equal.checkLostWait(call, candidates);
-    this.#jobs.checkNew(call, content);
+    this.#jobs.checkNew(call, content, candidates);
     return this.#pooled.find(call, content, candidates) ?? this.#changed.find(call, content, candidates);
   }
 
@@ -254,6 +254,9 @@ export class LateCalls {
   #checkRepeat(call: Call, late: LateCall, candidates: readonly LateCall[]): void {
     this.#equal.checkRepeat(call, late, this.isPastQuestion);
     if (!this.#attempt.timing.hasPlainIo) this.#jobs.checkRepeat(call, late, candidates);
+    // The job that had followed a retried one is still waiting for a slot, and takes the first that becomes free.
+    if (this.#turns.branches.loops.overtaken.size > 0 && this.#turns.displacedFor(call)?.isStored(call))
+      this.#problems.fail("replay-ambiguous-call", call);
     this.#changed.onRepeated(late.name, late.origin);
   }
 

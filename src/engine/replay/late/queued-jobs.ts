@@ -62,11 +62,21 @@ export class QueuedJobs {
     if (this.isOtherJob(call, late) || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
     const wasQueued = late.placeInLoop === "first" && !isSequential && this.#history.answerTurn !== undefined;
     if (wasQueued || (isInTurn && this.#history.isFirstAfterAnswer)) this.#queued.set(late.content, late);
+    const mayShareLimiter = this.#queued.has(late.content) && call.kind === "task" && this.#origins.isWrapped(call);
+    const mayBeEqual = equal.length > 1 || (this.#problems.isStrict && !this.#history.hasOtherArguments(late));
+    if (mayShareLimiter && mayBeEqual && !this.#history.hasResult(late)) this.#refuse(call);
     if (!this.#history.hasPassed(late)) this.#byTurnAhead.set(late.turn, late);
   }
 
   /** Call this for a call that repeats none. It may be the job whose result an earlier call has got. */
-  checkNew(call: Call, content: string): void {
+  checkNew(call: Call, content: string, candidates: readonly LateCall[]): void {
+    const isMissed = (each: LateCall) =>
+      each.content === content &&
+      (each.turn === pauseTurn || this.#history.isAnonymous(call, content)) &&
+      !this.#history.claimed.has(each) &&
+      this.#origins.isFromSameBranch(call, each.origin) &&
+      this.#isSameStatement(call, each);
+    if (this.#problems.isStrict && candidates.some(isMissed)) this.#refuse(call);
     const late = this.#doubtful.get(content);
     if (late && this.#isSameStatement(call, late)) this.#refuse(call);
     const queued = this.#queued.get(content);
@@ -88,7 +98,7 @@ export class QueuedJobs {
 
   /** A member of `Promise.race` looks like sequential code too, but only a branch can have waited for a limiter. */
   #isSequential(call: Call, late: LateCall): boolean {
-    return this.#origins.isSequential(call) && (late.isUnwinding || !this.#origins.differsAtWrapper(call, late.origin));
+    return this.#origins.isSequential(call) && (late.isUnwinding || !this.#origins.isWrapped(call));
   }
 
   /** Whether to assume that another job makes the same call, instead of waiting for `checkNew` to show it. */

@@ -88,7 +88,9 @@ export class CallRecorder {
     if (hasFailed && !isHandlingFailure && !loops.hasFailedWithRivals) this.#unstored.push(...this.#trailing.splice(0));
     const calls = this.#branches.hasFailedBranch ? this.#unstored.splice(0) : [];
     if (calls.length === 0 || isOver) return;
+    // The last call may yet turn out to be a limiter's next job.
+    const isValid = ({ cleanupIndex }: EarlierCall) => cleanupIndex === undefined || !loops.hasFailedWithRivals;
     const ready = Promise.all([precedingWrites, this.#pathsComplete]);
-    failures.waitBeforeNextCall(ready.then(() => this.#earlier.stored.append(calls)));
+    failures.waitBeforeNextCall(ready.then(() => this.#earlier.stored.append(calls.filter(isValid))));
   }
 }

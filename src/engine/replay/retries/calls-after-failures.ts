@@ -111,7 +111,12 @@ export class CallCode {
       !hasOtherSource &&
       differsOnlyInAwaiters(own, stored);
     this.isOnStoredPath = found === "same" || mayContinue;
-    const comparison = found === "other" && mayContinue ? "unknown" : found;
+    const mayHaveWaited =
+      this.isQueued &&
+      !hasOtherSource &&
+      stored.members === this.members &&
+      countRunning(own) !== countRunning(decodeStatements(stored.statements));
+    const comparison = found === "other" && (mayContinue || mayHaveWaited) ? "unknown" : found;
     if (!isEqualCall) return comparison;
     if (hasOtherSource) return comparison === "unproven" ? "same" : comparison;
     // A program may make one call on both paths, and rely on its running once.

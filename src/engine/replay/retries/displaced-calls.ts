@@ -165,6 +165,7 @@ export class DisplacedCalls {
     const own =
       first &&
       !isQueued(first) &&
+      !(this.#branches.loops.overtaken.size > 0 && first.path?.members && first.path.members === call.code?.members) &&
       candidates.find(
         (each) =>
           each.args === first.args && each.name === first.name && this.#earlier.continuesBranch(each) && isEqual(each),

@@ -114,6 +114,11 @@ export class EarlierCalls {
     this.#attempt.positions[this.#kind] += next.width ?? 1;
   }
 
+  /** The turn that a task's or subgraph's result starts. */
+  turnAfter({ position }: EarlierCall): string {
+    return this.#kind + position;
+  }
+
   isInTurn({ turn, isHandler }: EarlierCall): boolean {
     return turn === this.#branches.loops.turn && (this.#branches.isHandlingFailure || !isHandler);
   }

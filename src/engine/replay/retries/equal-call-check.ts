@@ -20,8 +20,8 @@ export class EqualCallCheck {
   readonly #overtakable: Set<string> = new Set();
   /** The contents that a loop over a retried stage's items has repeated. A task that has to run clears them, since it may add work. */
   readonly #listed: Set<string> = new Set();
-  /** The turns of the repeated tasks that had finished. */
-  readonly #finishedTurns: Set<string> = new Set();
+  /** By its turn, whether a repeated task had finished. */
+  readonly #hadFinished: Map<string, boolean> = new Map();
   /** The contents of the new calls. */
   readonly #added: Set<string> = new Set();
 
@@ -36,8 +36,8 @@ export class EqualCallCheck {
     const { path, name, args, retriedCount } = earlier;
     if (retriedCount === this.#branches.retriedCount || (path && call.code?.hasSameCallee(path))) return;
     const isFinished = this.#earlier.resultOf(earlier) !== undefined;
-    if (isFinished) this.#finishedTurns.add(`task${earlier.position}`);
-    else this.#listed.clear();
+    this.#hadFinished.set(this.#earlier.turnAfter(earlier), isFinished);
+    if (!isFinished) this.#listed.clear();
     if (this.#branches.retries.hasRetried(name)) this.#unlistCleanups();
     if (this.#branches.loops.queuedNames.has(name)) this.#checkQueued(call, earlier);
     if (!path?.isLeftBehind && this.#branches.retries.mayChangeItemsOf(name, isOnlyBranch(call, this.#branches))) {
@@ -70,10 +70,11 @@ export class EqualCallCheck {
     }
   }
 
-  /** Whether a branch may be a pool's worker, and its next item one that another worker had taken. */
+  /** Whether a pool or limiter may be starting an item that it had started after another result. */
   #mayTakeStoredItem({ name, code }: Call, args: string): boolean {
     const { loops, retries } = this.#branches;
-    if (!code?.members || !loops.isRepeating || !retries.isFirstStage(name)) return false;
+    if (!code || isOnlyBranch({ code }, this.#branches) || !retries.isFirstStage(name)) return false;
+    if (code.showsBranch && !loops.isRepeating) return false;
     const isItem = (each: EarlierCall) => !mayHandleFailure(each) && !code.hasOtherSource(each.path!);
     return this.#earlier
       .withArguments(name, args)
@@ -91,7 +92,8 @@ export class EqualCallCheck {
   /** Whether a loop over a retried stage's items has more calls than before, and the new item need not be the last. */
   #extendsList({ name }: Call, args: string): boolean {
     const { loops, retries } = this.#branches;
-    if (!this.#listed.has(name + args) || !(loops.isRepeating || loops.isInFanOut)) return false;
+    const continuesLoop = loops.isRepeating && this.#hadFinished.get(loops.turn) !== false;
+    if (!this.#listed.has(name + args) || !(continuesLoop || loops.isInFanOut)) return false;
     const unrepeated = this.#earlier.withArguments(name, args).filter((each) => this.#earlier.isUnclaimed(each));
     return retries.hasPassedRetriedItem(name, unrepeated.length);
   }
@@ -106,7 +108,7 @@ export class EqualCallCheck {
     if (!loops.isRepeating || code?.hasSameCallee(last.path!) || equal.some((each) => this.#earlier.isUnclaimed(each)))
       return false;
     // A loop that had ended with a failure may simply continue.
-    if (!this.#finishedTurns.has(loops.turn)) return false;
+    if (!this.#hadFinished.get(loops.turn)) return false;
     // The next batch of an outer loop looks the same, except that a limiter starts its own next job after fewer awaits.
     const isFromQueue =
       equal.some((each) => each.isHandler && isQueued(each)) &&
@@ -120,12 +122,20 @@ export class EqualCallCheck {
     if (path?.members && call.code?.members && !call.code.isFromOtherBranch(path)) return;
     const isReordered = retries.hasReorderedBefore(name);
     if (isReordered && this.#earlier.withArguments(name, args).length > 1) this.#refuse(call);
-    // An unfinished task would run with the other's key before a surplus call could show that.
-    const cannotWait = this.#problems.isStrict || !this.#earlier.resultOf(earlier);
-    const mayBeEqual = call.args.length === 0 || this.#earlier.withArguments(name, args).length > 1;
-    if (call.code?.isQueued && cannotWait && mayBeEqual && retries.mayAddCallTo(name)) this.#refuse(call);
+    if (call.code?.isQueued && this.#mayBeRetriedBranch(call, earlier)) this.#refuse(call);
     if (isReordered || retries.hasOvertaken) this.#overtakable.add(name + args);
     this.#repeated.set(name + args, earlier);
+  }
+
+  /** Whether to refuse a queued call before a surplus one has shown the swap. An unfinished task would run with the other's key by then. */
+  #mayBeRetriedBranch(call: Call, earlier: EarlierCall): boolean {
+    const { name, args } = earlier;
+    const { retries } = this.#branches;
+    const mayBeEqual = call.args.length === 0 || this.#earlier.withArguments(name, args).length > 1;
+    const isUnfinished = !this.#earlier.resultOf(earlier);
+    if (!this.#problems.isStrict) return mayBeEqual && isUnfinished && retries.countBranchesBefore(name) > 1;
+    const mayBeConstant = isUnfinished && this.#earlier.withName(name).length === 1;
+    return (mayBeEqual || mayBeConstant) && retries.countBranchesBefore(name) > 0;
   }
 
   /** Without `strict`, calls with the same arguments and the same results only warn. */

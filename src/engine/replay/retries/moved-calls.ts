@@ -35,6 +35,7 @@ export class MovedCalls {
     const before = this.#earlier.unclaimedBefore(earlier);
     const followsOtherJob =
       earlier.isInsideJob === false && areOtherBranches(earlier.path?.members, before?.path?.members);
+    if (this.isOvertaken(earlier)) return true;
     return (isQueued(earlier) || followsOtherJob) && (!continuations.exist || this.hasQueue || overtaken.size > 0);
   }
 

@@ -74,9 +74,10 @@ export class RetriedResults {
     return this.#rankOf(name) < this.#rankOf(laterName);
   }
 
-  /** Whether one of several branches has passed an earlier stage for the first time, and may now add a call to this one. */
-  mayAddCallTo(name: string): boolean {
-    return [...this.#retriedStages].some(({ rank, keys }) => rank < this.#rankOf(name) && keys.length > 1);
+  /** Counts the calls of the earlier stages that a retried branch has now passed, so that it may add a call to this one. */
+  countBranchesBefore(name: string): number {
+    const earlier = [...this.#retriedStages].filter(({ rank }) => rank < this.#rankOf(name));
+    return earlier.reduce((count, { keys }) => Math.max(count, keys.length), 0);
   }
 
   hasRetried(name: string): boolean {

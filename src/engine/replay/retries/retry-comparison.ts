@@ -67,9 +67,17 @@ export class RetryComparison {
     for (const earlier of this.#earlier.passed.values()) {
       const call = { kind: "task" as const, name: earlier.name };
       if (this.#equalPositions.has(earlier.position)) this.#problems.warnOncePerNode("replay-both-paths", call);
-      else if (this.#moved.names.has(call.name) && earlier.args !== hashArguments([]) && !mayHandleFailure(earlier))
+      else if (
+        this.#moved.names.has(call.name) &&
+        earlier.args !== hashArguments([]) &&
+        (this.#startsJob(earlier) || !mayHandleFailure(earlier))
+      )
         this.#problems.warnOncePerNode("replay-retry-arguments", call);
     }
+  }
+
+  #startsJob(earlier: EarlierCall): boolean {
+    return this.#branches.loops.continuations.startsWith(this.#earlier.turnAfter(earlier));
   }
 
   /** Outside any branch, the same statement may follow both a failure and its retry. */
@@ -145,11 +153,16 @@ export class RetryComparison {
     const isAhead = earlier.iteration !== undefined && !loops.hasReached(earlier.iteration);
     if (isAhead && (this.#needsPlace(call, earlier) || isOnlyBranch(call, this.#branches))) return true;
     if (!mayBeConstant) return false;
-    if (isAhead && !earlier.newIteration && this.#earlier.unclaimedBefore(earlier)) return true;
+    const { turn = "", depth, isHandler, iteration, path } = earlier;
+    if (isAhead && !earlier.newIteration && (turn.startsWith("wait") || this.#earlier.unclaimedBefore(earlier)))
+      return true;
+    // A call that directly followed its result was not waiting for a free slot.
+    const isDeeper = depth === 0 && loops.depth > 0 && !isHandler && !call.code?.isQueued;
+    if (isDeeper && loops.isPending(turn) && this.#moved.isAnonymous(call, earlier.args)) return true;
     // The other branches stand still while one catches up.
     if (!isCatchingUp) return false;
-    const isInOtherJob = call.kind === "wait" && earlier.iteration?.turn && !loops.relationTo(earlier.iteration.turn);
-    return Boolean(isInOtherJob) || loops.isPending(this.#earlier.firstUnclaimed(earlier).turn);
+    const isInOtherJob = iteration?.turn ? !loops.relationTo(iteration.turn) : !path?.branch && loops.isUncalled(turn);
+    return (call.kind === "wait" && isInOtherJob) || loops.isPending(this.#earlier.firstUnclaimed(earlier).turn);
   }
 
   /** Whether the earlier call belongs to another item or another failure than the current one. */
@@ -172,7 +185,7 @@ export class RetryComparison {
     const relation = loops.relationTo(turn);
     // The retried job may have a loop of its own before the next job starts.
     const mayStartJob =
-      loops.continuations.startsWith(`task${earlier.position}`) ||
+      this.#startsJob(earlier) ||
       (earlier.isInsideJob === false && !(earlier.isHandler && isHandlingFailure) && tracesShowBranches());
     if (relation) return relation !== "follows" && !(relation === "left" && mayStartJob);
     // The job's own `catch` or `finally` block has to wait for its retried call.
