@@ -108,6 +108,8 @@ export function isStartedByLimiter(trace: Error, ownSite: string, precedingSite:
 /** For a call that a limiter has started, returns the statement that runs each job, if the preceding call has also come through it. */
 export function findLimiter(trace: Error, ownSite: string, precedingSite: string): string | undefined {
   if (isInLibrary(readRunningFrames(trace).at(-1))) return libraryLimiter;
+  // Only its branch tells a queued call from one that has come through a helper.
+  if (!tracesShowBranches()) return undefined;
   const preceding = new Set(decodeRunning(precedingSite).map(({ statement }) => statement));
   const shared = decodeRunning(ownSite).filter(
     ({ statement, mayBeWrapper }) => mayBeWrapper && preceding.has(statement),

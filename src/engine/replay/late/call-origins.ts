@@ -8,7 +8,7 @@
  * Only the code shows the difference, so a late call is stored with its site and a hash of its function.
  */
 import { hash } from "../../../util/string-hash.ts";
-import { areOtherBranches } from "../../durable-calls/stack-trace.ts";
+import { areOtherBranches, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { CallSite, compareSites, type Frame, haveOtherCallers } from "../call-site.ts";
 import type { Call } from "../replay-problems.ts";
@@ -108,9 +108,10 @@ export class CallOrigins {
     return own === other && frames[depth + 1]?.[0] !== stored.frames[depth + 1]?.[0];
   }
 
-  /** Whether a function that may be a limiter is running the call's callback. */
-  isWrapped(call: Call): boolean {
-    return this.#sites.get(call)?.site.wrapperDepth !== undefined;
+  /** Whether a limiter may be running the call's callback. Bun shows only that the call did not directly follow its result. */
+  mayBeWrapped(call: Call): boolean {
+    const traced = this.#sites.get(call);
+    return tracesShowBranches() ? traced?.site.wrapperDepth !== undefined : Boolean(traced?.depth);
   }
 
   isFromOtherBranch(call: Call, stored: CallOrigin | undefined): boolean {

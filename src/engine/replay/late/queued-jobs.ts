@@ -62,7 +62,7 @@ export class QueuedJobs {
     if (this.isOtherJob(call, late) || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
     const wasQueued = late.placeInLoop === "first" && !isSequential && this.#history.answerTurn !== undefined;
     if (wasQueued || (isInTurn && this.#history.isFirstAfterAnswer)) this.#queued.set(late.content, late);
-    const mayShareLimiter = this.#queued.has(late.content) && call.kind === "task" && this.#origins.isWrapped(call);
+    const mayShareLimiter = this.#queued.has(late.content) && call.kind === "task" && this.#origins.mayBeWrapped(call);
     const mayBeEqual = equal.length > 1 || (this.#problems.isStrict && !this.#history.hasOtherArguments(late));
     if (mayShareLimiter && mayBeEqual && !this.#history.hasResult(late)) this.#refuse(call);
     if (!this.#history.hasPassed(late)) this.#byTurnAhead.set(late.turn, late);
@@ -98,7 +98,7 @@ export class QueuedJobs {
 
   /** A member of `Promise.race` looks like sequential code too, but only a branch can have waited for a limiter. */
   #isSequential(call: Call, late: LateCall): boolean {
-    return this.#origins.isSequential(call) && (late.isUnwinding || !this.#origins.isWrapped(call));
+    return this.#origins.isSequential(call) && (late.isUnwinding || !this.#origins.mayBeWrapped(call));
   }
 
   /** Whether to assume that another job makes the same call, instead of waiting for `checkNew` to show it. */

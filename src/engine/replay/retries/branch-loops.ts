@@ -214,6 +214,10 @@ export class BranchLoops {
     return join !== undefined && join === this.#byTurn.get(turn)?.promise?.rejectionHandler;
   }
 
+  hasSucceeded(turn: string): boolean {
+    return this.#byTurn.get(turn)?.result !== undefined && !this.hasFailed(turn);
+  }
+
   hasFailed(turn: string): boolean {
     return this.#byTurn.get(turn)?.result?.failure !== undefined;
   }

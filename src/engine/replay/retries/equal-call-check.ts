@@ -6,6 +6,7 @@
  * - In a loop over the successful or the failed items, it adds or removes one.
  */
 import { hashArguments } from "../../durable-calls/call-signature.ts";
+import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { type EarlierCall, type EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
 import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
@@ -34,9 +35,9 @@ export class EqualCallCheck {
   /** Call this before a call gets the result or the key of an equal one. */
   onRepeat(call: Call, earlier: EarlierCall): void {
     const { path, name, args, retriedCount } = earlier;
-    if (retriedCount === this.#branches.retriedCount || (path && call.code?.hasSameCallee(path))) return;
     const isFinished = this.#earlier.resultOf(earlier) !== undefined;
     this.#hadFinished.set(this.#earlier.turnAfter(earlier), isFinished);
+    if (retriedCount === this.#branches.retriedCount || (path && call.code?.hasSameCallee(path))) return;
     if (!isFinished) this.#listed.clear();
     if (this.#branches.retries.hasRetried(name)) this.#unlistCleanups();
     if (this.#branches.loops.queuedNames.has(name)) this.#checkQueued(call, earlier);
@@ -75,7 +76,8 @@ export class EqualCallCheck {
     const { loops, retries } = this.#branches;
     if (!code || isOnlyBranch({ code }, this.#branches) || !retries.isFirstStage(name)) return false;
     if (code.showsBranch && !loops.isRepeating) return false;
-    const isItem = (each: EarlierCall) => !mayHandleFailure(each) && !code.hasOtherSource(each.path!);
+    const isItem = (each: EarlierCall) =>
+      !(mayHandleFailure(each) && (tracesShowBranches() || each.isHandler)) && !code.hasOtherSource(each.path!);
     return this.#earlier
       .withArguments(name, args)
       .some((each) => each.path && this.#earlier.isUnclaimed(each) && isItem(each));

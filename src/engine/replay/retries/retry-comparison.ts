@@ -105,11 +105,23 @@ export class RetryComparison {
     if (this.#hasOwnPlace(call, earlier)) return true;
     if (this.#earlier.isInTurn(earlier))
       return Boolean(path?.occurrence && code?.compare(path, code.isDescribedBy(call.args, path)) === "other");
+    if (this.#handledOtherFailure(call, earlier)) return true;
     if (this.#isUnreached(call, earlier) || this.#isInNextItem(call, earlier)) return true;
     if (!path || !code || !(path.occurrence || this.#needsPlace(call, earlier))) return false;
     const mayChangeTurn = code.hasOwnLimiter || this.#moved.mayChangeTurn(earlier);
     if (this.#mayBeConstant(call, earlier) && !mayChangeTurn && this.#isInOtherIteration(earlier)) return true;
     return this.#hasOtherCode(call, code, earlier, path) || this.#isFromOtherBranch(call, earlier);
+  }
+
+  /**
+   * Whether both calls come from a `catch` block, but for different failures. A queued job would have started once the retried one
+   * had no calls left.
+   */
+  #handledOtherFailure(call: Call, earlier: EarlierCall): boolean {
+    const { isHandlingFailure, loops } = this.#branches;
+    if (!isHandlingFailure || !earlier.isHandler || tracesShowBranches() || !this.#needsPlace(call, earlier))
+      return false;
+    return earlier.depth === 0 && loops.depth === 0 && loops.hasSucceeded(earlier.turn!);
   }
 
   /** Only unique arguments identify a call wherever it is. */
