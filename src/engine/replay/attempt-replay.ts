@@ -435,7 +435,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const index = attempt.children?.length ?? 0;
     const { resumedCount } = attempt;
     this.sequencer.onCalled(key);
-    this.sequencer.retries.onCalled(call.name, key);
+    this.sequencer.retries.onCalled(call, key);
     this.sequencer.loops.onStarted(pending.step, key);
     this.#restarted?.onStarted(call, identity.slot, key);
     const isLate = this.#identifier.late.isPastQuestion;

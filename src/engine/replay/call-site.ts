@@ -47,10 +47,12 @@ export class CallSite {
     return !tracesShowBranches() || this.isInBranch;
   }
 
-  /** Whether `Promise.allSettled` directly awaits a traced call, in a branch or a queued job. */
-  get isSettledInJob(): boolean {
+  /** Present if `Promise.allSettled` directly awaits a traced call, in a branch or a queued job. */
+  get settledInJob(): { readonly index: number; readonly awaiters: string } | undefined {
     const [first, ...outer] = readFrames(this.#error).filter((frame) => frame.isAsync?.());
-    return first?.getFunctionName() === "allSettled" && (branchOf(outer) !== "" || !this.reachesMarker);
+    const index = first?.getFunctionName() === "allSettled" ? first.getPromiseIndex?.() : undefined;
+    const isInJob = outer.length > 0 && (branchOf(outer) !== "" || !this.reachesMarker);
+    return typeof index === "number" && isInJob ? { index, awaiters: String(outer.map(toFrame)) } : undefined;
   }
 
   get isInAbandonedBranch(): boolean {

@@ -209,7 +209,7 @@ export class ResultSequencer {
     // A call that failed may succeed in a retry, and then takes a new turn.
     else this.#held.set(hasFailed ? key + failedSuffix : key, delivery);
     if (hasFailed && delivery.step.promise?.rejectionHandler)
-      this.atTurnEnd(() => this.#settled.onFailure(key + failedSuffix, delivery.step));
+      this.atTurnEnd(() => this.#settled.onFailure(key, delivery.step));
     this.wake();
   }
 
@@ -355,7 +355,8 @@ export class ResultSequencer {
       for (const [key, { step }] of this.#held) {
         // A child that has ended wins a race against a wait, as it may already have done in an earlier execution.
         if (this.children?.isBusy && key.startsWith("wait")) continue;
-        if (this.#order.includes(key) || !this.#settled.isHeldBack(key, step, maySucceed)) return key;
+        const isNewFailure = key.endsWith(failedSuffix) && !this.#order.includes(key);
+        if (!isNewFailure || !this.#settled.holdsBack(step, maySucceed)) return key;
       }
       return undefined;
     },

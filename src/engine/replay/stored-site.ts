@@ -67,6 +67,8 @@ export function compareStoredSites(ownSite: string, storedSite: string): "certai
 /** Returns the site that `repeatsSite` compares. Within one execution, a position is enough to identify an anonymous function. */
 export function siteInLoop(trace: Error | undefined, stored: string | undefined): string | undefined {
   if (!trace) return undefined;
+  // A complete site already has all the running functions.
+  if (stored && tracesShowBranches() && stored.endsWith(completeMark)) return stored;
   const length = Math.min(readRunningFrames(trace).length, loopSiteLength);
   if (length <= siteLength && tracesShowBranches() && stored) return stored;
   return encodeSite(trace, Math.max(length, siteLength), true);

@@ -100,8 +100,8 @@ function mayBeRefused({ items, check, pay, mail, isStrict, extra }: Program): bo
 }
 
 /** Returns a description of the program's failure, if it has one. */
-async function check(seed: number): Promise<string | undefined> {
-  const program = generateProgram(seed);
+async function check(seed: number, overrides: Partial<Program> = {}): Promise<string | undefined> {
+  const program = { ...generateProgram(seed), ...overrides };
   const random = generator(seed + 1);
   const expected = { output: await run(program, { task: (_style, name, item) => `${name} ${item}`, ask: answerTo }) };
   const retryPolicy = { maxAttempts: 20, initialInterval: seed % 2 ? 5 : 500, backoffFactor: 1, logWarning: false };
@@ -210,9 +210,40 @@ test.each([
   ["or only their awaits", 2000547],
   ["an unfinished task that gets a new key with its timestamp is reported", 30481],
   ["a job's own loop does not hide the next job", 2000178],
+  ["nor one that starts with another statement", 2043827],
+  ["which is not taken for a cleanup either", 2041923],
+  ["a replay identifies calls as its retry did", 2046663],
+  ["also after a crash", 2045987],
+  ["queued tasks with distinct arguments keep their keys in a retry", 1046988],
+  ["equal ones keep their order", 1059727],
+  ["also in a pool", 1059405],
+  ["and before the limiter has shown itself in the retry", 1048698],
+  ["a queued catch block is not repeated", 1042113],
+  ["a task that waited in only one attempt is not repeated", 1064541],
+  ["nor after an answer", 1046539],
+  ["an unfinished queued task does not run with another's key", 1052418],
+  ["nor before its job has started", 1041911],
+  ["an answer under Promise.race repeats no queued task", 1088493],
+  ["a job's allSettled passes its failure to the catch block", 1031761],
+  ["and to the next job", 1052128],
+  ["a second job's catch block after allSettled is not an iteration", 1043965],
+  ["a retried job does not take another's sleep", 1066067],
+  ["nor the task after that sleep", 1062803],
+  ["a new job does not take the next call of a running one", 2056199],
+  ["a job that failed after its function keeps its key", 1086515],
+  ["a finally block is not a loop over a changed list", 1042430],
+  ["the next job's repeated task with a timestamp is reported", 1064312],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });
+
+// Without `strict`, most of these cannot be told from a program that makes the same calls for other items.
+test.each([44171, 1012398, 1045143, 1057609, 1060365, 1067695, 1069753, 1078194, 1078830, 1085088, 1114407, 1115991])(
+  "strict replay refuses program %i before a task runs twice or with another's key",
+  async (seed) => {
+    expect(await check(seed, { isStrict: true })).toBeUndefined();
+  },
+);
 
 const firstSeeds =
   givenSeed() === undefined ? extras.map((_extra, group) => group * seedsPerGroup + 1) : [givenSeed()!];

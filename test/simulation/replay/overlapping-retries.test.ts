@@ -217,6 +217,7 @@ test.each([
   ["a catch block keeps its call in another worker", 1003343],
   ["a branch that catches up leaves another's later call alone", 4438],
   ["a catch block's helper is not taken for a limiter", 20081],
+  ["a retried worker's next call does not extend a list", 1000625],
 ])("%s", async (_title, seed) => {
   expect(await check(seed)).toBeUndefined();
 });

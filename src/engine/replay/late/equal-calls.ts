@@ -142,9 +142,12 @@ export class EqualCalls {
     const isAhead =
       late.iteration && !this.#history.isInTurn(late) && !this.#turns.branches.loops.hasReached(late.iteration);
     if (mayBeFromCatch && isAhead) return true;
-    if (!hasOtherSource && this.#origins.differsAtWrapper(call, late.origin)) return false;
+    if (site !== "other") return false;
     // Branches may reach one memoized or queued call from different places, so a sibling's call must also differ in its function.
-    return site === "other" && (hasOtherSource || late.isUnwinding === true || mayBeFromCatch);
+    return (
+      hasOtherSource ||
+      ((late.isUnwinding === true || mayBeFromCatch) && !this.#origins.differsAtWrapper(call, late.origin))
+    );
   }
 
   /** A `finally` block follows the calls of its `catch` block, which an answered question no longer enters. */

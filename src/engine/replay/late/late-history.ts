@@ -77,6 +77,13 @@ export class LateHistory {
     return [...this.#calls].some(([other, call]) => call.name === name && other !== content);
   }
 
+  /** Likewise, for any execution. */
+  hasVariedArguments(late: LateCall): boolean {
+    return (
+      this.hasOtherArguments(late) || this.earlier.get(nameKey(late))!.some(({ content }) => content !== late.content)
+    );
+  }
+
   candidatesFor(call: Call): readonly LateCall[] {
     const earlier = this.earlier.size > 0 && this.earlier.get(nameKey(call));
     if (!earlier) return [];

@@ -6,6 +6,7 @@
  *
  * A turn therefore identifies one of several equal calls only while each of them keeps its own.
  */
+import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import type { CallOrigins } from "./call-origins.ts";
 import { type LateCall, pauseTurn } from "./late-call.ts";
@@ -15,7 +16,7 @@ export class QueuedJobs {
   /** By content, an earlier call whose result another job may have got. */
   readonly #doubtful: Map<string, LateCall> = new Map();
   /** The calls that were repeated before their turns. After a skipped `catch` block, that turn never comes. */
-  readonly #byTurnAhead: Map<string | undefined, LateCall> = new Map();
+  readonly #byTurnAhead: Map<string | undefined, readonly LateCall[]> = new Map();
   /** Likewise, a call whose limiter an answered branch may have entered before it. */
   readonly #queued: Map<string, LateCall> = new Map();
   /** The contents of which one call has come too early for its job. */
@@ -38,34 +39,15 @@ export class QueuedJobs {
 
   /** Call this before a call gets the result of an equal one. */
   checkRepeat(call: Call, late: LateCall, candidates: readonly LateCall[]): void {
-    const early = this.#byTurnAhead.get(`${late.kind}:${late.slot}`);
-    if (early) this.#doubtful.set(early.content, early);
-    const isInTurn = this.#history.isInTurn(late);
-    this.#history.hasMovedCall ||= !isInTurn;
+    for (const early of this.#byTurnAhead.get(`${late.kind}:${late.slot}`) ?? [])
+      this.#doubtful.set(early.content, early);
+    this.#history.hasMovedCall ||= !this.#history.isInTurn(late);
     if (this.#origins.isFromSameBranch(call, late.origin)) return;
     const equal = candidates.filter(({ content }) => content === late.content);
-    const preceding = equal.slice(0, equal.indexOf(late));
-    if (preceding.some((each) => this.#isOverdue(each, late) && this.#isSameStatement(call, each))) this.#refuse(call);
-    const followsQuestion = late.turn === pauseTurn || (isInTurn && late.turn === this.#history.answerTurn);
-    const isOtherJob = followsQuestion && this.isOtherJob(call, late);
-    if (isOtherJob && (equal.length > 1 || this.#mayBeShared(call, late))) this.#refuse(call);
-    const mayBeQueued =
-      !isInTurn || this.#origins.differsAtWrapper(call, late.origin) || (followsQuestion && late.origin?.isResumed);
-    // Bun's traces show some branches as sequential code.
-    const isSequential = this.#isSequential(call, late) && !this.#origins.isShallower(call, late.origin);
-    const isOwn = (each: LateCall) =>
-      !this.#history.claimed.has(each) && this.#origins.isFromSameBranch(call, each.origin);
-    if (this.#origins.isFromOtherBranch(call, late.origin) && preceding.some(isOwn)) this.#refuse(call);
-    if (!this.#history.hasPassed(late) || this.isOtherJob(call, late)) this.#shifted.add(late.content);
+    if (this.#takesOtherPlace(call, late, equal)) this.#refuse(call);
+    this.#noteDoubts(call, late);
     // An unfinished task would run with the other job's key before `checkNew` could show that.
     if (!this.#history.hasResult(late) && this.#mayBeOtherJob(call, late, equal)) this.#refuse(call);
-    if (this.isOtherJob(call, late) || (mayBeQueued && !isSequential)) this.#doubtful.set(late.content, late);
-    const wasQueued = late.placeInLoop === "first" && !isSequential && this.#history.answerTurn !== undefined;
-    if (wasQueued || (isInTurn && this.#history.isFirstAfterAnswer)) this.#queued.set(late.content, late);
-    const mayShareLimiter = this.#queued.has(late.content) && call.kind === "task" && this.#origins.mayBeWrapped(call);
-    const mayBeEqual = equal.length > 1 || (this.#problems.isStrict && !this.#history.hasOtherArguments(late));
-    if (mayShareLimiter && mayBeEqual && !this.#history.hasResult(late)) this.#refuse(call);
-    if (!this.#history.hasPassed(late)) this.#byTurnAhead.set(late.turn, late);
   }
 
   /** Call this for a call that repeats none. It may be the job whose result an earlier call has got. */
@@ -86,10 +68,48 @@ export class QueuedJobs {
     this.#problems.failOrWarn("replay-ambiguous-call", call);
   }
 
+  #takesOtherPlace(call: Call, late: LateCall, equal: readonly LateCall[]): boolean {
+    const preceding = equal.slice(0, equal.indexOf(late));
+    if (preceding.some((each) => this.#isOverdue(each, late) && this.#isSameStatement(call, each))) return true;
+    const isOtherJob = this.#followsQuestion(late) && this.isOtherJob(call, late);
+    if (isOtherJob && (equal.length > 1 || this.#mayBeShared(call, late))) return true;
+    const isOwn = (each: LateCall) =>
+      !this.#history.claimed.has(each) && this.#origins.isFromSameBranch(call, each.origin);
+    return this.#origins.isFromOtherBranch(call, late.origin) && preceding.some(isOwn);
+  }
+
+  #noteDoubts(call: Call, late: LateCall): void {
+    const { content, origin, turn } = late;
+    const history = this.#history;
+    const [isInTurn, isEarly, isOtherJob] = [
+      history.isInTurn(late),
+      !history.hasPassed(late),
+      this.isOtherJob(call, late),
+    ];
+    const mayBeQueued =
+      !isInTurn || this.#origins.differsAtWrapper(call, origin) || (this.#followsQuestion(late) && origin?.isResumed);
+    // Bun's traces show some branches as sequential code.
+    const isSequential = this.#isSequential(call, late) && !this.#origins.isShallower(call, origin);
+    if (isOtherJob || (mayBeQueued && !isSequential)) this.#doubtful.set(content, late);
+    if (isOtherJob || isEarly) this.#shifted.add(content);
+    if (isEarly) this.#byTurnAhead.set(turn, [...(this.#byTurnAhead.get(turn) ?? []), late]);
+    const mayStartJob = late.placeInLoop === "first" || (this.#problems.isStrict && this.#origins.mayBeWrapped(call));
+    const wasQueued = mayStartJob && !isSequential && history.answerTurn !== undefined;
+    if (wasQueued || (isInTurn && history.isFirstAfterAnswer)) this.#queued.set(content, late);
+  }
+
+  #followsQuestion(late: LateCall): boolean {
+    return late.turn === pauseTurn || (this.#history.isInTurn(late) && late.turn === this.#history.answerTurn);
+  }
+
+  /** Whether a call has come from another branch or too early, and its arguments do not show that it is the earlier one. */
   #mayBeOtherJob(call: Call, late: LateCall, equal: readonly LateCall[]): boolean {
     const isOtherBranch = this.#origins.isFromOtherBranch(call, late.origin);
     if (isOtherBranch && equal.length > 1) return true;
-    if (call.kind !== "task" || this.#history.hasOtherArguments(late)) return false;
+    if (call.kind !== "task" || this.#history.hasVariedArguments(late)) return false;
+    // An answered job may have entered the queue first. A question beside independent branches looks the same.
+    const mayHaveLimiter = this.#origins.mayBeWrapped(call) || (!tracesShowBranches() && equal.length > 1);
+    if (this.#problems.isStrict && mayHaveLimiter && this.#queued.has(late.content)) return true;
     if (!this.#history.hasPassed(late)) return equal.length > 1 || this.#history.followsUnstartedJob(late);
     if (isOtherBranch) return this.#history.isInTurn(late);
     const hasLostBranch = late.origin?.members && !this.#origins.originOf(call)?.members;

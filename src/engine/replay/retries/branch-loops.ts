@@ -61,8 +61,8 @@ export interface Step {
   handles?: Step;
   /** What the function holds for the call. The members of one `Promise.all` share their `rejectionHandler`. */
   promise?: Pick<ObservedPromise<unknown>, "rejectionHandler" | "traceableResolve"> | undefined;
-  /** Set if code began to wait for the call at once. It is the number of calls by then, which the members of a combinator share. */
-  awaitedAtCall?: number;
+  /** Numbers the calls in the order in which code began to wait for them. */
+  awaitOrdinal?: number;
   /** Keeps that handler once the result has been delivered, if a call has failed. */
   join?: unknown;
 }
@@ -94,6 +94,7 @@ export class BranchLoops {
   /** For each failure, the site of the call that followed it. */
   readonly #sitesAfterFailures: Map<string, string | undefined> = new Map();
   #hasFailedMember = false;
+  #awaitedCount = 0;
   #lastCall: Step | undefined;
   readonly #callsInTurn: Step[] = [];
   /** The latest failed call, until an iteration has followed it. */
@@ -190,16 +191,12 @@ export class BranchLoops {
   }
 
   onAwaited(step: Step): void {
-    const { callCount, depth } = this.#attempt.timing;
-    if (step.previous === this.current && step.depth === depth) step.awaitedAtCall ??= callCount;
+    step.awaitOrdinal ??= this.#awaitedCount++;
   }
 
-  /** Lists the undelivered calls that were passed to a combinator together with this one. */
-  awaitedWith({ awaitedAtCall }: Step): string[] {
-    if (awaitedAtCall === undefined) return [];
-    return [...this.#byTurn].flatMap(([key, step]) =>
-      step.promise && step.awaitedAtCall === awaitedAtCall ? key : [],
-    );
+  /** The calls whose results are still to come, with their keys. */
+  get undelivered(): [string, Step][] {
+    return [...this.#byTurn].filter(([, { result }]) => !result);
   }
 
   /** Whether the current result is that of the same statement as this turn's, in a job that started at another point. */
@@ -289,8 +286,8 @@ export class BranchLoops {
     const isDequeued = this.isStartedByLimiter(call) || this.#isQueuedByHelper(code.trace);
     const { site = "", previous } = this.#lastCall!;
     if (isDequeued && !this.#isInPreviousBranch) this.#limiters.add(code.trace, site, previous!.site!);
-    code.isQueued = this.#limiters.include(code.trace, site);
-    const isQueued = this.queuedNames.has(name) || isDequeued || code.isQueued;
+    code.hasKnownLimiter = this.#limiters.includes(code.trace, site);
+    const isQueued = this.queuedNames.has(name) || isDequeued || code.hasKnownLimiter;
     // Other helpers can look like a limiter, but they do not hide the branch.
     code.hasOwnLimiter = isQueued && tracesShowBranches() && !code.showsBranch && this.isInCallback(code.trace);
     if (!isQueued || this.queuedNames.has(name)) return;

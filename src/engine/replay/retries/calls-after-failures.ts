@@ -55,7 +55,7 @@ export class CallCode {
   /** Set if a limiter wraps this task alone. Its callers then depend on whether it had to wait. */
   hasOwnLimiter = false;
   /** Set if the task comes through one of the `TaskLimiters`. */
-  isQueued = false;
+  hasKnownLimiter = false;
   readonly #followsStoredPath: boolean;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
@@ -112,7 +112,7 @@ export class CallCode {
       differsOnlyInAwaiters(own, stored);
     this.isOnStoredPath = found === "same" || mayContinue;
     const mayHaveWaited =
-      this.isQueued &&
+      this.hasKnownLimiter &&
       !hasOtherSource &&
       stored.members === this.members &&
       countRunning(own) !== countRunning(decodeStatements(stored.statements));

@@ -84,7 +84,8 @@ export class DisplacedCalls {
   isStoredInTurn(call: Call): boolean {
     const inTurn = this.#earlier.inTurn.filter((each) => this.#earlier.isUnclaimed(each));
     const args = inTurn.length > 0 ? hashArguments(call.args) : "";
-    const isOwn = (each: EarlierCall) => this.#isDescribed(call, args) || !call.code?.isFromOtherBranch(each.path);
+    const isOwn = (each: EarlierCall) =>
+      this.#hasDistinctArguments(call, args) || !call.code?.isFromOtherBranch(each.path);
     return inTurn.some((earlier) => isOwn(earlier) && this.comparison.isEqual(call, args, earlier));
   }
 
@@ -101,8 +102,8 @@ export class DisplacedCalls {
     return this.#earlier.withArguments(name, hashArguments(args)).some((each) => this.#earlier.isUnclaimed(each));
   }
 
-  #isDescribed(call: Call, args: string): boolean {
-    return call.args.length > 0 && (call.kind !== "task" || !this.#moved.isAnonymous(call, args));
+  #hasDistinctArguments(call: Call, args: string): boolean {
+    return call.args.length > 0 && (call.kind !== "task" || !this.#moved.hasEqualCall(call, args));
   }
 
   /** After a pause or crash, an execution repeats the calls that the same retry has added. */
@@ -140,7 +141,7 @@ export class DisplacedCalls {
   #find(call: Call, args: string): number | undefined {
     const replayed = this.#findReplayed(call, args);
     if (replayed) return replayed.position === this.#earlier.next?.position ? undefined : this.#earlier.claim(replayed);
-    const queued = call.code?.isQueued && this.#queued.find(call, args);
+    const queued = call.code?.hasKnownLimiter && this.#queued.find(call, args);
     if (queued) {
       this.#moved.onQueued(call, queued);
       return this.#earlier.claim(queued);
@@ -156,7 +157,7 @@ export class DisplacedCalls {
       (call.code?.showsBranch || this.#branches.loops.continuations.exist) &&
       !this.#moved.hasQueue &&
       this.#branches.loops.overtaken.size === 0;
-    const hasOwn = (this.#isDescribed(call, args) || showsBranch) && this.isStoredInTurn(call);
+    const hasOwn = (this.#hasDistinctArguments(call, args) || showsBranch) && this.isStoredInTurn(call);
     if (!hasOwn && showsBranch) this.#moved.checkTaken(call, (earlier) => this.comparison.isEqual(call, args, earlier));
     const isEqual = (earlier: EarlierCall) =>
       this.comparison.isEqual(call, args, earlier) && (!hasOwn || isQueued(earlier) || this.#earlier.isInTurn(earlier));

@@ -74,8 +74,10 @@ export class EqualCallCheck {
   /** Whether a pool or limiter may be starting an item that it had started after another result. */
   #mayTakeStoredItem({ name, code }: Call, args: string): boolean {
     const { loops, retries } = this.#branches;
-    if (!code || isOnlyBranch({ code }, this.#branches) || !retries.isFirstStage(name)) return false;
-    if (code.showsBranch && !loops.isRepeating) return false;
+    if (!code) return false;
+    const mayStartItem =
+      retries.isFirstStage(name) && !isOnlyBranch({ code }, this.#branches) && (loops.isRepeating || !code.showsBranch);
+    if (!mayStartItem && (code.showsBranch || !loops.queuedNames.has(name))) return false;
     const isItem = (each: EarlierCall) =>
       !(mayHandleFailure(each) && (tracesShowBranches() || each.isHandler)) && !code.hasOtherSource(each.path!);
     return this.#earlier
@@ -94,7 +96,8 @@ export class EqualCallCheck {
   /** Whether a loop over a retried stage's items has more calls than before, and the new item need not be the last. */
   #extendsList({ name }: Call, args: string): boolean {
     const { loops, retries } = this.#branches;
-    const continuesLoop = loops.isRepeating && this.#hadFinished.get(loops.turn) !== false;
+    const followsNewResult = this.#hadFinished.has(loops.turn) && !this.#hadFinished.get(loops.turn);
+    const continuesLoop = loops.isRepeating && !followsNewResult;
     if (!this.#listed.has(name + args) || !(continuesLoop || loops.isInFanOut)) return false;
     const unrepeated = this.#earlier.withArguments(name, args).filter((each) => this.#earlier.isUnclaimed(each));
     return retries.hasPassedRetriedItem(name, unrepeated.length);
@@ -124,7 +127,7 @@ export class EqualCallCheck {
     if (path?.members && call.code?.members && !call.code.isFromOtherBranch(path)) return;
     const isReordered = retries.hasReorderedBefore(name);
     if (isReordered && this.#earlier.withArguments(name, args).length > 1) this.#refuse(call);
-    if (call.code?.isQueued && this.#mayBeRetriedBranch(call, earlier)) this.#refuse(call);
+    if (call.code?.hasKnownLimiter && this.#mayBeRetriedBranch(call, earlier)) this.#refuse(call);
     if (isReordered || retries.hasOvertaken) this.#overtakable.add(name + args);
     this.#repeated.set(name + args, earlier);
   }
@@ -133,11 +136,13 @@ export class EqualCallCheck {
   #mayBeRetriedBranch(call: Call, earlier: EarlierCall): boolean {
     const { name, args } = earlier;
     const { retries } = this.#branches;
-    const mayBeEqual = call.args.length === 0 || this.#earlier.withArguments(name, args).length > 1;
+    if (!retries.hasRetriedBefore(name)) return false;
+    const isEqual =
+      this.#earlier.withArguments(name, args).length > 1 || (call.args.length === 0 && retries.hasRetriedEqualCalls);
     const isUnfinished = !this.#earlier.resultOf(earlier);
-    if (!this.#problems.isStrict) return mayBeEqual && isUnfinished && retries.countBranchesBefore(name) > 1;
-    const mayBeConstant = isUnfinished && this.#earlier.withName(name).length === 1;
-    return (mayBeEqual || mayBeConstant) && retries.countBranchesBefore(name) > 0;
+    if (!this.#problems.isStrict) return isEqual && isUnfinished;
+    // A single call does not show whether its name or arguments belong to one item.
+    return isEqual || (isUnfinished && this.#earlier.withName(name).length === 1);
   }
 
   /** Without `strict`, calls with the same arguments and the same results only warn. */

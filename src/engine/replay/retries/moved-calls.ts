@@ -66,18 +66,18 @@ export class MovedCalls {
   onQueued(call: Call, earlier: EarlierCall): void {
     this.hasMovedCall = true;
     if (this.#earlier.isInTurn(earlier)) return;
-    this.hasQueue ||= !this.#earlier.continuesBranch(earlier) && this.isAnonymous(call, earlier.args);
+    this.hasQueue ||= !this.#earlier.continuesBranch(earlier) && this.hasEqualCall(call, earlier.args);
     this.#reportIfEqual(call, earlier);
   }
 
   /** Calls of the very same function with the same arguments are interchangeable. */
   #reportIfEqual(call: Call, { args, path }: EarlierCall): void {
-    if (this.isAnonymous(call, args) && !(path && call.code?.hasSameCallee(path)))
+    if (this.hasEqualCall(call, args) && !(path && call.code?.hasSameCallee(path)))
       this.#problems.failOrWarn("replay-after-failure", call);
   }
 
   /** Whether another call is known to have the same name and arguments. */
-  isAnonymous(call: Call, args: string | undefined): boolean {
+  hasEqualCall(call: Call, args: string | undefined): boolean {
     const { name } = call;
     if (call.args.length === 0 && this.isNameShared(call)) return true;
     const before = this.#before.get(name);

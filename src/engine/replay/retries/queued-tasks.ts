@@ -30,9 +30,16 @@ export class QueuedTasks {
     const first = this.#hasWorkers ? equal[0] : equal.find(({ path }) => !code!.isFromOtherBranch(path));
     if (!first) return undefined;
     // A loop or an outer limiter may not have started that call's item yet.
-    const unstarted = unclaimed.filter((each) => each.position < first.position && each.newIteration);
-    if (unstarted.some((each) => retries.precedes(each.name, name))) return undefined;
-    const isBehindUnstarted = unstarted.includes(this.#earlier.unclaimedBefore(first)!);
+    if (
+      unclaimed.some(
+        (each) =>
+          each.position < first.position &&
+          retries.precedes(each.name, name) &&
+          (each.newIteration || retries.isFirstStage(each.name)),
+      )
+    )
+      return undefined;
+    const isBehindUnstarted = this.#earlier.unclaimedBefore(first)?.newIteration;
     return (isBehindUnstarted && equal.find((each) => this.#earlier.isInTurn(each))) || first;
   }
 }

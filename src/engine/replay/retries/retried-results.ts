@@ -1,10 +1,13 @@
 /** Compares the results of a retry with those of the failed attempt. The calls of one name count as one stage of the function. */
+import type { Call } from "../replay-problems.ts";
 import { failedSuffix } from "../result-keys.ts";
 import type { ResultOrder } from "../result-order.ts";
 
 interface Stage {
   /** The number of stages that began before this one. */
   readonly rank: number;
+  /** Whether its first call had no arguments. */
+  readonly isClosure: boolean;
   /** The keys of its calls. */
   readonly keys: string[];
   /** The latest stored turn among the results that it has delivered. */
@@ -31,11 +34,12 @@ export class RetriedResults {
     this.#order = order;
   }
 
-  onCalled(name: string, key: string): void {
+  onCalled({ name, args }: Call, key: string): void {
     if (!this.#order.hasFailedBranch) return;
     if (!this.#stages.has(name))
       this.#stages.set(name, {
         rank: this.#stages.size,
+        isClosure: args.length === 0,
         keys: [],
         lastTurn: -1,
         pendingCount: 0,
@@ -74,10 +78,14 @@ export class RetriedResults {
     return this.#rankOf(name) < this.#rankOf(laterName);
   }
 
-  /** Counts the calls of the earlier stages that a retried branch has now passed, so that it may add a call to this one. */
-  countBranchesBefore(name: string): number {
-    const earlier = [...this.#retriedStages].filter(({ rank }) => rank < this.#rankOf(name));
-    return earlier.reduce((count, { keys }) => Math.max(count, keys.length), 0);
+  /** Whether a retried branch has passed an earlier stage, and may now add a call to this one. */
+  hasRetriedBefore(name: string): boolean {
+    return [...this.#retriedStages].some(({ rank }) => rank < this.#rankOf(name));
+  }
+
+  /** Whether the branches have shared the name of a retried closure, so that they probably share later names too. */
+  get hasRetriedEqualCalls(): boolean {
+    return [...this.#retriedStages].some(({ isClosure, keys }) => isClosure && keys.length > 1);
   }
 
   hasRetried(name: string): boolean {

@@ -169,8 +169,8 @@ export class RetryComparison {
     if (isAhead && !earlier.newIteration && (turn.startsWith("wait") || this.#earlier.unclaimedBefore(earlier)))
       return true;
     // A call that directly followed its result was not waiting for a free slot.
-    const isDeeper = depth === 0 && loops.depth > 0 && !isHandler && !call.code?.isQueued;
-    if (isDeeper && loops.isPending(turn) && this.#moved.isAnonymous(call, earlier.args)) return true;
+    const isDeeper = depth === 0 && loops.depth > 0 && !isHandler && !call.code?.hasKnownLimiter;
+    if (isDeeper && loops.isPending(turn) && this.#moved.hasEqualCall(call, earlier.args)) return true;
     // The other branches stand still while one catches up.
     if (!isCatchingUp) return false;
     const isInOtherJob = iteration?.turn ? !loops.relationTo(iteration.turn) : !path?.branch && loops.isUncalled(turn);

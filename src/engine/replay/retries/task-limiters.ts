@@ -1,6 +1,6 @@
 /**
- * Remembers the limiters that wrap single tasks. One shows only when it starts a task after another stage's result, and a retry has to
- * know of it before that.
+ * Remembers the limiters that wrap single tasks. The engine recognizes a limiter only when it starts a task after another stage's
+ * result, and a retry has to know of it from the beginning.
  */
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { StoredList } from "../stored-list.ts";
@@ -20,7 +20,7 @@ export class TaskLimiters {
     this.#attempt.failures.waitBeforeNextCall(this.#stored.append([limiter]));
   }
 
-  include(trace: Error, site: string): boolean {
+  includes(trace: Error, site: string): boolean {
     return this.#stored.items.some((limiter) => comesThrough(trace, site, limiter));
   }
 
