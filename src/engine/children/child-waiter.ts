@@ -357,6 +357,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
       [...new Set([...this.awaited, ...this.#stillRacing])],
       this.#writer,
     );
+    if (before === progress()) this.#replay.failuresDuringPause.store();
     await attempt.failures.persisting;
     this.#isSuspending = false;
     if (before === progress() && !this.#replay.ending.hasFinished) {
@@ -381,14 +382,14 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
    * caught earlier keeps that error.
    */
   async #recordUncaught(thrown: unknown, undelivered: readonly FoundChild[]): Promise<void> {
-    const { ticket } = this.#attempt.options.scope;
+    const { ticket, isStrict } = this.#attempt.options.scope;
     const cause = this.#failures.get(thrown) ?? this.#failures.get(readProperty(thrown, "cause"));
     if (cause?.child.uncaughtTicket !== undefined) markRepeatedFailure(thrown);
-    // An error of the function's own may be about any child, but that of a later call is not.
+    // An error of the function's own may be about any child, but that of a later call is not. A strict graph does not guess.
     const causes = this.#attempt.failures.causesOf(thrown);
-    const isCallError = causes.length > 0 && !causes.some((each) => this.#failures.has(each));
+    const isOtherError = (causes.length > 0 || isStrict) && !causes.some((each) => this.#failures.has(each));
     const failures = [...this.#failures.values()].filter(
-      ({ callCount }) => !isCallError || callCount === this.#attempt.timing.callCount,
+      ({ callCount }) => !isOtherError || callCount === this.#attempt.timing.callCount,
     );
     const failed = [...failures.slice(cause ? failures.indexOf(cause) : 0), ...undelivered];
     for (const { child } of failed) this.#writer.uncaughtKeys.add(child.start.key);

@@ -25,6 +25,7 @@ import type { Starting } from "./call-matcher.ts";
 import { CallSite, traceAwaiters } from "./call-site.ts";
 import { DelayedStartCheck } from "./delayed-start-check.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
+import { FailuresDuringPause } from "./failures-during-pause.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
@@ -83,6 +84,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly sequencer: ResultSequencer;
   readonly ending: AttemptEnding;
   readonly blocked: BlockedCalls;
+  readonly failuresDuringPause: FailuresDuringPause;
   /** The replay of the attempt that made this call, or that invoked this subgraph. */
   readonly outer: AttemptReplay | undefined;
   /** For each graph with a new child, its earlier late children that this execution has not repeated. */
@@ -112,6 +114,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.outer = attempt.outer && replayOf(attempt.outer);
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
+    this.failuresDuringPause = new FailuresDuringPause(attempt, this.#problems);
     this.#delayedStarts = new DelayedStartCheck(this.#problems);
     this.#pauseHandlers = new PauseHandlers(attempt);
     this.#questions = new QuestionCheck(attempt, this.#problems, this.outer ? this.outer.#questions : undefined);
@@ -298,15 +301,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const interrupt = this.#problems.error ? undefined : this.ending.findInterrupt(outcome);
     if (interrupt) {
       if (this.ending.keepsPossibleLoser) this.#problems.warn("replay-wait-kept", wait);
-      // The function has continued past its failed calls, which must not run again after the pause.
-      const keepFailures = () =>
-        "thrown" in outcome && outcome.thrown === interrupt && this.#attempt.failures.persist()?.catch(() => undefined);
-      void keepFailures();
+      this.failuresDuringPause.onInterrupted("thrown" in outcome && outcome.thrown === interrupt);
       this.#pauseHandlers.onInterrupted();
       this.#identifier.late.onInterrupted(interrupt.interrupts);
       return this.ending.pause(interrupt).then((thrown) => {
-        // A call that has failed since may not have been caught. Without strict it gets another try, as in release 0.3.
-        if (this.#problems.isStrict) void keepFailures();
+        this.failuresDuringPause.store();
         this.#identifier.storeCalls();
         this.#reportOutlastedWait(false);
         return { thrown: this.#problems.error ?? thrown };
@@ -476,6 +475,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         deliver(true, () => {
           occurrence = attempt.failures.occurrenceOf(thrown);
           this.ending.onFailure(thrown);
+          const isObserved = pending.awaitedAt !== undefined && !pending.step.isIgnored;
+          if (this.ending.isInterrupted) this.failuresDuringPause.onFailure(call, isObserved);
           result.reject(this.#problems.isStrict ? replaceByStoredForm(thrown) : thrown);
         });
       },

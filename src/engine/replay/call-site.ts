@@ -55,6 +55,11 @@ export class CallSite {
     return typeof index === "number" && isInJob ? { index, awaiters: String(outer.map(toFrame)) } : undefined;
   }
 
+  /** Whether a traced call is a direct member of a `Promise.all` that no function awaits any more. */
+  get isInRejectedAll(): boolean {
+    return this.isInAbandonedBranch && readFrames(this.#error).filter((frame) => frame.isAsync?.()).length === 1;
+  }
+
   get isInAbandonedBranch(): boolean {
     return endsAtRejectedAll(this.#error);
   }

@@ -48,6 +48,7 @@ export type ReplayProblem =
   | "replay-wait-outlasted"
   | "replay-call-changed"
   | "replay-pause-handled"
+  | "replay-failure-retried"
   | "replay-task-skipped"
   | "replay-task-repeated"
   | "replay-retry-changed"
@@ -99,6 +100,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-call-changed": `ran while a question was open, and was then called with other arguments or from other code. A replay cannot be sure whether both are the same call. ${questionFixes}`,
   "replay-pause-handled":
     "ran in a catch block because a question paused the run. If the block is meant for failures, first rethrow the error if isGraphInterrupt(error) is true.",
+  "replay-failure-retried":
+    'failed while another branch was pausing, and runs again after the pause. To keep its error, give it an id or use replay: "strict".',
   "replay-task-skipped": `may not have been called here before. ${cacheFixes}`,
   "replay-task-repeated": `runs again, although a finished task has made an equal call. Ignore this unless the call is memoized. ${cacheFixes}`,
   "replay-retry-changed":

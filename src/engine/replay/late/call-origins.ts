@@ -108,10 +108,12 @@ export class CallOrigins {
     return own === other && frames[depth + 1]?.[0] !== stored.frames[depth + 1]?.[0];
   }
 
-  /** Whether a limiter may be running the call's callback. Bun shows only that the call did not directly follow its result. */
+  /** Whether a limiter may be running the call's callback. Bun does not show that, so `strict` assumes it after any `await`. */
   mayBeWrapped(call: Call): boolean {
     const traced = this.#sites.get(call);
-    return tracesShowBranches() ? traced?.site.wrapperDepth !== undefined : Boolean(traced?.depth);
+    return tracesShowBranches()
+      ? traced?.site.wrapperDepth !== undefined
+      : Boolean(this.#attempt.options.scope.isStrict && traced?.depth);
   }
 
   isFromOtherBranch(call: Call, stored: CallOrigin | undefined): boolean {

@@ -57,6 +57,8 @@ export interface Step {
   };
   /** For a failed call, the members of `Promise.all` that awaited it. See `branchOf`. */
   awaitedBy?: string;
+  /** For a failed call, whether only a `Promise.all` that had already been rejected awaited it. */
+  isIgnored?: boolean;
   /** The failed call of the same job, if this one may be in its `catch` or `finally` block. */
   handles?: Step;
   /** What the function holds for the call. The members of one `Promise.all` share their `rejectionHandler`. */
@@ -352,6 +354,7 @@ export class BranchLoops {
     return new Promise((resolve) =>
       traceAwaiters(step.promise!.traceableResolve, this.#attempt.functionEnd, (awaiters) => {
         step.awaitedBy = awaiters.members;
+        step.isIgnored = awaiters.isInRejectedAll && step.promise?.rejectionHandler !== undefined;
         resolve();
       }),
     );

@@ -113,14 +113,12 @@ export class RetryComparison {
     return this.#hasOtherCode(call, code, earlier, path) || this.#isFromOtherBranch(call, earlier);
   }
 
-  /**
-   * Whether both calls come from a `catch` block, but for different failures. A queued job would have started once the retried one
-   * had no calls left.
-   */
+  /** Whether both calls come straight from a `catch` block, but for different failures. V8 shows that by their branches. */
   #handledOtherFailure(call: Call, earlier: EarlierCall): boolean {
     const { isHandlingFailure, loops } = this.#branches;
     if (!isHandlingFailure || !earlier.isHandler || tracesShowBranches() || !this.#needsPlace(call, earlier))
       return false;
+    if (isOnlyBranch(call, this.#branches)) return false;
     return earlier.depth === 0 && loops.depth === 0 && loops.hasSucceeded(earlier.turn!);
   }
 

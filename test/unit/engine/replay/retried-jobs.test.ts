@@ -1,6 +1,6 @@
 /** One of three jobs fails once, and the node is retried after the others have finished. */
 import { describe, expect, test } from "vitest";
-import type { NodeRunContext } from "../../../../src/mod.ts";
+import { entrypoint, type NodeRunContext } from "../../../../src/mod.ts";
 import { createCallbackQueue } from "../../../simulation/replay/schedulers.ts";
 import { lacksV8Traces, type Outside, runProgram, setups } from "./program.ts";
 
@@ -161,4 +161,32 @@ test("strict refuses the retry of nested loops in one function", async () => {
   );
   expect(report.error).toMatchObject({ details: { reason: "replay-after-failure" } });
   expect(report.effects).toEqual(["pay Bo1", "pay Bo2", "pay Cy1", "pay Cy2", "pay Ada1"]);
+});
+
+test("a job's allSettled ends without the other members of an outer race", async () => {
+  const call = createService();
+  const report = await runProgram((ctx, outside) => {
+    const settle = async () => {
+      const results = await Promise.allSettled([call(ctx, outside, "pay", "Ada"), call(ctx, outside, "book", "Ada")]);
+      return results.map(({ status }) => status);
+    };
+    const job = async () => await Promise.race([ctx.task("timeout", () => outside.io(5000)), settle()]);
+    return Promise.all([job()]);
+  });
+  expect(report.output).toEqual([["rejected", "fulfilled"]]);
+});
+
+test("a strict retry keeps the error of a child that the function had continued past", async () => {
+  let childRuns = 0;
+  const child = entrypoint("child", () => Promise.reject(new Error(`Run ${++childRuns}`)));
+  const report = await runProgram(
+    async (ctx, { execution }) => {
+      const error = await ctx.runChild(child, {}).catch(String);
+      await ctx.task("log", () => "logged");
+      if (execution === 0) throw new Error("Offline");
+      return error;
+    },
+    { isStrict: true, maxAttempts: 2 },
+  );
+  expect([report.output, childRuns]).toEqual([expect.stringContaining("Run 1"), 1]);
 });

@@ -1,0 +1,90 @@
+/** A task fails, and its branch makes no further call before another branch pauses the node. */
+import { describe, expect, test } from "vitest";
+import { entrypoint } from "../../../../src/mod.ts";
+import { inBranches, lacksV8Traces, type Outside, runProgram, setups } from "./program.ts";
+
+const approval = entrypoint("approval", (name: string, ctx) => ctx.interrupt(name));
+
+/** Only the first charge is declined, so running it again changes the result. */
+function createCharge() {
+  let count = 0;
+  return async ({ effect, io }: Outside, name: string) => {
+    await io(5);
+    effect(name);
+    if (count++ === 0) throw new Error("Declined");
+    return "charged";
+  };
+}
+
+function withCallback(charging: Promise<string>): Promise<string> {
+  return charging.then(String).catch(() => "declined");
+}
+
+async function withBlock(charging: Promise<string>): Promise<string> {
+  try {
+    return await charging;
+  } catch {
+    return "declined";
+  }
+}
+
+describe.each(setups)("$title", (setup) => {
+  test("keeps a caught failure while a child asks", async () => {
+    const charge = createCharge();
+    const report = await runProgram(
+      (ctx, outside) =>
+        Promise.all([withBlock(ctx.task("charge", () => charge(outside, "Bo"))), ctx.runChild(approval, "Ada")]),
+      setup,
+    );
+    expect(report).toMatchObject({ output: ["declined", "yes"], effects: ["Bo"], warnings: [] });
+  });
+
+  test("keeps one that a branch catches while the next question is open", async () => {
+    const charge = createCharge();
+    const report = await runProgram(
+      (ctx, outside) =>
+        inBranches(async (name) => {
+          ctx.interrupt(name);
+          try {
+            return await ctx.task("charge", (customer) => charge(outside, customer), name);
+          } catch {
+            return "declined";
+          }
+        }),
+      setup,
+    );
+    expect(report).toMatchObject({ output: ["declined", "charged"], effects: ["Ada", "Bo"], warnings: [] });
+  });
+
+  test.each([
+    ["a helper's callback catches", withCallback],
+    ["a helper's block catches", withBlock],
+    [
+      "a block around Promise.all catches",
+      (charging: Promise<string>) => withBlock(Promise.all([charging]).then(String)),
+    ],
+    [
+      "a callback of Promise.all catches",
+      (charging: Promise<string>) => Promise.all([charging]).catch(() => "declined"),
+    ],
+  ])("keeps one that %s", async (_title, handle) => {
+    const charge = createCharge();
+    const report = await runProgram(
+      (ctx, outside) =>
+        Promise.all([handle(ctx.task("charge", () => charge(outside, "Bo"))), (async () => ctx.interrupt("Ada"))()]),
+      setup,
+    );
+    expect(report).toMatchObject({ output: ["declined", "yes"], effects: ["Bo"], warnings: [] });
+  });
+
+  test.skipIf(lacksV8Traces)("runs an uncaught one again with a warning, unless it is strict", async () => {
+    const charge = createCharge();
+    const report = await runProgram(
+      (ctx, outside) =>
+        Promise.all([ctx.task("charge", () => charge(outside, "Bo")), (async () => ctx.interrupt("Ada"))()]),
+      setup,
+    );
+    if (setup.isStrict) expect(String(report.error)).toContain("Declined");
+    else expect(report).toMatchObject({ output: ["charged", "yes"], warnings: ["replay-failure-retried"] });
+  });
+});
