@@ -301,7 +301,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const interrupt = this.#problems.error ? undefined : this.ending.findInterrupt(outcome);
     if (interrupt) {
       if (this.ending.keepsPossibleLoser) this.#problems.warn("replay-wait-kept", wait);
-      this.failuresDuringPause.onInterrupted("thrown" in outcome && outcome.thrown === interrupt);
+      this.failuresDuringPause.onInterrupted("thrown" in outcome && outcome.thrown !== interrupt);
       this.#pauseHandlers.onInterrupted();
       this.#identifier.late.onInterrupted(interrupt.interrupts);
       return this.ending.pause(interrupt).then((thrown) => {

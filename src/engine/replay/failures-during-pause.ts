@@ -10,16 +10,16 @@ export class FailuresDuringPause {
   readonly #problems: ReplayProblems;
   #lastFailed: Call | undefined;
   #mayBeCaught = false;
-  #isOvertaken = false;
+  #hasFailed = false;
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems) {
     this.#attempt = attempt;
     this.#problems = problems;
   }
 
-  /** @param isPassedOn Whether the function has thrown the interrupt. Otherwise it may have ended because of a failure. */
-  onInterrupted(isPassedOn: boolean): void {
-    this.#isOvertaken = !isPassedOn;
+  /** @param hasFailed Whether the function has thrown an error that the pause takes precedence over. */
+  onInterrupted(hasFailed: boolean): void {
+    this.#hasFailed = hasFailed;
     this.store();
   }
 
@@ -29,10 +29,10 @@ export class FailuresDuringPause {
     this.#mayBeCaught ||= this.#problems.isStrict || call.id !== undefined || isObserved;
   }
 
-  /** Call this once all branches have stopped. */
+  /** Call this again once all branches have stopped. */
   store(): void {
     const { failures } = this.#attempt;
-    if (this.#isOvertaken) return;
+    if (this.#hasFailed) return;
     if (!this.#lastFailed || this.#mayBeCaught) failures.persist()?.catch(() => undefined);
     else if (failures.hasUnhandled) this.#problems.warn("replay-failure-retried", this.#lastFailed);
   }

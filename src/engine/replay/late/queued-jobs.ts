@@ -52,9 +52,10 @@ export class QueuedJobs {
 
   /** Call this for a call that repeats none. It may be the job whose result an earlier call has got. */
   checkNew(call: Call, content: string, candidates: readonly LateCall[]): void {
+    const isAnonymous = this.#problems.isStrict && this.#history.isAnonymous(call, content);
     const isMissed = (each: LateCall) =>
       each.content === content &&
-      (each.turn === pauseTurn || this.#history.isAnonymous(call, content)) &&
+      (each.turn === pauseTurn || isAnonymous) &&
       !this.#history.claimed.has(each) &&
       this.#origins.isFromSameBranch(call, each.origin) &&
       this.#isSameStatement(call, each);

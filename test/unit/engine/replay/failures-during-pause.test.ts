@@ -39,6 +39,15 @@ describe.each(setups)("$title", (setup) => {
     expect(report).toMatchObject({ output: ["declined", "yes"], effects: ["Bo"], warnings: [] });
   });
 
+  test("keeps one that Promise.allSettled catches together with a sleep", async () => {
+    const charge = createCharge();
+    const report = await runProgram(async (ctx, outside) => {
+      const results = await Promise.allSettled([ctx.task("charge", () => charge(outside, "Bo")), ctx.sleep(1000)]);
+      return results.map(({ status }) => status);
+    }, setup);
+    expect(report).toMatchObject({ output: ["rejected", "fulfilled"], effects: ["Bo"] });
+  });
+
   test("keeps one that a branch catches while the next question is open", async () => {
     const charge = createCharge();
     const report = await runProgram(
