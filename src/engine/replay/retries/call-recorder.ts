@@ -46,6 +46,8 @@ export class CallRecorder {
       isHandler,
       depth: this.#attempt.timing.depth,
       retriedCount: this.#branches.retriedCount,
+      succeededCount: this.#branches.retries.succeededCount,
+      ...((loops.isInFanOut || loops.placeInLoop === "first") && { startsItem: true }),
       ...(loops.isAfterFailedMember && { isAfterFailedMember: true }),
       ...(code &&
         !isOnlyBranch({ code }, this.#branches) &&

@@ -62,6 +62,7 @@ export class CallCode {
   readonly #hasPlainIo: boolean;
   #members: string | undefined;
   #encoded: string | undefined;
+  #source: string | undefined;
 
   /** @param followsStoredPath Whether the function is reacting to the result of a call with `isOnStoredPath`. */
   constructor({ failures, timing }: TaskAttempt, trace: Error, run: Callee | undefined, followsStoredPath: boolean) {
@@ -75,15 +76,15 @@ export class CallCode {
   }
 
   describe(occurrence: string): CodePath {
-    const [failures, run] = [this.#failures, this.#run];
-    const functionId = identifyFunction(run);
+    const failures = this.#failures;
+    const functionId = identifyFunction(this.#run);
     return {
       occurrence,
       ...(functionId && { functionId }),
       ...(failures.currentOccurrence && { branch: "unknown" as const }),
       ...(this.#isAwaited && { isAwaited: true as const }),
       ...(failures.isClosed && !failures.currentOccurrence && { isLeftBehind: true as const }),
-      source: hash(String(run)),
+      source: this.#hashSource(),
       members: this.members,
       statements: this.#encode(),
     };
@@ -162,7 +163,7 @@ export class CallCode {
   }
 
   hasOtherSource(stored: CodePath): boolean {
-    return stored.source !== hash(String(this.#run));
+    return stored.source !== this.#hashSource();
   }
 
   /** Whether a task's arguments say what it does. Those of a closure without any do not. */
@@ -176,6 +177,11 @@ export class CallCode {
 
   get #isAwaited(): boolean {
     return !this.#hasPlainIo && isAwaitedByFunction(this.trace);
+  }
+
+  #hashSource(): string {
+    this.#source ??= hash(String(this.#run));
+    return this.#source;
   }
 
   #encode(): string {

@@ -15,6 +15,7 @@ import { CallRecorder } from "./call-recorder.ts";
 import { type EarlierCall, EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
 import { EqualCallCheck } from "./equal-call-check.ts";
 import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
+import { GuessedCalls } from "./guessed-calls.ts";
 import { MovedCalls, type TasksBeforeFailure } from "./moved-calls.ts";
 import { QueuedTasks } from "./queued-tasks.ts";
 import { RetryComparison } from "./retry-comparison.ts";
@@ -27,6 +28,7 @@ export class DisplacedCalls {
   readonly #branches: FailedBranches;
   readonly #earlier: EarlierCalls;
   readonly #moved: MovedCalls;
+  readonly #guessed: GuessedCalls;
   readonly #queued: QueuedTasks;
 
   constructor(
@@ -40,6 +42,7 @@ export class DisplacedCalls {
     this.#branches = branches;
     this.#earlier = new EarlierCalls(attempt, kind, branches);
     this.#moved = new MovedCalls(this.#earlier, branches, problems, before);
+    this.#guessed = new GuessedCalls(this.#earlier, this.#moved, branches, problems);
     this.#queued = new QueuedTasks(this.#earlier, branches);
     this.equalCalls = new EqualCallCheck(this.#earlier, branches, problems);
     this.recorder = new CallRecorder(attempt, this.#earlier, branches);
@@ -57,6 +60,7 @@ export class DisplacedCalls {
       const args = hashArguments(call.args);
       passed = this.#find(call, args);
       const earlier = passed === undefined ? this.#earlier.next : this.#earlier.at(passed);
+      this.#guessed.check(call, args, earlier);
       if (earlier) this.equalCalls.onRepeat(call, earlier);
       else this.equalCalls.onNew(call, args);
     }

@@ -28,6 +28,10 @@ export interface EarlierCall {
   readonly isAfterFailedMember?: true;
   /** See `ResultOrder.retriedCount`. While it is unchanged, an execution repeats the one that made the call. */
   readonly retriedCount?: number;
+  /** See `RetriedResults.succeededCount`. */
+  readonly succeededCount?: number;
+  /** Whether this is the first call for a further item of a loop or fan-out. */
+  readonly startsItem?: true;
   /** See `CallTimingTracker.depth`. */
   readonly depth?: number;
   /** Set on the last of several equal tasks, if the failed attempt ran out of work before its retry began. */

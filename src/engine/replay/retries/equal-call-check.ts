@@ -6,7 +6,6 @@
  * - In a loop over the successful or the failed items, it adds or removes one.
  */
 import { hashArguments } from "../../durable-calls/call-signature.ts";
-import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { type EarlierCall, type EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
 import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
@@ -51,7 +50,6 @@ export class EqualCallCheck {
   onNew(call: Call, args: string): void {
     const content = call.name + args;
     if (this.#overtakable.has(content) || this.#extendsLoop(call, args)) this.#refuse(call);
-    if (this.#problems.isStrict && this.#mayTakeStoredItem(call, args)) this.#refuse(call);
     if (this.#extendsList(call, args)) {
       // Calls with the same arguments are usually interchangeable, as those of a counter are.
       if (call.args.length === 0) this.#refuse(call);
@@ -69,20 +67,6 @@ export class EqualCallCheck {
       if (isEqual && this.#hashResult(repeated) !== this.#hashResult(left))
         this.#problems.failOrWarn("replay-after-failure", { kind: "task", name: left.name });
     }
-  }
-
-  /** Whether a pool or limiter may be starting an item that it had started after another result. */
-  #mayTakeStoredItem({ name, code }: Call, args: string): boolean {
-    const { loops, retries } = this.#branches;
-    if (!code) return false;
-    const mayStartItem =
-      retries.isFirstStage(name) && !isOnlyBranch({ code }, this.#branches) && (loops.isRepeating || !code.showsBranch);
-    if (!mayStartItem && (code.showsBranch || !loops.queuedNames.has(name))) return false;
-    const isItem = (each: EarlierCall) =>
-      !(mayHandleFailure(each) && (tracesShowBranches() || each.isHandler)) && !code.hasOtherSource(each.path!);
-    return this.#earlier
-      .withArguments(name, args)
-      .some((each) => each.path && this.#earlier.isUnclaimed(each) && isItem(each));
   }
 
   /** A call between a failed item and the next one belongs to that item, as in a `finally` block. */
@@ -115,10 +99,10 @@ export class EqualCallCheck {
     // A loop that had ended with a failure may simply continue.
     if (!this.#hadFinished.get(loops.turn)) return false;
     // The next batch of an outer loop looks the same, except that a limiter starts its own next job after fewer awaits.
-    const isFromQueue =
+    return (
       equal.some((each) => each.isHandler && isQueued(each)) &&
-      equal.some((each) => !each.isHandler && each.depth! >= loops.depth);
-    return isFromQueue || (this.#problems.isStrict && equal.some((each) => each.newIteration));
+      equal.some((each) => !each.isHandler && each.depth! >= loops.depth)
+    );
   }
 
   #checkQueued(call: Call, earlier: EarlierCall): void {

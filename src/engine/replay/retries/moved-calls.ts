@@ -93,10 +93,6 @@ export class MovedCalls {
     const hasMoved = !this.#earlier.continuesBranch(earlier);
     this.hasMovedCall ||= hasMoved || (earlier.isHandler === true && args.length > 0);
     if (hasMoved) this.#checkOvertaken(call, earlier);
-    // Without branches in a trace, a limiter's next job looks like the next call of a loop.
-    const mayBeNextJob =
-      !tracesShowBranches() && call.kind === "task" && (isQueued(earlier) || (earlier.newIteration && earlier.depth));
-    if (mayBeNextJob && this.#problems.isStrict) this.#reportIfEqual(call, earlier);
     if (args.length > 0) {
       if (hasMoved && call.kind === "task") this.#reportIfEqual(call, earlier);
       return;

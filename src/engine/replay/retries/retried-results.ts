@@ -22,6 +22,8 @@ interface Stage {
 export class RetriedResults {
   /** Whether a retried call's first result has come before a result of the failed attempt. */
   hasOvertaken = false;
+  /** How many of the results so far belong to calls that had failed before. */
+  succeededCount = 0;
   readonly #order: ResultOrder;
   readonly #stages: Map<string, Stage> = new Map();
   readonly #retriedStages: Set<Stage> = new Set();
@@ -59,6 +61,7 @@ export class RetriedResults {
     }
     if (this.#order.retriedCount === 0) return;
     const isRetried = this.#order.includes(key + failedSuffix);
+    if (isRetried) this.succeededCount++;
     this.hasOvertaken ||= this.#hasNewResult && this.#order.includes(key);
     this.#hasNewResult ||= isRetried && !this.#order.includes(key);
     if (!stage || key.endsWith(failedSuffix)) return;

@@ -74,6 +74,12 @@ describe.each([...setups, { title: "an entrypoint without a checkpointer", isEph
       for (const failing of failures) {
         const report = await runProgram(batch({ ...shape, ...style, failing }), { ...setup, maxAttempts: 5 });
         const effects = report.effects.filter((text) => allWork.includes(text));
+        // Nothing shows which item a loop's closure holds.
+        if (setup.isStrict && !style.hasArguments && report.error) {
+          expect(report.error).toMatchObject({ details: { reason: "replay-after-failure" } });
+          expect(effects).toEqual([...new Set(effects)]);
+          continue;
+        }
         expect(report.error ?? report.output, `${failing}`).toEqual(saved);
         expect(effects.sort(), `${failing}`).toEqual(allWork);
       }
