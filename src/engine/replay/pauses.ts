@@ -15,6 +15,7 @@
 import { GraphInterrupt, type Interrupt } from "../graph/nodes/node-context.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call } from "./replay-problems.ts";
+import { keepShownQuestions, markQuestionsAfterIo, selectQuestions } from "./shown-questions.ts";
 
 export interface PausedCall {
   readonly call: Call;
@@ -70,7 +71,8 @@ export class Pauses {
 
   hold(paused: PausedCall): void {
     this.#held.add(paused);
-    if (paused.interrupt.interrupts.some(this.#isShown)) this.#stillOpen.set(paused, paused.isReported());
+    markQuestionsAfterIo(this.#attempt, paused.call, paused.interrupt.interrupts);
+    if (this.#findShown(paused.interrupt).length > 0) this.#stillOpen.set(paused, paused.isReported());
     // Each pause replaces the stored interrupts, so earlier evidence has to be copied.
     if (hasWait(paused.interrupt) && this.#wasPassedOn(paused)) this.#markPassedOn(paused);
   }
@@ -208,21 +210,22 @@ export class Pauses {
   listInterrupts(passedOn: GraphInterrupt | undefined): Interrupt[] {
     const first = passedOn === this.#probe?.interrupt ? this.#firstNew?.interrupt : passedOn;
     // A function that has moved on may have left a question behind in a race.
-    const hasMovedOn = !passedOn?.interrupts.some(this.#isShown);
+    const hasMovedOn = !passedOn || this.#findShown(passedOn).length === 0;
     const stillOpen = [...this.#stillOpen].flatMap(([paused, isReported]) =>
-      isReported && (hasMovedOn || paused.hasLostRace()) ? [] : paused.interrupt.interrupts.filter(this.#isShown),
+      isReported && (hasMovedOn || paused.hasLostRace()) ? [] : this.#findShown(paused.interrupt),
     );
-    const all = [
+    const all = keepShownQuestions(this.#attempt, [
       ...(first?.interrupts ?? []),
       ...this.waits,
       ...(passedOn === this.barrier ? this.#questions : []),
       ...stillOpen,
-    ];
+    ]);
     return [...new Map(all.map((interrupt) => [interrupt.id, interrupt])).values()];
   }
 
-  readonly #isShown = ({ id, wait }: Interrupt): boolean =>
-    !wait && Boolean(this.#attempt.options.scope.questions?.get(id)?.open);
+  #findShown({ interrupts }: GraphInterrupt): Interrupt[] {
+    return selectQuestions(interrupts).filter(({ id }) => this.#attempt.options.scope.questions?.get(id)?.open);
+  }
 
   #throw(paused: PausedCall): void {
     paused.traceAwaiters((isAwaited) => {

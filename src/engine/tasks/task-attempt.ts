@@ -15,7 +15,13 @@ import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-
 import type { Plan } from "../graph/execution-plan.ts";
 import type { CallOptions } from "../graph/nodes/durable-task-options.ts";
 import type { Callee } from "../graph/nodes/function-identity.ts";
-import type { InterruptOptions, Nestable, NodeContext } from "../graph/nodes/node-context.ts";
+import {
+  type GraphInterrupt,
+  type InterruptOptions,
+  isGraphInterrupt,
+  type Nestable,
+  type NodeContext,
+} from "../graph/nodes/node-context.ts";
 import { isThenable } from "../graph/standard-schema.ts";
 import {
   type InterruptLocation,
@@ -127,6 +133,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   onContinued: (() => void) | undefined;
   /** How many of `children` had started when the attempt began to pause. Later ones ask their questions after the resume. */
   reportedChildren: number | undefined;
+  /** The calls of `ctx.interrupt` that have thrown. The function can pass only one of them on. */
+  unansweredQuestions: { readonly call: Call; readonly thrown: GraphInterrupt }[] | undefined;
   /** Lets an agent repeat a stored call from another statement, which a replay would otherwise report. */
   omitsNextSite = false;
   /** Set if the caller's retry is running this task too. Only one of them may make calls, since both would take the same positions. */
@@ -237,8 +245,15 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   interrupt<Answer>(value: unknown, options?: InterruptOptions<Answer>): Answer {
     const call = this.#request("wait", "interrupt", [value], options?.id);
     const { caller } = this;
-    const ask = (identity: Identity) =>
-      resumeOrInterrupt(caller.#interruptSite(caller.locateInterrupt(call, identity)), value, options);
+    const ask = (identity: Identity) => {
+      try {
+        return resumeOrInterrupt(caller.#interruptSite(caller.locateInterrupt(call, identity)), value, options);
+      } catch (thrown) {
+        caller.unansweredQuestions ??= [];
+        if (isGraphInterrupt(thrown)) caller.unansweredQuestions.push({ call, thrown });
+        throw thrown;
+      }
+    };
     return caller.#openReplay() ? caller.replay!.ask(call, ask) : ask(caller.#identify(call));
   }
 
@@ -490,9 +505,18 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return this.positions[kind] - width;
   }
 
-  /** Returns undefined if an earlier call had the same `id`. It is hashed, because task IDs are not encrypted. */
-  takeLabel({ kind, name, args, id }: Call): string | undefined {
-    const label = `id-${hashJson([kind, name, kind === "wait" && name === "waitForSignal" ? String(args[0]) : "", id!], 24)}`;
+  /** Returns the slot of a call with an `id`. That is hashed, because task IDs are not encrypted. */
+  labelOf({ kind, name, args, id }: Call): string {
+    return `id-${hashJson([kind, name, kind === "wait" && name === "waitForSignal" ? String(args[0]) : "", id!], 24)}`;
+  }
+
+  hasLabel(label: string): boolean {
+    return this.#labels?.has(label) === true;
+  }
+
+  /** Returns undefined if an earlier call had the same `id`. */
+  takeLabel(call: Call): string | undefined {
+    const label = this.labelOf(call);
     this.#labels ??= new Set();
     return this.#labels.has(label) ? undefined : this.#labels.add(label) && label;
   }

@@ -65,6 +65,8 @@ export interface QuestionSignature extends CallHistory {
   readonly isOutsideBranches?: boolean;
   /** The nesting depths of the functions that have passed this wait's interrupt on at once. The root graph's node has depth 0. */
   readonly passedOnAt?: readonly number[];
+  /** The calls with an `id` that led to this question after plain I/O. `isDirect` is set for `ctx.interrupt` itself. */
+  readonly callsAfterIo?: readonly (readonly [taskId: string, label: string, isDirect: boolean])[];
 }
 
 /** An item of an `interrupt` write, raised by the task or one of its subgraphs. */
