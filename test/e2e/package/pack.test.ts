@@ -80,6 +80,7 @@ describe("the packed package", () => {
       "deploy",
       "dist",
       "docs",
+      "examples",
       "llms.txt",
       "package.json",
       "proto",
@@ -88,6 +89,7 @@ describe("the packed package", () => {
     // npm would silently leave out a symbolic link.
     const chartFiles = (folder: string) => readdirSync(join(folder, "deploy/helm"), { recursive: true }).sort();
     expect(chartFiles(installed)).toEqual(chartFiles(root));
+    expect(globSync("examples/*/*/*", { cwd: installed })).toEqual([]);
     expect(readdirSync(join(installed, "console"))).toEqual(["dist"]);
     expect(readdirSync(join(installed, "console", "dist")).sort()).toEqual(["assets", "index.html", "licences.md"]);
     expect(readdirSync(join(installed, "dist")).sort()).toEqual(["adapters", "bin", "src"]);
@@ -97,6 +99,18 @@ describe("the packed package", () => {
     const pages = readFileSync(join(installed, "llms.txt"), "utf8").match(/(?<=\]\()[^)]+/g) ?? [];
     expect(pages).toContain("docs/reference/options.md");
     expect(pages.filter((page) => !existsSync(join(installed, page)))).toEqual([]);
+  });
+
+  it("contains every file that the pages for users link to", () => {
+    const pages = globSync("{docs,examples}/**/*.md", { cwd: installed }).filter(
+      (page) => !page.startsWith("docs/internals/"),
+    );
+    const targets = pages.flatMap((page) => {
+      const links = readFileSync(join(installed, page), "utf8").match(/(?<=\]\()[^)#:]+(?=[)#])/g) ?? [];
+      return links.map((link) => join(dirname(page), link));
+    });
+    expect(targets).toContain("examples/chat");
+    expect(targets.filter((target) => !existsSync(join(installed, target)))).toEqual([]);
   });
 
   it("makes editors mark the root's storage names as deprecated, and only those", () => {
