@@ -3,7 +3,8 @@
  * the built-in class that it extends. Only primitive fields are kept, because HTTP clients attach requests with API keys.
  */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
-import { removeLikelyKeys } from "../../util/client-keys.ts";
+import { isPlainObject } from "../../run/request/field-validators.ts";
+import { keyName, removeLikelyKeys } from "../../util/client-keys.ts";
 
 export interface StoredError {
   readonly class: string;
@@ -17,6 +18,8 @@ export interface StoredError {
 type StoredThrown = { readonly error: StoredError } | { readonly value: unknown };
 
 const builtInClasses = [TypeError, RangeError, SyntaxError, ReferenceError, URIError, EvalError];
+/** Node 22 lacks this class. */
+const suppressedClass = globalThis.SuppressedError as SuppressedErrorConstructor | undefined;
 /** How many causes and aggregated errors are kept. */
 const maxNestedErrors = 100;
 
@@ -27,10 +30,12 @@ export function storeError(error: Error, budget: { left: number } = { left: maxN
   const storeNested = (nested: unknown): StoredThrown =>
     nested instanceof Error && budget.left-- > 0
       ? { error: storeError(nested, budget) }
-      : { value: isPrimitive(nested) ? nested : undefined };
-  const fields = Object.fromEntries(Object.entries(error).filter(([, value]) => isPrimitive(value)));
+      : { value: storeValue(nested) };
+  const fields = selectPrimitiveFields(error);
   const isOwn = AgentmaticError.is(error);
-  const type = [AggregateError, DOMException, ...builtInClasses].find((each) => error instanceof each) ?? Error;
+  const type =
+    [AggregateError, DOMException, suppressedClass, ...builtInClasses].find((each) => each && error instanceof each) ??
+    Error;
   return {
     class: isOwn ? "AgentmaticError" : type.name,
     name: String(error.name),
@@ -38,6 +43,8 @@ export function storeError(error: Error, budget: { left: number } = { left: maxN
     fields: isOwn ? { ...fields, details: error.details } : fields,
     ...(error.cause !== undefined && { cause: storeNested(error.cause) }),
     ...(error instanceof AggregateError && { errors: error.errors.slice(0, maxNestedErrors).map(storeNested) }),
+    ...(suppressedClass &&
+      error instanceof suppressedClass && { errors: [error.error, error.suppressed].map(storeNested) }),
   };
 }
 
@@ -69,12 +76,27 @@ export function originalError(thrown: unknown): unknown {
 function createError({ class: className, name, message, fields, errors = [] }: StoredError): Error {
   if (className === "AgentmaticError") return new AgentmaticError(fields.code as ErrorCode, message);
   if (className === "AggregateError") return new AggregateError(errors.map(restoreThrown), message);
+  if (className === suppressedClass?.name)
+    return new suppressedClass(restoreThrown(errors[0]!), restoreThrown(errors[1]!), message);
   if (className === "DOMException") return new DOMException(message, name);
   return new (builtInClasses.find((type) => type.name === className) ?? Error)(message);
 }
 
 function restoreThrown(stored: StoredThrown): unknown {
   return "error" in stored ? restoreError(stored.error) : stored.value;
+}
+
+/** A plain object is often the body of a response, which may quote a key. */
+function storeValue(value: unknown): unknown {
+  if (!isPlainObject(value)) return isPrimitive(value) ? value : undefined;
+  const fields = Object.entries(selectPrimitiveFields(value)).filter(([name]) => !keyName.test(name));
+  return Object.fromEntries(
+    fields.map(([name, field]) => [name, typeof field === "string" ? removeLikelyKeys(field, value) : field]),
+  );
+}
+
+function selectPrimitiveFields(object: object): Record<string, unknown> {
+  return Object.fromEntries(Object.entries(object).filter(([, value]) => isPrimitive(value)));
 }
 
 function isPrimitive(value: unknown): boolean {

@@ -14,6 +14,7 @@ import type { BlockedCalls } from "./blocked-calls.ts";
 import { pauseTurn } from "./late/late-call.ts";
 import { Pauses } from "./pauses.ts";
 import { RaceTrial } from "./race-trial.ts";
+import type { Call } from "./replay-problems.ts";
 import type { ChildResults, ResultSequencer } from "./result-sequencer.ts";
 import { watchForStuckReplay } from "./stuck-replay.ts";
 
@@ -63,7 +64,7 @@ export class AttemptEnding {
   readonly #blocked: BlockedCalls;
   readonly #onQuestions: (count: number) => void;
   /** Maps the error of a call to the pause that was being held when it failed. If the function throws that error, it pauses instead. */
-  readonly #overtaking: Map<unknown, GraphInterrupt> = new Map();
+  readonly #overtaking: Map<unknown, { readonly pause: GraphInterrupt; readonly call: Call }> = new Map();
   /** Set once the function has ended with an interrupt, or is treated as if it had. */
   #interrupted: { readonly interrupt: GraphInterrupt; readonly close: (final: GraphInterrupt) => void } | undefined;
   /** Set once a branch of the failed function has paused. Any later call may follow from that pause, and is left to the retry. */
@@ -130,9 +131,9 @@ export class AttemptEnding {
     this.#blocked.onBusy();
   }
 
-  onFailure(thrown: unknown): void {
+  onFailure(thrown: unknown, call: Call): void {
     const pause = this.pauses.firstBeforeFailure;
-    if (pause) this.#overtaking.set(thrown, pause);
+    if (pause) this.#overtaking.set(thrown, { pause, call });
   }
 
   /** Returns the error for a call that must not start. */
@@ -165,7 +166,13 @@ export class AttemptEnding {
     const thrown = "thrown" in outcome ? outcome.thrown : undefined;
     if (isControlFlowException(thrown)) return isGraphInterrupt(thrown) ? thrown : undefined;
     if (this.pauses.barrier) this.#onCaught();
-    return this.pauses.barrier ?? ("thrown" in outcome ? this.#overtaking.get(thrown) : undefined);
+    if (this.pauses.barrier || "value" in outcome) return this.pauses.barrier;
+    return this.#overtaking.get(thrown)?.pause ?? findAggregatedInterrupt(thrown);
+  }
+
+  /** Returns the call whose error the function has thrown before a held pause could reach it. */
+  findOvertakenCall(outcome: Outcome): Call | undefined {
+    return "thrown" in outcome && !this.pauses.barrier ? this.#overtaking.get(outcome.thrown)?.call : undefined;
   }
 
   /** Resolves with the final interrupt once the other branches have stopped. If children are awaited, it suspends the attempt. */
@@ -372,4 +379,12 @@ export class AttemptEnding {
     if (!this.#isHandingOff) this.pauses.releaseAll();
     if (this.#sequencer.isOver) this.#interrupted?.close(this.#interrupted.interrupt);
   }
+}
+
+/** `Promise.any` passes a member's interrupt on inside its error. */
+function findAggregatedInterrupt(thrown: unknown): GraphInterrupt | undefined {
+  const errors = new Set([thrown]);
+  for (const error of errors)
+    if (error instanceof AggregateError) for (const member of error.errors) errors.add(member);
+  return [...errors].find(isGraphInterrupt);
 }

@@ -14,9 +14,10 @@ import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-conte
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
 import type { CallRequest, Outcome, Replay } from "../tasks/call-types.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
-import { currentAttempt, hasAsyncContext } from "../tasks/current-attempt.ts";
+import { hasAsyncContext } from "../tasks/current-attempt.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
+import { AsyncContextCheck } from "./async-context-check.ts";
 import { AttemptEnding, type AwaitedChildRuns } from "./attempt-ending.ts";
 import { BlockedCalls } from "./blocked-calls.ts";
 import type { PausePoint } from "./caches/skipped-tasks.ts";
@@ -105,7 +106,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly #signalledLosers: { readonly hasLostRace: boolean }[] = [];
   /** The turns that the results of calls with `CallCode.isOnStoredPath` have started. */
   readonly #turnsOnStoredPath: Set<string> = new Set();
-  readonly #inheritedContext: unknown = currentAttempt();
+  readonly #context: AsyncContextCheck;
   /** The ID of the first task that has read this attempt's idempotency key. */
   #keyReader: string | undefined;
 
@@ -115,6 +116,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
     this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
     this.failuresDuringPause = new FailuresDuringPause(attempt, this.#problems);
+    this.#context = new AsyncContextCheck(attempt, this.#problems);
     this.#delayedStarts = new DelayedStartCheck(this.#problems);
     this.#pauseHandlers = new PauseHandlers(attempt);
     this.#questions = new QuestionCheck(attempt, this.#problems, this.outer ? this.outer.#questions : undefined);
@@ -203,9 +205,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         call.kind === "wait" ? { ...this.#describeWait(call), ...this.#divergence.describeSite(call) } : undefined,
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
-    this.#pauseHandlers.onCall(call);
+    this.#pauseHandlers.onCall(call, this.#problems);
     if (call.kind === "task" && call.id === undefined) this.sequencer.onTask(call);
-    this.#checkContext(call);
+    this.#context.onCall(call);
     this.#unstored?.onCall(call, this.sequencer.hadRivals || this.#identifier.late.isPastQuestion);
     if (call.code?.path?.branch && (call.id === undefined || pending.step.caught.length > 0))
       this.#checkBranch(pending, call.code.path, call.code.trace);
@@ -270,6 +272,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     }
   }
 
+  hasInvoked(name: string, input: unknown): boolean {
+    return this.#identifier.late.isUnrepeated({ kind: "subgraph", name, args: [input] });
+  }
+
   onKeyRead({ taskId, options }: TaskAttempt): void {
     this.#keyReader ??= taskId;
     if (this.#keyReader !== taskId)
@@ -301,7 +307,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const interrupt = this.#problems.error ? undefined : this.ending.findInterrupt(outcome);
     if (interrupt) {
       if (this.ending.keepsPossibleLoser) this.#problems.warn("replay-wait-kept", wait);
-      this.failuresDuringPause.onInterrupted("thrown" in outcome && outcome.thrown !== interrupt);
+      const overtaken = this.ending.findOvertakenCall(outcome);
+      if (overtaken) this.failuresDuringPause.onFailure(overtaken, false);
+      else this.failuresDuringPause.store();
       this.#pauseHandlers.onInterrupted();
       this.#identifier.late.onInterrupted(interrupt.interrupts);
       return this.ending.pause(interrupt).then((thrown) => {
@@ -328,15 +336,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #keepsSubgraphs(thrown: unknown): boolean {
     if (!this.#problems.isStrict) return false;
     return this.#divergence.dependsOnLastSubgraph || this.#attempt.failures.causesOf(thrown).length > 0;
-  }
-
-  /** Only the async context shows whether a call through the node's `ctx` comes from one of its running tasks. */
-  #checkContext(call: Call): void {
-    const { runningChildren, options } = this.#attempt;
-    const current = runningChildren > 0 ? (currentAttempt() as TaskAttempt | undefined) : undefined;
-    // Without `install()`, a run that a task has started inherits that task's context.
-    if (current && current !== this.#inheritedContext && current.options.scope.runId !== options.scope.runId)
-      this.#problems.warnOncePerNode("replay-context-lost", call);
   }
 
   #withCode(request: CallRequest<TaskAttempt>): Call {
@@ -446,6 +445,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         deliver: () => {
           if (this.#problems.error) result.reject(this.#problems.error);
           else pass();
+          this.#context.onDelivered(call);
           return this.#identifier.late.onDelivered(call.kind, identity.slot, key);
         },
       });
@@ -474,7 +474,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         }
         deliver(true, () => {
           occurrence = attempt.failures.occurrenceOf(thrown);
-          this.ending.onFailure(thrown);
+          this.ending.onFailure(thrown, call);
           const isObserved = pending.awaitedAt !== undefined && !pending.step.isIgnored;
           if (this.ending.isInterrupted) this.failuresDuringPause.onFailure(call, isObserved);
           result.reject(this.#problems.isStrict ? replaceByStoredForm(thrown) : thrown);
@@ -546,6 +546,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.ending.pauses.hold({
       call,
       interrupt: thrown,
+      index,
       isAwaited: () => pending.awaitedAt !== undefined,
       rejectionHandler: () => result.rejectionHandler,
       traceAwaiters: (report) =>

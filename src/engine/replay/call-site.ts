@@ -102,7 +102,10 @@ export class CallSite {
   }
 
   get #callers(): readonly RuntimeFrame[] {
-    const frames = readFrames(this.#error);
+    // Only an execution that has paused or failed has the marker.
+    const frames = readFrames(this.#error).filter(
+      (frame) => frame.getFunctionName() !== marker.awaitTracedFunction.name,
+    );
     const engine = frames.findIndex((frame) => /^(runDurableCall|#invoke)$/.test(frame.getFunctionName() ?? ""));
     // The frame after that one is the method of `ctx`.
     return frames.slice(engine < 0 ? 0 : engine + 2);

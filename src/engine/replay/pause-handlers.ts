@@ -3,6 +3,7 @@
  * `finally` block. The difference is that no later execution makes its call.
  */
 import { hash } from "../../util/string-hash.ts";
+import { hashArguments } from "../durable-calls/call-signature.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, CallName, ReplayProblems } from "./replay-problems.ts";
 import { StoredList } from "./stored-list.ts";
@@ -10,6 +11,8 @@ import { StoredList } from "./stored-list.ts";
 interface PossibleHandler extends CallName {
   /** A hash of the name and `id`. */
   readonly key: string;
+  /** A hash of the arguments of a call with an `id`, which keeps its result even if they change. */
+  readonly args?: string;
 }
 
 export class PauseHandlers {
@@ -24,14 +27,20 @@ export class PauseHandlers {
     this.#unrepeated = new Map(this.#stored.items.map((handler) => [handler.key, handler]));
   }
 
-  onCall(call: Call): void {
-    if (this.#unrepeated.size > 0) this.#unrepeated.delete(keyOf(call));
+  onCall(call: Call, problems: ReplayProblems): void {
+    const handler = this.#unrepeated.size > 0 && this.#unrepeated.get(keyOf(call));
+    if (!handler) return;
+    this.#unrepeated.delete(handler.key);
+    if (handler.args && handler.args !== hashArguments(call.args))
+      problems.warnOncePerNode("replay-finally-kept", call);
   }
 
   /** Notes the result of a call that followed an unanswered question. */
   onLateResult(call: Call): void {
     const key = keyOf(call);
-    if (call.kind !== "wait") this.#awaited.set(key, { kind: call.kind, name: call.name, key });
+    const { kind, name, id, args } = call;
+    if (kind !== "wait")
+      this.#awaited.set(key, { kind, name, key, ...(id !== undefined && { args: hashArguments(args) }) });
   }
 
   /** Call this when the function passes an interrupt on. */

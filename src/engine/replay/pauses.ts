@@ -20,6 +20,8 @@ import { keepShownQuestions, markQuestionsAfterIo, selectQuestions } from "./sho
 export interface PausedCall {
   readonly call: Call;
   readonly interrupt: GraphInterrupt;
+  /** The place of the call among those of its attempt. */
+  readonly index: number;
   /** Whether code has begun to wait for the call's promise. */
   isAwaited(): boolean;
   /** See `ObservedPromise.hasLostRace`. */
@@ -139,7 +141,8 @@ export class Pauses {
    * @param isIdle Whether only plain I/O could continue the function otherwise.
    */
   release(isIdle: boolean): number {
-    const awaited = [...this.#held].filter(isNeeded);
+    // The calls may pause in any order, but their `catch` and `finally` blocks must run in the same one each time.
+    const awaited = [...this.#held].filter(isNeeded).sort((a, b) => a.index - b.index);
     // The function passes on the first interrupt that reaches it, which should be one that is reported anyway.
     const reported = awaited.filter((paused) => paused.isReported());
     const released = reported.length > 0 ? reported : awaited;

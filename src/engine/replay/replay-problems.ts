@@ -34,6 +34,7 @@ export type ReplayProblem =
   | "replay-closure-delayed"
   | "replay-key-reused"
   | "replay-context-lost"
+  | "replay-queue-shared"
   | "replay-both-paths"
   | "replay-closure-kept"
   | "replay-retry-arguments"
@@ -48,6 +49,7 @@ export type ReplayProblem =
   | "replay-wait-outlasted"
   | "replay-call-changed"
   | "replay-pause-handled"
+  | "replay-finally-kept"
   | "replay-failure-retried"
   | "replay-task-skipped"
   | "replay-task-repeated"
@@ -78,6 +80,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "is in a subgraph that has restarted with other data, so this replay could give it the idempotency key of another request. Read the key in a task whose id names the request, or let the subgraph use the checkpointer and invoke it inside a task.",
   "replay-context-lost":
     "was called in the async context of another run, so a replay cannot tell which task made it. In a shared queue, wrap each job in AsyncLocalStorage.bind.",
+  "replay-queue-shared":
+    "was started by a queue and stored in this run, but its result seems to have continued another run. If runs share that queue, wrap each job in AsyncLocalStorage.bind.",
   "replay-both-paths":
     "runs in this retry, although an earlier attempt made an equal call after a failure. To run it once, give both calls the same id.",
   "replay-retry-arguments":
@@ -100,6 +104,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-call-changed": `ran while a question was open, and was then called with other arguments or from other code. A replay cannot be sure whether both are the same call. ${questionFixes}`,
   "replay-pause-handled":
     "ran in a catch block because a question paused the run. If the block is meant for failures, first rethrow the error if isGraphInterrupt(error) is true.",
+  "replay-finally-kept":
+    "ran while a question was pausing the run, as in a finally block, and keeps that result. If it uses values from after the answer, move it out of that block.",
   "replay-failure-retried":
     'failed while another branch was pausing, and runs again after the pause. To keep its error, give it an id or use replay: "strict".',
   "replay-task-skipped": `may not have been called here before. ${cacheFixes}`,

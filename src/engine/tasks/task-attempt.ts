@@ -38,6 +38,7 @@ import { originalTaskId, subgraphNamespaces } from "../subgraphs/namespaces.ts";
 import type { CallIdentity, CallKind, CallRequest, Outcome, Replay, Slot } from "./call-types.ts";
 import { currentAttempt } from "./current-attempt.ts";
 import type { Task } from "./plan-superstep-tasks.ts";
+import { noteResumedRun } from "./shared-queue-watch.ts";
 
 export type ContextTask = Pick<Task, "id" | "index" | "path" | "isErrorHandler"> & {
   readonly node: { readonly name: string };
@@ -668,6 +669,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       };
       const onSettled = (outcome: Outcome) => {
         if (this.#reject === reject) this.onContinued?.();
+        if (openReplay && !this.timing.turnEnd) noteResumedRun(this.options.scope.runId);
         finish(settle(outcome));
       };
       this.#reject = reject;

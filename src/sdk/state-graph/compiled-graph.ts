@@ -203,7 +203,7 @@ export class CompiledGraph<
     config: (InvokeConfig & { context?: Context }) | NodeContext = {},
   ): Promise<Result<S, Output>> {
     try {
-      const parent = findParentContext(config, this.#hasCheckpointer, this.plan);
+      const parent = findParentContext(config, this.#hasCheckpointer, this.plan, input);
       const refusal = parent && refuseIfCutOff(parent, config, this.name);
       if (refusal) return refusal;
       const graph = parent && parent !== config ? withCallOverrides(this, config as InvokeConfig, parent) : this;
@@ -260,7 +260,7 @@ export class CompiledGraph<
   ): AsyncGenerator<unknown, void> {
     checkObject("config", config);
     const format = parseStreamFormat(config);
-    const parent = findParentContext(config, this.#hasCheckpointer, this.plan);
+    const parent = findParentContext(config, this.#hasCheckpointer, this.plan, input);
     if (parent) {
       await refuseIfCutOff(parent, config, this.name);
       (await loadRefusals()).refuseSubgraphStream();

@@ -31,6 +31,7 @@ export function findParentContext(
   config: InvokeConfig | NodeContext,
   hasCheckpointer: boolean,
   plan: Plan,
+  input: unknown,
 ): NodeContext | undefined {
   checkObject("config", config);
   if ("idempotencyKey" in config) return config;
@@ -39,9 +40,9 @@ export function findParentContext(
   if (copied || hasCheckpointer) return copied;
   const parent = currentContextOrNone() as TaskContext | undefined;
   if (!parent?.isOver) return parent;
-  // A call made after the node has returned, for example from a timer, starts an independent run.
-  if (!parent.isCutOff) return undefined;
   const attempt = parent.taskAttempt;
+  // A new call after the node has returned, for example from a timer, starts an independent run.
+  if (!parent.isCutOff) return attempt?.replay?.hasInvoked(plan.name, input) ? parent : undefined;
   if (attempt.options.scope.isStrict || isOwnCall(attempt, plan)) {
     attempt.noteCalledGraph(plan);
     return parent;

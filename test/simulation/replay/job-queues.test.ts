@@ -51,31 +51,35 @@ interface Calls {
   task(style: string, name: string, item: string): unknown;
   ask(item: string): unknown;
   sleep?(): unknown;
+  onSwap?(description: string): void;
 }
 
 function run(program: Program, calls: Calls): Promise<unknown> {
   const { scheduler, slots, items, check, pay, mail, log, ask, join, variant, extra } = program;
   const handle = async (item: string) => {
-    const results = [];
-    if (check && !(variant === "skipsChecks" && /[14]/.test(item)))
-      results.push(await calls.task(check, "check", item));
-    if (needsApproval(item)) results.push(ask === "inline" ? calls.ask(item) : await calls.ask(item));
-    if (needsApproval(item) && variant === "audits") results.push(await calls.task("item", "audit", item));
+    const results: unknown[] = [];
+    const keep = (result: unknown) => {
+      if (![result].flat().every((each) => String(each).includes(item))) calls.onSwap?.(`${item} got ${result}`);
+      results.push(result);
+    };
+    if (check && !(variant === "skipsChecks" && /[14]/.test(item))) keep(await calls.task(check, "check", item));
+    if (needsApproval(item)) keep(ask === "inline" ? calls.ask(item) : await calls.ask(item));
+    if (needsApproval(item) && variant === "audits") keep(await calls.task("item", "audit", item));
     if (variant === "yields") await undefined;
     if (item.startsWith("denied")) return results;
     try {
       for (const page of extra === "pages" ? pagesOf(item) : [item]) {
         const payment = calls.task(pay, "pay", page);
-        results.push(await (extra === "joins" ? joins[join]!([payment, calls.task(pay, "book", item)]) : payment));
+        keep(await (extra === "joins" ? joins[join]!([payment, calls.task(pay, "book", item)]) : payment));
       }
     } catch (error) {
       if (log) await calls.task(log, "log", item);
       throw error;
     } finally {
-      if (extra === "unlocks") results.push(await calls.task(pay, "unlock", item));
+      if (extra === "unlocks") keep(await calls.task(pay, "unlock", item));
     }
     if (extra === "sleeps") await calls.sleep?.();
-    if (mail) results.push(await calls.task(mail, "mail", item));
+    if (mail) keep(await calls.task(mail, "mail", item));
     return results;
   };
   const jobs = items.map((item) => () => handle(item));
@@ -144,6 +148,10 @@ async function check(seed: number, overrides: Partial<Program> = {}): Promise<st
           task: program.extra === "limitsTasks" ? limited : task,
           ask: questions[program.ask]!,
           sleep: () => ctx.sleep(15),
+          // A strict run has to fail before that, and not just afterwards.
+          onSwap: (description: string) => {
+            problem ??= program.isStrict ? description : undefined;
+          },
         };
         return { output: await run(program, calls) };
       };
@@ -238,12 +246,12 @@ test.each([
 });
 
 // Without `strict`, most of these cannot be told from a program that makes the same calls for other items.
-test.each([44171, 1012398, 1045143, 1057609, 1060365, 1067695, 1069753, 1078194, 1078830, 1085088, 1114407, 1115991])(
-  "strict replay refuses program %i before a task runs twice or with another's key",
-  async (seed) => {
-    expect(await check(seed, { isStrict: true })).toBeUndefined();
-  },
-);
+test.each([
+  44171, 1012398, 1045143, 1057609, 1060365, 1067695, 1069753, 1078194, 1078830, 1085088, 1114407, 1115991, 1263807,
+  1271679, 320089, 320185, 320324, 2320124, 2329237,
+])("strict replay repeats no task of program %i, and gives none another's result or key", async (seed) => {
+  expect(await check(seed, { isStrict: true })).toBeUndefined();
+});
 
 const firstSeeds =
   givenSeed() === undefined ? extras.map((_extra, group) => group * seedsPerGroup + 1) : [givenSeed()!];

@@ -11,6 +11,8 @@ import type { PooledCalls } from "./pooled-calls.ts";
 export class EqualCalls {
   /** The earlier calls that a `finally` block has repeated from the same site, each with the turn in which it did. */
   readonly #repeatTurns: Map<LateCall, string> = new Map();
+  /** Likewise, from sites that cannot be compared. A further question shows that the block is in a loop. */
+  readonly #possibleRepeats: [LateCall, string][] = [];
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #turns: Turns;
@@ -57,7 +59,8 @@ export class EqualCalls {
           (this.#history.precedesRetry(late) || this.#history.followsRetriedFailure(late)) &&
           this.#history.mayHaveMoved(call),
       );
-    if (moved && call.args.length === 0) this.#problems.failIfStrict("replay-ambiguous-call", call);
+    const isOneOfSeveral = call.kind === "task" && equal.length > 1;
+    if (moved && (call.args.length === 0 || isOneOfSeveral)) this.#problems.failIfStrict("replay-ambiguous-call", call);
     if (moved && call.args.length === 0 && this.#history.followsRetriedFailure(moved)) {
       if (this.#attempt.failures.currentOccurrence) return undefined;
       this.#problems.failOrWarn("replay-after-failure", call);
@@ -77,6 +80,7 @@ export class EqualCalls {
       this.#problems.fail("replay-ambiguous-call", call);
     if ((late.isUnwinding || late.turn === pauseTurn) && site === "same")
       this.#repeatTurns.set(late, this.#attempt.timing.turn);
+    else if (late.isUnwinding && site === "unknown") this.#possibleRepeats.push([late, this.#attempt.timing.turn]);
     const mayBeFromCatch = late.isUnwinding && call.args.length === 0;
     if (mayBeFromCatch && (site === "other" || (hasOtherSource && site !== "same")))
       this.#problems.fail("replay-ambiguous-call", call);
@@ -84,6 +88,12 @@ export class EqualCalls {
     const isInDoubt = site === "unknown" || (mayBeFromCatch && this.#history.isInTurn(late) && !isPastQuestion);
     if ((late.isUnwinding && isInDoubt) || hasOtherSource || site === "other")
       this.#problems.warn("replay-ambiguous-call", call);
+    else if (mayBeFromCatch && call.kind === "task" && !this.#history.isInTurn(late))
+      this.#problems.warnOncePerNode("replay-finally-kept", call);
+  }
+
+  onQuestion(): void {
+    for (const [late, turn] of this.#possibleRepeats.splice(0)) this.#repeatTurns.set(late, turn);
   }
 
   /** A question or wait after a task that runs again in every execution would be new each time, and never end. */
@@ -154,6 +164,10 @@ export class EqualCalls {
   #followsSkippedCatch(call: Call, late: LateCall): boolean {
     const mayFollow = late.isUnwinding || late.followsSeveralQuestions || this.#history.followsRetriedFailure(late);
     if (!mayFollow || this.#origins.compare(call, late.origin).site !== "same") return false;
-    return this.#history.followsSkippedCall(late);
+    return this.#history.followsSkippedCall(late) && !this.#mayBelongToOtherJob(late);
+  }
+
+  #mayBelongToOtherJob(late: LateCall): boolean {
+    return this.#history.followsUnstartedJob(late) && !this.#history.hasVariedArguments(late);
   }
 }

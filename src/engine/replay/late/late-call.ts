@@ -47,7 +47,7 @@ export interface LateCall extends CallName {
 }
 
 /** The formula is that of `CallSignature.key`, so that the calls of release 0.3 can be recognized too. */
-export function contentOf({ taskId }: TaskAttempt, { name, args }: Call): string {
+export function contentOf({ taskId }: TaskAttempt, { name, args }: Pick<Call, "name" | "args">): string {
   return hash(`${taskId}/${name}/${hashArguments(args)}`);
 }
 

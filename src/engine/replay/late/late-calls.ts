@@ -144,6 +144,13 @@ export class LateCalls {
     return this.#pooled.find(call, content, candidates) ?? this.#changed.find(call, content, candidates);
   }
 
+  /** Whether another branch made this call while a question was open, and this execution has not repeated it. */
+  isUnrepeated(call: CallName & Pick<Call, "args">): boolean {
+    const isEqual = (late: LateCall) =>
+      !late.isUnwinding && !this.#history.claimed.has(late) && late.content === contentOf(this.#attempt, call);
+    return this.#history.earlier.get(nameKey(call))?.some(isEqual) === true;
+  }
+
   /** Like `find`, for a question, which cannot wait for the end of its turn. */
   findQuestion(call: Call): Slot | undefined {
     const candidates = this.#history.candidatesFor(call);
@@ -212,6 +219,7 @@ export class LateCalls {
   }
 
   onQuestion(slot: Slot, isAnswered: boolean): void {
+    this.#equal.onQuestion();
     // A late question that never reached the caller gets a new label in each execution.
     this.#trail = hash(`${this.#trail}/${isAnswered ? slot : ""}`);
     if (isAnswered) {

@@ -1,6 +1,6 @@
 /** A task fails, and its branch makes no further call before another branch pauses the node. */
 import { describe, expect, test } from "vitest";
-import { entrypoint } from "../../../../src/mod.ts";
+import { entrypoint, type NodeRunContext } from "../../../../src/mod.ts";
 import { inBranches, lacksV8Traces, type Outside, runProgram, setups } from "./program.ts";
 
 const approval = entrypoint("approval", (name: string, ctx) => ctx.interrupt(name));
@@ -46,6 +46,49 @@ describe.each(setups)("$title", (setup) => {
       return results.map(({ status }) => status);
     }, setup);
     expect(report).toMatchObject({ output: ["rejected", "fulfilled"], effects: ["Bo"] });
+  });
+
+  test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
+    ["sleeps", (ctx) => ctx.sleep(1000).then(() => "yes")],
+    ["asks", async (ctx) => ctx.interrupt("Ada")],
+    ["asks in a task", (ctx) => ctx.task("ask", () => ctx.interrupt("Ada"))],
+  ])("keeps one while another member of Promise.any %s", async (_title, pause) => {
+    const charge = createCharge();
+    const report = await runProgram(
+      (ctx, outside) => Promise.any([ctx.task("charge", () => charge(outside, "Bo")), pause(ctx)]),
+      setup,
+    );
+    expect(report).toMatchObject({ output: "yes", effects: ["Bo"] });
+  });
+
+  test("reports an uncaught one that a held pause overtakes, or keeps it if it is strict", async () => {
+    const charge = createCharge();
+    const report = await runProgram(
+      (ctx, outside) => Promise.all([ctx.task("charge", () => charge(outside, "Bo")), ctx.invoke(approval, "Ada")]),
+      setup,
+    );
+    if (setup.isStrict) expect(String(report.error)).toContain("Declined");
+    else expect(report).toMatchObject({ output: ["charged", "yes"], warnings: ["replay-failure-retried"] });
+  });
+
+  test("keeps the fields of a plain cause, except for keys", async () => {
+    const cause = { status: 404, apiKey: "private", text: "Bad sk-12345678abc", request: { url: "private" } };
+    const report = await runProgram(async (ctx) => {
+      const error = await ctx
+        .task("load", () => Promise.reject(new Error("HTTP", { cause })))
+        .catch((thrown) => thrown);
+      return ctx.interrupt("Ada") && error.cause;
+    }, setup);
+    expect(report.output).toEqual({ status: 404, text: "Bad [redacted]" });
+  });
+
+  test.skipIf(!globalThis.SuppressedError)("keeps both errors of a failed disposal", async () => {
+    const dispose = () => Promise.reject(new SuppressedError(new TypeError("close"), new RangeError("read")));
+    const report = await runProgram(async (ctx) => {
+      const error = await ctx.task("load", dispose).catch((thrown) => thrown);
+      return ctx.interrupt("Ada") && error instanceof SuppressedError && [error.error, error.suppressed].join();
+    }, setup);
+    expect(report.output).toBe("TypeError: close,RangeError: read");
   });
 
   test("keeps one that a branch catches while the next question is open", async () => {
@@ -96,4 +139,17 @@ describe.each(setups)("$title", (setup) => {
     if (setup.isStrict) expect(String(report.error)).toContain("Declined");
     else expect(report).toMatchObject({ output: ["charged", "yes"], warnings: ["replay-failure-retried"] });
   });
+});
+
+test("a branch that outlives its node does not repeat a subgraph as an independent run", async () => {
+  const report = await runProgram(
+    async (ctx, { effect, io }) => {
+      const ship = entrypoint("ship", effect);
+      const shipping = ctx.task("pack", io, 20).then(() => ship.invoke("shipped"));
+      await Promise.all([shipping, ctx.task("charge", () => Promise.reject(new Error("Declined")))]).catch(String);
+      return ctx.interrupt("Ada");
+    },
+    { isInstalledNode: true },
+  );
+  expect(report).toMatchObject({ output: "yes", effects: ["shipped"] });
 });
