@@ -51,7 +51,7 @@ interface Calls {
   task(style: string, name: string, item: string): unknown;
   ask(item: string): unknown;
   sleep?(): unknown;
-  onSwap?(description: string): void;
+  onSwap?(item: string, result: string): void;
 }
 
 function run(program: Program, calls: Calls): Promise<unknown> {
@@ -59,7 +59,7 @@ function run(program: Program, calls: Calls): Promise<unknown> {
   const handle = async (item: string) => {
     const results: unknown[] = [];
     const keep = (result: unknown) => {
-      if (![result].flat().every((each) => String(each).includes(item))) calls.onSwap?.(`${item} got ${result}`);
+      if (![result].flat().every((each) => String(each).includes(item))) calls.onSwap?.(item, String(result));
       results.push(result);
     };
     if (check && !(variant === "skipsChecks" && /[14]/.test(item))) keep(await calls.task(check, "check", item));
@@ -148,9 +148,10 @@ async function check(seed: number, overrides: Partial<Program> = {}): Promise<st
           task: program.extra === "limitsTasks" ? limited : task,
           ask: questions[program.ask]!,
           sleep: () => ctx.sleep(15),
-          // A strict run has to fail before that, and not just afterwards.
-          onSwap: (description: string) => {
-            problem ??= program.isStrict ? description : undefined;
+          onSwap: (item: string, result: string) => {
+            // A strict run has to fail before a swap, unless no second task has shown that the name is shared.
+            const namesakes = [...requests.values()].filter((each) => each.split(" ")[0] === result.split(" ")[0]);
+            if (program.isStrict && namesakes.length > 1) problem ??= `${item} got ${result}`;
           },
         };
         return { output: await run(program, calls) };
@@ -248,7 +249,7 @@ test.each([
 // Without `strict`, most of these cannot be told from a program that makes the same calls for other items.
 test.each([
   44171, 1012398, 1045143, 1057609, 1060365, 1067695, 1069753, 1078194, 1078830, 1085088, 1114407, 1115991, 1263807,
-  1271679, 320089, 320185, 320324, 2320124, 2329237,
+  1271679, 1344348, 1350141, 1352013, 1383434, 320089, 320185, 320324, 2320124, 2329237,
 ])("strict replay repeats no task of program %i, and gives none another's result or key", async (seed) => {
   expect(await check(seed, { isStrict: true })).toBeUndefined();
 });

@@ -59,8 +59,8 @@ export class EqualCalls {
           (this.#history.precedesRetry(late) || this.#history.followsRetriedFailure(late)) &&
           this.#history.mayHaveMoved(call),
       );
-    const isOneOfSeveral = call.kind === "task" && equal.length > 1;
-    if (moved && (call.args.length === 0 || isOneOfSeveral)) this.#problems.failIfStrict("replay-ambiguous-call", call);
+    if (moved && (call.args.length === 0 || this.#isOneOfSeveral(call, equal)))
+      this.#problems.failIfStrict("replay-ambiguous-call", call);
     if (moved && call.args.length === 0 && this.#history.followsRetriedFailure(moved)) {
       if (this.#attempt.failures.currentOccurrence) return undefined;
       this.#problems.failOrWarn("replay-after-failure", call);
@@ -104,6 +104,10 @@ export class EqualCalls {
     // The second part of a label numbers the execution that made the call.
     if (new Set(lost.map(({ slot }) => String(slot).split("-")[1])).size > 1)
       this.#problems.fail("replay-ambiguous-call", call);
+  }
+
+  #isOneOfSeveral(call: Call, equal: readonly LateCall[]): boolean {
+    return call.kind === "task" && (equal.length > 1 || this.#turns.displacedFor(call)?.isStored(call) === true);
   }
 
   /** Finds a closure that a retried branch had reached after its failure, by itself or as the last member of `Promise.all`. */

@@ -46,20 +46,14 @@ export class QueuedJobs {
     const equal = candidates.filter(({ content }) => content === late.content);
     if (this.#takesOtherPlace(call, late, equal)) this.#refuse(call);
     this.#noteDoubts(call, late);
+    if (this.#problems.isStrict && this.#isGuess(call, late, equal)) this.#refuse(call);
     // An unfinished task would run with the other job's key before `checkNew` could show that.
     if (!this.#history.hasResult(late) && this.#mayBeOtherJob(call, late, equal)) this.#refuse(call);
   }
 
   /** Call this for a call that repeats none. It may be the job whose result an earlier call has got. */
   checkNew(call: Call, content: string, candidates: readonly LateCall[]): void {
-    const isAnonymous = this.#problems.isStrict && this.#history.isAnonymous(call, content);
-    const isMissed = (each: LateCall) =>
-      each.content === content &&
-      (each.turn === pauseTurn || isAnonymous) &&
-      !this.#history.claimed.has(each) &&
-      this.#origins.isFromSameBranch(call, each.origin) &&
-      this.#isSameStatement(call, each);
-    if (this.#problems.isStrict && candidates.some(isMissed)) this.#refuse(call);
+    if (this.#problems.isStrict && this.#mayRepeatUnclaimed(call, content, candidates)) this.#refuse(call);
     const late = this.#doubtful.get(content);
     if (late && this.#isSameStatement(call, late)) this.#refuse(call);
     const queued = this.#queued.get(content);
@@ -67,6 +61,25 @@ export class QueuedJobs {
     // The call may also be the next one of a queue that the pause had stopped.
     if (![...this.#history.earlier.values()].flat().some(({ isCutShort }) => isCutShort)) this.#refuse(call);
     this.#problems.failOrWarn("replay-ambiguous-call", call);
+  }
+
+  #mayRepeatUnclaimed(call: Call, content: string, candidates: readonly LateCall[]): boolean {
+    const isAnonymous = this.#history.isAnonymous(call, content);
+    const isQueued = isAnonymous && this.#origins.mayBeWrapped(call);
+    return candidates.some((late) => {
+      if (late.content !== content || this.#history.claimed.has(late)) return false;
+      if (!isAnonymous && late.turn !== pauseTurn) return false;
+      // The item of a loop may move to another worker.
+      const mayBeOwn = this.#origins.isFromSameBranch(call, late.origin) || (isQueued && late.placeInLoop === "first");
+      return mayBeOwn && this.#isSameStatement(call, late);
+    });
+  }
+
+  /** Whether several tasks are known to be equal, and a limiter may have reordered them. */
+  #isGuess(call: Call, { content }: LateCall, equal: readonly LateCall[]): boolean {
+    if (call.kind !== "task" || (equal.length < 2 && !this.#history.repeated.has(content))) return false;
+    const mayHaveLimiter = this.#origins.mayBeWrapped(call) || !tracesShowBranches();
+    return this.#doubtful.has(content) || (this.#queued.has(content) && mayHaveLimiter);
   }
 
   #takesOtherPlace(call: Call, late: LateCall, equal: readonly LateCall[]): boolean {
@@ -109,8 +122,7 @@ export class QueuedJobs {
     if (isOtherBranch && equal.length > 1) return true;
     if (call.kind !== "task" || this.#history.hasVariedArguments(late)) return false;
     // An answered job may have entered the queue first. A question beside independent branches looks the same.
-    const mayHaveLimiter = this.#origins.mayBeWrapped(call) || (!tracesShowBranches() && equal.length > 1);
-    if (this.#problems.isStrict && mayHaveLimiter && this.#queued.has(late.content)) return true;
+    if (this.#problems.isStrict && this.#origins.mayBeWrapped(call) && this.#queued.has(late.content)) return true;
     if (!this.#history.hasPassed(late)) return equal.length > 1 || this.#history.followsUnstartedJob(late);
     if (isOtherBranch) return this.#history.isInTurn(late);
     const hasLostBranch = late.origin?.members && !this.#origins.originOf(call)?.members;

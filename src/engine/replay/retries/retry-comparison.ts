@@ -5,7 +5,7 @@ import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import { isChildKey } from "../result-keys.ts";
 import type { CallCode } from "./calls-after-failures.ts";
-import { type EarlierCall, type EarlierCalls, isQueued, mayHandleFailure } from "./earlier-calls.ts";
+import { type EarlierCall, type EarlierCalls, isQueued } from "./earlier-calls.ts";
 import { type FailedBranches, isOnlyBranch } from "./failed-branches.ts";
 import type { MovedCalls } from "./moved-calls.ts";
 
@@ -67,11 +67,7 @@ export class RetryComparison {
     for (const earlier of this.#earlier.passed.values()) {
       const call = { kind: "task" as const, name: earlier.name };
       if (this.#equalPositions.has(earlier.position)) this.#problems.warnOncePerNode("replay-both-paths", call);
-      else if (
-        this.#moved.names.has(call.name) &&
-        earlier.args !== hashArguments([]) &&
-        (this.#startsJob(earlier) || !mayHandleFailure(earlier))
-      )
+      else if (this.#moved.names.has(call.name) && earlier.args !== hashArguments([]))
         this.#problems.warnOncePerNode("replay-retry-arguments", call);
     }
   }

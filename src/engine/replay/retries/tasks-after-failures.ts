@@ -74,8 +74,7 @@ function isOtherCall(
     return false;
   }
   if (!mayRepeat) {
-    if (hasSameName && !mayUseOutcome(call, identity, earlier))
-      problems.warnOncePerNode("replay-retry-arguments", call);
+    if (hasSameName) problems.warnOncePerNode("replay-retry-arguments", call);
     return true;
   }
   // The call of an independent branch follows the same result as before, and comes before the failed call has ended.
@@ -88,15 +87,6 @@ function isOtherCall(
   if (!hasSameName || identity.owner.options.calls.stored(`${id}+`)?.name === name) return true;
   if (!identity.owner.isOver) problems.failOrWarn("replay-after-failure", call);
   return false;
-}
-
-/** Whether a task is in the failed branch or follows its end, so that new arguments are to be expected. */
-function mayUseOutcome({ code }: Call, { signature }: Identity, { after, turn }: EarlierCall): boolean {
-  const path = after?.[2];
-  if (!code || !path) return true;
-  if (code.isInLoop) return false;
-  if (path.branch) return path.branch !== "unknown";
-  return code.isOutsideBranches && turn !== undefined && turn !== signature?.turn;
 }
 
 function isStoredAhead({ name, code }: Call, { owner, slot }: Identity): boolean {

@@ -122,7 +122,7 @@ describe.each<[string, Program]>([
   it("is logged only with AGENTMATIC_REPLAY_WARNINGS", async () => {
     expect((await runProgram(program, strict)).error).toEqual(refused(reason));
     const quiet = await runProgram(program);
-    expect(quiet.warnings).toEqual([]);
+    expect(quiet.warnings).not.toContain(reason);
     vi.stubEnv("AGENTMATIC_REPLAY_WARNINGS", "true");
     const loud = await runProgram(program);
     expect(loud).toMatchObject({ output: quiet.output, effects: quiet.effects });
