@@ -10,7 +10,7 @@ import { hashJson } from "../../run/request/metadata.ts";
 import { checkSignalName } from "../../run/request/signal-request.ts";
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
-import { type Child, currentTry } from "../../storage/waits/children/child-log-state.ts";
+import { type Child, type ChildLogState, currentTry } from "../../storage/waits/children/child-log-state.ts";
 import { maxPendingBytes } from "../../storage/waits/signal-inbox.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
@@ -28,6 +28,8 @@ import type { ChildLogWriter } from "./child-log-writer.ts";
 import type { FoundChild } from "./child-results.ts";
 import type { ChildWaiter } from "./child-waiter.ts";
 import { resultKey } from "./child-waiter.ts";
+import { EqualChildren, type NumberedChild } from "./equal-children.ts";
+import { SentSignals } from "./sent-signals.ts";
 
 /** The children that earlier executions started at one site, and that this one has not asked for yet. */
 interface Unrepeated {
@@ -46,6 +48,8 @@ export class ChildCalls {
   readonly #taskKey: string;
   readonly #occurrences: Map<string, number> = new Map();
   readonly #unrepeated: Map<string, Unrepeated> = new Map();
+  readonly #equal: EqualChildren;
+  readonly #signals: Map<string, SentSignals> = new Map();
   readonly #ids: Set<string> = new Set();
   #startCount = 0;
   #overLimit: Promise<never> | undefined;
@@ -54,24 +58,28 @@ export class ChildCalls {
     this.#attempt = attempt;
     this.#writer = writer;
     this.#taskKey = taskKeyOf(attempt);
+    this.#equal = new EqualChildren(attempt);
     this.waiter = waiter;
   }
 
   runChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<unknown> {
     const options = this.#withUsage(given);
-    return this.#admitStart(options) ?? this.waiter.wait(() => this.#start(graph, input, options), options);
+    return this.#admitStart(options) ?? this.waiter.wait((trace) => this.#start(graph, input, options, trace), options);
   }
 
   startChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<ChildHandle> {
     const options = this.#withUsage(given);
-    const start = async () => {
-      const { log, child } = await this.#retryIfNeeded(await this.#start(graph, input, options, true), options);
+    const start = async (trace: Error) => {
+      const { log, child, firstKey } = await this.#retryIfNeeded(
+        await this.#start(graph, input, options, trace, true),
+        options,
+      );
       this.#writer.addReceipt(log, callersOf(this.#attempt));
       this.#writer.addHandleReceipt(log, child, rootCheckpointId(this.#attempt));
       const runId = log.idOf(child);
       const handle = { runId, threadId: runId, graph: child.start.graph, parentRunId: log.parent.runId };
       const { startId } = child.start;
-      return startId ? { ...handle, startId } : handle;
+      return [startId ? { ...handle, startId } : handle, `start:${firstKey}`] as const;
     };
     return (
       this.#admitStart(options) ?? this.waiter.trackInOrder(this.#resultKey("start", graph, input, options?.id), start)
@@ -98,23 +106,8 @@ export class ChildCalls {
   }
 
   signalChild(handle: ChildHandle, name: string, payload: unknown = null): Promise<void> {
-    return (
-      this.waiter.admit() ??
-      this.waiter.trackInOrder(this.#resultKey("signal", name, handle), async () => {
-        checkHandle(handle);
-        checkSignalName(name);
-        const json = stringifyTagged(payload, "payload");
-        if (new TextEncoder().encode(json).length >= maxPendingBytes)
-          throw invalid("payload", `exceeds the limit of ${maxPendingBytes} bytes; send a reference`);
-        const key = this.#nextKey("signal", handle.runId, name);
-        const { log, child } = await this.#retryIfNeeded(await this.#find(handle));
-        if (!child.end && !log.state.commandKeys.has(key)) {
-          const value = await this.#writer.writePayload(log, json);
-          await this.#writer.append(log, [{ type: "signal", ...currentTry(child), key, name, value }]);
-        }
-        this.#writer.addReceipt(log, callersOf(this.#attempt));
-      })
-    );
+    const send = async () => [undefined, `signal:${await this.#signal(handle, name, payload)}`] as const;
+    return this.waiter.admit() ?? this.waiter.trackInOrder(this.#resultKey("signal", name, handle), send);
   }
 
   cancelChild(handle: ChildHandle): Promise<void> {
@@ -125,8 +118,30 @@ export class ChildCalls {
         if (!child.end && child.cancelled !== "call")
           await this.#writer.append(log, [{ type: "cancel", ...currentTry(child), cause: "call" }]);
         this.#writer.addReceipt(log, callersOf(this.#attempt));
+        return [undefined];
       })
     );
+  }
+
+  /** Returns the signal's key. */
+  async #signal(handle: ChildHandle, name: string, payload: unknown): Promise<string> {
+    checkHandle(handle);
+    checkSignalName(name);
+    const given = stringifyTagged(payload, "payload");
+    if (new TextEncoder().encode(given).length >= maxPendingBytes)
+      throw invalid("payload", `exceeds the limit of ${maxPendingBytes} bytes; send a reference`);
+    const prefix = this.#hash("signal", handle.runId, name);
+    if (!this.#signals.has(prefix)) this.#signals.set(prefix, new SentSignals(this.#attempt, prefix));
+    const number = this.#signals.get(prefix)!.prepare(given);
+    const [found] = await Promise.all([this.#find(handle), this.#attempt.timing.turnEnd]);
+    const { key, json, call } = number(found.log.state);
+    const { log, child } = await this.#retryIfNeeded(found);
+    if (!child.end && !log.state.commandKeys.has(key)) {
+      const value = await this.#writer.writePayload(log, json);
+      await this.#writer.append(log, [{ type: "signal", ...currentTry(child), key, name, value, call }]);
+    }
+    this.#writer.addReceipt(log, callersOf(this.#attempt));
+    return key;
   }
 
   /** The writer checks the limit too, but only after a read, by when a loop over a huge list has exhausted the memory. */
@@ -144,7 +159,10 @@ export class ChildCalls {
   /** Names a call's result in the stored order. Equal calls are numbered. */
   #resultKey(method: string, target: unknown, value: unknown, id?: string): string {
     const name = typeof target === "string" ? target : readProperty(readProperty(target, "plan"), "name");
-    return `${method}:${this.#nextKey("result", method, String(name), hashArguments([id ?? value]))}`;
+    const hash = this.#hash("result", method, String(name), hashArguments([id ?? value]));
+    const occurrence = this.#occurrences.get(hash) ?? 0;
+    this.#occurrences.set(hash, occurrence + 1);
+    return `${method}:${hash}.${occurrence}`;
   }
 
   /** Inside an agent's tool call, at any depth, a child counts towards that agent's usage and budget. */
@@ -157,16 +175,13 @@ export class ChildCalls {
     graph: unknown,
     input: unknown,
     options: ChildCall["options"] | undefined,
+    stackTrace: Error,
     hasHandle = false,
   ): Promise<FoundChild> {
     const { scope, trace } = this.#attempt.options;
     const call = parseChildCall(scope, graph, input, options);
-    const { id, context } = call.options;
-    const firstKey =
-      id === undefined
-        ? this.#nextKey("start", call.graph, call.input, context ? stringifyTagged(context, "context") : "")
-        : hashJson([this.#taskKey, call.graph, id], 24);
-    if (id === undefined && !isFirstOfItsContent(firstKey)) replayOf(this.#attempt).onEqualChild(call.graph);
+    const { id } = call.options;
+    const identify = this.#prepareKey(call, stackTrace);
     const { lastOccurrence, currentOccurrence = "" } = this.#attempt.failures;
     // A failure and its retry's success start turns of the same name.
     const withOutcome = (name?: string) => (name === undefined || name === pauseTurn ? name : name + currentOccurrence);
@@ -181,6 +196,7 @@ export class ChildCalls {
     const refusing = id === undefined && replayOf(this.#attempt).refuseIfQuestionCaught();
     if (refusing) await refusing;
     const log = await this.#writer.open();
+    const { key: firstKey, place } = identify(log.state);
     const checking = this.#writer.checkReceipts(log);
     if (checking) await checking;
     // The earlier children are listed before this execution adds to them.
@@ -204,9 +220,18 @@ export class ChildCalls {
     const isInTask = this.#attempt.options.within !== undefined;
     // Programs of release 0.3 may rely on a handle's exact fields.
     const startId = scope.isStrict ? scope.ports.ids.next() : undefined;
-    const child = await this.#writer.start(scope, call, { ...identity, isInTask, hasHandle, startId });
+    const child = await this.#writer.start(scope, call, { ...identity, place, isInTask, hasHandle, startId });
     this.#writer.checkHandleReceipt(log, child);
     return { log, firstKey, child };
+  }
+
+  #prepareKey(
+    { graph, input, options: { id, context } }: ChildCall,
+    trace: Error,
+  ): (state: ChildLogState) => NumberedChild {
+    if (id !== undefined) return () => ({ key: this.#hash(graph, id), place: undefined });
+    const content = this.#hash("start", graph, input, context ? stringifyTagged(context, "context") : "");
+    return this.#equal.prepare(graph, content, trace);
   }
 
   /**
@@ -221,9 +246,7 @@ export class ChildCalls {
   #checkNewChild(log: ChildLog, graph: string, causes: readonly (string | undefined)[]): Promise<void>[] {
     const unrepeatedIn = (cause?: string) => this.#unrepeatedAt(log, this.#siteOf(graph, cause));
     // An interrupt frees a limiter's slot, but after the answer the next child waits for this one.
-    const replay = replayOf(this.#attempt);
-    replay.unrepeatedChildren ??= new Map();
-    replay.unrepeatedChildren.set(graph, unrepeatedIn(pauseTurn).children);
+    replayOf(this.#attempt).unrepeated.set(unrepeatedIn(pauseTurn).children, { kind: "child", name: graph });
     const due = [undefined, ...causes.filter((cause) => cause !== pauseTurn)].map(unrepeatedIn);
     return due
       .filter(({ children }) => children.size > 0)
@@ -303,18 +326,9 @@ export class ChildCalls {
     return found;
   }
 
-  /** Equal calls are interchangeable, so numbering them does not depend on their order. */
-  #nextKey(...content: string[]): string {
-    const hash = hashJson([this.#taskKey, ...content], 24);
-    const occurrence = this.#occurrences.get(hash) ?? 0;
-    this.#occurrences.set(hash, occurrence + 1);
-    return `${hash}.${occurrence}`;
+  #hash(...content: string[]): string {
+    return hashJson([this.#taskKey, ...content], 24);
   }
-}
-
-/** See `#nextKey`. */
-function isFirstOfItsContent(key: string): boolean {
-  return key.endsWith(".0");
 }
 
 function taskKeyOf({ firstTaskId, options }: TaskAttempt): string {

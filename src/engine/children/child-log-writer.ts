@@ -141,7 +141,10 @@ export class ChildLogWriter {
   async start(
     scope: RunScope,
     call: ChildCall,
-    identity: Pick<StartEntry, "key" | "site" | "trace" | "checkpointId" | "isInTask" | "hasHandle" | "startId">,
+    identity: Pick<
+      StartEntry,
+      "key" | "site" | "place" | "trace" | "checkpointId" | "isInTask" | "hasHandle" | "startId"
+    >,
   ): Promise<Child> {
     const log = await this.open();
     const { concurrency, detached, handleTaskId, priority = this.#options.spec?.priority } = call.options;

@@ -153,29 +153,36 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     return work;
   }
 
-  /** Like `track`, for a call whose result takes its turn among the task's other results. */
-  trackInOrder<T>(key: string, operation: () => Promise<T>): Promise<T> {
+  /**
+   * Like `track`, for a call whose result takes its turn among the task's other results.
+   *
+   * @param operation Returns the result, and a name for its turn that does not depend on the order of the calls.
+   */
+  trackInOrder<T>(key: string, operation: (trace: Error) => Promise<readonly [value: T, turn?: string]>): Promise<T> {
     const { sequencer } = this.#replay;
     const { promise, resolve, reject } = Promise.withResolvers<T>();
-    const step = sequencer.loops.onCall(key);
-    const offer = (pass: () => void) =>
+    const trace = this.postponedTrace ?? captureTrace(childTraceFrames);
+    const step = sequencer.loops.onCall(key, encodeSite(trace, siteFrames, true), trace);
+    const { currentOccurrence } = this.#attempt.failures;
+    const offer = (pass: () => void, turn = key) =>
       sequencer.onResult(key, false, {
         step,
         deliver: () => {
           pass();
-          return key;
+          return turn;
         },
+        findOccurrence: () => currentOccurrence,
       });
     sequencer.onCalled(key);
-    this.track(operation).then(
-      (value) => offer(() => resolve(value)),
+    this.track(() => operation(trace)).then(
+      ([value, turn]) => offer(() => resolve(value), turn),
       (thrown: unknown) => offer(() => reject(thrown)),
     );
     promise.catch(() => undefined);
     return promise;
   }
 
-  wait(find: () => Promise<FoundChild>, options: UsageOptions = {}): Promise<unknown> {
+  wait(find: (trace: Error) => Promise<FoundChild>, options: UsageOptions = {}): Promise<unknown> {
     const wake = () => this.#wake();
     const promise: ObservedPromise<unknown> = ObservedPromise.create(() => {
       const { caller } = this.#attempt;
@@ -196,7 +203,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     loops.onStarted(step);
     if (step.members) loops.storeContinuation(step, true);
     const found = this.track(async () => {
-      const child = await find();
+      const child = await find(trace);
       this.#classify({ ...child, promise, options, precedingOccurrence, step });
       return child;
     });

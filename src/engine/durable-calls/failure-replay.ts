@@ -164,7 +164,7 @@ export class FailureLog {
 /** Limits the traversal of error causes to twice the number of calls that a task may make. */
 const maxCauses = 20_000;
 
-function collectCauses(thrown: unknown): ReadonlySet<unknown> {
+export function collectCauses(thrown: unknown): ReadonlySet<unknown> {
   const causes = new Set([thrown]);
   for (const cause of causes) {
     if (causes.size > maxCauses) break;

@@ -13,6 +13,8 @@ export interface StoredError {
   readonly fields: Readonly<Record<string, unknown>>;
   readonly cause?: StoredThrown;
   readonly errors?: readonly StoredThrown[];
+  /** Set if the error has lost its class or a field. */
+  readonly isPartial?: true;
 }
 
 type StoredThrown = { readonly error: StoredError } | { readonly value: unknown };
@@ -26,6 +28,8 @@ const maxNestedErrors = 100;
 /** The errors that `replaceByStoredForm` has replaced, by their replacements. */
 const originals: WeakMap<object, unknown> = new WeakMap();
 
+const partialErrors: WeakSet<object> = new WeakSet();
+
 export function storeError(error: Error, budget: { left: number } = { left: maxNestedErrors }): StoredError {
   const storeNested = (nested: unknown): StoredThrown =>
     nested instanceof Error && budget.left-- > 0
@@ -36,7 +40,9 @@ export function storeError(error: Error, budget: { left: number } = { left: maxN
   const type =
     [AggregateError, DOMException, suppressedClass, ...builtInClasses].find((each) => each && error instanceof each) ??
     Error;
+  const hasObjectField = Object.keys(error).some((key) => !(key in fields) && key !== "cause");
   return {
+    ...(!isOwn && (hasObjectField || error.constructor !== type) && { isPartial: true }),
     class: isOwn ? "AgentmaticError" : type.name,
     name: String(error.name),
     message: removeLikelyKeys(String(error.message), error),
@@ -55,6 +61,7 @@ export function restoreError(stored: StoredError): Error {
   if (error.name !== stored.name) define("name", stored.name, false);
   if (stored.cause) define("cause", restoreThrown(stored.cause), false);
   for (const [key, value] of Object.entries(stored.fields)) define(key, value, true);
+  if (stored.isPartial) partialErrors.add(error);
   // The stack of the replay would be misleading.
   define("stack", `${stored.name}: ${stored.message}`, false);
   return error;
@@ -66,6 +73,11 @@ export function replaceByStoredForm(thrown: unknown): unknown {
   const replacement = Object.assign(restoreError(storeError(thrown)), { stack: thrown.stack });
   originals.set(replacement, thrown);
   return replacement;
+}
+
+/** Whether a replayed error differs from the original in a way that a `catch` block may depend on. */
+export function isPartialError(thrown: unknown): boolean {
+  return partialErrors.has(thrown as object);
 }
 
 /** Undoes `replaceByStoredForm`, for retry policies and the run's error. */

@@ -3,6 +3,7 @@
  * attempt's running calls finish first, since one that outlived the run could not store its result.
  */
 import { AgentmaticError } from "../../errors.ts";
+import { collectCauses } from "../durable-calls/failure-replay.ts";
 import { graphEndedError } from "../execution/cancellation-scope.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
@@ -167,7 +168,8 @@ export class AttemptEnding {
     if (isControlFlowException(thrown)) return isGraphInterrupt(thrown) ? thrown : undefined;
     if (this.pauses.barrier) this.#onCaught();
     if (this.pauses.barrier || "value" in outcome) return this.pauses.barrier;
-    return this.#overtaking.get(thrown)?.pause ?? findAggregatedInterrupt(thrown);
+    // `Promise.any`, or a `catch` block that adds context, passes an interrupt on inside another error.
+    return this.#overtaking.get(thrown)?.pause ?? [...collectCauses(thrown)].find(isGraphInterrupt);
   }
 
   /** Returns the call whose error the function has thrown before a held pause could reach it. */
@@ -379,12 +381,4 @@ export class AttemptEnding {
     if (!this.#isHandingOff) this.pauses.releaseAll();
     if (this.#sequencer.isOver) this.#interrupted?.close(this.#interrupted.interrupt);
   }
-}
-
-/** `Promise.any` passes a member's interrupt on inside its error. */
-function findAggregatedInterrupt(thrown: unknown): GraphInterrupt | undefined {
-  const errors = new Set([thrown]);
-  for (const error of errors)
-    if (error instanceof AggregateError) for (const member of error.errors) errors.add(member);
-  return [...errors].find(isGraphInterrupt);
 }

@@ -8,7 +8,7 @@ import type { AgentmaticError } from "../../errors.ts";
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { type CallSignature, type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
 import { markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
-import { originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
+import { isPartialError, originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { resolveInterruptId } from "../interrupts/interrupt.ts";
@@ -30,7 +30,7 @@ import { FailuresDuringPause } from "./failures-during-pause.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
-import { type Call, ReplayProblems } from "./replay-problems.ts";
+import { type Call, type NamedCall, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 import type { Step } from "./retries/branch-loops.ts";
 import { CallCode } from "./retries/calls-after-failures.ts";
@@ -88,10 +88,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   readonly failuresDuringPause: FailuresDuringPause;
   /** The replay of the attempt that made this call, or that invoked this subgraph. */
   readonly outer: AttemptReplay | undefined;
-  /** For each graph with a new child, its earlier late children that this execution has not repeated. */
-  unrepeatedChildren: Map<string, ReadonlySet<unknown>> | undefined;
+  readonly problems: ReplayProblems;
+  /** Stored children and signals that a new call may have repeated. Those that are left when the function returns are reported. */
+  readonly unrepeated: Map<{ readonly size: number }, NamedCall> = new Map();
   readonly #attempt: TaskAttempt;
-  readonly #problems: ReplayProblems;
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
   readonly #divergence: DivergenceCheck;
@@ -114,18 +114,18 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#attempt = attempt;
     this.outer = attempt.outer && replayOf(attempt.outer);
     this.blocked = new BlockedCalls(attempt, this.outer?.blocked);
-    this.#problems = new ReplayProblems(attempt, (error) => this.#fail(error));
-    this.failuresDuringPause = new FailuresDuringPause(attempt, this.#problems);
-    this.#context = new AsyncContextCheck(attempt, this.#problems);
-    this.#delayedStarts = new DelayedStartCheck(this.#problems);
+    this.problems = new ReplayProblems(attempt, (error) => this.#fail(error));
+    this.failuresDuringPause = new FailuresDuringPause(attempt, this.problems);
+    this.#context = new AsyncContextCheck(attempt, this.problems);
+    this.#delayedStarts = new DelayedStartCheck(this.problems);
     this.#pauseHandlers = new PauseHandlers(attempt);
-    this.#questions = new QuestionCheck(attempt, this.#problems, this.outer ? this.outer.#questions : undefined);
-    this.#divergence = new DivergenceCheck(attempt, this.#problems, this.outer ? this.outer.#divergence : undefined);
-    if (mayRestartUnstored(attempt)) this.#unstored = new UnstoredSubgraphCheck(attempt, this.#problems);
+    this.#questions = new QuestionCheck(attempt, this.problems, this.outer ? this.outer.#questions : undefined);
+    this.#divergence = new DivergenceCheck(attempt, this.problems, this.outer ? this.outer.#divergence : undefined);
+    if (mayRestartUnstored(attempt)) this.#unstored = new UnstoredSubgraphCheck(attempt, this.problems);
     if (attempt.root.outer && attempt.options.scope.journal.persists)
-      this.#restarted = new RestartedCalls(attempt, this.#problems, () => this.sequencer.wake());
+      this.#restarted = new RestartedCalls(attempt, this.problems, () => this.sequencer.wake());
     if (attempt.root.outer)
-      this.#keys = new RestartedKeyCheck(attempt, this.#problems, attempt.parent && this.outer!.#keys);
+      this.#keys = new RestartedKeyCheck(attempt, this.problems, attempt.parent && this.outer!.#keys);
     this.sequencer = new ResultSequencer(attempt, this.#restarted, {
       onTurn: (turn) => {
         this.#identifier.late.onTurn(turn);
@@ -139,7 +139,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       },
       isRunning: () => !this.ending.hasFinished && !this.ending.isInterrupted,
     });
-    this.#identifier = new CallIdentifier(attempt, this.#problems, {
+    this.#identifier = new CallIdentifier(attempt, this.problems, {
       atTurnEnd: (step) => this.sequencer.atTurnEnd(step),
       branches: this.sequencer,
       identifierOf: (other) => replayOf(other).#identifier,
@@ -161,10 +161,13 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return this.#identifier.late.lateTurn;
   }
 
-  /** Notes a child run with the same graph and input as an earlier one. Only their order tells them apart. */
-  onEqualChild(graph: string): void {
-    if (this.#attempt.timing.hasPlainIo)
-      this.#problems.failIfStrict("replay-after-plain-io", { kind: "child", name: graph });
+  get isPastQuestion(): boolean {
+    return this.#identifier.late.isPastQuestion;
+  }
+
+  /** Whether a question has returned its answer in the current turn. */
+  get isAfterAnswer(): boolean {
+    return this.#identifier.late.isAfterAnswer;
   }
 
   /** Call this for a child without an `id`. If it returns a promise, the child has to wait for it. */
@@ -179,7 +182,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Notes a call. Returns what to give the caller instead if the call must not start. */
   admit(isClosure = false): Promise<never> | undefined {
     if (this.#attempt.onContinued) return this.#attempt.leaveToReplay();
-    const refusal = this.#problems.error ?? this.ending.refuseCall();
+    const refusal = this.problems.error ?? this.ending.refuseCall();
     if (refusal && this.ending.isCuttingShort) this.#identifier.late.onCutShort();
     if (refusal) return rejected(refusal);
     this.#attempt.hasLostCall ||= this.#attempt.isAbandoned;
@@ -205,7 +208,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         call.kind === "wait" ? { ...this.#describeWait(call), ...this.#divergence.describeSite(call) } : undefined,
     };
     if (call.kind === "task" && this.#attempt.options.within) result.onUsed = () => this.#onUsed(pending);
-    this.#pauseHandlers.onCall(call, this.#problems);
+    this.#pauseHandlers.onCall(call, this.problems);
     if (call.kind === "task" && call.id === undefined) this.sequencer.onTask(call);
     this.#context.onCall(call);
     this.#unstored?.onCall(call, this.sequencer.hadRivals || this.#identifier.late.isPastQuestion);
@@ -231,7 +234,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   ask<T>(request: CallRequest<TaskAttempt>, start: (identity: Identity) => T): T {
     const attempt = this.#attempt;
-    const refusal = this.#problems.error ?? this.ending.refuseQuestion();
+    const refusal = this.problems.error ?? this.ending.refuseQuestion();
     if (refusal) throw refusal;
     // An attempt that a retry has replaced gets its results in any order, so a position could hold another question's answer.
     if (attempt.isAbandoned && !attempt.onContinued) {
@@ -279,7 +282,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   onKeyRead({ taskId, options }: TaskAttempt): void {
     this.#keyReader ??= taskId;
     if (this.#keyReader !== taskId)
-      this.#problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
+      this.problems.warnOncePerNode("replay-key-shared", { kind: "task", name: options.task.node.name });
   }
 
   checkKey(): void {
@@ -303,10 +306,10 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (this.sequencer.isOver) return given;
     const outcome = "thrown" in given ? { thrown: originalError(given.thrown) } : given;
     if (this.#signalledLosers.some((result) => result.hasLostRace))
-      this.#problems.warn("replay-signal-unused", signalWait);
-    const interrupt = this.#problems.error ? undefined : this.ending.findInterrupt(outcome);
+      this.problems.warn("replay-signal-unused", signalWait);
+    const interrupt = this.problems.error ? undefined : this.ending.findInterrupt(outcome);
     if (interrupt) {
-      if (this.ending.keepsPossibleLoser) this.#problems.warn("replay-wait-kept", wait);
+      if (this.ending.keepsPossibleLoser) this.problems.warn("replay-wait-kept", wait);
       const overtaken = this.ending.findOvertakenCall(outcome);
       if (overtaken) this.failuresDuringPause.onFailure(overtaken, false);
       else this.failuresDuringPause.store();
@@ -316,7 +319,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         this.failuresDuringPause.store();
         this.#identifier.storeCalls();
         this.#reportOutlastedWait(false);
-        return { thrown: this.#problems.error ?? thrown };
+        return { thrown: this.problems.error ?? thrown };
       });
     }
     this.#reportOutlastedWait("value" in outcome);
@@ -327,14 +330,14 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       this.#identifier.storeCalls();
     }
     this.#restarted?.onFinished();
-    const { error } = this.#problems;
+    const { error } = this.problems;
     const final = error ? { thrown: error } : outcome;
     return this.ending.finish(final)?.then(() => final) ?? final;
   }
 
   /** A strict graph restarts completed subgraphs only if the last one's output may have caused the error, and nothing stored depends on it. */
   #keepsSubgraphs(thrown: unknown): boolean {
-    if (!this.#problems.isStrict) return false;
+    if (!this.problems.isStrict) return false;
     return this.#divergence.dependsOnLastSubgraph || this.#attempt.failures.causesOf(thrown).length > 0;
   }
 
@@ -402,9 +405,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
    */
   #startUnlessCaught(start: () => Starting): Starting {
     const check = () => {
-      if (!this.ending.isInterrupted) this.#problems.failIfStrict("replay-interrupt-caught", question);
+      if (!this.ending.isInterrupted) this.problems.failIfStrict("replay-interrupt-caught", question);
     };
-    if (!this.#problems.isStrict) {
+    if (!this.problems.isStrict) {
       if (this.#attempt.options.scope.onStrictProblem) this.sequencer.atTurnEnd(check);
       return start();
     }
@@ -443,7 +446,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         step: pending.step,
         findOccurrence: () => occurrence,
         deliver: () => {
-          if (this.#problems.error) result.reject(this.#problems.error);
+          if (this.problems.error) result.reject(this.problems.error);
           else pass();
           this.#context.onDelivered(call);
           return this.#identifier.late.onDelivered(call.kind, identity.slot, key);
@@ -475,9 +478,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         deliver(true, () => {
           occurrence = attempt.failures.occurrenceOf(thrown);
           this.ending.onFailure(thrown, call);
+          if (isPartialError(thrown) && !this.problems.isStrict)
+            this.problems.warnOncePerNode("replay-error-changed", call);
           const isObserved = pending.awaitedAt !== undefined && !pending.step.isIgnored;
           if (this.ending.isInterrupted) this.failuresDuringPause.onFailure(call, isObserved);
-          result.reject(this.#problems.isStrict ? replaceByStoredForm(thrown) : thrown);
+          result.reject(this.problems.isStrict ? replaceByStoredForm(thrown) : thrown);
         });
       },
     );
@@ -497,19 +502,19 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       const { checkStart } = pending;
       Object.assign(pending, { isUnstarted: false, checkStart: undefined });
       checkStart?.();
-      if (history) warnIfShifted(call, identity, this.#problems);
+      if (history) warnIfShifted(call, identity, this.problems);
     };
     if (!history) return { ...identity, onStart };
     return {
       ...identity,
-      ...describeTaskAfterFailure(call, identity, this.#problems),
+      ...describeTaskAfterFailure(call, identity, this.problems),
       signature: { ...identity.signature, ...cache, ...history },
       signatureReady: pending.branchKnown,
       onStart,
       verify: (stored) => {
         pending.isUnstarted = false;
         identity.verify?.(stored);
-        checkUnstoredResult(call, stored.result, this.#problems);
+        checkUnstoredResult(call, stored.result, this.problems);
         if (stored.name === call.name) this.#divergence.check(call, identity.slot, history, stored);
       },
     };
@@ -585,7 +590,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   #reportOutlastedWait(hasReturned: boolean): void {
     const loser = this.ending.pauses.findOutlastedLoser(hasReturned);
-    if (loser) this.#problems.warn("replay-wait-outlasted", loser);
+    if (loser) this.problems.warn("replay-wait-outlasted", loser);
   }
 
   /** The keys of calls with a position are those that release 0.3 stored. */
@@ -597,13 +602,12 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Reports the problems that show only when the function returns. */
   #checkReturn(): void {
     this.#identifier.onReturned();
-    this.#pauseHandlers.onReturned(this.#problems);
-    for (const [name, children] of this.unrepeatedChildren ?? [])
-      if (children.size > 0) this.#problems.warn("replay-call-changed", { kind: "child", name });
-    if (this.ending.hasIgnoredWait) this.#problems.warn("replay-wait-ignored", wait);
+    this.#pauseHandlers.onReturned(this.problems);
+    for (const [left, call] of this.unrepeated) if (left.size > 0) this.problems.warn("replay-call-changed", call);
+    if (this.ending.hasIgnoredWait) this.problems.warn("replay-wait-ignored", wait);
     try {
       this.#identifier.checkReturn();
-      if (this.#identifier.late.isPastQuestion) this.#problems.failOrWarn("replay-interrupt-caught", question);
+      if (this.#identifier.late.isPastQuestion) this.problems.failOrWarn("replay-interrupt-caught", question);
     } catch {
       // The error has been recorded as the attempt's outcome.
     }
@@ -614,7 +618,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     tagSubgraphError(error);
     // A refusal is no reason to restart the subgraphs that have completed.
     markRepeatedFailure(error);
-    for (let replay: AttemptReplay | undefined = this; replay; replay = replay.outer) replay.#problems.error ??= error;
+    for (let replay: AttemptReplay | undefined = this; replay; replay = replay.outer) replay.problems.error ??= error;
   }
 }
 

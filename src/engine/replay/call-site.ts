@@ -39,8 +39,7 @@ export class CallSite {
 
   /** Whether the function of a node or task is running or awaiting the code, and no `Promise.all` shows in between. */
   get isSequential(): boolean {
-    const isRunning = readAllFrames(this.#error).some((frame) => frame.getFunctionName() === "runSuspendable");
-    return (isRunning || isAwaitedByFunction(this.#error)) && !this.isInBranch;
+    return (this.#isBeforeFirstAwait || isAwaitedByFunction(this.#error)) && !this.isInBranch;
   }
 
   get mayBeInBranch(): boolean {
@@ -99,6 +98,18 @@ export class CallSite {
     return callback && wrapper?.getLineNumber() && !wrapper.isAsync?.() && !mayEnclose(wrapper, callback)
       ? depth
       : undefined;
+  }
+
+  /** Like `wrapperDepth`, but false if that function is the node's or task's own, so that only the engine has called it. */
+  get hasWrapper(): boolean {
+    const depth = this.wrapperDepth;
+    if (depth === undefined) return false;
+    const [callback, ...outer] = this.#callers.slice(depth - 1);
+    return !this.#isBeforeFirstAwait || outer.some((frame) => frame.getFileName() === callback!.getFileName());
+  }
+
+  get #isBeforeFirstAwait(): boolean {
+    return readAllFrames(this.#error).some((frame) => frame.getFunctionName() === "runSuspendable");
   }
 
   get #callers(): readonly RuntimeFrame[] {

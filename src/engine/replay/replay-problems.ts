@@ -50,6 +50,7 @@ export type ReplayProblem =
   | "replay-call-changed"
   | "replay-pause-handled"
   | "replay-finally-kept"
+  | "replay-error-changed"
   | "replay-failure-retried"
   | "replay-task-skipped"
   | "replay-task-repeated"
@@ -106,6 +107,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "ran in a catch block because a question paused the run. If the block is meant for failures, first rethrow the error if isGraphInterrupt(error) is true.",
   "replay-finally-kept":
     "ran while a question was pausing the run, as in a finally block, and keeps that result. If it uses values from after the answer, move it out of that block.",
+  "replay-error-changed":
+    "replays its error without its own class or object fields. If the catch block reads those, check the name or code instead, or catch the error inside the task.",
   "replay-failure-retried":
     'failed while another branch was pausing, and runs again after the pause. To keep its error, give it an id or use replay: "strict".',
   "replay-task-skipped": `may not have been called here before. ${cacheFixes}`,

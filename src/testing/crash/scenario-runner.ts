@@ -175,6 +175,7 @@ export class ScenarioRunner {
       if (isFirstProcess && this.crashedAt !== undefined) {
         await this.#nodes.waitUntilIdle(ports.timers);
         this.#plan = this.#nodes.instrument(this.#options.plan());
+        this.#children.hasParentRestarted = true;
         this.#workerSaver = this.#newProcess();
       }
       if (isTerminal(record.state.status)) return record;

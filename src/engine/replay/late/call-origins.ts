@@ -112,7 +112,7 @@ export class CallOrigins {
   mayBeWrapped(call: Call): boolean {
     const traced = this.#sites.get(call);
     return tracesShowBranches()
-      ? traced?.site.wrapperDepth !== undefined
+      ? traced?.site.hasWrapper === true
       : Boolean(this.#attempt.options.scope.isStrict && traced?.depth);
   }
 

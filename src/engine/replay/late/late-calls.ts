@@ -80,6 +80,10 @@ export class LateCalls {
     return this.questionCount > 0;
   }
 
+  get isAfterAnswer(): boolean {
+    return this.#history.answerTurn === this.#attempt.timing.turn;
+  }
+
   /** The turn of a late call that is made now. It is `pauseTurn` if a question's interrupt may have led to the call. */
   get lateTurn(): string | undefined {
     const { turn, hasPlainIo } = this.#attempt.timing;

@@ -7,6 +7,8 @@
  * also come from a queue that several branches share, so the retried branch has to take its next item at the same point as before.
  */
 
+import type { CallPlace } from "../../../storage/waits/children/child-log-entries.ts";
+import { hash } from "../../../util/string-hash.ts";
 import type { CodePath } from "../../durable-calls/call-signature.ts";
 import {
   areOtherBranches,
@@ -328,6 +330,19 @@ export class BranchLoops {
     return (
       site !== undefined && followsOwnCall(trace, startInOneFunction(site, firstSite!) ? firstSite! : site, this.#sites)
     );
+  }
+
+  /** Call this for the latest call. */
+  describePlace(trace: Error): CallPlace {
+    const { name = "", iteration, result } = this.current ?? {};
+    const followsOwnResult = result && !result.failure && !this.#lastCall!.caught.length;
+    return {
+      turn: this.turn,
+      follows: hash(name),
+      members: branchOf(readFrames(trace)),
+      isInsideJob: Boolean(followsOwnResult && this.placeInLoop !== "first" && this.isInsideJob(trace)),
+      iteration,
+    };
   }
 
   /** A loop may rethrow only its first error. The retry also repeats the later calls whose failures took the same path. */

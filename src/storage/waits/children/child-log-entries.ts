@@ -37,12 +37,40 @@ export interface InheritedLimits {
   readonly sharedBudget?: Partial<Spend> | undefined;
 }
 
+/** Where a task made a call after an open question or a failure. */
+export interface CallPlace {
+  /** Names the result that the call followed. */
+  readonly turn: string;
+  /** A hash of the name of that result's call. */
+  readonly follows: string;
+  /** The members of `Promise.all` that the call was seen to be in. */
+  readonly members: string;
+  /** Whether the call continued a function that had made another, so that no loop or limiter chose its item. */
+  readonly isInsideJob: boolean;
+  /** The latest iteration of a loop that had caught a failure. */
+  readonly iteration?: { readonly after: string; readonly turn?: string } | undefined;
+  /** Set if a question was open. */
+  readonly isLate?: true;
+}
+
+/** What a replay recognizes a `signalChild` call by. */
+export interface SignalCall {
+  /** A hash of the task, child, name and payload. */
+  readonly content: string;
+  /** The failure that led to the call. */
+  readonly occurrence?: string | undefined;
+  /** Names the result that the call followed, if a question was open. */
+  readonly lateTurn?: string | undefined;
+}
+
 export interface StartEntry extends InheritedLimits {
   readonly type: "start";
   /** Identifies the call in every replay. */
   readonly key: string;
   /** Identifies the calling task and the graph, if every replay of that task must repeat the call. */
   readonly site?: string | undefined;
+  /** Tells the call from others with the same graph and input. Absent before release 0.4. */
+  readonly place?: CallPlace | undefined;
   /** The root checkpoint whose step made the call. */
   readonly checkpointId?: string;
   /** Whether a task made the call, for which release 0.3 may derive another key. Absent before release 0.4. */
@@ -120,7 +148,7 @@ export interface ChildQuestion {
 
 /** Work for the supervisor, which it confirms with a `handled` entry. */
 export type CommandEntry = ChildTry & { readonly key: string; readonly value: Payload } & (
-    | { readonly type: "signal"; readonly name: string }
+    | { readonly type: "signal"; readonly name: string; readonly call?: SignalCall }
     | {
         readonly type: "answer";
         readonly questions: readonly string[];

@@ -12,6 +12,7 @@ import type {
   InheritedLimits,
   LogEntry,
   OriginEntry,
+  SignalCall,
   Spend,
   StartEntry,
 } from "./child-log-entries.ts";
@@ -69,6 +70,9 @@ export class ChildLogState {
   /** The commands that have not been handled, in order. */
   readonly commands: Map<string, CommandEntry> = new Map();
   readonly commandKeys: Set<string> = new Set();
+  /** By key, also for the signals that have been handled. */
+  readonly signalCalls: Map<string, SignalCall> = new Map();
+  readonly signalKeysByContent: Map<string, string[]> = new Map();
 
   get isSettled(): boolean {
     return this.isClosed || this.counts.unfinished + this.commands.size === 0;
@@ -218,7 +222,13 @@ export class ChildLogState {
     this.commandKeys.add(command.key);
     this.commands.set(command.key, command);
     const child = this.children[command.index]!;
-    if (command.type === "signal") child.signals = (child.signals ?? new Map()).set(command.key, command);
+    if (command.type !== "signal") return;
+    const { key, call } = command;
+    child.signals = (child.signals ?? new Map()).set(key, command);
+    if (!call) return;
+    this.signalCalls.set(key, call);
+    if (!this.signalKeysByContent.has(call.content)) this.signalKeysByContent.set(call.content, []);
+    this.signalKeysByContent.get(call.content)!.push(key);
   }
 
   #removeCommand(key: string): void {
