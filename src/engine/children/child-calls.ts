@@ -20,6 +20,7 @@ import type { ChildHandle } from "../graph/nodes/child-runs.ts";
 import { asyncContext } from "../graph/nodes/node-context.ts";
 import { nearestUsageTracker } from "../graph/nodes/usage-tracker-lookup.ts";
 import { rejected, replayOf } from "../replay/attempt-replay.ts";
+import { CallSite } from "../replay/call-site.ts";
 import { pauseTurn } from "../replay/late/late-call.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
@@ -64,7 +65,9 @@ export class ChildCalls {
 
   runChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<unknown> {
     const options = this.#withUsage(given);
-    return this.#admitStart(options) ?? this.waiter.wait((trace) => this.#start(graph, input, options, trace), options);
+    return (
+      this.#admitStart(options) ?? this.waiter.waitFor((trace) => this.#start(graph, input, options, trace), options)
+    );
   }
 
   startChild(graph: unknown, input: unknown, given?: ChildCall["options"]): Promise<ChildHandle> {
@@ -87,7 +90,7 @@ export class ChildCalls {
   }
 
   waitForChild(handle: ChildHandle, options?: UsageOptions): Promise<unknown> {
-    return this.waiter.admit() ?? this.waiter.wait(() => this.#find(handle), this.#withUsage(options));
+    return this.waiter.admit() ?? this.waiter.waitFor(() => this.#find(handle), this.#withUsage(options));
   }
 
   async childStatus(handle: ChildHandle, untilFollowUp = false): ReturnType<BackgroundChildContext["childStatus"]> {
@@ -101,7 +104,7 @@ export class ChildCalls {
 
   relayChildQuestions(handle: ChildHandle): Promise<unknown> {
     return (
-      this.waiter.admit() ?? this.waiter.wait(async () => ({ ...(await this.#find(handle)), onlyQuestions: true }))
+      this.waiter.admit() ?? this.waiter.waitFor(async () => ({ ...(await this.#find(handle)), onlyQuestions: true }))
     );
   }
 
@@ -186,7 +189,7 @@ export class ChildCalls {
     // A failure and its retry's success start turns of the same name.
     const withOutcome = (name?: string) => (name === undefined || name === pauseTurn ? name : name + currentOccurrence);
     const turn = withOutcome(this.#attempt.timing.turn);
-    const lateTurn = scope.isStrict ? undefined : withOutcome(replayOf(this.#attempt).lateTurn);
+    const lateTurn = withOutcome(this.#lateTurnOf(stackTrace));
     const site = this.#siteOf(call.graph, lateTurn ?? lastOccurrence);
     // Without an async context, the call may come from inside a durable call, which a replay skips.
     const mustRepeat = id === undefined && this.#attempt.runningChildren === 0;
@@ -223,6 +226,12 @@ export class ChildCalls {
     const child = await this.#writer.start(scope, call, { ...identity, place, isInTask, hasHandle, startId });
     this.#writer.checkHandleReceipt(log, child);
     return { log, firstKey, child };
+  }
+
+  /** An answered branch may get a limiter's slot first, so a queued call need not keep its turn. */
+  #lateTurnOf(trace: Error): string | undefined {
+    const { lateTurn } = replayOf(this.#attempt);
+    return lateTurn !== undefined && new CallSite(trace).hasWrapper ? pauseTurn : lateTurn;
   }
 
   #prepareKey(

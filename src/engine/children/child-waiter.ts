@@ -182,7 +182,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     return promise;
   }
 
-  wait(find: (trace: Error) => Promise<FoundChild>, options: UsageOptions = {}): Promise<unknown> {
+  waitFor(find: (trace: Error) => Promise<FoundChild>, options: UsageOptions = {}): Promise<unknown> {
     const wake = () => this.#wake();
     const promise: ObservedPromise<unknown> = ObservedPromise.create(() => {
       const { caller } = this.#attempt;
@@ -190,7 +190,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
       // A durable call that awaits a child from outside itself has to be suspended as if it had started that child.
       else
         this.#waiterOf(caller)
-          .wait(() => found)
+          .waitFor(() => found)
           .then(wake, wake);
       wake();
     });

@@ -10,6 +10,7 @@ import type { CallPlace } from "../../storage/waits/children/child-log-entries.t
 import type { ChildLogState } from "../../storage/waits/children/child-log-state.ts";
 import { areOtherBranches } from "../durable-calls/stack-trace.ts";
 import { type AttemptReplay, replayOf } from "../replay/attempt-replay.ts";
+import { CallSite } from "../replay/call-site.ts";
 import { mayRestartUnstored } from "../replay/retries/unstored-subgraph-check.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 
@@ -21,6 +22,15 @@ interface Group {
   readonly guessed: CallPlace[];
   readonly hasPlaces: boolean;
   count: number;
+}
+
+interface ChildRequest {
+  readonly kind: "child";
+  readonly name: string;
+  readonly place: CallPlace;
+  readonly site: CallSite;
+  readonly answerCount: number;
+  readonly isAfterAnswer: boolean;
 }
 
 export interface NumberedChild {
@@ -46,7 +56,7 @@ export class EqualChildren {
    * @param content A hash of the task, graph and input.
    */
   prepare(graph: string, content: string, trace: Error): (state: ChildLogState) => NumberedChild {
-    const { timing, taskId, firstTaskId } = this.#attempt;
+    const { timing, taskId, firstTaskId, resumedCount: answerCount } = this.#attempt;
     const { problems, sequencer, isPastQuestion, isAfterAnswer } = this.#replay;
     const { hasPlainIo } = timing;
     if (hasPlainIo && this.#contents.has(content))
@@ -55,11 +65,12 @@ export class EqualChildren {
     // A restarted subgraph may give its results other names.
     const hasStableTurns = !hasPlainIo && taskId === firstTaskId && !mayRestartUnstored(this.#attempt);
     const mayMove = isPastQuestion || sequencer.isPastFailure;
-    const place = { ...sequencer.loops.describePlace(trace), ...(isPastQuestion && { isLate: true as const }) };
+    const place = { ...sequencer.loops.describePlace(trace), ...(isPastQuestion && { answerCount }) };
+    const call = { kind: "child", name: graph, place, answerCount, isAfterAnswer, site: new CallSite(trace) } as const;
     return (state) => {
       const group = this.#groupOf(state, content);
       const isCompared = group.hasPlaces && hasStableTurns;
-      const key = isCompared ? this.#choose(graph, group, place, isAfterAnswer) : group.unclaimed.keys().next().value;
+      const key = isCompared ? this.#choose(group, call) : group.unclaimed.keys().next().value;
       if (key) group.unclaimed.delete(key);
       return {
         key: key ?? `${content}.${group.count++}`,
@@ -80,26 +91,30 @@ export class EqualChildren {
   }
 
   /** Returns the key of the stored child that a call repeats. */
-  #choose(graph: string, group: Group, own: CallPlace, isAfterAnswer: boolean): string | undefined {
-    const { problems } = this.#replay;
-    const call = { kind: "child", name: graph } as const;
+  #choose(group: Group, call: ChildRequest): string | undefined {
     for (const [key, place] of group.unclaimed) {
-      if (place && !isSamePlace(own, place)) continue;
-      // The answered branch continues in the same turn as the one that followed its question.
-      if (place?.isLate && isAfterAnswer && !(place.members && own.members)) group.guessed.push(place);
+      if (place && !isSamePlace(call.place, place)) continue;
+      if (place && mayBeOvertaken(place, call)) group.guessed.push(place);
       return key;
     }
-    const taken = group.guessed.find((place) => isSamePlace(own, place));
-    if (taken) problems.fail(problemAt(taken), call);
-    if (group.guessed[0]) problems.failOrWarn(problemAt(group.guessed[0]), call);
+    this.#checkGuesses(group, call);
     for (const [key, place] of group.unclaimed) {
-      if (this.#belongsToOtherJob(own, place!)) continue;
-      if (group.count > 1) problems.failOrWarn(problemAt(place!), call);
+      if (this.#belongsToOtherJob(call.place, place!)) continue;
+      if (group.count > 1) this.#replay.problems.failOrWarn(problemAt(place!), call);
       group.guessed.push(place!);
       return key;
     }
-    if (group.unclaimed.size > 0) this.#replay.unrepeated.set(group.unclaimed, call);
+    this.#replay.unrepeated.set(group.unclaimed, call);
     return undefined;
+  }
+
+  /** Call this for a call without a stored child in its place. An earlier call may have taken that child. */
+  #checkGuesses({ guessed }: Group, call: ChildRequest): void {
+    if (!guessed[0]) return;
+    const { hasWrapper } = call.site;
+    const taken = guessed.find((place) => isSamePlace(call.place, place) || (hasWrapper && isLate(place)));
+    if (taken) this.#replay.problems.fail(problemAt(taken), call);
+    this.#replay.problems.failOrWarn(problemAt(guessed[0]), call);
   }
 
   /** Whether a stored call continues a job that has yet to get to it. */
@@ -115,6 +130,16 @@ function isSamePlace(a: CallPlace, b: CallPlace): boolean {
   return a.turn === b.turn && !areOtherBranches(a.members, b.members);
 }
 
-function problemAt({ isLate }: CallPlace): "replay-ambiguous-call" | "replay-after-failure" {
-  return isLate ? "replay-ambiguous-call" : "replay-after-failure";
+function isLate({ answerCount }: CallPlace): boolean {
+  return answerCount !== undefined;
+}
+
+/** Whether a newly answered branch may be continuing in the stored call's turn, or ahead of it in a limiter's queue. */
+function mayBeOvertaken(stored: CallPlace, { place, answerCount, isAfterAnswer, site }: ChildRequest): boolean {
+  if (!isLate(stored) || stored.answerCount === answerCount || (stored.members && place.members)) return false;
+  return isAfterAnswer || site.hasWrapper;
+}
+
+function problemAt(place: CallPlace): "replay-ambiguous-call" | "replay-after-failure" {
+  return isLate(place) ? "replay-ambiguous-call" : "replay-after-failure";
 }

@@ -23,8 +23,8 @@ const maxFrames = 48;
 export class CallSite {
   readonly #error: Error;
 
-  constructor(frameLimit: number = maxFrames) {
-    this.#error = captureTrace(frameLimit);
+  constructor(trace: Error = captureTrace(maxFrames)) {
+    this.#error = trace;
   }
 
   /** Whether `Promise.all`, `allSettled` or `any` awaits the calling code. This shows only after that code's first `await`. */
@@ -117,7 +117,7 @@ export class CallSite {
     const frames = readFrames(this.#error).filter(
       (frame) => frame.getFunctionName() !== marker.awaitTracedFunction.name,
     );
-    const engine = frames.findIndex((frame) => /^(runDurableCall|#invoke)$/.test(frame.getFunctionName() ?? ""));
+    const engine = frames.findIndex((frame) => /^(runDurableCall|#invoke|inRun)$/.test(frame.getFunctionName() ?? ""));
     // The frame after that one is the method of `ctx`.
     return frames.slice(engine < 0 ? 0 : engine + 2);
   }

@@ -23,7 +23,7 @@ export function readCallerFrames(trace: Error): RuntimeFrame[] {
   const frames = readFrames(trace);
   // Methods keep their names in a minified bundle.
   const engine = frames.findIndex((frame) =>
-    /^(runDurableCall|invokeSubgraph|interrupt|wait|trackInOrder)$/.test(frame.getFunctionName() ?? ""),
+    /^(runDurableCall|invokeSubgraph|interrupt|wait|inRun)$/.test(frame.getFunctionName() ?? ""),
   );
   return frames
     .slice(engine + 1)

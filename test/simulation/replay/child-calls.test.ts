@@ -5,7 +5,7 @@ import { beforeAll, expect, test } from "vitest";
 import { entrypoint, isGraphInterrupt, type NodeRunContext } from "../../../src/mod.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { drive } from "./driver.ts";
-import { createSemaphore, joins, schedulers } from "./schedulers.ts";
+import { createCallbackQueue, createSemaphore, joins, schedulers } from "./schedulers.ts";
 import { type Crash, type SimulatedProcess, World } from "./world.ts";
 
 const defaultCount = givenSeed() !== undefined ? 1 : isLong ? 2_000 : 80;
@@ -26,6 +26,7 @@ function generateProgram(seed: number) {
     asksInTask: pick([true, false, false]),
     collectsErrors: pick([true, false]),
     isStrict: pick([true, false, false]),
+    hasMailId: pick([true, false]),
   };
 }
 
@@ -52,7 +53,7 @@ function build(program: Program, world: World, tickets: Set<string>, random: () 
     };
     const main = async (_input: unknown, ctx: NodeRunContext) => {
       const book = program.signal && (await ctx.startChild(ledger, {}));
-      const limit = createSemaphore(1);
+      const limit = (program.slots === 2 ? createCallbackQueue : createSemaphore)(1 + (program.items.length % 2));
       const methods: Record<string, (input: string) => Promise<unknown>> = {
         run: (input) => ctx.runChild(ticket, input),
         start: async (input) => await ctx.waitForChild(await ctx.startChild(ticket, input)),
@@ -68,7 +69,9 @@ function build(program: Program, world: World, tickets: Set<string>, random: () 
           if (item.startsWith("denied")) return [];
           if (book && program.signal === "first") await ctx.signalChild(book, "entry", item);
           const issued = program.child ? await methods[program.method]!(program.child === "equal" ? "" : item) : item;
-          const mailed = await ctx.task({ name: "mail", id: item }, () => issued);
+          const mailed = await (program.hasMailId
+            ? ctx.task({ name: "mail", id: item }, () => issued)
+            : ctx.task("mail", (_to) => issued, item));
           if (book && program.signal === "last") await ctx.signalChild(book, "entry", item);
           return [mailed];
         } catch (error) {
@@ -78,7 +81,7 @@ function build(program: Program, world: World, tickets: Set<string>, random: () 
       };
       const jobs = program.items.map((item) => () => handle(item));
       const mails = (await schedulers[program.scheduler]!(jobs, program.slots, joins.all!)).flat();
-      if (errors.length > 0) throw new AggregateError(errors);
+      if (errors.length > 0) throw new AggregateError(errors, errors.join());
       if (book) await ctx.signalChild(book, "entry", "end");
       return { output: { mailCount: new Set(mails).size, entries: book ? (await ctx.waitForChild(book)).sort() : [] } };
     };
@@ -86,6 +89,10 @@ function build(program: Program, world: World, tickets: Set<string>, random: () 
     const replay = program.isStrict && { replay: "strict" as const };
     return entrypoint({ name: "main", checkpointer: saver, ports, retryPolicy, ...replay }, main);
   };
+}
+
+function mayBeRefused({ child, isStrict }: Program, error: string): boolean {
+  return child === "equal" ? /replay/.test(error) : isStrict && /was caught before/.test(error);
 }
 
 /** Returns a description of the program's failure, if it has one. */
@@ -105,9 +112,7 @@ async function check(seed: number): Promise<string | undefined> {
       crashes,
     });
     const error = outcome && "error" in outcome ? String(outcome.error) : undefined;
-    const isRight =
-      isDeepStrictEqual(outcome, expected) ||
-      ((program.isStrict || program.child === "equal") && /replay/.test(error ?? ""));
+    const isRight = isDeepStrictEqual(outcome, expected) || mayBeRefused(program, error ?? "");
     if (!isRight || tickets.size > served.length)
       return `AGENTMATIC_TEST_SEED=${seed}, round ${round}\n${JSON.stringify(program)}\n${tickets.size} tickets, ${error ?? JSON.stringify(outcome)}`;
     crashes = [{ write: 1 + Math.floor(random() * writes), when: "after" }];

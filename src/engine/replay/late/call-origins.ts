@@ -8,7 +8,7 @@
  * Only the code shows the difference, so a late call is stored with its site and a hash of its function.
  */
 import { hash } from "../../../util/string-hash.ts";
-import { areOtherBranches, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
+import { areOtherBranches, captureTrace, tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { CallSite, compareSites, type Frame, haveOtherCallers } from "../call-site.ts";
 import type { Call } from "../replay-problems.ts";
@@ -40,8 +40,8 @@ interface TracedCall {
   readonly depth: number;
 }
 
-/** Every attempt with a call pays for this trace, so it ends a few frames beyond the eight or nine of the engine. */
-const firstSiteFrames = 13;
+/** Every attempt with a call pays for this trace, so it ends a few frames beyond the seven or eight of the engine. */
+const firstSiteFrames = 12;
 
 export class CallOrigins {
   readonly #attempt: TaskAttempt;
@@ -58,7 +58,7 @@ export class CallOrigins {
 
   /** Call this synchronously for every call. A stack trace is taken only for the first one, and where `isNeeded` is set. */
   onCall(call: Call, isNeeded: boolean): void {
-    this.#firstSite ??= new CallSite(firstSiteFrames);
+    this.#firstSite ??= new CallSite(captureTrace(firstSiteFrames));
     if (isNeeded)
       this.#sites.set(call, { site: new CallSite(), isResumed: this.isResumed, depth: this.#attempt.timing.depth });
   }

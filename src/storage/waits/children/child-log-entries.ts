@@ -49,8 +49,8 @@ export interface CallPlace {
   readonly isInsideJob: boolean;
   /** The latest iteration of a loop that had caught a failure. */
   readonly iteration?: { readonly after: string; readonly turn?: string } | undefined;
-  /** Set if a question was open. */
-  readonly isLate?: true;
+  /** The number of answers that the task had used. Present only if another question was open. */
+  readonly answerCount?: number;
 }
 
 /** What a replay recognizes a `signalChild` call by. */

@@ -1,6 +1,6 @@
 /** A task fails, and its branch makes no further call before another branch pauses the node. */
 import { describe, expect, test } from "vitest";
-import { entrypoint, type NodeRunContext } from "../../../../src/mod.ts";
+import { Command, entrypoint, MemorySaver, type NodeRunContext } from "../../../../src/mod.ts";
 import { inBranches, lacksV8Traces, type Outside, runProgram, setups } from "./program.ts";
 
 const approval = entrypoint("approval", (name: string, ctx) => ctx.interrupt(name));
@@ -69,6 +69,18 @@ describe.each(setups)("$title", (setup) => {
     );
     if (setup.isStrict) expect(String(report.error)).toContain("Declined");
     else expect(report).toMatchObject({ output: ["charged", "yes"], warnings: ["replay-failure-retried"] });
+  });
+
+  test("asks a question whose interrupt has been wrapped", async () => {
+    const wrap = (cause: unknown) => Promise.reject(new Error("No approval", { cause }));
+    const report = await runProgram((ctx) => ctx.invoke(approval, "Ada").catch(wrap), setup);
+    expect(report).toMatchObject({ output: "yes" });
+  });
+
+  test("warns if only the replay lacks a field of the error", async () => {
+    const load = () => Promise.reject(Object.assign(new Error("HTTP"), { response: { status: 404 } }));
+    const report = await runProgram((ctx) => ctx.task("load", load).catch(() => ctx.interrupt("Ada")), setup);
+    expect(report).toMatchObject({ output: "yes", warnings: setup.isStrict ? [] : ["replay-error-changed"] });
   });
 
   test("keeps the fields of a plain cause, except for keys", async () => {
@@ -152,4 +164,12 @@ test("a branch that outlives its node does not repeat a subgraph as an independe
     { isInstalledNode: true },
   );
   expect(report).toMatchObject({ output: "yes", effects: ["shipped"] });
+});
+
+test("a strict entrypoint's anonymous function is not taken for a limiter's job", async () => {
+  const graph = entrypoint({ name: "main", checkpointer: new MemorySaver(), replay: "strict" }, (name: string, ctx) =>
+    Promise.all([(async () => ctx.interrupt(name))(), ctx.task("charge", () => Promise.reject("no")).catch(String)]),
+  );
+  await graph.invoke("Ada", { threadId: "t" });
+  expect(await graph.invoke(new Command({ resume: "yes" }), { threadId: "t" })).toEqual(["yes", "no"]);
 });
