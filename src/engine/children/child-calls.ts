@@ -109,7 +109,8 @@ export class ChildCalls {
   }
 
   signalChild(handle: ChildHandle, name: string, payload: unknown = null): Promise<void> {
-    const send = async () => [undefined, `signal:${await this.#signal(handle, name, payload)}`] as const;
+    const send = async (trace: Error) =>
+      [undefined, `signal:${await this.#signal(handle, name, payload, trace)}`] as const;
     return this.waiter.admit() ?? this.waiter.trackInOrder(this.#resultKey("signal", name, handle), send);
   }
 
@@ -126,8 +127,8 @@ export class ChildCalls {
     );
   }
 
-  /** Returns the signal's key. */
-  async #signal(handle: ChildHandle, name: string, payload: unknown): Promise<string> {
+  /** Stores the signal that `SentSignals` chooses for this call, unless the log has it. Returns its key. */
+  async #signal(handle: ChildHandle, name: string, payload: unknown, trace: Error): Promise<string> {
     checkHandle(handle);
     checkSignalName(name);
     const given = stringifyTagged(payload, "payload");
@@ -135,9 +136,9 @@ export class ChildCalls {
       throw invalid("payload", `exceeds the limit of ${maxPendingBytes} bytes; send a reference`);
     const prefix = this.#hash("signal", handle.runId, name);
     if (!this.#signals.has(prefix)) this.#signals.set(prefix, new SentSignals(this.#attempt, prefix));
-    const number = this.#signals.get(prefix)!.prepare(given);
+    const identify = this.#signals.get(prefix)!.prepare(given, trace);
     const [found] = await Promise.all([this.#find(handle), this.#attempt.timing.turnEnd]);
-    const { key, json, call } = number(found.log.state);
+    const { key, json, call } = identify(found.log.state);
     const { log, child } = await this.#retryIfNeeded(found);
     if (!child.end && !log.state.commandKeys.has(key)) {
       const value = await this.#writer.writePayload(log, json);
@@ -255,7 +256,11 @@ export class ChildCalls {
   #checkNewChild(log: ChildLog, graph: string, causes: readonly (string | undefined)[]): Promise<void>[] {
     const unrepeatedIn = (cause?: string) => this.#unrepeatedAt(log, this.#siteOf(graph, cause));
     // An interrupt frees a limiter's slot, but after the answer the next child waits for this one.
-    replayOf(this.#attempt).unrepeated.set(unrepeatedIn(pauseTurn).children, { kind: "child", name: graph });
+    const { children: queued } = unrepeatedIn(pauseTurn);
+    const replay = replayOf(this.#attempt);
+    const reportIfLeft = () =>
+      queued.size > 0 && replay.problems.failOrWarn("replay-call-changed", { kind: "child", name: graph });
+    if (queued.size > 0) replay.checkAtReturn(reportIfLeft);
     const due = [undefined, ...causes.filter((cause) => cause !== pauseTurn)].map(unrepeatedIn);
     return due
       .filter(({ children }) => children.size > 0)

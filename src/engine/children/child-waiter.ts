@@ -182,6 +182,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     return promise;
   }
 
+  /** `readCallerFrames` would mistake a method named `wait` for that of `TaskAttempt`. */
   waitFor(find: (trace: Error) => Promise<FoundChild>, options: UsageOptions = {}): Promise<unknown> {
     const wake = () => this.#wake();
     const promise: ObservedPromise<unknown> = ObservedPromise.create(() => {

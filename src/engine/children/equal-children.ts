@@ -16,10 +16,13 @@ import type { TaskAttempt } from "../tasks/task-attempt.ts";
 
 /** The calls with one graph and input. */
 interface Group {
+  readonly byKey: ChildLogState["byKey"];
   /** By key, the stored children that this execution has not asked for. */
   readonly unclaimed: Map<string, CallPlace | undefined>;
   /** The places of the children that may have gone to another call. */
   readonly guessed: CallPlace[];
+  /** Whether a stored task has followed one of those children. */
+  isUsed?: boolean;
   readonly hasPlaces: boolean;
   count: number;
 }
@@ -44,6 +47,7 @@ export class EqualChildren {
   readonly #replay: AttemptReplay;
   readonly #groups: Map<string, Group> = new Map();
   readonly #contents: Set<string> = new Set();
+  #followedTurns: ReadonlySet<string | undefined> | undefined;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -57,15 +61,15 @@ export class EqualChildren {
    */
   prepare(graph: string, content: string, trace: Error): (state: ChildLogState) => NumberedChild {
     const { timing, taskId, firstTaskId, resumedCount: answerCount } = this.#attempt;
-    const { problems, sequencer, isPastQuestion, isAfterAnswer } = this.#replay;
+    const { problems, sequencer, isAfterAnswer } = this.#replay;
     const { hasPlainIo } = timing;
     if (hasPlainIo && this.#contents.has(content))
       problems.failIfStrict("replay-after-plain-io", { kind: "child", name: graph });
     this.#contents.add(content);
     // A restarted subgraph may give its results other names.
     const hasStableTurns = !hasPlainIo && taskId === firstTaskId && !mayRestartUnstored(this.#attempt);
-    const mayMove = isPastQuestion || sequencer.isPastFailure;
-    const place = { ...sequencer.loops.describePlace(trace), ...(isPastQuestion && { answerCount }) };
+    const place = this.#replay.describePlace(trace);
+    const mayMove = isLate(place) || sequencer.isPastFailure;
     const call = { kind: "child", name: graph, place, answerCount, isAfterAnswer, site: new CallSite(trace) } as const;
     return (state) => {
       const group = this.#groupOf(state, content);
@@ -85,7 +89,7 @@ export class EqualChildren {
       for (let key = `${content}.0`; byKey.has(key); key = `${content}.${unclaimed.size}`)
         unclaimed.set(key, byKey.get(key)!.start.place);
       const hasPlaces = [...unclaimed.values()].some(Boolean);
-      this.#groups.set(content, { unclaimed, guessed: [], hasPlaces, count: unclaimed.size });
+      this.#groups.set(content, { byKey, unclaimed, guessed: [], hasPlaces, count: unclaimed.size });
     }
     return this.#groups.get(content)!;
   }
@@ -94,35 +98,47 @@ export class EqualChildren {
   #choose(group: Group, call: ChildRequest): string | undefined {
     for (const [key, place] of group.unclaimed) {
       if (place && !isSamePlace(call.place, place)) continue;
-      if (place && mayBeOvertaken(place, call)) group.guessed.push(place);
+      if (place && mayBeOvertaken(place, call)) this.#addGuess(group, key, place);
       return key;
     }
     this.#checkGuesses(group, call);
+    return this.#chooseMoved(group, call);
+  }
+
+  /** A call follows another result than before in a `finally` block, after a join, or behind a limiter. */
+  #chooseMoved(group: Group, call: ChildRequest): string | undefined {
+    const { problems, sequencer } = this.#replay;
     for (const [key, place] of group.unclaimed) {
-      if (this.#belongsToOtherJob(call.place, place!)) continue;
-      if (group.count > 1) this.#replay.problems.failOrWarn(problemAt(place!), call);
-      group.guessed.push(place!);
+      if (!place || sequencer.loops.isInOtherJob(call.place, place)) continue;
+      if (group.count > 1) problems.failOrWarn(problemAt(place), call);
+      this.#addGuess(group, key, place);
       return key;
     }
-    this.#replay.unrepeated.set(group.unclaimed, call);
+    const warnIfLeft = () => group.unclaimed.size > 0 && problems.warn("replay-call-changed", call);
+    if (group.unclaimed.size > 0) this.#replay.checkAtReturn(warnIfLeft);
     return undefined;
   }
 
-  /** Call this for a call without a stored child in its place. An earlier call may have taken that child. */
-  #checkGuesses({ guessed }: Group, call: ChildRequest): void {
-    if (!guessed[0]) return;
-    const { hasWrapper } = call.site;
-    const taken = guessed.find((place) => isSamePlace(call.place, place) || (hasWrapper && isLate(place)));
-    if (taken) this.#replay.problems.fail(problemAt(taken), call);
-    this.#replay.problems.failOrWarn(problemAt(guessed[0]), call);
+  #addGuess(group: Group, key: string, place: CallPlace): void {
+    const { options, taskId } = this.#attempt;
+    this.#followedTurns ??= new Set(options.calls.storedInside(taskId).map((id) => options.calls.stored(id)?.turn));
+    group.guessed.push(place);
+    // These are the turns that `runChild`, `startChild` and `waitForChild` start.
+    group.isUsed ||= [`child${key}`, `start:${key}`, `child${group.byKey.get(key)!.index}`].some((turn) =>
+      this.#followedTurns!.has(turn),
+    );
   }
 
-  /** Whether a stored call continues a job that has yet to get to it. */
-  #belongsToOtherJob(own: CallPlace, { turn, follows, iteration, isInsideJob }: CallPlace): boolean {
-    const { loops } = this.#replay.sequencer;
-    if (!isInsideJob) return false;
-    if (loops.isPending(turn)) return !loops.isJoinedWith(turn);
-    return follows === own.follows && iteration !== undefined && !loops.hasReached(iteration);
+  /**
+   * Call this for a call without a stored child in its place. An earlier call may have taken that child. Such a swap is harmless
+   * while the children are interchangeable, so without `strict` it fails only if a finished task may have used one of them.
+   */
+  #checkGuesses({ guessed, isUsed }: Group, call: ChildRequest): void {
+    if (!guessed[0]) return;
+    const { hasWrapper } = call.site;
+    const taken = isUsed && guessed.find((place) => isSamePlace(call.place, place) || (hasWrapper && isLate(place)));
+    if (taken) this.#replay.problems.fail(problemAt(taken), call);
+    this.#replay.problems.failOrWarn(problemAt(guessed[0]), call);
   }
 }
 

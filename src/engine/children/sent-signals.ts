@@ -1,97 +1,126 @@
 /**
  * Decides which stored signal a `signalChild` call repeats. An equal payload identifies it in any order. A call with another payload,
- * such as a new timestamp, repeats the next stored signal, unless that came from a path which this execution has not taken.
+ * such as a new timestamp, repeats the next stored signal of its statement and job. That guess can be corrected:
+ *
+ * 1. Branch A's call is taken for the signal that B has stored, and is not sent.
+ * 2. B's call arrives with the stored payload, and sends A's signal instead of its own.
  */
 import { hashJson } from "../../run/request/metadata.ts";
-import type { SignalCall } from "../../storage/waits/children/child-log-entries.ts";
+import type { CallPlace, SignalCall } from "../../storage/waits/children/child-log-entries.ts";
 import type { ChildLogState } from "../../storage/waits/children/child-log-state.ts";
-import { replayOf } from "../replay/attempt-replay.ts";
+import { type AttemptReplay, replayOf } from "../replay/attempt-replay.ts";
+import { isSequential } from "../replay/call-site.ts";
+import { compareStoredSites, repeatsSite } from "../replay/stored-site.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 
 interface Signal {
   readonly json: string;
   readonly call: SignalCall;
+  /** Whether plain I/O may have let it overtake another branch's. */
+  readonly mayOvertake: boolean;
 }
 
-export type NumberedSignal = Signal & { readonly key: string };
+export type IdentifiedSignal = Signal & { readonly key: string };
+
+/** The calls with one payload. */
+interface Payload {
+  /** How many are waiting for the log. */
+  undecided: number;
+  /** The index of the first stored one that may be unclaimed. */
+  cursor: number;
+  /** The stored ones that a call with another payload was taken to repeat. */
+  readonly displaced: { readonly stored: SignalCall; readonly by: Signal }[];
+}
 
 const callName = { kind: "wait", name: "signalChild" } as const;
 
 /** The signals of one name that a task sends to one child. */
 export class SentSignals {
   readonly #attempt: TaskAttempt;
+  readonly #replay: AttemptReplay;
   readonly #prefix: string;
   readonly #claimed: Set<string> = new Set();
-  /** The calls that are waiting for the log. */
-  readonly #undecided: Set<SignalCall> = new Set();
-  /** By the stored signal, the call with another payload that was taken for its repeat. */
-  readonly #displaced: Map<SignalCall, Signal> = new Map();
-  /** The stored signals that may have been mistaken for another, or sent again with a new timestamp. */
-  readonly #doubtful: Set<SignalCall> = new Set();
+  readonly #payloads: Map<string, Payload> = new Map();
+  /** The stored signals whose path has changed, until their payloads turn up. The value says whether another may be lost for it. */
+  readonly #doubtful: Map<SignalCall, boolean> = new Map();
   #firstUnclaimed = 0;
 
   constructor(attempt: TaskAttempt, prefix: string) {
     this.#attempt = attempt;
+    this.#replay = replayOf(attempt);
     this.#prefix = prefix;
-    replayOf(attempt).unrepeated.set(this.#doubtful, callName);
+    this.#replay.checkAtReturn(() => this.#reportDoubts());
   }
 
-  /** Call this during the call, and the returned function once the log is open and the turn has ended. */
-  prepare(json: string): (state: ChildLogState) => NumberedSignal {
+  /** Call this during the call. Once the log is open and the turn has ended, the returned function gives the signal to store. */
+  prepare(json: string, trace: Error): (state: ChildLogState) => IdentifiedSignal {
     const { failures, timing } = this.#attempt;
-    const { turn } = timing;
-    const call = {
-      content: hashJson([this.#prefix, json], 16),
-      occurrence: failures.currentOccurrence,
-      lateTurn: replayOf(this.#attempt).lateTurn,
-    };
-    this.#undecided.add(call);
+    const content = hashJson([this.#prefix, json], 16);
+    const call = { content, occurrence: failures.currentOccurrence, place: this.#replay.describePlace(trace) };
+    const signal = { json, call, mayOvertake: timing.hasPlainIo && !isSequential(trace) };
+    this.#payloadOf(call).undecided++;
     return (state) => {
-      this.#undecided.delete(call);
-      const numbered = this.#number(state, { json, call }, turn);
-      this.#claimed.add(numbered.key);
-      return numbered;
+      this.#payloadOf(call).undecided--;
+      const identified = this.#identify(state, signal);
+      this.#claimed.add(identified.key);
+      return identified;
     };
   }
 
-  #number(state: ChildLogState, signal: Signal, turn: string): NumberedSignal {
+  #payloadOf({ content }: SignalCall): Payload {
+    if (!this.#payloads.has(content)) this.#payloads.set(content, { undecided: 0, cursor: 0, displaced: [] });
+    return this.#payloads.get(content)!;
+  }
+
+  #identify(state: ChildLogState, signal: Signal): IdentifiedSignal {
+    const payload = this.#payloadOf(signal.call);
     const equalKeys = state.signalKeysByContent.get(signal.call.content) ?? [];
-    const equal = equalKeys.find((key) => !this.#claimed.has(key));
-    if (equal) {
-      this.#doubtful.delete(state.signalCalls.get(equal)!);
-      return { ...signal, key: equal };
+    while (this.#claimed.has(equalKeys[payload.cursor]!)) payload.cursor++;
+    const key = equalKeys[payload.cursor];
+    if (key) {
+      this.#doubtful.delete(state.signalCalls.get(key)!);
+      return { ...signal, key };
     }
-    // This call shows that the one which took its place was another signal, which is sent instead.
-    const own = equalKeys.map((key) => state.signalCalls.get(key)!).find((each) => this.#displaced.has(each));
-    const unsent = own ? this.#takeDisplaced(own) : signal;
-    return { ...unsent, key: this.#nextKey(state, unsent, turn) };
+    const displaced = payload.displaced.shift();
+    if (displaced) this.#doubtful.delete(displaced.stored);
+    const unsent = displaced?.by ?? signal;
+    return { ...unsent, key: this.#nextKey(state, unsent) };
   }
 
-  #takeDisplaced(stored: SignalCall): Signal {
-    const signal = this.#displaced.get(stored)!;
-    this.#displaced.delete(stored);
-    this.#doubtful.delete(stored);
-    return signal;
-  }
-
-  #nextKey({ signalCalls }: ChildLogState, signal: Signal, turn: string): string {
+  #nextKey({ signalCalls }: ChildLogState, signal: Signal): string {
     while (this.#claimed.has(`${this.#prefix}.${this.#firstUnclaimed}`)) this.#firstUnclaimed++;
     for (let number = this.#firstUnclaimed; ; number++) {
       const key = `${this.#prefix}.${number}`;
-      if (this.#claimed.has(key)) continue;
-      // Releases before 0.4 stored no call.
+      // A new signal has no stored call, and neither has one from a release before 0.4.
       const stored = signalCalls.get(key);
-      if (!stored) return key;
-      if (stored.lateTurn !== undefined) this.#doubtful.add(stored);
-      if (!this.#mayHaveChanged(stored, [turn, signal.call.lateTurn])) continue;
-      this.#displaced.set(stored, signal);
-      return key;
+      if (!this.#claimed.has(key) && (!stored || this.#takeAsChanged(stored, signal))) return key;
     }
   }
 
-  #mayHaveChanged({ content, occurrence, lateTurn }: SignalCall, turns: readonly (string | undefined)[]): boolean {
-    if (occurrence !== undefined && !this.#attempt.failures.hasOccurred(occurrence)) return false;
-    if (lateTurn !== undefined && !turns.includes(lateTurn)) return false;
-    return ![...this.#undecided].some((call) => call.content === content);
+  /** Returns whether the signal counts as the stored one with a new payload. */
+  #takeAsChanged(stored: SignalCall, signal: Signal): boolean {
+    const { occurrence, place } = stored;
+    const own = signal.call.place;
+    const payload = this.#payloadOf(stored);
+    if (payload.undecided > 0) return false;
+    const isRetried = occurrence !== undefined && !this.#attempt.failures.hasOccurred(occurrence);
+    const mayHaveMoved = isRetried || place.answerCount !== undefined;
+    const isSame = this.#isSameCall(own, place, isRetried, mayHaveMoved);
+    if (mayHaveMoved || !isSame) this.#doubtful.set(stored, isSame && (isRetried || own.turn !== place.turn));
+    if (isSame && (mayHaveMoved || signal.mayOvertake)) payload.displaced.push({ stored, by: signal });
+    return isSame;
+  }
+
+  #isSameCall(own: CallPlace, stored: CallPlace, isRetried: boolean, mayHaveMoved: boolean): boolean {
+    if (compareStoredSites(own.site, stored.site) === "certain") return false;
+    // A helper may hide that the stored call came from a `catch` block.
+    if (isRetried && !repeatsSite(own.site, stored.site)) return false;
+    return !mayHaveMoved || own.turn === stored.turn || !this.#replay.sequencer.loops.isInOtherJob(own, stored);
+  }
+
+  #reportDoubts(): void {
+    const { problems } = this.#replay;
+    if ([...this.#doubtful.values()].includes(true)) problems.failOrWarn("replay-signal-changed", callName);
+    else if (this.#doubtful.size > 0) problems.warnOncePerNode("replay-signal-changed", callName);
   }
 }

@@ -4,7 +4,7 @@
  */
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
-import { keyName, removeLikelyKeys } from "../../util/client-keys.ts";
+import { removeLikelyKeys } from "../../util/client-keys.ts";
 
 export interface StoredError {
   readonly class: string;
@@ -22,6 +22,7 @@ type StoredThrown = { readonly error: StoredError } | { readonly value: unknown 
 const builtInClasses = [TypeError, RangeError, SyntaxError, ReferenceError, URIError, EvalError];
 /** Node 22 lacks this class. */
 const suppressedClass = globalThis.SuppressedError as SuppressedErrorConstructor | undefined;
+const describingField = /^(code|status|statusCode|type|name|message)$/;
 /** How many causes and aggregated errors are kept. */
 const maxNestedErrors = 100;
 
@@ -40,9 +41,8 @@ export function storeError(error: Error, budget: { left: number } = { left: maxN
   const type =
     [AggregateError, DOMException, suppressedClass, ...builtInClasses].find((each) => each && error instanceof each) ??
     Error;
-  const hasObjectField = Object.keys(error).some((key) => !(key in fields) && key !== "cause");
   return {
-    ...(!isOwn && (hasObjectField || error.constructor !== type) && { isPartial: true }),
+    ...(!isOwn && (losesFields(error) || error.constructor !== type) && { isPartial: true }),
     class: isOwn ? "AgentmaticError" : type.name,
     name: String(error.name),
     message: removeLikelyKeys(String(error.message), error),
@@ -98,13 +98,19 @@ function restoreThrown(stored: StoredThrown): unknown {
   return "error" in stored ? restoreError(stored.error) : stored.value;
 }
 
-/** A plain object is often the body of a response, which may quote a key. */
+/** A plain object may be a response or a configuration, so only the fields that describe an error are kept. */
 function storeValue(value: unknown): unknown {
   if (!isPlainObject(value)) return isPrimitive(value) ? value : undefined;
-  const fields = Object.entries(selectPrimitiveFields(value)).filter(([name]) => !keyName.test(name));
+  const fields = Object.entries(selectPrimitiveFields(value)).filter(([name]) => describingField.test(name));
   return Object.fromEntries(
     fields.map(([name, field]) => [name, typeof field === "string" ? removeLikelyKeys(field, value) : field]),
   );
+}
+
+function losesFields(error: Error): boolean {
+  const { cause } = error;
+  if (isPlainObject(cause) && Object.keys(storeValue(cause)!).length < Object.keys(cause).length) return true;
+  return Object.entries(error).some(([name, value]) => name !== "cause" && !isPrimitive(value));
 }
 
 function selectPrimitiveFields(object: object): Record<string, unknown> {

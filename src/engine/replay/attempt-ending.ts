@@ -3,7 +3,6 @@
  * attempt's running calls finish first, since one that outlived the run could not store its result.
  */
 import { AgentmaticError } from "../../errors.ts";
-import { collectCauses } from "../durable-calls/failure-replay.ts";
 import { graphEndedError } from "../execution/cancellation-scope.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
@@ -168,8 +167,14 @@ export class AttemptEnding {
     if (isControlFlowException(thrown)) return isGraphInterrupt(thrown) ? thrown : undefined;
     if (this.pauses.barrier) this.#onCaught();
     if (this.pauses.barrier || "value" in outcome) return this.pauses.barrier;
-    // `Promise.any`, or a `catch` block that adds context, passes an interrupt on inside another error.
-    return this.#overtaking.get(thrown)?.pause ?? [...collectCauses(thrown)].find(isGraphInterrupt);
+    return this.#overtaking.get(thrown)?.pause ?? this.#findAggregatedInterrupt(thrown);
+  }
+
+  /** `Promise.any` passes an interrupt on beside the errors of other calls. Any other error would be lost in the replay. */
+  #findAggregatedInterrupt(thrown: unknown): GraphInterrupt | undefined {
+    if (!(thrown instanceof AggregateError)) return undefined;
+    const isReplayed = (error: unknown) => isGraphInterrupt(error) || this.#attempt.failures.causesOf(error).length > 0;
+    return thrown.errors.every(isReplayed) ? thrown.errors.find(isGraphInterrupt) : undefined;
   }
 
   /** Returns the call whose error the function has thrown before a held pause could reach it. */

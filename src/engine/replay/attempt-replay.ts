@@ -6,8 +6,9 @@
 
 import type { AgentmaticError } from "../../errors.ts";
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { CallPlace } from "../../storage/waits/children/child-log-entries.ts";
 import { type CallSignature, type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
-import { markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
+import { collectCauses, markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { isPartialError, originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
@@ -30,7 +31,7 @@ import { FailuresDuringPause } from "./failures-during-pause.ts";
 import { ObservedPromise } from "./observed-promise.ts";
 import { PauseHandlers } from "./pause-handlers.ts";
 import { QuestionCheck } from "./question-check.ts";
-import { type Call, type NamedCall, ReplayProblems } from "./replay-problems.ts";
+import { type Call, ReplayProblems } from "./replay-problems.ts";
 import { ResultSequencer } from "./result-sequencer.ts";
 import type { Step } from "./retries/branch-loops.ts";
 import { CallCode } from "./retries/calls-after-failures.ts";
@@ -89,8 +90,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** The replay of the attempt that made this call, or that invoked this subgraph. */
   readonly outer: AttemptReplay | undefined;
   readonly problems: ReplayProblems;
-  /** Stored children and signals that a new call may have repeated. Those that are left when the function returns are reported. */
-  readonly unrepeated: Map<{ readonly size: number }, NamedCall> = new Map();
+  readonly #returnChecks: (() => void)[] = [];
   readonly #attempt: TaskAttempt;
   readonly #identifier: CallIdentifier;
   readonly #questions: QuestionCheck;
@@ -161,13 +161,20 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return this.#identifier.late.lateTurn;
   }
 
-  get isPastQuestion(): boolean {
-    return this.#identifier.late.isPastQuestion;
-  }
-
   /** Whether a question has returned its answer in the current turn. */
   get isAfterAnswer(): boolean {
     return this.#identifier.late.isAfterAnswer;
+  }
+
+  /** Describes the latest call for a child. */
+  describePlace(trace: Error): CallPlace {
+    const place = this.sequencer.loops.describePlace(trace);
+    return this.#identifier.late.isPastQuestion ? { ...place, answerCount: this.#attempt.resumedCount } : place;
+  }
+
+  /** Adds a check that reports to `problems` once the function has returned. */
+  checkAtReturn(check: () => void): void {
+    this.#returnChecks.push(check);
   }
 
   /** Call this for a child without an `id`. If it returns a promise, the child has to wait for it. */
@@ -275,7 +282,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     }
   }
 
-  hasInvoked(name: string, input: unknown): boolean {
+  hasUnrepeatedSubgraph(name: string, input: unknown): boolean {
     return this.#identifier.late.isUnrepeated({ kind: "subgraph", name, args: [input] });
   }
 
@@ -326,6 +333,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if ("value" in outcome) this.#checkReturn();
     else if (this.#keepsSubgraphs(outcome.thrown)) markKeepsSubgraphs(outcome.thrown);
     if ("thrown" in outcome) {
+      if ([...collectCauses(outcome.thrown)].some(isGraphInterrupt) && !this.problems.error)
+        this.problems.warn("replay-interrupt-caught", question);
       this.sequencer.onFailed(outcome.thrown);
       this.#identifier.storeCalls();
     }
@@ -603,9 +612,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #checkReturn(): void {
     this.#identifier.onReturned();
     this.#pauseHandlers.onReturned(this.problems);
-    for (const [left, call] of this.unrepeated) if (left.size > 0) this.problems.warn("replay-call-changed", call);
     if (this.ending.hasIgnoredWait) this.problems.warn("replay-wait-ignored", wait);
     try {
+      for (const check of this.#returnChecks) check();
       this.#identifier.checkReturn();
       if (this.#identifier.late.isPastQuestion) this.problems.failOrWarn("replay-interrupt-caught", question);
     } catch {

@@ -45,6 +45,7 @@ export type ReplayProblem =
   | "replay-arguments-changed"
   | "replay-wait-ignored"
   | "replay-signal-unused"
+  | "replay-signal-changed"
   | "replay-wait-kept"
   | "replay-wait-outlasted"
   | "replay-call-changed"
@@ -98,6 +99,8 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "had not ended, and was taken for the loser of a Promise.race. Use raceWaits for a race, and give other waits an id.",
   "replay-signal-unused":
     "consumed a signal after it had lost a Promise.race, so no later wait gets that signal. Use raceWaits.",
+  "replay-signal-changed":
+    "has another payload than before a retry or an answer, so this replay may have dropped or repeated a signal. Send it in a task with an id.",
   "replay-wait-kept":
     "has not ended, and pauses the run. It was either caught, or lost a Promise.race from inside an async function. For a race, use raceWaits or pass the calls' own promises.",
   "replay-wait-outlasted":

@@ -17,6 +17,7 @@ import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { StoredQuestion } from "../interrupts/stored-questions.ts";
 import type { CallRequest } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { isSequential } from "./call-site.ts";
 
 /** An open interrupt, with the call after plain I/O that led to it. */
 interface MarkedQuestion {
@@ -34,7 +35,12 @@ export function markQuestionsAfterIo(
   call: CallRequest<TaskAttempt>,
   interrupts: readonly Interrupt[],
 ): void {
-  if (call.id === undefined || !attempt.timing.hasPlainIo) return;
+  if (
+    call.id === undefined ||
+    !attempt.timing.hasPlainIo ||
+    (call.trace && isSequential(call.trace) && attempt.runningChildren === 0)
+  )
+    return;
   const mark = [attempt.taskId, attempt.labelOf(call), call.kind === "wait" && call.name === "interrupt"];
   for (const interrupt of selectQuestions(interrupts)) {
     const signature: QuestionSignature = interrupt.signature ?? {};

@@ -57,7 +57,7 @@ export interface Replay<Attempt> {
   /** Like `call`, for the synchronous `ctx.interrupt`. */
   ask<T>(request: CallRequest<Attempt>, start: (identity: CallIdentity<Attempt>) => T): T;
   /** Whether an earlier execution made this subgraph call, and the function has now ended before its branch could repeat it. */
-  hasInvoked(graph: string, input: unknown): boolean;
+  hasUnrepeatedSubgraph(graph: string, input: unknown): boolean;
   /** Called when one of the attempt's tasks gets the attempt's idempotency key instead of its own. */
   onKeyRead(task: Attempt): void;
   /** Called when one of the attempt's tasks or subgraphs reads an idempotency key, which depends on the position of that call. */

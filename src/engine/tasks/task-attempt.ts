@@ -452,7 +452,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return result;
   }
 
-  /** Gives work that was started through `ctx` the residency rule and owner of this run, in whichever async context it was asked for. */
+  /**
+   * Gives work that was started through `ctx` the residency rule and owner of this run, in whichever async context it was asked for.
+   * The readers of stack traces know this method by its name.
+   */
   inRun<T>(body: () => T): T {
     return restoreAmbientRun(this.#ambientRun, body);
   }

@@ -22,6 +22,7 @@ import { traceAwaiters } from "../call-site.ts";
 import type { ObservedPromise } from "../observed-promise.ts";
 import type { Call } from "../replay-problems.ts";
 import {
+  compareStoredSites,
   extendsSite,
   followsOwnCall,
   isInCallback,
@@ -332,17 +333,26 @@ export class BranchLoops {
     );
   }
 
-  /** Call this for the latest call. */
+  /** Describes the latest call in a form that `isInOtherJob` can compare in a later execution. */
   describePlace(trace: Error): CallPlace {
-    const { name = "", iteration, result } = this.current ?? {};
-    const followsOwnResult = result && !result.failure && !this.#lastCall!.caught.length;
+    const { name = "", result } = this.current ?? {};
+    const { site = "", iteration, caught } = this.#lastCall!;
+    const followsOwnResult = result && !result.failure && caught.length === 0;
     return {
+      site,
       turn: this.turn,
       follows: hash(name),
       members: branchOf(readFrames(trace)),
       isInsideJob: Boolean(followsOwnResult && this.placeInLoop !== "first" && this.isInsideJob(trace)),
       iteration,
     };
+  }
+
+  /** Whether a stored call belongs to a job that has yet to get to it. */
+  isInOtherJob(own: CallPlace, { site, turn, follows, iteration, isInsideJob }: CallPlace): boolean {
+    if (isInsideJob && this.isPending(turn)) return !this.isJoinedWith(turn);
+    if (!iteration || this.hasReached(iteration)) return false;
+    return (isInsideJob && follows === own.follows) || compareStoredSites(own.site, site) === "certain";
   }
 
   /** A loop may rethrow only its first error. The retry also repeats the later calls whose failures took the same path. */

@@ -37,8 +37,10 @@ export interface InheritedLimits {
   readonly sharedBudget?: Partial<Spend> | undefined;
 }
 
-/** Where a task made a call after an open question or a failure. */
+/** Where a task made a call. */
 export interface CallPlace {
+  /** The positions of the innermost statements. */
+  readonly site: string;
   /** Names the result that the call followed. */
   readonly turn: string;
   /** A hash of the name of that result's call. */
@@ -59,8 +61,7 @@ export interface SignalCall {
   readonly content: string;
   /** The failure that led to the call. */
   readonly occurrence?: string | undefined;
-  /** Names the result that the call followed, if a question was open. */
-  readonly lateTurn?: string | undefined;
+  readonly place: CallPlace;
 }
 
 export interface StartEntry extends InheritedLimits {
@@ -69,7 +70,7 @@ export interface StartEntry extends InheritedLimits {
   readonly key: string;
   /** Identifies the calling task and the graph, if every replay of that task must repeat the call. */
   readonly site?: string | undefined;
-  /** Tells the call from others with the same graph and input. Absent before release 0.4. */
+  /** Tells the call from others with the same graph and input, after an open question or a failure. */
   readonly place?: CallPlace | undefined;
   /** The root checkpoint whose step made the call. */
   readonly checkpointId?: string;

@@ -71,10 +71,10 @@ describe.each(setups)("$title", (setup) => {
     else expect(report).toMatchObject({ output: ["charged", "yes"], warnings: ["replay-failure-retried"] });
   });
 
-  test("asks a question whose interrupt has been wrapped", async () => {
+  test("reports a question whose interrupt has been wrapped", async () => {
     const wrap = (cause: unknown) => Promise.reject(new Error("No approval", { cause }));
     const report = await runProgram((ctx) => ctx.invoke(approval, "Ada").catch(wrap), setup);
-    expect(report).toMatchObject({ output: "yes" });
+    expect(report).toMatchObject({ error: { code: "NodeFailed" }, warnings: ["replay-interrupt-caught"] });
   });
 
   test("warns if only the replay lacks a field of the error", async () => {
@@ -83,15 +83,15 @@ describe.each(setups)("$title", (setup) => {
     expect(report).toMatchObject({ output: "yes", warnings: setup.isStrict ? [] : ["replay-error-changed"] });
   });
 
-  test("keeps the fields of a plain cause, except for keys", async () => {
-    const cause = { status: 404, apiKey: "private", text: "Bad sk-12345678abc", request: { url: "private" } };
+  test("keeps the status and message of a plain cause, without keys", async () => {
+    const cause = { status: 404, cookie: "private", message: "Bad sk-12345678abc", request: { url: "private" } };
     const report = await runProgram(async (ctx) => {
       const error = await ctx
         .task("load", () => Promise.reject(new Error("HTTP", { cause })))
         .catch((thrown) => thrown);
       return ctx.interrupt("Ada") && error.cause;
     }, setup);
-    expect(report.output).toEqual({ status: 404, text: "Bad [redacted]" });
+    expect(report.output).toEqual({ status: 404, message: "Bad [redacted]" });
   });
 
   test.skipIf(!globalThis.SuppressedError)("keeps both errors of a failed disposal", async () => {
