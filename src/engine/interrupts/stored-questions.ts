@@ -18,6 +18,10 @@ export function indexQuestions(questions: Map<string, StoredQuestion>, writes: r
     if (write.kind === "interrupt")
       for (const open of readInterrupts(write)) questions.set(open.id, { signature: open.signature, open });
     else if (write.kind === "resume")
-      for (const { id, signature } of readResumeValues(write)) if (!questions.has(id)) questions.set(id, { signature });
+      for (const { id, signature } of readResumeValues(write))
+        for (const member of [id, ...(signature?.raceMembers ?? [])]) {
+          const known = questions.get(member);
+          if (!known?.open && !known?.signature) questions.set(member, { signature });
+        }
   }
 }

@@ -545,11 +545,12 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       result.reject(thrown);
       return;
     }
+    const race = call.width! > 1 && pending.signature?.after && { raceMembers: thrown.interrupts.map(({ id }) => id) };
     for (const interrupt of thrown.interrupts) {
       // What an inner function has noted about its own branches does not hold for this one.
       const { isOutsideBranches: _inner, ...signature }: QuestionSignature = interrupt.signature ?? {};
       Object.assign(interrupt, {
-        signature: { ...signature, ...pending.signature },
+        signature: { ...signature, ...pending.signature, ...race },
       });
     }
     if (isChildWait(thrown)) {

@@ -42,7 +42,8 @@ export class CallIdentifier {
   readonly #displaced: Partial<Record<CallKind, DisplacedCalls>> = {};
   readonly #waitPositions: number[] = [];
   #subgraphs: SubgraphsAfterFailures | undefined;
-  #callsThroughOuterContext = 0;
+  /** Subgraphs with their own state are counted apart, since a retry may make other calls between them. */
+  readonly #callsThroughOuterContext: Record<"state" | CallKind, number> = { state: 0, task: 0, subgraph: 0, wait: 0 };
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems, host: IdentifierHost) {
     this.#attempt = attempt;
@@ -152,9 +153,10 @@ export class CallIdentifier {
     this.late.onCall(call);
     const { contextOwner: owner } = call;
     if (owner.taskId === attempt.taskId || !attempt.options.scope.journal.persists) return undefined;
-    const key = `${attempt.taskId.slice(owner.taskId.length)}#${this.#callsThroughOuterContext++}`;
+    const kind = call.sharesState ? "state" : call.kind;
+    const key = `${attempt.taskId.slice(owner.taskId.length)}#${kind}${this.#callsThroughOuterContext[kind]++}`;
     const slot = this.#host.identifierOf(owner).borrowed.lend(call, attempt, key);
-    return slot === undefined ? undefined : { owner, slot };
+    return slot === undefined ? undefined : { owner, slot: call.sharesState ? this.#slotAt(call, slot) : slot };
   }
 
   #addIfLate(call: Call): Slot | undefined {
@@ -200,9 +202,8 @@ export class CallIdentifier {
   }
 
   #slotAt(call: Call, position: number): Slot {
-    // The state of a subgraph with `checkpointer: true` belongs to its position.
-    if (call.kind !== "subgraph" || !call.code || call.sharesState) return position;
-    this.#subgraphs ??= new SubgraphsAfterFailures(this.#attempt, this.#problems);
+    if (call.kind !== "subgraph" || !call.code) return position;
+    this.#subgraphs ??= new SubgraphsAfterFailures(this.#attempt, this.#problems, this.#host.branches);
     return this.#subgraphs.slotFor(call, position);
   }
 

@@ -26,7 +26,9 @@ export class QuestionCheck {
     const answered = resumeValues.has(id) ? questions?.get(id)?.signature : undefined;
     // In a restarted subgraph, another member of a `Promise.all` may finish last.
     const isRestarted = this.#attempt.firstTaskId !== this.#attempt.taskId;
-    if (answered?.turn !== undefined && answered.turn !== asked.turn && !isRestarted && this.#problems.isStrict)
+    // A retry rightly moves a question that followed its failure. `guessed-calls.ts` checks that it is the same one.
+    const mayMove = isRestarted || (answered?.after !== undefined && answered.hash === asked.hash);
+    if (answered?.turn !== undefined && answered.turn !== asked.turn && !mayMove && this.#problems.isStrict)
       this.#problems.fail("replay-order-changed", call);
     if (answered?.hash === asked.hash) return;
     if (this.#displaced.has(asked.hash)) this.#problems.fail("replay-answer-swapped", call);

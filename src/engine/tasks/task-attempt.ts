@@ -399,8 +399,10 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     // The caller continues before the subgraph reads its input.
     const input = !plan.functional && isPlainObject(givenInput) ? { ...givenInput } : givenInput;
     this.noteCalledGraph(plan);
+    // Release 0.3 has stored hashes of the input alone.
+    const context = this.options.scope.isStrict && own && "context" in own ? [own.context] : [];
     const call = {
-      ...this.#request("subgraph", plan.name, [input], id, plan),
+      ...this.#request("subgraph", plan.name, [input, ...context], id, plan),
       sharesState: subgraphState === "thread",
     };
     return this.caller.#call(call, ({ owner, slot, onStart }) =>

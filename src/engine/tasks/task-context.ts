@@ -28,7 +28,7 @@ import {
 } from "../graph/nodes/node-context.ts";
 import type { RacingContext } from "../graph/nodes/race-waits.ts";
 import type { TimeoutScope } from "../policy/timeout.ts";
-import { raceDurably } from "../waits/durable-race.ts";
+import { describeRace, raceDurably } from "../waits/durable-race.ts";
 import { sleepDurably } from "../waits/durable-sleep.ts";
 import { waitForSignalDurably } from "../waits/wait-for-signal.ts";
 import { isCutOff } from "./cut-off-attempts.ts";
@@ -237,8 +237,8 @@ export class TaskContext implements NodeContext, ChildRunContext {
   }
   get race(): RacingContext["race"] {
     return (waits, options) => {
-      const names = Object.keys(waits ?? {});
-      const call = { name: "raceWaits", args: names, id: readId("raceWaits", options), width: names.length };
+      const args = describeRace(waits);
+      const call = { name: "raceWaits", args, id: readId("raceWaits", options), width: args.length };
       return this.#attempt.wait(call, (siteAt) => raceDurably(waits, siteAt));
     };
   }

@@ -4,6 +4,7 @@
  */
 import { checkNames, invalid } from "../../errors.ts";
 import { checkObject } from "../../run/request/field-validators.ts";
+import { readProperty } from "../../util/read-property.ts";
 import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import type { RacedWait, RacedWaits, RaceWinner } from "../graph/nodes/race-waits.ts";
 import { type InterruptSite, resumeOrInterrupt } from "../interrupts/interrupt.ts";
@@ -28,6 +29,14 @@ export async function raceDurably(waits: RacedWaits, siteAt: (offset: number) =>
   }
   const race = pending[0]!.id;
   throw new GraphInterrupt(pending.map((raised) => ({ ...raised, wait: { kind: "deadline", ...raised.wait, race } })));
+}
+
+/** Lists what tells this race from another in a replay. The time of a sleep is often computed from the clock. */
+export function describeRace(waits: RacedWaits): unknown[] {
+  return Object.entries(waits ?? {}).map(([name, wait]) => [
+    name,
+    readProperty(wait, "signal") ?? readProperty(wait, "interrupt"),
+  ]);
 }
 
 function resumeOrWait(site: InterruptSite, wait: RacedWait): unknown {

@@ -61,6 +61,8 @@ export interface QuestionSignature extends CallHistory {
   readonly turn?: string;
   /** The ID of the call that had failed last, a hash of this question or wait, and the code that made it. */
   readonly after?: readonly [failed: string, content: string, path?: object];
+  /** The IDs of all waits of a `raceWaits` that followed a failure. Only the winner is stored with this signature. */
+  readonly raceMembers?: readonly string[];
   /** Set if the task paused after plain I/O in sequential code, and so cut off no concurrent branch. */
   readonly isOutsideBranches?: boolean;
   /** The nesting depths of the functions that have passed this wait's interrupt on at once. The root graph's node has depth 0. */
