@@ -109,8 +109,7 @@ export class ChildCalls {
   }
 
   signalChild(handle: ChildHandle, name: string, payload: unknown = null): Promise<void> {
-    const send = async (trace: Error) =>
-      [undefined, `signal:${await this.#signal(handle, name, payload, trace)}`] as const;
+    const send = async (trace: Error) => [undefined, await this.#signal(handle, name, payload, trace)] as const;
     return this.waiter.admit() ?? this.waiter.trackInOrder(this.#resultKey("signal", name, handle), send);
   }
 
@@ -127,7 +126,7 @@ export class ChildCalls {
     );
   }
 
-  /** Stores the signal that `SentSignals` chooses for this call, unless the log has it. Returns its key. */
+  /** Stores the signal that `SentSignals` chooses for this call, unless the log has it. Returns the name of its turn. */
   async #signal(handle: ChildHandle, name: string, payload: unknown, trace: Error): Promise<string> {
     checkHandle(handle);
     checkSignalName(name);
@@ -138,14 +137,14 @@ export class ChildCalls {
     if (!this.#signals.has(prefix)) this.#signals.set(prefix, new SentSignals(this.#attempt, prefix));
     const identify = this.#signals.get(prefix)!.prepare(given, trace);
     const [found] = await Promise.all([this.#find(handle), this.#attempt.timing.turnEnd]);
-    const { key, json, call } = identify(found.log.state);
+    const { key, json, call, turn } = identify(found.log.state);
     const { log, child } = await this.#retryIfNeeded(found);
     if (!child.end && !log.state.commandKeys.has(key)) {
       const value = await this.#writer.writePayload(log, json);
       await this.#writer.append(log, [{ type: "signal", ...currentTry(child), key, name, value, call }]);
     }
     this.#writer.addReceipt(log, callersOf(this.#attempt));
-    return key;
+    return turn;
   }
 
   /** The writer checks the limit too, but only after a read, by when a loop over a huge list has exhausted the memory. */

@@ -12,6 +12,7 @@ import { areOtherBranches } from "../durable-calls/stack-trace.ts";
 import { type AttemptReplay, replayOf } from "../replay/attempt-replay.ts";
 import { CallSite } from "../replay/call-site.ts";
 import { mayRestartUnstored } from "../replay/retries/unstored-subgraph-check.ts";
+import { compareStoredSites } from "../replay/stored-site.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 
 /** The calls with one graph and input. */
@@ -109,7 +110,7 @@ export class EqualChildren {
   #chooseMoved(group: Group, call: ChildRequest): string | undefined {
     const { problems, sequencer } = this.#replay;
     for (const [key, place] of group.unclaimed) {
-      if (!place || sequencer.loops.isInOtherJob(call.place, place)) continue;
+      if (!place || sequencer.loops.isInOtherJob(call.place, place, group.count > 1)) continue;
       if (group.count > 1) problems.failOrWarn(problemAt(place), call);
       this.#addGuess(group, key, place);
       return key;
@@ -143,7 +144,9 @@ export class EqualChildren {
 }
 
 function isSamePlace(a: CallPlace, b: CallPlace): boolean {
-  return a.turn === b.turn && !areOtherBranches(a.members, b.members);
+  return (
+    a.turn === b.turn && !areOtherBranches(a.members, b.members) && compareStoredSites(a.site, b.site) !== "certain"
+  );
 }
 
 function isLate({ answerCount }: CallPlace): boolean {

@@ -10,6 +10,7 @@ import type { CallPlace, SignalCall } from "../../storage/waits/children/child-l
 import type { ChildLogState } from "../../storage/waits/children/child-log-state.ts";
 import { type AttemptReplay, replayOf } from "../replay/attempt-replay.ts";
 import { isSequential } from "../replay/call-site.ts";
+import { pauseTurn } from "../replay/late/late-call.ts";
 import { compareStoredSites, repeatsSite } from "../replay/stored-site.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 
@@ -18,14 +19,20 @@ interface Signal {
   readonly call: SignalCall;
   /** Whether plain I/O may have let it overtake another branch's. */
   readonly mayOvertake: boolean;
+  /** The stored call, if this is evidently its repeat with a new payload. */
+  repeats?: SignalCall;
 }
 
-export type IdentifiedSignal = Signal & { readonly key: string };
+type KeyedSignal = Signal & { readonly key: string };
+
+/** `turn` names the call's result. It derives from the payload, so that a wrong guess does not mislead the next calls. */
+export type IdentifiedSignal = KeyedSignal & { readonly turn: string };
 
 /** The calls with one payload. */
 interface Payload {
   /** How many are waiting for the log. */
   undecided: number;
+  decided: number;
   /** The index of the first stored one that may be unclaimed. */
   cursor: number;
   /** The stored ones that a call with another payload was taken to repeat. */
@@ -55,24 +62,31 @@ export class SentSignals {
   /** Call this during the call. Once the log is open and the turn has ended, the returned function gives the signal to store. */
   prepare(json: string, trace: Error): (state: ChildLogState) => IdentifiedSignal {
     const { failures, timing } = this.#attempt;
-    const content = hashJson([this.#prefix, json], 16);
-    const call = { content, occurrence: failures.currentOccurrence, place: this.#replay.describePlace(trace) };
-    const signal = { json, call, mayOvertake: timing.hasPlainIo && !isSequential(trace) };
+    const call = {
+      content: hashJson([this.#prefix, json], 16),
+      occurrence: failures.currentOccurrence,
+      succeededCount: this.#replay.sequencer.retries.succeededCount,
+      followsPause: this.#replay.lateTurn === pauseTurn,
+      place: this.#replay.describePlace(trace),
+    };
+    const signal: Signal = { json, call, mayOvertake: timing.hasPlainIo && !isSequential(trace) };
     this.#payloadOf(call).undecided++;
     return (state) => {
       this.#payloadOf(call).undecided--;
       const identified = this.#identify(state, signal);
       this.#claimed.add(identified.key);
-      return identified;
+      const first = signal.repeats ?? call;
+      return { ...identified, turn: `signal:${first.content}.${this.#payloadOf(first).decided++}` };
     };
   }
 
   #payloadOf({ content }: SignalCall): Payload {
-    if (!this.#payloads.has(content)) this.#payloads.set(content, { undecided: 0, cursor: 0, displaced: [] });
+    if (!this.#payloads.has(content))
+      this.#payloads.set(content, { undecided: 0, decided: 0, cursor: 0, displaced: [] });
     return this.#payloads.get(content)!;
   }
 
-  #identify(state: ChildLogState, signal: Signal): IdentifiedSignal {
+  #identify(state: ChildLogState, signal: Signal): KeyedSignal {
     const payload = this.#payloadOf(signal.call);
     const equalKeys = state.signalKeysByContent.get(signal.call.content) ?? [];
     while (this.#claimed.has(equalKeys[payload.cursor]!)) payload.cursor++;
@@ -103,12 +117,17 @@ export class SentSignals {
     const own = signal.call.place;
     const payload = this.#payloadOf(stored);
     if (payload.undecided > 0) return false;
-    const isRetried = occurrence !== undefined && !this.#attempt.failures.hasOccurred(occurrence);
-    const mayHaveMoved = isRetried || place.answerCount !== undefined;
+    const isLeftOut = occurrence !== undefined && !this.#attempt.failures.hasOccurred(occurrence);
+    const isRetried = isLeftOut || stored.succeededCount !== signal.call.succeededCount;
+    const hasMoved = isRetried || (own.turn !== place.turn && !this.#attempt.timing.hasPlainIo);
+    const mayHaveMoved = hasMoved || place.answerCount !== undefined;
     const isSame = this.#isSameCall(own, place, isRetried, mayHaveMoved);
-    if (mayHaveMoved || !isSame) this.#doubtful.set(stored, isSame && (isRetried || own.turn !== place.turn));
-    if (isSame && (mayHaveMoved || signal.mayOvertake)) payload.displaced.push({ stored, by: signal });
-    return isSame;
+    if (mayHaveMoved || compareStoredSites(own.site, place.site)) this.#doubtful.set(stored, isSame && hasMoved);
+    if (!isSame) return false;
+    if (mayHaveMoved || signal.mayOvertake) payload.displaced.push({ stored, by: signal });
+    const continuesJob = place.isInsideJob && own.turn === place.turn && !isLeftOut;
+    if (!stored.followsPause && (!hasMoved || continuesJob)) signal.repeats = stored;
+    return true;
   }
 
   #isSameCall(own: CallPlace, stored: CallPlace, isRetried: boolean, mayHaveMoved: boolean): boolean {

@@ -125,6 +125,14 @@ beforeAll(async () => {
   for (let seed = 1; seed <= 5; seed++) await check(seed);
 });
 
+test.each([
+  ["a signal that is taken for another's does not pass on that job's child", 256],
+  ["a retried batch sends its signal before the next batch's", 365],
+  ["a retried worker leaves the children of its later items alone", 756],
+])("%s", async (_title, seed) => {
+  expect(await check(seed)).toBeUndefined();
+});
+
 test("each job keeps its child and sends its signal once", { timeout: 120_000 + programCount * 1_000 }, async () => {
   const failures: string[] = [];
   for (let seed = givenSeed() ?? 1, end = seed + programCount; seed < end; seed++) {

@@ -348,11 +348,21 @@ export class BranchLoops {
     };
   }
 
-  /** Whether a stored call belongs to a job that has yet to get to it. */
-  isInOtherJob(own: CallPlace, { site, turn, follows, iteration, isInsideJob }: CallPlace): boolean {
+  /**
+   * Whether a stored call belongs to a job that has yet to get to it.
+   *
+   * @param isOneOfSeveral Whether equal calls are stored. A single one may instead follow the whole loop.
+   */
+  isInOtherJob(
+    own: CallPlace,
+    { site, turn, follows, iteration, isInsideJob }: CallPlace,
+    isOneOfSeveral = false,
+  ): boolean {
     if (isInsideJob && this.isPending(turn)) return !this.isJoinedWith(turn);
     if (!iteration || this.hasReached(iteration)) return false;
-    return (isInsideJob && follows === own.follows) || compareStoredSites(own.site, site) === "certain";
+    return (
+      (isInsideJob && (isOneOfSeveral || follows === own.follows)) || compareStoredSites(own.site, site) === "certain"
+    );
   }
 
   /** A loop may rethrow only its first error. The retry also repeats the later calls whose failures took the same path. */

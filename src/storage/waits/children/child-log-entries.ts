@@ -61,6 +61,10 @@ export interface SignalCall {
   readonly content: string;
   /** The failure that led to the call. */
   readonly occurrence?: string | undefined;
+  /** How many retried calls had succeeded before it. */
+  readonly succeededCount: number;
+  /** Whether a pause led to the call, as when it frees the slot of a limiter. */
+  readonly followsPause: boolean;
   readonly place: CallPlace;
 }
 

@@ -71,7 +71,7 @@ describe.each(setups)("$title", (setup) => {
     expect(await runProgram(program, { ...setup, maxAttempts: 2 })).toMatchObject({ output: ["Ada", "Bo"] });
   });
 
-  test("gives a retried item of a loop its own child", async () => {
+  test.skipIf(lacksV8Traces)("gives a retried item of a loop its own child", async () => {
     const program: Program = async (ctx, { execution, effect }) => {
       const errors = [];
       for (const name of ["Ada", "Bo"])

@@ -36,7 +36,7 @@ const calls: Record<string, (ctx: NodeRunContext, name: string) => Promise<unkno
   "a subgraph": (ctx, name) => ctx.invoke(echo, name),
   "a subgraph that asks": (ctx, name) => ctx.invoke(asking, name),
   "a subgraph with context": (ctx, name) => fromContext.invoke({}, { ...ctx, context: { name } }),
-  "a stateful subgraph": async (ctx, name) => (await ctx.invoke(stateful, { name })).name,
+  "a stateful subgraph": async (ctx, name) => (await stateful.invoke({ name }, ctx)).name,
   "a child": (ctx, name) => ctx.runChild(echo, name),
 };
 
