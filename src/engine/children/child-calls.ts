@@ -144,7 +144,8 @@ export class ChildCalls {
       await this.#writer.append(log, [{ type: "signal", ...currentTry(child), key, name, value, call }]);
     }
     this.#writer.addReceipt(log, callersOf(this.#attempt));
-    return turn;
+    // The log has no payload hash for a signal of release 0.3, or for one that a finished child has ignored.
+    return log.state.signalCalls.has(key) ? turn : `signal:${key}`;
   }
 
   /** The writer checks the limit too, but only after a read, by when a loop over a huge list has exhausted the memory. */

@@ -60,6 +60,17 @@ describe.each(setups)("$title", (setup) => {
     expect(await runProgram(program, setup)).toMatchObject({ output: ["first at 0", "late at 0"] });
   });
 
+  test("replays the task after a signal with a timestamp that a finished child has ignored", async () => {
+    const program: Program = async (ctx, { execution, effect }) => {
+      const child = await ctx.startChild(ticket, "standard");
+      await ctx.waitForChild(child);
+      await ctx.signalChild(child, "entry", execution);
+      await ctx.task("mail", () => effect("mail"));
+      return ctx.interrupt("Ada");
+    };
+    expect(await runProgram(program, setup)).toMatchObject({ output: "yes", effects: ["mail"] });
+  });
+
   test("sends a signal that overtakes a stored one after plain I/O", async () => {
     const program = withLedger((send, _ctx, { execution, lookUp }) =>
       inBranches(async (name, index) => {
