@@ -8,6 +8,7 @@ import {
   type StoredDocument,
   type StoredFields,
 } from "./document-store-interface.ts";
+import { noProgress, type SweepProgress } from "./sweep-progress.ts";
 
 /** Pages are small because an item of the long-term store can be a megabyte. */
 const pageSize = 100;
@@ -18,7 +19,7 @@ const maxAttempts = 100;
 export async function* eachDocument(
   store: DocumentStore,
   keyPrefix: string,
-  options: Pick<DocumentsQuery, "strict" | "omitValues"> = {},
+  options: Pick<DocumentsQuery, "after" | "strict" | "omitValues"> = {},
 ): AsyncGenerator<StoredDocument, void> {
   for await (const page of eachDocumentPage(store, keyPrefix, options)) yield* page;
 }
@@ -104,13 +105,17 @@ export async function sweepDocuments(
   store: DocumentStore,
   prefix: string,
   visit: (document: StoredDocument) => Promise<void>,
+  progress: SweepProgress = noProgress,
 ): Promise<void> {
-  for await (const document of eachDocument(store, prefix, { strict: false })) {
+  const after = progress.begin(prefix);
+  if (after === undefined) return;
+  for await (const document of eachDocument(store, prefix, { after: after || prefix, strict: false })) {
     try {
       await visit(document);
     } catch (thrown) {
       if (!isUnreadable(thrown)) throw thrown;
     }
+    await progress.advance(document.key);
   }
 }
 

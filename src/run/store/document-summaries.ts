@@ -15,6 +15,7 @@ import {
   readVersionedDocument,
 } from "./document-scans-and-updates.ts";
 import type { DocumentStore, StoredDocument } from "./document-store-interface.ts";
+import { noProgress, type SweepProgress } from "./sweep-progress.ts";
 
 export interface DocumentSummary {
   /** The result of `packTerms`. */
@@ -114,16 +115,26 @@ export async function findSummary<Summary>(store: DocumentStore, key: string): P
 }
 
 /** Deletes the summaries of versions that are gone, which crashes and earlier releases leave behind. */
-export async function deleteObsoleteSummaries(store: DocumentStore): Promise<void> {
+export async function deleteObsoleteSummaries(
+  store: DocumentStore,
+  progress: SweepProgress = noProgress,
+): Promise<void> {
   for (const prefix of summarizedPrefixes) {
-    const documents = eachDocumentPage(store, prefix, { omitValues: true });
+    const last = progress.begin(summaryKey(prefix));
+    if (last === undefined) continue;
+    const after = last || prefix;
+    const documents = eachDocumentPage(store, prefix, { after, omitValues: true });
     let current: readonly StoredDocument[] | undefined = [];
-    for await (const page of eachDocumentPage(store, summaryKey(prefix), { omitValues: true })) {
+    for await (const page of eachDocumentPage(store, summaryKey(prefix), {
+      after: summaryKey(after),
+      omitValues: true,
+    })) {
       for (const summary of page) {
         const key = prefix + summary.key.slice(summaryKey(prefix).length);
         while (current && (current.at(-1)?.key ?? "") < key) current = (await documents.next()).value;
         const isCurrent = current?.some((document) => document.key === key && document.version === summary.version);
         if (!isCurrent) await deleteIfUnchanged(store, summary);
+        await progress.advance(key);
       }
     }
   }

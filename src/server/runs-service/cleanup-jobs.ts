@@ -38,9 +38,9 @@ export function createCleanupJobs(
         intervalMs: jobIntervalsMs.cleanup,
         subject: "expired items and threads",
         maySweepEarly: async () => (await loadCleanupSweeps()).isInZoneOf(coordinator, store),
-        async sweep(signal) {
+        async sweep(signal, progress) {
           const { sweepItemsAndThreads } = await loadCleanupSweeps();
-          await sweepItemsAndThreads(coordinator, data(), { store, signal, earlierSweeps: sweeps });
+          await sweepItemsAndThreads(coordinator, data(), { store, signal, progress, earlierSweeps: sweeps });
           sweeps++;
         },
       };

@@ -3,6 +3,7 @@
 import type { Ports } from "../../ports.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
+import { noProgress } from "../../run/store/sweep-progress.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { abortableSaver } from "../../storage/retention/abortable-saver.ts";
 import {
@@ -53,7 +54,10 @@ function createJob(
     ports,
     intervalMs,
     subject: `expired ${subject}`,
-    sweep: (signal) =>
-      sweepAndLog(new Expiry(abortableSaver(withoutRefresh(saver), signal), { ...policy, ports }), subject, ports),
+    sweep(signal, progress) {
+      // A position names a run or thread, which must not be stored in another zone.
+      const options = { ...policy, ports, progress: saver.zones ? noProgress : progress };
+      return sweepAndLog(new Expiry(abortableSaver(withoutRefresh(saver), signal), options), subject, ports);
+    },
   });
 }

@@ -4,13 +4,16 @@
  * Every process sweeps once per interval, because another one may lack its encryption keys. Until its first turn, it watches a
  * due time in the store, which each finished sweep postpones. Of the processes that find it overdue, one wins a compare-and-set
  * and sweeps early. That only saves work: sweeps may overlap, and may stop at any store call.
+ *
+ * An early sweep also stores its position, so that a series of short-lived processes gets through a long scan.
  */
 
 import type { Ports } from "../../ports.ts";
 import { type BackgroundJob, sweepStartDelayMs } from "../../run/background-job.ts";
 import { type DocumentKey, writeDocument } from "../../run/store/collections.ts";
-import { readDocumentVersion } from "../../run/store/document-scans-and-updates.ts";
+import { readDocumentVersion, readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
+import { noProgress, type SweepProgress } from "../../run/store/sweep-progress.ts";
 import { Poller, type PollerOptions } from "../../util/poller.ts";
 
 export interface SweepJobOptions extends Pick<PollerOptions, "intervalMs" | "subject"> {
@@ -20,14 +23,22 @@ export interface SweepJobOptions extends Pick<PollerOptions, "intervalMs" | "sub
   readonly key: DocumentKey;
   readonly ports: Ports;
   /** The signal aborts when the job is closed. */
-  readonly sweep: (signal: AbortSignal) => Promise<void>;
+  readonly sweep: (signal: AbortSignal, progress: SweepProgress) => Promise<void>;
   /** Resolves with false if this process must leave overdue sweeps, and the due time, to others. */
   readonly maySweepEarly?: () => Promise<boolean>;
 }
 
-/** An early sweep that has not finished is due again after this long. The delay doubles with each attempt, up to the interval. */
+interface SweepPosition {
+  readonly scan: string;
+  readonly after: string;
+}
+
+const format = 1;
+/** An early sweep that has stopped is due again after this long. Each attempt without progress doubles that, up to the interval. */
 const retryMs = 300_000;
 const attemptsBeforeWarning = 3;
+/** An edge worker's maintenance sweeps for only 20 seconds. */
+const savePositionMs = 1_000;
 
 export class SweepJob implements BackgroundJob {
   readonly #options: SweepJobOptions;
@@ -57,10 +68,10 @@ export class SweepJob implements BackgroundJob {
     const { signal } = this.#closing;
     const untilTurnMs = this.#firstTurnMs! - ports.clock.monotonicMs();
     // Usually another process has won the write. If the store is failing, the sweep at this process's turn reports that.
-    const waitMs = untilTurnMs > 0 ? await this.#claimIfDue().catch(() => retryMs) : 0;
-    if (waitMs > 0) return Math.min(waitMs, untilTurnMs);
+    const claim = untilTurnMs > 0 ? await this.#claimIfDue().catch(() => retryMs) : noProgress;
+    if (typeof claim === "number") return Math.min(claim, untilTurnMs);
     try {
-      await sweep(signal);
+      await sweep(signal, claim);
       if ((await maySweepEarly?.()) === false) return undefined;
       // Losing this write costs only another sweep.
       await this.#postpone(await readDocumentVersion(store, key), intervalMs, 0).catch(() => {});
@@ -70,8 +81,8 @@ export class SweepJob implements BackgroundJob {
     return undefined;
   }
 
-  /** Returns 0 if this process is to sweep now, or else the time until it should look again. */
-  async #claimIfDue(): Promise<number> {
+  /** Returns the progress if this process is to sweep now, or else the time until it should look again. */
+  async #claimIfDue(): Promise<SweepProgress | number> {
     const { store, key, ports, intervalMs, subject, maySweepEarly } = this.#options;
     await ports.clock.sync?.();
     const version = await readDocumentVersion(store, key);
@@ -84,17 +95,52 @@ export class SweepJob implements BackgroundJob {
     }
     if (waitMs > 0) return waitMs;
     if ((await maySweepEarly?.()) === false) return intervalMs;
-    await this.#postpone(version, Math.min(intervalMs, retryMs * 2 ** attempts), attempts + 1);
-    if (attempts >= attemptsBeforeWarning)
+    const isStuck = attempts >= attemptsBeforeWarning;
+    // A scan that cannot get past its position must not keep the earlier ones from running.
+    const position = isStuck ? undefined : await this.#readPosition().catch(() => undefined);
+    const claimed = await this.#postpone(version, retryMs * 2 ** attempts, attempts + 1, position);
+    if (isStuck)
       ports.logger.log("warn", `Sweeps of ${subject} do not finish; keep one process running for longer`, { attempts });
-    return 0;
+    return this.#trackProgress(claimed, position);
   }
 
-  /** The state is in the version, which a process can read without the writer's encryption key. */
-  #postpone(expected: string | undefined, delayMs: number, attempts: number): Promise<void> {
-    const { store, key, ports } = this.#options;
-    const version = `${Math.ceil(ports.clock.wallMs() + delayMs)}_${attempts}_${ports.ids.next()}`;
-    const value = new TextEncoder().encode('{"format":1}');
-    return writeDocument(store, { key, version, value, expected: expected ?? null });
+  async #readPosition(): Promise<SweepPosition | undefined> {
+    const document = await this.#options.store.getDocument(this.#options.key);
+    return document && (readVersionedDocument(document, format).position as SweepPosition | undefined);
+  }
+
+  /** Each stored position postpones the due time, which keeps other processes from repeating a sweep that is advancing. */
+  #trackProgress(version: string, resumeAt: SweepPosition | undefined): SweepProgress {
+    const { clock } = this.#options.ports;
+    let scan = "";
+    let savedAtMs = clock.monotonicMs();
+    return {
+      begin(name) {
+        if (resumeAt && resumeAt.scan !== name) return undefined;
+        const after = resumeAt?.after ?? "";
+        [scan, resumeAt] = [name, undefined];
+        return after;
+      },
+      advance: async (after) => {
+        if (this.#closing.signal.aborted || clock.monotonicMs() < savedAtMs + savePositionMs) return;
+        // This fails once another process has claimed or finished the sweep, which costs only repeated reads.
+        version = await this.#postpone(version, retryMs, 0, { scan, after }).catch(() => version);
+        savedAtMs = clock.monotonicMs();
+      },
+    };
+  }
+
+  /** Returns the new version. It holds the due time, so that a process can read that without the writer's encryption key. */
+  async #postpone(
+    expected: string | undefined,
+    delayMs: number,
+    attempts: number,
+    position?: SweepPosition,
+  ): Promise<string> {
+    const { store, key, ports, intervalMs } = this.#options;
+    const version = `${Math.ceil(ports.clock.wallMs() + Math.min(intervalMs, delayMs))}_${attempts}_${ports.ids.next()}`;
+    const value = new TextEncoder().encode(JSON.stringify({ format, position }));
+    await writeDocument(store, { key, version, value, expected: expected ?? null });
+    return version;
   }
 }

@@ -6,11 +6,13 @@ import { decodeIndexEntry, linkPrefix, writeGraceMs, zoneStores } from "../../ru
 import { sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import { schedulePrefix } from "../../run/store/schedule-documents.ts";
+import type { SweepProgress } from "../../run/store/sweep-progress.ts";
 import { loadThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { decodeTimer, timerPrefix } from "../../run/store/timer-documents.ts";
 import { hasRunsOrState } from "../checkpoint/has-runs-or-state.ts";
 import { findCompanionByName } from "../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../checkpoint/saver.ts";
+import { childPrefix } from "../waits/children/child-documents.ts";
 import { eachParent } from "../waits/children/each-parent.ts";
 import { hasPendingChildren } from "./child-logs.ts";
 import { isUnusedSince } from "./collection-policy.ts";
@@ -57,27 +59,39 @@ function threadOfWork(document: StoredDocument, nowMs: number): string | undefin
 }
 
 /** Deletes old documents whose run or thread is gone or never started. Returns how many were thread records. */
-export async function deleteOrphanedDocuments(saver: Saver, sweep: OrphanSweep): Promise<number> {
+export async function deleteOrphanedDocuments(
+  saver: Saver,
+  sweep: OrphanSweep,
+  progress: SweepProgress,
+): Promise<number> {
   let threadRecords = 0;
   for (const { owner, expiry, prefix, describe } of ownedCollections()) {
     if (expiry === "keep" || owner === "tenant" || owner === "reference") continue;
     // A thread's history documents are adjacent, and need only one check.
     let lastUsedId: string | undefined;
-    await sweepDocuments(saver, prefix, async (document) => {
+    const visit = async (document: StoredDocument) => {
       const facts = describe(document);
       const id = owner === "history" ? facts.threadId! : documentName(document.key);
       if (!isUnusedSince(facts, sweep.beforeMs) || id === lastUsedId) return;
       if (await (owner === "run" ? saver.getRun(id, { omitInput: true }) : isInUse(saver, id, sweep))) lastUsedId = id;
       else if ((await removeDocument(saver, document)) && prefix === threadRecordPrefix) threadRecords++;
-    });
+    };
+    await sweepDocuments(saver, prefix, visit, progress);
   }
-  for (const store of zoneStores(saver))
-    for await (const { threadId } of eachParent(store))
-      if (!(await hasRunsOrState(saver, threadId))) await deleteChildRuns(saver, { threadId });
+  for (const store of zoneStores(saver)) await deleteOrphanedChildren(saver, store, progress);
   // Following the links spares a scan of every memory.
   for (const store of zoneStores(saver))
-    await sweepDocuments(store, linkPrefix, (link) => expireLinked(store, link, sweep));
+    await sweepDocuments(store, linkPrefix, (link) => expireLinked(store, link, sweep), progress);
   return threadRecords;
+}
+
+async function deleteOrphanedChildren(saver: Saver, store: Saver, progress: SweepProgress): Promise<void> {
+  const after = progress.begin("parents");
+  if (after === undefined) return;
+  for await (const { threadId, runId } of eachParent(store, childPrefix, after ? JSON.parse(after) : undefined)) {
+    if (!(await hasRunsOrState(saver, threadId))) await deleteChildRuns(saver, { threadId });
+    await progress.advance(JSON.stringify({ threadId, runId }));
+  }
 }
 
 async function expireLinked(store: Saver, link: StoredDocument, sweep: OrphanSweep): Promise<void> {

@@ -1,6 +1,7 @@
 import { invalid } from "../../errors.ts";
 import { type Ports, systemPorts } from "../../ports.ts";
 import { jobIntervalsMs } from "../../run/background-job.ts";
+import { noProgress, type SweepProgress } from "../../run/store/sweep-progress.ts";
 import { Poller } from "../../util/poller.ts";
 
 export interface SweepOptions {
@@ -10,6 +11,8 @@ export interface SweepOptions {
   readonly everyMs?: number;
   /** Replaces runtime services such as the clock, mainly in tests. */
   readonly ports?: Ports;
+  /** @internal Continues another process's sweep. An instance that has this is for one sweep only. */
+  readonly progress?: SweepProgress;
 }
 
 export type SweepSubject = "threads" | "runs";
@@ -20,14 +23,17 @@ const minIntervalMs = 1_000;
 export abstract class PeriodicSweep {
   protected readonly ports: Ports;
   protected readonly ttlMs: number;
+  /** @internal */
+  protected readonly progress: SweepProgress;
   readonly #subject: SweepSubject;
   readonly #intervalMs: number;
   #poller: Poller | undefined;
 
   /** @throws `InvalidArgument` if a duration is not positive. */
-  constructor(subject: SweepSubject, { ttlMs, everyMs, ports = systemPorts }: SweepOptions) {
+  constructor(subject: SweepSubject, { ttlMs, everyMs, ports = systemPorts, progress = noProgress }: SweepOptions) {
     this.ports = ports;
     this.ttlMs = checkDurationMs("ttlMs", ttlMs);
+    this.progress = progress;
     this.#subject = subject;
     this.#intervalMs = checkDurationMs("everyMs", everyMs ?? defaultSweepIntervalMs(subject, ttlMs));
   }

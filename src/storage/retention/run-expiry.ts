@@ -47,19 +47,24 @@ export class RunExpiry extends PeriodicSweep {
 
   async sweep(): Promise<number> {
     const beforeMs = this.ports.clock.wallMs() - this.ttlMs;
+    const after = this.progress.begin("runs");
+    if (after === undefined) return 0;
     const swept = new Set<string>();
     let deleted = 0;
     for await (const { spec } of eachRun(this.#saver, {
       statuses: expirableStatuses,
       limit: maxRunsPerQuery,
       omitInput: true,
+      ...(after && { after }),
     })) {
       // A LangGraph.js thread is swept with the hosted runs that wrote it, or pruned by `AgentmaticSaver`.
       const isLangGraphThread = threadOf(spec.threadId) !== undefined;
-      if (spec.createdAtMs >= beforeMs || isLangGraphThread || swept.has(spec.threadId)) continue;
-      swept.add(spec.threadId);
-      deleted += await this.#sweepThread(spec.threadId, beforeMs);
-      if (deleted >= maxDeletionsPerSweep) break;
+      if (spec.createdAtMs < beforeMs && !isLangGraphThread && !swept.has(spec.threadId)) {
+        swept.add(spec.threadId);
+        deleted += await this.#sweepThread(spec.threadId, beforeMs);
+        if (deleted >= maxDeletionsPerSweep) break;
+      }
+      await this.progress.advance(spec.runId);
     }
     return deleted;
   }

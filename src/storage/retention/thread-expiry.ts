@@ -47,6 +47,7 @@ export class ThreadExpiry extends PeriodicSweep {
   async sweep(): Promise<number> {
     const nowMs = this.ports.clock.wallMs();
     const beforeMs = nowMs - this.ttlMs;
+    // The scans that protect threads never continue from a stored position, because an outdated result could delete a paused one.
     await releaseIdleClaims(this.#saver, Math.min(beforeMs, nowMs - defaultReleaseAfterMs));
     await refreshCompanions(this.#saver, beforeMs, nowMs);
     await this.#keepInterruptedThreads(beforeMs, nowMs);
@@ -61,7 +62,7 @@ export class ThreadExpiry extends PeriodicSweep {
       deleted += threadIds.length;
       if (threadIds.length < batchSize) break;
     }
-    return deleted + (await deleteOrphanedDocuments(this.#saver, { nowMs, beforeMs, pendingThreads }));
+    return deleted + (await deleteOrphanedDocuments(this.#saver, { nowMs, beforeMs, pendingThreads }, this.progress));
   }
 
   async #expireOwnerOf(expiredId: string, beforeMs: number): Promise<void> {

@@ -1,6 +1,7 @@
 import { expect, test, vi } from "vitest";
 import type { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { noProgress } from "../../../src/run/store/sweep-progress.ts";
 import { temporaryKey } from "../../../src/run/store/thread-record.ts";
 import { createCleanupJobs } from "../../../src/server/runs-service/cleanup-jobs.ts";
 import { deleteTemporaryThreads } from "../../../src/server/runs-service/operations/delete-temporary-threads.ts";
@@ -31,7 +32,11 @@ test.each(["a scan", "an index"])("deletes only the finished threads of stateles
   const search = data.searchThreads.bind(data);
   vi.spyOn(data, "searchThreads").mockImplementation((query) => search(query.limit ? { ...query, limit: 1 } : query));
   const sweep = async () => {
-    await deleteTemporaryThreads(coordinator, data, saver, new AbortController().signal);
+    await deleteTemporaryThreads(coordinator, data, {
+      store: saver,
+      signal: new AbortController().signal,
+      progress: noProgress,
+    });
     return (await data.searchThreads({ metadata: { owner: "mia" } })).threads.map(({ threadId }) => threadId).sort();
   };
   for (const threadId of ["done", "sleeping", "delayed"])

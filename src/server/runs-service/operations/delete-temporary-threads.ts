@@ -4,6 +4,8 @@ import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-c
 import { AgentmaticError } from "../../../errors.ts";
 import type { DataApi, ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
 import { isUnreadable, sweepDocuments } from "../../../run/store/document-scans-and-updates.ts";
+import type { StoredDocument } from "../../../run/store/document-store-interface.ts";
+import type { SweepProgress } from "../../../run/store/sweep-progress.ts";
 import {
   decodeThreadRecord,
   encodeThreadRecord,
@@ -27,8 +29,7 @@ const pageSize = 1_000;
 export function deleteTemporaryThreads(
   coordinator: CoordinatorCore,
   data: DataApi,
-  store: Saver,
-  signal: AbortSignal,
+  { store, signal, progress }: { store: Saver; signal: AbortSignal; progress: SweepProgress },
 ): Promise<void> {
   const visit = (threadId: string) => {
     signal.throwIfAborted();
@@ -37,7 +38,7 @@ export function deleteTemporaryThreads(
   // Without an index, a search would also read every run.
   return coordinator.saver.searchIndex
     ? searchTemporaryThreads(data, idleBeforeMs(coordinator), visit)
-    : scanTemporaryThreads(abortableSaver(store, signal), idleBeforeMs(coordinator), visit);
+    : scanTemporaryThreads(abortableSaver(store, signal), idleBeforeMs(coordinator), visit, progress);
 }
 
 /** Applies a thread's TTL unless a run, a wait, a delayed run or a webhook still needs it. */
@@ -73,12 +74,18 @@ function idleBeforeMs({ ports }: CoordinatorCore): number {
   return Math.max(0, Math.floor(ports.clock.wallMs() - temporaryThreadIdleMs));
 }
 
-function scanTemporaryThreads(store: Saver, beforeMs: number, visit: VisitThread): Promise<void> {
-  return sweepDocuments(store, threadRecordPrefix, async (document) => {
+function scanTemporaryThreads(
+  store: Saver,
+  beforeMs: number,
+  visit: VisitThread,
+  progress: SweepProgress,
+): Promise<void> {
+  const visitIfTemporary = async (document: StoredDocument) => {
     const { metadata, createdAtMs } = decodeThreadRecord(document);
     if (metadata[temporaryKey] === true && createdAtMs < beforeMs)
       await visit(document.key.slice(threadRecordPrefix.length));
-  });
+  };
+  return sweepDocuments(store, threadRecordPrefix, visitIfTemporary, progress);
 }
 
 /** Visits every page, because the first may hold only threads that are still in use. */

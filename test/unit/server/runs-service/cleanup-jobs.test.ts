@@ -3,6 +3,7 @@ import { expect, test, vi } from "vitest";
 import { CoordinatorCore } from "../../../../src/cluster/coordinator/coordinator-core.ts";
 import { MemorySaver, type Saver } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
+import type { StoredDocument } from "../../../../src/run/store/document-store-interface.ts";
 import { temporaryKey } from "../../../../src/run/store/thread-record.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { deleteThread, encrypted, KeyRing, longTermStore, RegionalSaver } from "../../../../src/storage/savers.ts";
@@ -12,6 +13,11 @@ import { until } from "../../../support/wait.ts";
 
 const minuteMs = 60_000;
 const hourMs = 60 * minuteMs;
+
+function readFixture(name: string): StoredDocument {
+  const stored = JSON.parse(readFileSync(new URL(`../../../fixtures/documents/${name}.json`, import.meta.url), "utf8"));
+  return { ...stored, value: new TextEncoder().encode(JSON.stringify(stored.value)) };
+}
 
 function setUp(store = new MemorySaver()) {
   const ports = virtualPorts();
@@ -40,7 +46,7 @@ function setUp(store = new MemorySaver()) {
     },
     putExpiringItem: (key = "k", saver: Saver = store) =>
       longTermStore(saver, { ports }).put(["notes"], key, {}, { ttlMs: 1 }),
-    count: async (prefix: string) => (await store.listDocuments({ prefix, limit: 100 })).length,
+    count: async (prefix: string) => (await store.listDocuments({ prefix, limit: 1_000 })).length,
     scansOf: (prefix: string) =>
       list.mock.calls.filter(([query]) => query.after === prefix && !query.omitValues).length,
   };
@@ -86,8 +92,7 @@ test("a long-lived server scans once an hour, and spares the next one", async ()
 
 test("a stored due time takes effect while a server is running", async () => {
   const { ports, store, serve, scansOf } = setUp();
-  const stored = JSON.parse(readFileSync(new URL("../../../fixtures/documents/sweep.json", import.meta.url), "utf8"));
-  await store.putDocument({ ...stored, value: new TextEncoder().encode(JSON.stringify(stored.value)), expected: null });
+  await store.putDocument({ ...readFixture("sweep"), expected: null });
   await ports.advance(9 * minuteMs);
   await serve();
   expect(scansOf("item/")).toBe(0);
@@ -114,6 +119,58 @@ test("a shutdown stops a sweep, which later servers retry with backoff and final
   expect(ports.lines.filter(({ level }) => level === "warn")).toMatchObject([{ fields: { attempts: 3 } }]);
 });
 
+test.each(["item/", "itemsummary/", "thread/"])(
+  "servers finish a scan of %s that outlasts each of them",
+  async (prefix) => {
+    const { ports, store, serve, count } = setUp();
+    const memories = longTermStore(store, { ports, tenant: "a" });
+    const data = openDataApi(store, { ports });
+    for (let i = 0; i < 500; i++) {
+      await memories.put(["kept"], `${i}`, {});
+      await data.createThread({ threadId: `t${i}` });
+    }
+    await store.putDocument({ key: "itemsummary/z/obsolete", version: "1", expected: null, value: new Uint8Array(1) });
+    await longTermStore(store, { ports, tenant: "z" }).put(["notes"], "k", {}, { ttlMs: 1 });
+    vi.spyOn(store, "listDocuments").mockImplementation(async (query) => {
+      if (query.prefix === prefix) await sleep(ports.timers, 1_500);
+      return await MemorySaver.prototype.listDocuments.call(store, query);
+    });
+    await serve();
+    await ports.advance(hourMs);
+    const isFinished = async () => {
+      const [dueMs, attempts] = (await store.getDocument("sweep/cleanup"))!.version.split("_").map(Number);
+      return attempts === 0 && dueMs! > ports.clock.wallMs() + hourMs / 2;
+    };
+    for (let servers = 0; !(await isFinished()); servers++) {
+      expect(servers).toBeLessThan(10);
+      await ports.advance(5 * minuteMs);
+      await serve();
+    }
+    vi.mocked(store.listDocuments).mockRestore();
+    for (const prefix of ["item/", "itemsummary/"]) {
+      expect(await store.listDocuments({ prefix, after: `${prefix}z`, limit: 1 })).toEqual([]);
+      expect(await count(prefix)).toBe(500);
+    }
+    expect(ports.lines.filter(({ level }) => level === "warn")).toEqual([]);
+  },
+);
+
+test.each([0, 3])(
+  "a stored position is dropped after three attempts without progress (%i so far)",
+  async (attempts) => {
+    const { ports, store, serve, count } = setUp();
+    for (const tenant of ["a", "z"])
+      await longTermStore(store, { ports, tenant }).put(["notes"], "k", {}, { ttlMs: 1 });
+    const { key, value } = readFixture("sweep-position");
+    await store.putDocument({ key, value, version: `${ports.clock.wallMs()}_${attempts}_id`, expected: null });
+    await serve();
+    expect(await count("item/")).toBe(attempts === 0 ? 1 : 0);
+    await ports.advance(hourMs);
+    await serve();
+    expect(await count("item/")).toBe(0);
+  },
+);
+
 test.each([1, 2])("with %i zones, only a server in a store's zone reads its memories early", async (zones) => {
   const { ports, store, serve, scansOf } = setUp(new MemorySaver({ region: "eu-west-1", zone: "eu" }));
   const saver =
@@ -126,14 +183,19 @@ test.each([1, 2])("with %i zones, only a server in a store's zone reads its memo
   expect(scansOf("item/")).toBe(1);
 });
 
-test("a long-lived server in another zone leaves the memories to one in the store's zone", async () => {
-  const { ports, serve, scansOf } = setUp(new MemorySaver({ region: "eu-west-1" }));
-  await serve({ region: "us-east-1", lifeMs: hourMs + minuteMs });
-  expect(scansOf("item/")).toBe(0);
-  expect(ports.lines.filter(({ level }) => level === "warn")).toMatchObject([{ fields: { zone: "eu" } }]);
-  await serve({ region: "eu-central-1" });
-  expect(scansOf("item/")).toBe(1);
-});
+test.each(["us-east-1", ""])(
+  "a long-lived server in region %j leaves the memories to one in their zone",
+  async (region) => {
+    const { ports, serve, scansOf } = setUp(new MemorySaver({ region: "eu-west-1" }));
+    await serve({ region, lifeMs: hourMs + minuteMs });
+    expect(scansOf("item/")).toBe(0);
+    expect(ports.lines.filter(({ level }) => level === "warn")).toMatchObject([
+      { fields: { region, storeRegion: "eu-west-1" } },
+    ]);
+    await serve({ region: "eu-central-1" });
+    expect(scansOf("item/")).toBe(1);
+  },
+);
 
 test("the due time outlasts its encryption key", async () => {
   const { ports, store, serve, putExpiringItem, count } = setUp();

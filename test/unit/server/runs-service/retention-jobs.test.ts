@@ -1,10 +1,29 @@
 import { expect, test, vi } from "vitest";
-import { MemorySaver } from "../../../../src/mod.ts";
+import { MemorySaver, type Saver } from "../../../../src/mod.ts";
+import { sleep } from "../../../../src/ports.ts";
 import { closeJobs, startJobs } from "../../../../src/server/runs-service/background-jobs.ts";
 import { createRetentionJobs } from "../../../../src/server/runs-service/retention-jobs.ts";
-import { RunExpiry, ThreadExpiry } from "../../../../src/storage/savers.ts";
+import { RegionalSaver, RunExpiry, ThreadExpiry } from "../../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
-import { seedRun } from "../../../support/data-api.ts";
+import { openDataApi, seedRun } from "../../../support/data-api.ts";
+
+const hourMs = 3_600_000;
+
+/** Runs workers in turn, an hour apart. Each lives for five seconds, and each read of a thread's runs takes one. */
+async function runShortLivedWorkers(saver: Saver, ports: ReturnType<typeof virtualPorts>, ttl: string): Promise<void> {
+  const listRuns = saver.listRuns.bind(saver);
+  using _slow = vi.spyOn(saver, "listRuns").mockImplementation(async (query) => {
+    if (query.threadId) await sleep(ports.timers, 1_000);
+    return await listRuns(query);
+  });
+  for (let worker = 0; worker < 12; worker++) {
+    const jobs = createRetentionJobs(saver, ports, { [ttl]: 24 * hourMs });
+    startJobs(jobs, "worker");
+    await ports.advance(5_000);
+    await closeJobs(jobs);
+    await ports.advance(hourMs);
+  }
+}
 
 test.each([
   [{}, [0, 0]],
@@ -23,7 +42,6 @@ test.each([
 });
 
 test.each(["threadTtlMs", "runTtlMs"])("workers that live for seconds apply %s from its second hour", async (name) => {
-  const hourMs = 3_600_000;
   const ports = virtualPorts();
   const saver = new MemorySaver();
   for (const runId of ["old", "newest"]) await seedRun(saver, { runId, threadId: "t", atMs: 0 });
@@ -36,4 +54,36 @@ test.each(["threadTtlMs", "runTtlMs"])("workers that live for seconds apply %s f
     return (await saver.getRun("old")) !== undefined;
   };
   expect([await survivesWorker(48), await survivesWorker(24), await survivesWorker(24)]).toEqual([true, true, false]);
+});
+
+test("workers finish a scan of runs that outlasts each of them", async () => {
+  const [saver, ports] = [new MemorySaver(), virtualPorts()];
+  for (const id of "abcdefgh") await seedRun(saver, { runId: id, threadId: id, atMs: 0 });
+  for (const runId of ["old", "youngest"]) await seedRun(saver, { runId, threadId: "t", atMs: 0 });
+  await runShortLivedWorkers(saver, ports, "runTtlMs");
+  expect((await saver.listRuns({ limit: 100 })).map(({ spec }) => spec.runId)).toEqual([..."abcdefgh", "youngest"]);
+});
+
+test("workers finish a scan of thread records that outlasts each of them", async () => {
+  const [saver, ports] = [new MemorySaver(), virtualPorts()];
+  const data = openDataApi(saver, { ports });
+  for (const threadId of "abcdefghz") await data.createThread({ threadId });
+  await ports.advance(25 * hourMs);
+  for (const id of "abcdefgh") await seedRun(saver, { runId: id, threadId: id, atMs: ports.clock.wallMs() });
+  await runShortLivedWorkers(saver, ports, "threadTtlMs");
+  const records = await saver.listDocuments({ prefix: "thread/", limit: 100 });
+  expect(records.map(({ key }) => key.at(-1))).toEqual([..."abcdefgh"]);
+});
+
+test("one zone's store gets no position that names another zone's run", async () => {
+  const [eu, us] = [
+    new MemorySaver({ region: "eu-west-1", zone: "eu" }),
+    new MemorySaver({ region: "us-east-1", zone: "us" }),
+  ];
+  for (const id of "abcdefgh") await seedRun(us, { runId: `us::${id}`, atMs: 0 });
+  using put = vi.spyOn(eu, "putDocument");
+  await runShortLivedWorkers(new RegionalSaver({ eu, us }), virtualPorts(), "runTtlMs");
+  expect(new Set(put.mock.calls.map(([{ value }]) => new TextDecoder().decode(value)))).toEqual(
+    new Set(['{"format":1}']),
+  );
 });
