@@ -11,6 +11,7 @@ import { zoneStores } from "../../run/store/document-index.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { DueDocuments } from "../../storage/retention/due-documents.ts";
 import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
+import { isInStoreZone } from "./is-in-store-zone.ts";
 import { SweepJob, type SweepJobOptions } from "./sweep-job.ts";
 
 export const loadCleanupSweeps: LazyModule<typeof import("./cleanup-sweeps.ts")> = lazyImport(
@@ -37,7 +38,7 @@ export function createCleanupJobs(
         key: "sweep/cleanup",
         intervalMs: jobIntervalsMs.cleanup,
         subject: "expired items and threads",
-        maySweepEarly: async () => (await loadCleanupSweeps()).isInZoneOf(coordinator, store),
+        maySweepEarly: () => isInStoreZone(coordinator.enforcer, store),
         async sweep(signal, progress) {
           const { sweepItemsAndThreads } = await loadCleanupSweeps();
           await sweepItemsAndThreads(coordinator, data(), { store, signal, progress, earlierSweeps: sweeps });

@@ -8,6 +8,7 @@ import { sweepItems } from "../../storage/long-term-store/delete-expired-items.t
 import { abortableSaver } from "../../storage/retention/abortable-saver.ts";
 import { finishThreadDeletions } from "../../storage/retention/delete-thread.ts";
 import { expireUnscheduledMarkers } from "../../storage/retention/unscheduled-threads.ts";
+import { isInStoreZone } from "./is-in-store-zone.ts";
 import { deleteTemporaryThreads } from "./operations/delete-temporary-threads.ts";
 
 export { expireIfUnused } from "./operations/delete-temporary-threads.ts";
@@ -26,7 +27,8 @@ export async function sweepItemsAndThreads(
   const { clock, logger } = coordinator.ports;
   const saver = abortableSaver(store, signal);
   await finishThreadDeletions(saver, clock.wallMs());
-  if (await isInZoneOf(coordinator, store)) await sweepItems(saver, clock.wallMs(), progress);
+  // The sweep fetches every memory, whatever its residency rule.
+  if (await isInStoreZone(coordinator.enforcer, store)) await sweepItems(saver, clock.wallMs(), progress);
   else if (earlierSweeps === 0)
     logger.log("warn", foreignZoneWarning, {
       region: coordinator.enforcer.region,
@@ -37,10 +39,4 @@ export async function sweepItemsAndThreads(
 
 export function sweepScheduleMarkers(store: Saver, nowMs: number, signal: AbortSignal): Promise<void> {
   return expireUnscheduledMarkers(abortableSaver(store, signal), nowMs);
-}
-
-/** The cleanup reads every memory, and a process without a region may be anywhere. A store without one has no restricted data. */
-export async function isInZoneOf({ enforcer: { zones, region } }: CoordinatorCore, store: Saver): Promise<boolean> {
-  const [here, there] = [region, (await store.identity()).region].map((name) => zones.zoneOf(name) ?? name);
-  return there === "" || here === there;
 }

@@ -1,6 +1,7 @@
-import { expect, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { MemorySaver, type Saver } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
+import { ThreadRuleStore } from "../../../../src/run/residency/thread-rule-store.ts";
 import { closeJobs, startJobs } from "../../../../src/server/runs-service/background-jobs.ts";
 import { createRetentionJobs } from "../../../../src/server/runs-service/retention-jobs.ts";
 import { RegionalSaver, RunExpiry, ThreadExpiry } from "../../../../src/storage/savers.ts";
@@ -85,5 +86,42 @@ test("one zone's store gets no position that names another zone's run", async ()
   await runShortLivedWorkers(new RegionalSaver({ eu, us }), virtualPorts(), "runTtlMs");
   expect(new Set(put.mock.calls.map(([{ value }]) => new TextDecoder().decode(value)))).toEqual(
     new Set(['{"format":1}']),
+  );
+});
+
+describe.each(["threadTtlMs", "runTtlMs"])("%s on an EU store", (ttl) => {
+  async function setUp(rule: readonly string[] | undefined) {
+    const [saver, ports] = [new MemorySaver({ region: "eu-west-1" }), virtualPorts()];
+    for (const runId of ["old", "newest"]) await seedRun(saver, { runId, threadId: "t", atMs: 0 });
+    if (rule) await new ThreadRuleStore(saver, ports.ids).narrow("t", { regions: rule });
+    const serve = async (region: string, lifeMs: number) => {
+      const jobs = createRetentionJobs(saver, ports, { [ttl]: 24 * hourMs, region });
+      startJobs(jobs, "worker");
+      await ports.advance(lifeMs);
+      await closeJobs(jobs);
+    };
+    return { saver, ports, serve };
+  }
+
+  test.each(["us-east-1", ""])("is left to others by a worker in %j that a rule excludes", async (region) => {
+    const { saver, ports, serve } = await setUp(["eu-west-1"]);
+    using listRuns = vi.spyOn(saver, "listRuns");
+    using listDocuments = vi.spyOn(saver, "listDocuments");
+    await serve(region, 3 * hourMs);
+    await serve(region, 5_000);
+    expect(listRuns).not.toHaveBeenCalled();
+    expect(new Set(listDocuments.mock.calls.map(([{ prefix }]) => prefix))).toEqual(new Set(["residency/"]));
+    expect(ports.lines.filter(({ level }) => level === "warn")).toMatchObject([{ fields: { region } }]);
+    await serve("eu-central-1", 5_000);
+    expect(await saver.getRun("old")).toBeUndefined();
+  });
+
+  test.each([undefined, ["eu-west-1", "us-east-1"]].map((rule) => ({ rule })))(
+    "is applied from another zone under the rule $rule",
+    async ({ rule }) => {
+      const { saver, serve } = await setUp(rule);
+      await serve("us-east-1", hourMs + 5_000);
+      expect(await saver.getRun("old")).toBeUndefined();
+    },
   );
 });
