@@ -17,6 +17,9 @@ export interface RuntimeFrame {
 /** The length of a child call's trace, which includes the engine's own frames. */
 export const childTraceFrames = 32;
 
+/** Starts the names of the functions that `TracedContext` adds to a trace. */
+export const tracedTaskPrefix = "awaitTask#";
+
 let isV8: boolean | undefined;
 
 /** V8 builds the frames only when they are first read. Bun drops unread frames in a garbage collection. */
@@ -48,7 +51,8 @@ export function readFrames(trace: Error): readonly RuntimeFrame[] {
   for (const frame of readAllFrames(trace)) {
     const name = frame.getFunctionName();
     if (name === "runSuspendable") break;
-    if (name !== "awaitAttemptFunction" && !/^(node|ext):/.test(frame.getFileName() ?? "")) frames.push(frame);
+    const isAwaiter = name === "awaitAttemptFunction" || name?.startsWith(tracedTaskPrefix);
+    if (!isAwaiter && !/^(node|ext):/.test(frame.getFileName() ?? "")) frames.push(frame);
   }
   return frames;
 }

@@ -2,29 +2,30 @@
 
 import { findBuiltinModule } from "../../util/optional-runtime-apis.ts";
 import { asyncContext, type NodeContext } from "../graph/nodes/node-context.ts";
+import { TracedContext } from "./traced-context.ts";
 
 interface Storage {
   run<T>(context: NodeContext, body: () => T): T;
   getStore(): NodeContext | undefined;
 }
 
-/** Stands in for the async context of a program that has not called `install()`. Null if the runtime has none. */
-let fallback: Storage | null | undefined;
+/** Stands in for the async context of a program that has not called `install()`. */
+let fallback: Storage | undefined;
 
 /** Runs the function of a durable call in its async context. */
 export function runInTaskContext<T>(context: NodeContext, body: () => T): T {
   const installed = asyncContext();
   if (installed) return installed.run(context, body);
-  if (fallback === undefined) {
+  if (!fallback) {
     const hooks = findBuiltinModule<{ AsyncLocalStorage: new () => Storage }>("node:async_hooks");
-    fallback = hooks ? new hooks.AsyncLocalStorage() : null;
+    fallback = hooks ? new hooks.AsyncLocalStorage() : new TracedContext();
   }
-  return fallback ? fallback.run(context, body) : body();
+  return fallback.run(context, body);
 }
 
-/** Whether `currentAttempt` still knows a durable call after its first `await`. */
+/** Whether `currentAttempt` always knows a durable call after its first `await`. */
 export function hasAsyncContext(): boolean {
-  return Boolean(asyncContext() ?? fallback);
+  return Boolean(asyncContext() ?? (fallback && !(fallback instanceof TracedContext)));
 }
 
 /** Returns the `TaskAttempt` of the innermost node or durable call that the async context knows of. */
