@@ -417,7 +417,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       if (!this.ending.isInterrupted) this.problems.failIfStrict("replay-interrupt-caught", question);
     };
     if (!this.problems.isStrict) {
-      if (this.#attempt.options.scope.onStrictProblem) this.sequencer.atTurnEnd(check);
+      if (this.problems.checksStrictRules) this.sequencer.atTurnEnd(check);
       return start();
     }
     return new Promise<void>((resolve) => this.sequencer.atTurnEnd(resolve)).then(() => {
@@ -435,6 +435,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (isNewTask && !attempt.options.calls.failureTracker.findCaught(pending.taskId!))
       this.#identifier.checkLegacyAnswer();
     if (pending.signature) this.#checkWait(call, identity, pending.signature);
+    else if (pending.history) this.#divergence.onTask(call, pending.history);
+    else if (identity.owner === attempt) this.#divergence.onSubgraph(call, identity.slot);
     const isRepeatable = pending.point && typeof identity.slot === "number";
     const checked =
       pending.taskId &&
@@ -524,7 +526,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         pending.isUnstarted = false;
         identity.verify?.(stored);
         checkUnstoredResult(call, stored.result, this.problems);
-        if (stored.name === call.name) this.#divergence.check(call, identity.slot, history, stored);
+        this.#divergence.checkStored(call, identity.slot, history, stored);
       },
     };
   }

@@ -1,17 +1,19 @@
 /**
  * Enforces the rule that a function branches only on its input and on stored results. A position identifies a call only while that
- * holds, so a task, question or wait is stored with what led to it:
+ * holds, so a task, question, wait or a strict graph's subgraph is stored with what led to it:
  *
  * - Its statement. Plain code that throws in one execution only, or a random branch, brings another statement to that position.
+ * - Its arguments, in a strict graph (`argument-check.ts`).
  * - The outputs of earlier subgraphs. A retry restarts them, and may then pair a new draft with the old draft's approval.
  *
  * The check never identifies a call. It fails a strict graph, and otherwise warns.
  */
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
-import { type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
+import { type CodePath, hashArguments, type StoredCall } from "../durable-calls/call-signature.ts";
 import type { Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
+import { ArgumentCheck } from "./argument-check.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { compareStoredSites, encodeSite } from "./stored-site.ts";
 
@@ -23,12 +25,14 @@ export class DivergenceCheck {
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #outer: DivergenceCheck | undefined;
+  readonly #arguments: ArgumentCheck;
   #ownSubgraphs: CallHistory["subgraphs"];
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems, outer: DivergenceCheck | undefined) {
     this.#attempt = attempt;
     this.#problems = problems;
     this.#outer = outer;
+    this.#arguments = new ArgumentCheck(attempt, problems);
   }
 
   get #subgraphs(): CallHistory["subgraphs"] {
@@ -49,8 +53,7 @@ export class DivergenceCheck {
   describe(call: Call): CallHistory {
     const subgraphs = this.#subgraphs;
     if (this.#ownSubgraphs && !isKeyedTask(call)) this.dependsOnLastSubgraph = true;
-    const argumentHash =
-      this.#problems.isStrict && call.kind === "task" && !call.id && call.args.length > 0 && hashArguments(call.args);
+    const argumentHash = call.kind === "task" && this.#hashArguments(call);
     return { ...this.describeSite(call), ...(argumentHash && { argumentHash }), ...(subgraphs && { subgraphs }) };
   }
 
@@ -58,6 +61,41 @@ export class DivergenceCheck {
   describeSite({ id, trace }: Call): CallHistory {
     const site = id === undefined && trace && encodeSite(trace);
     return site ? { site } : {};
+  }
+
+  /** Call this before a task starts or gets a stored result. */
+  onTask(call: Call, { argumentHash }: CallHistory): void {
+    if (argumentHash && !this.#attempt.isOver) this.#arguments.onCall(call, argumentHash);
+  }
+
+  /** Call this before a task gets a stored result, or a subgraph its checkpoints. */
+  checkStored(call: Call, slot: Slot, own: CallHistory, stored: StoredCall): void {
+    if (stored.name !== call.name || this.#attempt.isOver) return;
+    this.check(call, slot, own, stored);
+    if (typeof slot === "number") this.#arguments.compare(call, own.argumentHash, stored);
+  }
+
+  /** Call this before a subgraph starts. It has no result to store its history with, which only a strict graph pays a write for. */
+  onSubgraph(call: Call, slot: Slot): void {
+    const { options, taskId, failures, isOver } = this.#attempt;
+    const argumentHash = options.scope.journal.persists && typeof slot === "number" && this.#hashArguments(call);
+    // The rules in `retries/` decide about the calls that follow a failure.
+    if (!argumentHash || failures.lastId !== undefined || isOver) return;
+    this.#arguments.onCall(call, argumentHash);
+    // A retry may restart the subgraph with other input.
+    const id = `${taskId}/history-${this.#attempt.failureCount}-${slot}`;
+    const signature = { ...this.describeSite(call), argumentHash };
+    const stored = options.calls.stored(id);
+    if (stored) this.checkStored(call, slot, signature, stored);
+    // A store failure ends the run attempt anyway.
+    else
+      options.calls
+        .saveSignatures(`${options.task.path}/history`, [{ id, name: call.name, signature }])
+        .catch(() => undefined);
+  }
+
+  #hashArguments({ id, args }: Call): string | false {
+    return this.#problems.checksStrictRules && id === undefined && args.length > 0 && hashArguments(args);
   }
 
   /** Call this before a call gets a stored result or answer. */

@@ -1,6 +1,6 @@
 /**
- * Checks that a question which is identified by its position gets its own answer. After plain I/O, another branch's question
- * looks the same as one with a new timestamp, so a changed question is only a warning until the answered one turns up.
+ * Checks that a question which is identified by its position gets its own answer. After plain I/O or in a shuffled list, another
+ * question looks the same as one with a new timestamp, until it turns out to have a position of its own or the answered one turns up.
  */
 import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { plainIoTurn } from "../durable-calls/call-timing.ts";
@@ -12,6 +12,8 @@ export class QuestionCheck {
   readonly #problems: ReplayProblems;
   /** The questions whose answers went to a changed question. */
   readonly #displaced: Set<string | undefined>;
+  /** Likewise, without plain I/O or a restart. Programs of release 0.3 may choose their wording at random. */
+  readonly #reworded: Set<string | undefined> = new Set();
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems, outer: QuestionCheck | undefined) {
     // Without checkpoints, the tasks that ask can change places too.
@@ -33,8 +35,22 @@ export class QuestionCheck {
     if (answered?.hash === asked.hash) return;
     if (this.#displaced.has(asked.hash)) this.#problems.fail("replay-answer-swapped", call);
     if ((isRestarted || !journal.persists) && answered?.hash) this.#displaced.add(answered.hash);
-    if (answered?.hash === undefined || !(this.#attempt.timing.hasPlainIo || answered.turn === plainIoTurn)) return;
-    this.#displaced.add(answered.hash);
-    this.#problems.failOrWarn("replay-question-changed", call);
+    if (this.#reworded.has(asked.hash)) this.#problems.failOrWarn("replay-answer-swapped", call);
+    if (answered?.hash === undefined) return;
+    if (this.#attempt.timing.hasPlainIo || answered.turn === plainIoTurn) {
+      this.#displaced.add(answered.hash);
+      this.#problems.failOrWarn("replay-question-changed", call);
+      return;
+    }
+    this.#reworded.add(answered.hash);
+    if (this.#isStoredElsewhere(id, asked)) this.#problems.failOrWarn("replay-answer-swapped", call);
+    else if (this.#problems.isStrict) this.#problems.warnOncePerNode("replay-question-changed", call);
+  }
+
+  #isStoredElsewhere(id: string, asked: QuestionSignature): boolean {
+    const prefix = id.slice(0, id.lastIndexOf("!") + 1);
+    return [...this.#attempt.options.scope.questions!].some(
+      ([other, { signature }]) => other.startsWith(prefix) && signature?.hash === asked.hash,
+    );
   }
 }

@@ -15,7 +15,7 @@ export interface Call extends CallRequest<TaskAttempt> {
 export type CallName = Pick<Call, "kind" | "name">;
 export type NamedCall = CallName | { readonly kind: "child" | "node"; readonly name: string };
 
-const bothFixes = "Give each call an id, or put each fetch, timer or other plain I/O in a task.";
+const bothFixes = "Give each call an id, or put each fetch, timer, timestamp or random value in a task.";
 const questionFixes = "Give each call an id, or put each branch's question in a task.";
 const cacheFixes =
   "A replay skips finished tasks, and so loses what they cached in outer variables. Call it outside other tasks, or pass its value through the enclosing task's result.";
@@ -94,7 +94,7 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
   "replay-question-changed": `asks another question than the one that was answered, so this replay may give it another's answer. ${bothFixes}`,
   "replay-answer-swapped": `was answered, but this replay reached another question in its place. ${bothFixes}`,
   "replay-duplicate-id": "has the same id as an earlier call, so a replay could not tell them apart. Use a new id.",
-  "replay-arguments-changed": `follows plain I/O, and got the stored result of a call with other arguments. ${bothFixes}`,
+  "replay-arguments-changed": `got the stored result of a call with other arguments in this replay. ${bothFixes}`,
   "replay-wait-ignored":
     "had not ended, and was taken for the loser of a Promise.race. Use raceWaits for a race, and give other waits an id.",
   "replay-signal-unused":
@@ -151,6 +151,11 @@ export class ReplayProblems {
     return this.#attempt.options.scope.isStrict === true;
   }
 
+  /** Whether to look for what `strict` refuses. Without `strict`, only `dev` and `checkCrashes` report that. */
+  get checksStrictRules(): boolean {
+    return this.isStrict || this.#attempt.options.scope.onStrictProblem !== undefined;
+  }
+
   fail(reason: ReplayProblem, call: NamedCall): never {
     this.#onError(replayError(reason, call));
     throw this.error;
@@ -179,9 +184,9 @@ export class ReplayProblems {
     this.warnOncePerNode(reason, call);
   }
 
-  /** For a call that could be confused in a later replay. Without `strict`, only `dev` and `checkCrashes` report it. */
+  /** For a call that could be confused in a later replay. */
   failIfStrict(reason: ReplayProblem, call: NamedCall): void {
-    if (this.isStrict || this.#attempt.options.scope.onStrictProblem) this.failOrWarn(reason, call);
+    if (this.checksStrictRules) this.failOrWarn(reason, call);
   }
 
   #isNew(reason: ReplayProblem): boolean {

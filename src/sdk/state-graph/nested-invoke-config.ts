@@ -138,7 +138,8 @@ function parseCallOverrides(plan: Plan, config: InvokeConfig, parent: NodeContex
   const settings = parseRunSettings(plan, contextConfig, false);
   if (settings instanceof Promise) {
     settings.catch(() => undefined);
-    return settings.then((checked) => ({ ...overrides, ...checked }));
+    const validated = settings.then((checked) => ({ ...overrides, ...checked }));
+    return Object.assign(validated, { context: { ...contextConfig.configurable, ...context } });
   }
   return { ...overrides, ...settings };
 }

@@ -47,7 +47,7 @@ export interface OpenInterrupt {
 export interface CallHistory {
   /** The statements that made a call without an `id`. */
   readonly site?: string;
-  /** Set for such a task in a strict graph. Changed arguments matter only if the site may have changed too. */
+  /** Set for such a task or subgraph in a strict graph. */
   readonly argumentHash?: string;
   /** The caller's number of failures, and digests of the subgraphs whose outputs it had received. */
   readonly subgraphs?: readonly [failureCount: number, keys: number, outputs: number];

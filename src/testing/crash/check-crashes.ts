@@ -102,8 +102,14 @@ export async function checkCrashes(options: CrashOptions): Promise<CrashReport> 
   checkCount("writesMax", writesMax, 1, writesLimit);
   const plan = planOf(options);
   const baseline = await runScenario(options, plan, undefined);
-  const replayWarnings = [...baseline.replayWarnings];
-  for (const warning of replayWarnings) baseline.warn(warning);
+  const replayWarnings = new Set<string>();
+  const reportReplayWarnings = (scenario: ScenarioResult) => {
+    for (const warning of scenario.replayWarnings) {
+      if (!replayWarnings.has(warning)) baseline.warn(warning);
+      replayWarnings.add(warning);
+    }
+  };
+  reportReplayWarnings(baseline);
   if (baseline.writes > writesMax) {
     const text = `Graph "${plan.name}" makes more than ${writesMax} writes. Use a smaller input or increase writesMax.`;
     throw new AgentmaticError("ResourceExhausted", text);
@@ -123,6 +129,7 @@ export async function checkCrashes(options: CrashOptions): Promise<CrashReport> 
     for (let at = 1; at <= writesMax; at++) {
       const killed = await runScenario(options, plan, { at, when });
       if (!killed.crashedAt) break;
+      reportReplayWarnings(killed);
       cuts++;
       begunAgain += killed.tasksStarted - baseline.tasksStarted;
       const location = `killed ${when} write ${at} (${killed.crashedAt})`;
@@ -150,7 +157,7 @@ export async function checkCrashes(options: CrashOptions): Promise<CrashReport> 
     status,
     ...(error ? { error } : {}),
     values,
-    ...(replayWarnings.length > 0 && { replayWarnings }),
+    ...(replayWarnings.size > 0 && { replayWarnings: [...replayWarnings] }),
   };
 }
 

@@ -92,8 +92,8 @@ export interface Nestable {
   /** The graph's compiled `Plan`. */
   readonly plan: object;
   readonly subgraphState: SubgraphState;
-  /** Overrides the settings inherited from the parent run. */
-  readonly own?: SubgraphCallSettings | Promise<SubgraphCallSettings>;
+  /** Overrides the settings inherited from the parent run. While a schema validates the context, the promise has it as given. */
+  readonly own?: SubgraphCallSettings | (Promise<SubgraphCallSettings> & Pick<SubgraphCallSettings, "context">);
 }
 
 /**

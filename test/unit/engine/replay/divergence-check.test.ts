@@ -82,7 +82,8 @@ describe.each(setups)("in $title", (given) => {
         await call(ctx, `It is ${execution} o'clock`);
         return ctx.interrupt("Ada?");
       }, setup);
-      expect(report).toMatchObject({ output: "yes", warnings: [] });
+      const warns = setup.isStrict && kind !== "closure";
+      expect(report).toMatchObject({ output: "yes", warnings: warns ? [expect.stringMatching(/-changed$/)] : [] });
     });
 
     it.each([true, false])("follows a subgraph before a retry (new output: %s)", async (changes) => {
