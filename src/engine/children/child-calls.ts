@@ -22,6 +22,7 @@ import { nearestUsageTracker } from "../graph/nodes/usage-tracker-lookup.ts";
 import { rejected, replayOf } from "../replay/attempt-replay.ts";
 import { CallSite } from "../replay/call-site.ts";
 import { pauseTurn } from "../replay/late/late-call.ts";
+import { compareStoredSites } from "../replay/stored-site.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { tagSubgraphError } from "../tasks/wrap-node-errors.ts";
 import { type ChildCall, checkHandle, parseChildCall, type UsageOptions } from "./child-call-arguments.ts";
@@ -200,7 +201,7 @@ export class ChildCalls {
     const refusing = id === undefined && replayOf(this.#attempt).refuseIfQuestionCaught();
     if (refusing) await refusing;
     const log = await this.#writer.open();
-    const { key: firstKey, place } = identify(log.state);
+    const { key: firstKey, place, origin } = identify(log.state);
     const checking = this.#writer.checkReceipts(log);
     if (checking) await checking;
     // The earlier children are listed before this execution adds to them.
@@ -215,8 +216,9 @@ export class ChildCalls {
       return { log, child: known, firstKey };
     }
     // The replacement of a failed child repeats that child's input.
-    const checks =
-      id === undefined && key === firstKey ? this.#checkNewChild(log, call.graph, [turn, lastOccurrence]) : [];
+    const mayBeChanged = id === undefined && key === firstKey;
+    if (mayBeChanged) this.#checkQueuedChildren(log, call.graph, origin);
+    const checks = mayBeChanged ? this.#checkNewChild(log, call.graph, [turn, lastOccurrence]) : [];
     if (checks.length > 0) await Promise.all(checks);
     if (persisting) await persisting;
     scope.cancellation.throwIfStopped();
@@ -252,15 +254,24 @@ export class ChildCalls {
     return this.#taskKey + graph + (cause === undefined ? "" : `/${cause}`);
   }
 
+  /**
+   * An interrupt frees a limiter's slot, but after the answer the child that took it may have to wait for a new one. So a new child
+   * cannot wait for that one's repeat. `strict` refuses it at once if it comes from the same statement and branch.
+   */
+  #checkQueuedChildren(log: ChildLog, graph: string, origin: NumberedChild["origin"]): void {
+    const { children: queued } = this.#unrepeatedAt(log, this.#siteOf(graph, pauseTurn));
+    if (queued.size === 0) return;
+    const replay = replayOf(this.#attempt);
+    const call = { kind: "child", name: graph } as const;
+    const isSameCall = ({ start: { place } }: Child) =>
+      origin?.members && place?.members === origin.members && !compareStoredSites(origin.site, place.site);
+    if ([...queued].some(isSameCall)) replay.problems.failIfStrict("replay-call-changed", call);
+    replay.checkAtReturn(() => queued.size > 0 && replay.problems.failOrWarn("replay-call-changed", call));
+  }
+
   /** Returns the checks that a new child has to wait for. */
   #checkNewChild(log: ChildLog, graph: string, causes: readonly (string | undefined)[]): Promise<void>[] {
     const unrepeatedIn = (cause?: string) => this.#unrepeatedAt(log, this.#siteOf(graph, cause));
-    // An interrupt frees a limiter's slot, but after the answer the next child waits for this one.
-    const { children: queued } = unrepeatedIn(pauseTurn);
-    const replay = replayOf(this.#attempt);
-    const reportIfLeft = () =>
-      queued.size > 0 && replay.problems.failOrWarn("replay-call-changed", { kind: "child", name: graph });
-    if (queued.size > 0) replay.checkAtReturn(reportIfLeft);
     const due = [undefined, ...causes.filter((cause) => cause !== pauseTurn)].map(unrepeatedIn);
     return due
       .filter(({ children }) => children.size > 0)

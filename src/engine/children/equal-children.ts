@@ -41,6 +41,8 @@ export interface NumberedChild {
   readonly key: string;
   /** What to store with a new child. */
   readonly place: CallPlace | undefined;
+  /** Where the call was made. Absent in a loop, whose branch may have another item in each execution. */
+  readonly origin?: CallPlace | undefined;
 }
 
 export class EqualChildren {
@@ -70,6 +72,7 @@ export class EqualChildren {
     // A restarted subgraph may give its results other names.
     const hasStableTurns = !hasPlainIo && taskId === firstTaskId && !mayRestartUnstored(this.#attempt);
     const place = this.#replay.describePlace(trace);
+    const origin = sequencer.loops.placeInLoop ? undefined : place;
     const mayMove = isLate(place) || sequencer.isPastFailure;
     const call = { kind: "child", name: graph, place, answerCount, isAfterAnswer, site: new CallSite(trace) } as const;
     return (state) => {
@@ -80,6 +83,7 @@ export class EqualChildren {
       return {
         key: key ?? `${content}.${group.count++}`,
         place: isCompared || (mayMove && hasStableTurns) ? place : undefined,
+        origin,
       };
     };
   }

@@ -101,13 +101,16 @@ export class SentSignals {
     return { ...unsent, key: this.#nextKey(state, unsent) };
   }
 
-  #nextKey({ signalCalls }: ChildLogState, signal: Signal): string {
+  #nextKey({ signalCalls, legacySignals }: ChildLogState, signal: Signal): string {
     while (this.#claimed.has(`${this.#prefix}.${this.#firstUnclaimed}`)) this.#firstUnclaimed++;
     for (let number = this.#firstUnclaimed; ; number++) {
       const key = `${this.#prefix}.${number}`;
       // A new signal has no stored call, and neither has one from a release before 0.4.
       const stored = signalCalls.get(key);
-      if (!this.#claimed.has(key) && (!stored || this.#takeAsChanged(stored, signal))) return key;
+      if (this.#claimed.has(key) || (stored && !this.#takeAsChanged(stored, signal))) continue;
+      if ((legacySignals.get(key) ?? signal.json) !== signal.json)
+        this.#replay.problems.warnOncePerNode("replay-signal-changed", callName);
+      return key;
     }
   }
 

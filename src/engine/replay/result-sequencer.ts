@@ -271,7 +271,9 @@ export class ResultSequencer {
       this.hadRivals = hasRivals || this.children?.hasUndelivered === true;
       this.loops.hasFailedWithRivals ||= isFailure && this.hadRivals;
       this.#restarted?.onDelivered(isChild ? childKey : withoutOutcome(next.key), this.hadRivals);
-      if ((hasRivals || this.#order.hasFailedBranch) && !next.isStored) this.#storeOrderWithNextCall();
+      // Only its stored turn shows that a replacement's failure was caught, so that a replay skips the first child's.
+      const isReplacement = isChild && isFailure && this.hasReplacedChild;
+      if ((hasRivals || isReplacement || this.#order.hasFailedBranch) && !next.isStored) this.#storeOrderWithNextCall();
     }
     this.#isRunning = false;
   }

@@ -2,7 +2,7 @@
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { errorWith } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { checkoutRelease, releases } from "../../support/releases.ts";
@@ -67,6 +67,40 @@ test("a node's question that release 0.3 left open after a task had asked is ref
   await expect(current.endPause()).rejects.toEqual(errorWith("FailedPrecondition", { reason: "replay-after-upgrade" }));
   expect(await current.retry()).toEqual(program.output);
   expect(effects).toEqual(program.effects);
+});
+
+test("a signal that release 0.3 sent to a child is reported if its replay has another payload", async () => {
+  let payload = "first";
+  const program: PausingProgram = {
+    pauses: 1,
+    define({ api }) {
+      const child = api.entrypoint("child", async (_: string, ctx) => {
+        await ctx.waitForSignal("entry");
+        return await ctx.waitForSignal("end");
+      });
+      return async (ctx) => {
+        await ctx.signalChild(await ctx.startChild(child, ""), "entry", payload);
+        return ctx.interrupt("done");
+      };
+    },
+    output: "yes to done",
+    effects: [],
+  };
+  await using cleanup = new AsyncDisposableStack();
+  const folder = await mkdtemp(join(tmpdir(), "agentmatic-paused-"));
+  cleanup.defer(() => rm(folder, { recursive: true }));
+  const store = `sqlite:${join(folder, "store.db")}`;
+  {
+    await using released = await openThread(checkoutRelease("0.3.0"), store, program, [], 0);
+    await released.start();
+  }
+
+  payload = "second";
+  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  await using current = await openThread(root, store, program, [], 0);
+  await current.endPause();
+  expect(await current.readOutput()).toBe(program.output);
+  expect(String(warn.mock.calls)).toContain("has another payload");
 });
 
 async function openThread(checkout: string, store: string, program: PausingProgram, effects: string[], skewMs: number) {

@@ -72,6 +72,8 @@ export class ChildLogState {
   readonly commandKeys: Set<string> = new Set();
   /** By key, also for the signals that have been handled. */
   readonly signalCalls: Map<string, SignalCall> = new Map();
+  /** By key, the short payloads of the signals that release 0.3 stored, which have no `SignalCall`. */
+  readonly legacySignals: Map<string, string> = new Map();
   readonly signalKeysByContent: Map<string, string[]> = new Map();
 
   get isSettled(): boolean {
@@ -225,6 +227,7 @@ export class ChildLogState {
     if (command.type !== "signal") return;
     const { key, call } = command;
     child.signals = (child.signals ?? new Map()).set(key, command);
+    if (!call && typeof command.value === "string") this.legacySignals.set(key, command.value);
     if (!call) return;
     this.signalCalls.set(key, call);
     if (!this.signalKeysByContent.has(call.content)) this.signalKeysByContent.set(call.content, []);

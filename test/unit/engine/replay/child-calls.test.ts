@@ -98,6 +98,37 @@ describe.each(setups)("$title", (setup) => {
     expect(report.error ?? new Set(report.effects).size).toBe(2);
   });
 
+  test("replays the caught error of a child that has replaced a failed one", async () => {
+    let count = 0;
+    const failing = entrypoint("failing", () => Promise.reject(new Error(`outage ${++count}`)));
+    const program: Program = async (ctx, { execution }) => {
+      const message = await ctx.runChild(failing, {}).catch((error) => error.message);
+      failIf(execution === 0);
+      ctx.interrupt(message);
+      return message;
+    };
+    expect((await runProgram(program, { ...setup, maxAttempts: 2 })).output).toContain("outage 2");
+    expect(count).toBe(2);
+  });
+
+  test.skipIf(lacksV8Traces)("reports a queued child whose input has a new timestamp", async () => {
+    const inputs: string[] = [];
+    const child = entrypoint("child", (input: string) => inputs.push(input));
+    const program: Program = (ctx, { execution }) => {
+      const limit = createSemaphore(1);
+      return inBranches((name) =>
+        limit(async () => (name === "Ada" ? ctx.interrupt(name) : await ctx.runChild(child, `at ${execution}`))),
+      );
+    };
+    const report = await runProgram(program, setup);
+    if (setup.isStrict)
+      expect({ ...report, inputs }).toMatchObject({
+        error: { details: { reason: "replay-call-changed" } },
+        inputs: ["at 0"],
+      });
+    else expect(report.warnings).toContain("replay-call-changed");
+  });
+
   test("refuses an answered branch the equal child of another", async () => {
     const program: Program = (ctx, { effect }) =>
       inBranches(async (name) => {
