@@ -108,7 +108,12 @@ export class LateHistory {
   isDue(late: LateCall): boolean {
     if (late.position <= this.#attempt.positions[late.kind]) return true;
     if (!this.precedesRetry(late)) return false;
-    return this.isInTurn(late) ? (late.indexInTurn ?? 0) < this.callsInTurn : this.followsRetriedFailure(late);
+    return this.isInTurn(late) ? this.isDueInTurn(late) : this.followsRetriedFailure(late);
+  }
+
+  /** Likewise, counting only the calls of the current turn. */
+  isDueInTurn({ indexInTurn = 0 }: LateCall): boolean {
+    return indexInTurn < this.callsInTurn;
   }
 
   isInTurn({ turn }: LateCall): boolean {

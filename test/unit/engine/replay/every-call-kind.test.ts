@@ -111,6 +111,23 @@ describe.each(setups)("$title", (setup) => {
     });
   });
 
+  describe.skipIf(setup.isStrict).each([false, true])("after plain I/O, and then a task: %s", (hasTask) => {
+    test.each(["a task", "a signal", "a race of a signal", "a subgraph", "a child"])(
+      "%s beside a question runs once",
+      async (kind) => {
+        const program: Program = async (ctx, { io, effect }) => {
+          await io(5);
+          if (hasTask) await ctx.task("load", () => io(5));
+          const call = (name: string) => (kind === "a task" ? ctx.task("mail", effect, name) : calls[kind]!(ctx, name));
+          const ask = async (name: string) => ctx.interrupt(name, { id: name });
+          return await inBranches(async (name) => (await Promise.all([call(name), ask(name)]))[0]);
+        };
+        const report = await runProgram(program, { ...setup, signals });
+        expect(report).toMatchObject({ output: names, effects: kind === "a task" ? names : [] });
+      },
+    );
+  });
+
   test("reports equal waits whose list has grown", async () => {
     const program = createProgram("a list of valid items", (ctx) => ctx.waitForSignal("seat"));
     const seats = [1, 2].map((seat) => ["seat", seat] as const);
