@@ -31,7 +31,8 @@ export class PauseHandlers {
     const handler = this.#unrepeated.size > 0 && this.#unrepeated.get(keyOf(call));
     if (!handler) return;
     this.#unrepeated.delete(handler.key);
-    if (handler.args && handler.args !== hashArguments(call.args))
+    // A closure does not show whether its values have changed.
+    if (handler.args && (call.args.length === 0 || handler.args !== hashArguments(call.args)))
       problems.warnOncePerNode("replay-finally-kept", call);
   }
 

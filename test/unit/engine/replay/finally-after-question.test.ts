@@ -49,16 +49,19 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("$title", (setup) => {
     expect(report.error ?? report.effects).toEqual(["Ada", "Bo"]);
   });
 
-  test.each(["closure", "id"])("warns that a task with a %s keeps its result from before the answer", async (style) => {
-    const report = await runProgram(async (ctx, { effect }) => {
-      let status = "open";
-      try {
-        status = await ctx.task("ask", () => ctx.interrupt<string>("Ada"));
-      } finally {
-        if (style === "id") await ctx.task({ name: "record", id: "record" }, effect, status);
-        else await ctx.task("record", () => effect(status));
-      }
-    }, setup);
-    expect(report).toMatchObject({ effects: ["open"], warnings: ["replay-finally-kept"] });
-  });
+  test.each(["closure", "id", "closure and an id"])(
+    "warns that a task with a %s keeps its result from before the answer",
+    async (style) => {
+      const report = await runProgram(async (ctx, { effect }) => {
+        let status = "open";
+        try {
+          status = await ctx.task("ask", () => ctx.interrupt<string>("Ada"));
+        } finally {
+          if (style === "id") await ctx.task({ name: "record", id: "record" }, effect, status);
+          else await ctx.task({ name: "record", ...(style !== "closure" && { id: "record" }) }, () => effect(status));
+        }
+      }, setup);
+      expect(report).toMatchObject({ effects: ["open"], warnings: ["replay-finally-kept"] });
+    },
+  );
 });
