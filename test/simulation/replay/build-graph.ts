@@ -14,7 +14,7 @@ import {
 import { type Call, type Host, rootScope, runBlock, type Scope } from "./interpreter.ts";
 import type { Monitor } from "./monitor.ts";
 import { isTransient, transientError } from "./planned-errors.ts";
-import { allSteps, type Pause, type Program, retriesNode, sleepMs, usesFreeFunction } from "./program.ts";
+import { allSteps, hasId, type Pause, type Program, retriesNode, sleepMs, usesFreeFunction } from "./program.ts";
 import { never, type SimulatedProcess, type World } from "./world.ts";
 
 /** The part of a compiled graph or entrypoint that the driver uses. */
@@ -38,7 +38,7 @@ export function buildGraph(program: Program, process: SimulatedProcess, world: W
   );
 
   /** Returns the trailing options argument of a call. */
-  const idOption = ({ id }: Call) => (program.hasIds ? [{ id }] : []) as unknown as [];
+  const idOption = ({ id, step }: Call) => (hasId(program, step) ? [{ id }] : []) as unknown as [];
   /** Code of a dead process may still run until its next store call, but it has no effects. */
   const liveMonitor = () => (process.isDead ? undefined : monitor);
 

@@ -3,7 +3,7 @@ import { generator } from "../../support/seed.ts";
 import type { Arguments, Block, Join, Pause, Program, Step, Task } from "./program.ts";
 
 /** The classes of program for which the engine makes different promises. `expectations.ts` states them. */
-export const programClasses = ["no-io", "ids", "strict", "distinct-tasks"] as const;
+export const programClasses = ["no-io", "ids", "strict", "distinct-tasks", "pause-ids"] as const;
 export type ProgramClass = (typeof programClasses)[number];
 
 /** What the enclosing steps allow, so that the program has one right result. */
@@ -58,12 +58,12 @@ class ProgramGenerator {
 
   constructor(programClass: ProgramClass, seed: number) {
     this.#class = programClass;
-    // The same seed gives unrelated programs in different classes.
-    this.#random = generator(seed * programClasses.length + programClasses.indexOf(programClass));
+    // The same seed gives unrelated programs in different classes. The factor is fixed, because tests name their seeds.
+    this.#random = generator(seed * 4 + programClasses.indexOf(programClass));
     this.#style = this.#pick(["ctx", "ctx", "ctx-installed", "free", "mixed"]);
     this.#remainingSteps = this.#pick([5, 8, 12]);
     this.#retriesNode = this.#chance(0.2);
-    const ioChance = { "no-io": 0, ids: 0.9, strict: 0.5, "distinct-tasks": 1 }[programClass];
+    const ioChance = { "no-io": 0, ids: 0.9, strict: 0.5, "distinct-tasks": 1, "pause-ids": 1 }[programClass];
     this.#kinds = (Object.keys(weights) as Step["kind"][]).filter(
       (kind) => kind === "task" || this.#chance(kind === "io" ? ioChance : 0.7),
     );
@@ -84,7 +84,8 @@ class ProgramGenerator {
     const body = [...steps, ...(this.#chance(0.6) ? [this.#pause("question")] : [])];
     const hasIds = this.#class === "ids";
     const isStrict = this.#class === "strict" || (hasIds && this.#chance(0.5));
-    return { root: this.#pick(["entrypoint", "node"]), style: this.#style, hasIds, isStrict, body };
+    const hasPauseIds = this.#class === "pause-ids";
+    return { root: this.#pick(["entrypoint", "node"]), style: this.#style, hasIds, hasPauseIds, isStrict, body };
   }
 
   /** A subgraph that completes, and then runs again in the node's retry. */
@@ -104,7 +105,7 @@ class ProgramGenerator {
 
   /** A concurrent branch often starts with I/O, which is what reorders calls. */
   #branch(place: Place): Block {
-    const startsWithIo = this.#kinds.includes("io") && this.#chance(0.6);
+    const startsWithIo = this.#kinds.includes("io") && this.#chance(this.#class === "pause-ids" ? 0.3 : 0.6);
     return startsWithIo ? [{ kind: "io" }, ...this.#block(place)] : this.#block(place);
   }
 
@@ -202,7 +203,8 @@ class ProgramGenerator {
   }
 
   #arguments(): Arguments {
-    return this.#class === "distinct-tasks" ? "distinct" : this.#pick(["distinct", "distinct", "equal", "none"]);
+    const mayBeReordered = this.#class === "distinct-tasks" || this.#class === "pause-ids";
+    return mayBeReordered ? "distinct" : this.#pick(["distinct", "distinct", "equal", "none"]);
   }
 
   #join(): Join {

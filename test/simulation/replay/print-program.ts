@@ -2,6 +2,7 @@
 import {
   type Arguments,
   type Block,
+  hasId,
   type Join,
   type Program,
   retriesNode,
@@ -57,7 +58,7 @@ function printStep(program: Program, step: Step, indexes: readonly string[]): st
     return printJoin(step.join, `${range}.map(async (${index}) => ${body})`);
   }
   const id = `\`s${step.site}${indexes.map((index) => `.\${${index}}`).join("")}\``;
-  const idOption = program.hasIds ? `, { id: ${id} }` : "";
+  const idOption = hasId(program, step) ? `, { id: ${id} }` : "";
   const isFree = usesFreeFunction(program, step);
   const ctx = isFree ? "getConfig()" : "ctx";
   const printArguments = (args: Arguments) => ({ distinct: id, equal: '"same"', none: "" })[args];

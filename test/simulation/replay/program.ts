@@ -5,6 +5,8 @@ export interface Program {
   /** `ctx` runs without an async context. The other styles call `install()`, and `mixed` chooses for each call. */
   readonly style: "ctx" | "ctx-installed" | "free" | "mixed";
   readonly hasIds: boolean;
+  /** Gives IDs only to questions and waits, which plain I/O could otherwise reorder. */
+  readonly hasPauseIds?: boolean;
   readonly isStrict: boolean;
   readonly body: Block;
 }
@@ -139,6 +141,10 @@ export function swallowsPauses(step: Step): boolean {
 
 export function retriesNode(block: Block): boolean {
   return allSteps(block).some((step) => step.kind === "task" && step.retriedBy === "node");
+}
+
+export function hasId({ hasIds, hasPauseIds }: Program, { kind }: Step): boolean {
+  return hasIds || (hasPauseIds === true && ["question", "signal", "sleep", "race"].includes(kind));
 }
 
 export function usesFreeFunction({ style }: Program, { site }: Sited): boolean {

@@ -21,6 +21,7 @@ const promises: Record<ProgramClass, string> = {
   ids: "a program whose calls have IDs is right after any I/O",
   strict: "a strict program is right, or is refused before it uses a wrong value",
   "distinct-tasks": "tasks with distinct arguments keep their results, answers and keys after plain I/O",
+  "pause-ids": "so do they beside questions and waits that have IDs",
 };
 
 // Virtual time would pass while the engine loads modules at their first use, so a seed would not repeat its failure.

@@ -19,7 +19,7 @@ export async function shrink(failure: Failure, seed: number, effort: Effort): Pr
 
 function smallerPrograms(program: Program): Program[] {
   // Where only the tasks' arguments tell calls apart, a pause must stay inside its task.
-  const needsTasks = !program.hasIds && !program.isStrict && contains(program.body, "io");
+  const needsTasks = !program.hasIds && !program.hasPauseIds && !program.isStrict && contains(program.body, "io");
   return smallerBlocks(program.body, needsTasks).map((body) => ({ ...program, body }));
 }
 
