@@ -36,7 +36,9 @@ export class EqualCalls {
       .filter((late) => late.content === content && !this.#isOtherCall(call, late));
     const unclaimed = equal.filter((late) => !this.#history.claimed.has(late));
     const inTurn = unclaimed.find((late) => this.#history.isInTurn(late));
-    if (inTurn) return inTurn;
+    // An answered branch that awaits its answer reaches its `finally` block later, and may fall behind another's.
+    const mayBeOvertaken = inTurn?.isUnwinding && inTurn.indexInTurn !== this.#history.callsInTurn - 1;
+    if (inTurn) return mayBeOvertaken && call.kind !== "wait" ? this.#chooseBranch(call, inTurn, equal) : inTurn;
     const { turn, hasPlainIo } = this.#attempt.timing;
     const isSurplus = (late: LateCall) => {
       // A loop may pass through the same `finally` block again in a later turn.

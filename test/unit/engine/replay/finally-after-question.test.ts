@@ -49,6 +49,31 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("$title", (setup) => {
     expect(report.error ?? report.effects).toEqual(["Ada", "Bo"]);
   });
 
+  test.each([
+    [0, 0],
+    [1, 1],
+    [1, 3],
+    [3, 1],
+  ])("gives no branch the closure of another after %i and %i awaits", async (...awaits) => {
+    const report = await runProgram(
+      (ctx, { effect }) =>
+        inBranches(async (name, index) => {
+          let receipt: string;
+          try {
+            ctx.interrupt(name);
+            for (let count = 0; count < awaits[index]!; count++) await undefined;
+          } finally {
+            receipt = await ctx.task("close", () => name);
+          }
+          if (receipt !== name) effect(`${name} got ${receipt}`);
+        }),
+      setup,
+    );
+    expect(report.effects).toEqual([]);
+    if (awaits[0] === 0) expect(report.error).toBeUndefined();
+    else expect(report.error).toMatchObject({ details: { reason: "replay-ambiguous-call" } });
+  });
+
   test.each(["closure", "id", "closure and an id"])(
     "warns that a task with a %s keeps its result from before the answer",
     async (style) => {
