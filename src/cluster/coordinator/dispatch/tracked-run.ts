@@ -196,14 +196,7 @@ export class TrackedRun {
     this.#wantsOutput ||= options.output ?? true;
     const subscription = (kinds.length > 0 ? this.events : noEvents).subscribe(kinds, options);
     if (workerlessPhases.has(this.#phase)) this.#events?.endBacklog();
-    const getEnd = () => this.end;
-    return {
-      runId: this.runId,
-      ...subscription,
-      get end() {
-        return getEnd();
-      },
-    };
+    return new TrackedRunHandle(this, subscription);
   }
 
   /** Asks the run's worker for every event kind that has a subscriber. Returns false if the link cannot send. */
@@ -364,6 +357,34 @@ export class TrackedRun {
     if (isInBacklog && !wasInBacklog) this.#backlog.enter(this.key);
     this.#phase = phase;
     if (workerlessPhases.has(phase)) this.#events?.endBacklog();
+  }
+}
+
+/**
+ * Creates the promise behind `end` on first use. Callers spread handles, so `end` is an own property. All handles share
+ * its getter: V8 allocates each new getter in the old generation, from where it keeps an ended run alive until a full collection.
+ */
+class TrackedRunHandle implements RunHandle {
+  static readonly #endProperty: PropertyDescriptor = {
+    enumerable: true,
+    configurable: true,
+    get(this: TrackedRunHandle) {
+      return this.#run.end;
+    },
+  };
+
+  readonly #run: TrackedRun;
+  readonly runId: string;
+  readonly events: RunHandle["events"];
+  readonly backlog: RunHandle["backlog"];
+  declare readonly end: Promise<RunEnd>;
+
+  constructor(run: TrackedRun, { events, backlog }: Pick<RunHandle, "events" | "backlog">) {
+    this.#run = run;
+    this.runId = run.runId;
+    this.events = events;
+    this.backlog = backlog;
+    Object.defineProperty(this, "end", TrackedRunHandle.#endProperty);
   }
 }
 

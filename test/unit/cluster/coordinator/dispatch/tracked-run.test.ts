@@ -43,3 +43,11 @@ test("a late transition does not revive an ended run", async () => {
   expect([run.phase, backlog.waiting]).toEqual(["ended", 0]);
   await expect(run.end).rejects.toMatchObject({ code: "Unavailable" });
 });
+
+test("handles share one getter for `end`, and a copy of a handle keeps its own run's", () => {
+  const runs = [new TrackedRun(record, new BacklogStats()), new TrackedRun(record, new BacklogStats())];
+  const handles = runs.map((run) => run.subscribe([]));
+  for (const [index, handle] of handles.entries()) expect({ ...handle }.end).toBe(runs[index]!.end);
+  const [first, second] = handles.map((handle) => Object.getOwnPropertyDescriptor(handle, "end")?.get);
+  expect(first).toBe(second);
+});
