@@ -159,19 +159,16 @@ export function sendTargets(sends: readonly SendTask[]): readonly string[] {
 }
 
 /** Throws `StateNotSerializable` if the arguments of a `Send` cannot be stored. */
-export function encodeBody({ sends, updates, held, ...metadata }: CheckpointBody): Uint8Array {
-  // Only these three contain user values, which need the codec's tags.
-  const body = {
-    ...metadata,
-    sends: toTagged(sends, "next.sends"),
-    updates: null,
-    held: held && toTagged(held, "held"),
-  };
+export function encodeBody(body: CheckpointBody): Uint8Array {
+  // Only `sends`, `held` and `updates` contain user values, which need the codec's tags.
+  const sends = toTagged(body.sends, "next.sends");
+  const held = body.held && toTagged(body.held, "held");
+  const encodeWith = (updates: unknown) => encodeJson(JSON.stringify({ ...body, sends, held, updates }), "next");
   try {
-    return encodeJson(JSON.stringify({ ...body, updates: toTagged(updates, "updates") }), "next");
+    return encodeWith(toTagged(body.updates, "updates"));
   } catch {
     // A reducer may accept updates that are too large to store, or are functions. That must not fail the checkpoint.
-    return encodeJson(JSON.stringify(body), "next");
+    return encodeWith(null);
   }
 }
 

@@ -15,6 +15,10 @@ export const maxPackedBytes: number = 512 * 1024 * 1024;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
+/** Every commit repeats the same few channel names, and each call of the encoder allocates a buffer. */
+const encodedNames: Map<string, Uint8Array> = new Map();
+const maxEncodedNames = 1_024;
+
 /** Throws `InvalidArgument` for a name that is not valid Unicode, or `ResourceExhausted` above `maxPackedBytes`. */
 export function packValues(values: EncodedValues): Uint8Array {
   const entries = Object.entries(values).map(([name, value]) => [encodeName(name), value] as const);
@@ -27,12 +31,11 @@ export function packValues(values: EncodedValues): Uint8Array {
     );
   }
   const packed = new Uint8Array(size);
-  const view = new DataView(packed.buffer);
   packed[0] = format;
   let at = 1;
   for (const [name, value] of entries) {
-    view.setUint32(at, name.length, true);
-    view.setUint32(at + 4, value.length, true);
+    writeLength(packed, at, name.length);
+    writeLength(packed, at + 4, value.length);
     packed.set(name, at + headerBytes);
     packed.set(value, at + headerBytes + name.length);
     at += headerBytes + name.length + value.length;
@@ -70,9 +73,19 @@ export function unpackValues(packed: Uint8Array): EncodedValues {
   return Object.fromEntries(entries);
 }
 
+/** A `DataView` would make V8 move a small array out of its heap, which costs more than filling it. */
+function writeLength(packed: Uint8Array, at: number, length: number): void {
+  for (let byte = 0; byte < 4; byte++) packed[at + byte] = length >>> (8 * byte);
+}
+
 function encodeName(name: string): Uint8Array {
+  const known = encodedNames.get(name);
+  if (known) return known;
   if (!name.isWellFormed()) throw invalid("values", `the name ${JSON.stringify(name)} has an unpaired surrogate`);
-  return encoder.encode(name);
+  if (encodedNames.size >= maxEncodedNames) encodedNames.clear();
+  const encoded = encoder.encode(name);
+  encodedNames.set(name, encoded);
+  return encoded;
 }
 
 function decodeName(bytes: Uint8Array): string {
@@ -107,7 +120,7 @@ export function packChanged(values: EncodedValues, changes: EncodedValues = none
   const second = packValues(changes);
   const packed = new Uint8Array(headerBytes + first.length + second.length);
   packed[0] = formatWithDeltas;
-  new DataView(packed.buffer).setUint32(4, first.length, true);
+  writeLength(packed, 4, first.length);
   packed.set(first, headerBytes);
   packed.set(second, headerBytes + first.length);
   return packed;

@@ -47,6 +47,11 @@ test("keeps the byte layout of format 1", () => {
   expect([...packed]).toEqual([1, 1, 0, 0, 0, 2, 0, 0, 0, 97, 7, 8, 2, 0, 0, 0, 1, 0, 0, 0, 0xc3, 0xa9, 9]);
 });
 
+test("writes all four bytes of a length, least significant first", () => {
+  const packed = packValues({ a: new Uint8Array(0x01_02_83_04) });
+  expect([...packed.subarray(5, 9)]).toEqual([0x04, 0x83, 0x02, 0x01]);
+});
+
 test("rejects a name with an unpaired surrogate", () => {
   expect(codeOf(() => packValues({ "a\uD800": bytes(1) }))).toBe("InvalidArgument");
 });
