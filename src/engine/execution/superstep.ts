@@ -106,7 +106,8 @@ export class Superstep implements DurableCalls {
     const remaining = this.#done.size === 0 ? tasks : tasks.filter((task) => !this.#restore(task));
     this.#running = remaining.length;
     this.#reportedCount = this.#outcomes.length;
-    await this.#executeAll(remaining);
+    // Most supersteps have one task, which needs neither a queue nor a grace period.
+    await (remaining.length === 1 ? this.#executeAndSave(remaining[0]!) : this.#executeAll(remaining));
     // Early updates refer to this order, which unlike the order of completion is the same in every attempt.
     if (tasks.length > 1 && this.#options.scope.journal.durable)
       this.#outcomes.sort((a, b) => this.#positionOf(a) - this.#positionOf(b));
