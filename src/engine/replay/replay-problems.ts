@@ -186,7 +186,9 @@ export class ReplayProblems {
 
   /** For a call that could be confused in a later replay. */
   failIfStrict(reason: ReplayProblem, call: NamedCall): void {
-    if (this.checksStrictRules) this.failOrWarn(reason, call);
+    // A run that has been stopped gets its remaining results in any order.
+    const isStopped = this.#attempt.options.scope.cancellation.root.stopped;
+    if (this.isStrict || (this.checksStrictRules && !isStopped)) this.failOrWarn(reason, call);
   }
 
   #isNew(reason: ReplayProblem): boolean {

@@ -111,8 +111,8 @@ export class ResultOrder {
   get isMissing(): boolean {
     const { options, taskId, positions } = this.#attempt;
     const next = this.#stored.items.length === 0 ? options.calls.stored(`${taskId}/${positions.task}`) : undefined;
-    // A call with a `CodePath` is newer, and may come from a `catch` block that this retry has left out.
-    return next !== undefined && next.after?.[2] === undefined;
+    // A call with a `turn` is newer. Its execution may have crashed before it had an order to store.
+    return next !== undefined && next.turn === undefined;
   }
 
   /** Returns the result to deliver now, if there is one. */

@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { durableSleep, entrypoint, interrupt, raceWaits, task, waitForSignal } from "../../../../src/mod.ts";
+import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { invalidField, nodeFailedWith } from "../../../support/error-matchers.ts";
 import { inBranches, type Program, runProgram, setups } from "./program.ts";
 
@@ -185,3 +186,21 @@ it("gives tasks with distinct arguments their own answers after plain I/O", asyn
     });
   expect(await runProgram(program)).toMatchObject({ output: ["yes", "no"] });
 });
+
+it.each([{}, { replay: "strict" as const }])(
+  "recovers tasks that start a microtask apart, with %o",
+  async (options) => {
+    const graph = entrypoint({ name: "main", ...options }, (_input: unknown, ctx) => {
+      const load = (item: string) => ctx.task("load", () => item);
+      const later = (item: string) => Promise.resolve().then(() => load(item));
+      const save = async (loading: Promise<string>) => {
+        const item = await loading;
+        return await ctx.task("save", () => item);
+      };
+      return Promise.all([load("a"), load("b"), later("c"), later("d")].map(save));
+    });
+    const report = await checkCrashes({ graph, input: {}, ports: virtualPorts });
+    expect(report).toMatchObject({ status: "succeeded" });
+    expect(report.replayWarnings).toBeUndefined();
+  },
+);
