@@ -404,6 +404,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
 
   #onCall(isClosure = false): void {
     this.#attempt.timing.onCall();
+    if (this.#attempt.timing.isDelayed) this.#identifier.late.onPlainIo();
     this.ending.onProgress();
     this.sequencer.onCall(isClosure);
   }

@@ -70,7 +70,7 @@ export class CallIdentifier {
     const fixed = this.#findFixedIdentity(call);
     if (fixed) return start({ ...fixed, signature });
     const startAt = (slot: Slot) => start({ owner: this.#attempt, slot, signature });
-    const late = this.late.find(call) ?? this.#addIfLate(call);
+    const late = this.#isStoredAhead(call) ? undefined : (this.late.find(call) ?? this.#addIfLate(call));
     if (late instanceof Promise) return late.then(startAt);
     if (late !== undefined) return startAt(late);
     const displaced = this.#displacedFor(call)?.align(call);
@@ -159,11 +159,14 @@ export class CallIdentifier {
     return slot === undefined ? undefined : { owner, slot: call.sharesState ? this.#slotAt(call, slot) : slot };
   }
 
+  /** After plain I/O, only its arguments show that an earlier execution made a call before the question, and gave it a position. */
+  #isStoredAhead(call: Call): boolean {
+    const mayBeLate = this.late.isPastQuestion || this.late.hasNamesake(call);
+    return mayBeLate && this.#attempt.timing.hasPlainIo && this.#matcherFor(call)?.isStoredAhead(call) === true;
+  }
+
   #addIfLate(call: Call): Slot | undefined {
-    const { options, timing } = this.#attempt;
-    if (!this.late.isPastQuestion || !options.scope.journal.persists) return undefined;
-    // Plain I/O may have delayed a call that an earlier execution made before the question.
-    if (timing.hasPlainIo && this.#matcherFor(call)?.isStoredAhead(call)) return undefined;
+    if (!this.late.isPastQuestion || !this.#attempt.options.scope.journal.persists) return undefined;
     const displaced = this.#displacedFor(call)?.takeEqual(call);
     if (displaced !== undefined) return this.#slotAt(call, displaced);
     // A label would give a subgraph with `checkpointer: true` a new, empty state.

@@ -33,14 +33,13 @@ function judgeError(program: Program, reference: Reference, error: Error): Viola
 }
 
 function mayBeRefused(program: Program, { hasEqualCalls }: Reference): boolean {
-  if (program.hasIds) return false;
+  if (program.hasIds || program.hasPauseIds) return false;
   const hasIo = contains(program.body, "io");
   const asksInBranches = asksWithin(program, isConcurrent);
   const catchesQuestion = asksWithin(program, (step) => swallowsPauses(step) || step.kind === "guard");
   // A task's wait for another task's promise counts as plain I/O.
   if (program.isStrict) return hasIo || contains(program.body, "shared") || asksInBranches || catchesQuestion;
-  // A program with plain I/O that is neither strict nor has IDs is only generated with distinct arguments.
-  return !hasIo && (asksInBranches || catchesQuestion) && (hasEqualCalls || hasEqualCleanup(program));
+  return (asksInBranches || catchesQuestion) && (hasEqualCalls || hasEqualCleanup(program));
 }
 
 /** The reference never runs a `catch` block that handles a pause, and so does not count its calls. */

@@ -3,7 +3,7 @@ import { generator } from "../../support/seed.ts";
 import type { Arguments, Block, Join, Pause, Program, Step, Task } from "./program.ts";
 
 /** The classes of program for which the engine makes different promises. `expectations.ts` states them. */
-export const programClasses = ["no-io", "ids", "strict", "distinct-tasks", "pause-ids"] as const;
+export const programClasses = ["no-io", "ids", "strict", "distinct-tasks", "pause-ids", "sequential-io"] as const;
 export type ProgramClass = (typeof programClasses)[number];
 
 /** What the enclosing steps allow, so that the program has one right result. */
@@ -63,7 +63,9 @@ class ProgramGenerator {
     this.#style = this.#pick(["ctx", "ctx", "ctx-installed", "free", "mixed"]);
     this.#remainingSteps = this.#pick([5, 8, 12]);
     this.#retriesNode = this.#chance(0.2);
-    const ioChance = { "no-io": 0, ids: 0.9, strict: 0.5, "distinct-tasks": 1, "pause-ids": 1 }[programClass];
+    const ioChance = { "no-io": 0, ids: 0.9, strict: 0.5, "distinct-tasks": 1, "pause-ids": 1, "sequential-io": 0 }[
+      programClass
+    ];
     this.#kinds = (Object.keys(weights) as Step["kind"][]).filter(
       (kind) => kind === "task" || this.#chance(kind === "io" ? ioChance : 0.7),
     );
@@ -82,6 +84,7 @@ class ProgramGenerator {
     const steps = restartsSubgraph ? this.#restartedSubgraph(place) : this.#block(place);
     // A last pause replays everything before it.
     const body = [...steps, ...(this.#chance(0.6) ? [this.#pause("question")] : [])];
+    if (this.#class === "sequential-io") body.splice(Math.floor(this.#random() * body.length), 0, { kind: "io" });
     const hasIds = this.#class === "ids";
     const isStrict = this.#class === "strict" || (hasIds && this.#chance(0.5));
     const hasPauseIds = this.#class === "pause-ids";

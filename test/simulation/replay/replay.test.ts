@@ -22,6 +22,7 @@ const promises: Record<ProgramClass, string> = {
   strict: "a strict program is right, or is refused before it uses a wrong value",
   "distinct-tasks": "tasks with distinct arguments keep their results, answers and keys after plain I/O",
   "pause-ids": "so do they beside questions and waits that have IDs",
+  "sequential-io": "plain I/O outside all branches and tasks changes nothing",
 };
 
 // Virtual time would pass while the engine loads modules at their first use, so a seed would not repeat its failure.

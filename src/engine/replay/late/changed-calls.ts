@@ -77,10 +77,7 @@ export class ChangedCalls {
   #mayBeChangedTo(call: Call, late: LateCall): boolean {
     if (this.#history.claimed.has(late) || !this.#history.isInTurn(late) || this.#history.followsRetriedFailure(late))
       return false;
-    // Plain I/O changes how many positions other branches have taken, but not the order within a result's turn.
-    const isDue = this.#attempt.timing.hasPlainIo
-      ? late.turn === plainIoTurn || this.#history.isDueInTurn(late)
-      : this.#history.isDue(late);
+    const isDue = this.#attempt.timing.hasPlainIo ? this.#history.isDueInTurn(late) : this.#history.isDue(late);
     return isDue && !this.#mayBeOtherJob(call, late) && this.#origins.compare(call, late.origin).site !== "other";
   }
 

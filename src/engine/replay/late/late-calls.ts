@@ -96,10 +96,15 @@ export class LateCalls {
     return this.#stored.items.filter(({ slot }) => typeof slot === "number");
   }
 
+  /** Whether an earlier execution made a late call of this kind and name. */
+  hasNamesake(call: CallName): boolean {
+    return this.#history.earlier.has(nameKey(call));
+  }
+
   /** Call this synchronously for every call that has no `id`. */
   onCall(call: Call): void {
     this.#history.callsInTurn++;
-    const mayBeLate = this.isPastQuestion || this.#history.earlier.has(nameKey(call));
+    const mayBeLate = this.isPastQuestion || this.hasNamesake(call);
     if (!this.isPastQuestion && call.kind !== "wait") this.#namesBeforeQuestion.add(call.name);
     this.#origins.onCall(call, mayBeLate && call.kind !== "wait");
   }
@@ -131,7 +136,7 @@ export class LateCalls {
 
   /** Returns the slot of the earlier late call that a task, subgraph or wait repeats, or undefined if it repeats none. */
   find(call: Call): Slot | Promise<Slot> | undefined {
-    if (call.kind !== "wait" && this.#history.earlier.has(nameKey(call))) {
+    if (call.kind !== "wait" && this.hasNamesake(call)) {
       this.#possibleRepeats.set(nameKey(call), call);
       this.#history.onCall(call, contentOf(this.#attempt, call));
     }
@@ -246,6 +251,11 @@ export class LateCalls {
   /** Call this when no further turn can start. Returns whether a call has been waiting for one. */
   releaseWaitingCall(): boolean {
     return this.#pooled.release();
+  }
+
+  /** Call this for the first call after plain I/O, before `onCall`. */
+  onPlainIo(): void {
+    this.#history.callsInTurn = 0;
   }
 
   onTurn(turn: string): void {

@@ -34,6 +34,7 @@ export class LateHistory {
   readonly passedTurns: Set<string> = new Set(["", pauseTurn]);
   /** The late calls of this execution. */
   readonly made: Map<string, LateCall> = new Map();
+  /** The calls without an `id` since the latest result or plain I/O. */
   callsInTurn = 0;
   /** The turn of the latest answer. */
   answerTurn: string | undefined;
@@ -89,8 +90,12 @@ export class LateHistory {
     if (!earlier) return [];
     // After plain I/O, a call may overtake those that preceded it, and only its arguments identify it.
     const mayOvertake = this.#attempt.timing.hasPlainIo && call.args.length > 0;
+    // An equal wait may have a position. The matcher knows that only for tasks and subgraphs.
+    const precedes = (late: LateCall) => call.kind === "wait" && this.isInTurn(late) && !this.isDueInTurn(late);
     const mayHaveMoved = this.mayHaveMoved(call);
-    return earlier.filter((late) => mayOvertake || this.isDue(late) || (mayHaveMoved && this.precedesRetry(late)));
+    return earlier.filter(
+      (late) => (mayOvertake && !precedes(late)) || this.isDue(late) || (mayHaveMoved && this.precedesRetry(late)),
+    );
   }
 
   leftInTurn(call: Call): LateCall[] {
@@ -111,7 +116,7 @@ export class LateHistory {
     return this.isInTurn(late) ? this.isDueInTurn(late) : this.followsRetriedFailure(late);
   }
 
-  /** Likewise, counting only the calls of the current turn. */
+  /** Likewise, counting only the current turn. Plain I/O changes how many positions other branches have taken, but not that order. */
   isDueInTurn({ indexInTurn = 0 }: LateCall): boolean {
     return indexInTurn < this.callsInTurn;
   }

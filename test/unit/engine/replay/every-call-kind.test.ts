@@ -128,6 +128,23 @@ describe.each(setups)("$title", (setup) => {
     );
   });
 
+  describe.skipIf(setup.isStrict).each([false, true])("after plain I/O, and then a task: %s", (hasTask) => {
+    test.each<[string, (ctx: NodeRunContext, name: string) => Promise<unknown>]>([
+      ["tasks", (ctx, name) => ctx.task("echo", (_currency) => name, "EUR")],
+      ["signal waits", (ctx) => ctx.waitForSignal("name")],
+      ["sleeps", (ctx, name) => ctx.sleep(50).then(() => name)],
+    ])("equal %s beside questions keep their order", async (_kind, call) => {
+      const program: Program = async (ctx, { io }) => {
+        await io(5);
+        if (hasTask) await ctx.task("load", () => io(5));
+        const ask = async (name: string) => nameOf(ctx.interrupt(name));
+        return await inBranches((name) => Promise.all([call(ctx, name), ask(name)]));
+      };
+      const report = await runProgram(program, { ...setup, signals: names.map((name) => ["name", name]) });
+      expect(report).toMatchObject({ output: names.map((name) => [name, name]), warnings: [] });
+    });
+  });
+
   test("reports equal waits whose list has grown", async () => {
     const program = createProgram("a list of valid items", (ctx) => ctx.waitForSignal("seat"));
     const seats = [1, 2].map((seat) => ["seat", seat] as const);
