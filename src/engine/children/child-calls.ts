@@ -219,7 +219,7 @@ export class ChildCalls {
     const mayBeChanged = id === undefined && key === firstKey;
     if (mayBeChanged) this.#checkQueuedChildren(log, call.graph, origin);
     const checks = mayBeChanged ? this.#checkNewChild(log, call.graph, [turn, lastOccurrence]) : [];
-    if (checks.length > 0) await Promise.all(checks);
+    if (checks.length > 0) await this.waiter.waitForOtherCalls(Promise.all(checks));
     if (persisting) await persisting;
     scope.cancellation.throwIfStopped();
     const identity = { key, trace, site: mustRepeat ? site : undefined, checkpointId: rootCheckpointId(this.#attempt) };

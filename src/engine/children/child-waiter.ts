@@ -79,6 +79,8 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
   #deferred: Interrupt[] = [];
   /** The children that were unfinished when a wait interrupted the task. One that ends just afterwards must still wake it. */
   #racingWithWait: readonly Waiting[] = [];
+  /** How many of the operations wait for the function's other calls. */
+  #blockedCount = 0;
   #activity = 0;
   #deliveredCount = 0;
   #isSuspending = false;
@@ -108,6 +110,10 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
 
   get isBusy(): boolean {
     return this.#operations.size > 0;
+  }
+
+  get mayFindResult(): boolean {
+    return this.#operations.size > this.#blockedCount;
   }
 
   get hasUndelivered(): boolean {
@@ -151,6 +157,13 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     this.#attempt.progress();
     work.then(done, done);
     return work;
+  }
+
+  /** Lets a tracked operation wait for the function's other calls, whose results it then does not hold back. */
+  async waitForOtherCalls(calls: Promise<unknown>): Promise<void> {
+    this.#blockedCount++;
+    this.#replay.sequencer.wake();
+    await calls.finally(() => this.#blockedCount--);
   }
 
   /**

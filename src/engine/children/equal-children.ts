@@ -65,12 +65,12 @@ export class EqualChildren {
   prepare(graph: string, content: string, trace: Error): (state: ChildLogState) => NumberedChild {
     const { timing, taskId, firstTaskId, resumedCount: answerCount } = this.#attempt;
     const { problems, sequencer, isAfterAnswer } = this.#replay;
-    const { hasPlainIo } = timing;
+    const { hasPlainIo, hasConcurrentIo } = timing;
     if (hasPlainIo && this.#contents.has(content))
       problems.failIfStrict("replay-after-plain-io", { kind: "child", name: graph });
     this.#contents.add(content);
     // A restarted subgraph may give its results other names.
-    const hasStableTurns = !hasPlainIo && taskId === firstTaskId && !mayRestartUnstored(this.#attempt);
+    const hasStableTurns = !hasConcurrentIo && taskId === firstTaskId && !mayRestartUnstored(this.#attempt);
     const place = this.#replay.describePlace(trace);
     const origin = sequencer.loops.placeInLoop ? undefined : place;
     const mayMove = isLate(place) || sequencer.isPastFailure;

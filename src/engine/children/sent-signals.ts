@@ -69,7 +69,7 @@ export class SentSignals {
       followsPause: this.#replay.lateTurn === pauseTurn,
       place: this.#replay.describePlace(trace),
     };
-    const signal: Signal = { json, call, mayOvertake: timing.hasPlainIo && !isSequential(trace) };
+    const signal: Signal = { json, call, mayOvertake: timing.hasConcurrentIo && !isSequential(trace) };
     this.#payloadOf(call).undecided++;
     return (state) => {
       this.#payloadOf(call).undecided--;
@@ -122,7 +122,7 @@ export class SentSignals {
     if (payload.undecided > 0) return false;
     const isLeftOut = occurrence !== undefined && !this.#attempt.failures.hasOccurred(occurrence);
     const isRetried = isLeftOut || stored.succeededCount !== signal.call.succeededCount;
-    const hasMoved = isRetried || (own.turn !== place.turn && !this.#attempt.timing.hasPlainIo);
+    const hasMoved = isRetried || (own.turn !== place.turn && !this.#attempt.timing.hasConcurrentIo);
     const mayHaveMoved = hasMoved || place.answerCount !== undefined;
     const isSame = this.#isSameCall(own, place, isRetried, mayHaveMoved);
     if (mayHaveMoved || compareStoredSites(own.site, place.site)) this.#doubtful.set(stored, isSame && hasMoved);

@@ -39,7 +39,7 @@ export interface CodePath {
    * - `unknown`: it may be a limiter's next call, which a retry can rightly reach through other code.
    */
   branch?: "failed" | "callback" | "unknown";
-  /** Set if the function was awaiting the code that made the call, and had done no plain I/O. */
+  /** Set if the function was awaiting the code that made the call, and had done no concurrent I/O. */
   readonly isAwaited?: true;
   /** Set if another branch had already failed the function. */
   readonly isLeftBehind?: true;

@@ -7,14 +7,18 @@
 /** Lets a result pass through about 30 async functions. A longer chain counts as plain I/O, which errs on the safe side. */
 const microtasksPerTurn = 128;
 
-/** The turn of the calls that follow plain I/O. */
+/** The turn of the calls that follow concurrent I/O. */
 export const plainIoTurn = "io";
 
 export class CallTimingTracker {
   /** Names the result that the function is reacting to. It is empty before the first one. */
   turn = "";
-  /** Whether any call so far has followed plain I/O. */
+  /** Whether any call so far has followed plain I/O, which may give the next execution other data. */
   hasPlainIo = false;
+  /** Whether some of that I/O may have overlapped another branch, so that it can also change the order of calls. */
+  hasConcurrentIo = false;
+  /** Whether plain I/O has come since the latest result. */
+  followsPlainIo = false;
   /** Resolves when the function has stopped reacting. Undefined if it has already. */
   turnEnd: Promise<void> | undefined;
   /** Whether the latest call was itself the first one after plain I/O. */
@@ -25,16 +29,22 @@ export class CallTimingTracker {
   #microtasksLeft = 0;
   /** Whether the next call, which was postponed, had followed plain I/O. */
   #wasDelayed: boolean | undefined;
+  /** Whether plain I/O has come since the latest call. */
+  #hasNewIo = false;
 
   get isFirstCall(): boolean {
     return this.callCount === 1;
   }
 
-  onCall(): void {
+  /** @param isSequential Says whether the call is known to come from the function's only branch. */
+  onCall(isSequential: () => boolean): void {
     this.callCount++;
     this.isDelayed = this.#wasDelayed ?? !this.turnEnd;
     this.#wasDelayed = undefined;
     if (this.isDelayed) this.onPlainIo();
+    // I/O before the first call only delays the start. If another branch has I/O too, its own call shows that.
+    if (this.#hasNewIo && !this.isFirstCall && (this.hasConcurrentIo || !isSequential())) this.onConcurrentIo();
+    this.#hasNewIo = false;
     this.extendTurn();
   }
 
@@ -51,12 +61,17 @@ export class CallTimingTracker {
   onResult(turn: string, depth = 0): void {
     this.turn = turn;
     this.depth = depth;
+    this.followsPlainIo = false;
     this.extendTurn();
   }
 
   onPlainIo(): void {
+    this.hasPlainIo = this.followsPlainIo = this.#hasNewIo = true;
+  }
+
+  onConcurrentIo(): void {
     this.turn = plainIoTurn;
-    this.hasPlainIo = true;
+    this.hasPlainIo = this.hasConcurrentIo = true;
   }
 
   extendTurn(): void {

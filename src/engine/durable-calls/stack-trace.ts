@@ -17,6 +17,9 @@ export interface RuntimeFrame {
 /** The length of a child call's trace, which includes the engine's own frames. */
 export const childTraceFrames = 32;
 
+/** The length of a trace that should reach the function of the node or task. */
+export const fullTraceFrames = 40;
+
 /** Starts the names of the functions that `TracedContext` adds to a trace. */
 export const tracedTaskPrefix = "awaitTask#";
 

@@ -9,6 +9,7 @@ import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/de
 import type { CallPlace } from "../../storage/waits/children/child-log-entries.ts";
 import { type CallSignature, type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
 import { collectCauses, markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
+import { captureTrace, fullTraceFrames } from "../durable-calls/stack-trace.ts";
 import { isPartialError, originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
 import { attemptEndedError } from "../execution/cancellation-scope.ts";
 import { type GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
@@ -24,7 +25,7 @@ import { BlockedCalls } from "./blocked-calls.ts";
 import type { PausePoint } from "./caches/skipped-tasks.ts";
 import { CallIdentifier, type Identity } from "./call-identifier.ts";
 import type { Starting } from "./call-matcher.ts";
-import { CallSite, traceAwaiters } from "./call-site.ts";
+import { CallSite, isSequential, traceAwaiters } from "./call-site.ts";
 import { DelayedStartCheck } from "./delayed-start-check.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
 import { FailuresDuringPause } from "./failures-during-pause.ts";
@@ -402,9 +403,16 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     return timing.hasPlainIo && runningChildren === 0 && !new CallSite().mayBeInBranch;
   }
 
+  /** Whether the function is awaiting the current code, and no call or question of another branch is open. */
+  #isSequential(): boolean {
+    if (!this.sequencer.isSettled || this.#identifier.late.isPastQuestion) return false;
+    return isSequential(captureTrace(fullTraceFrames));
+  }
+
   #onCall(isClosure = false): void {
-    this.#attempt.timing.onCall();
-    if (this.#attempt.timing.isDelayed) this.#identifier.late.onPlainIo();
+    const { timing } = this.#attempt;
+    timing.onCall(() => this.#isSequential());
+    if (timing.isDelayed && timing.hasConcurrentIo) this.#identifier.late.onConcurrentIo();
     this.ending.onProgress();
     this.sequencer.onCall(isClosure);
   }

@@ -15,6 +15,7 @@ import { BorrowedPositions } from "./borrowed-positions.ts";
 import { TaskCaches } from "./caches/task-caches.ts";
 import { CallMatcher, type MatcherHost, type Starting } from "./call-matcher.ts";
 import { CallSite } from "./call-site.ts";
+import { ConcurrentIoCheck } from "./concurrent-io-check.ts";
 import { LateCalls } from "./late/late-calls.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 import { DisplacedCalls } from "./retries/displaced-calls.ts";
@@ -36,6 +37,7 @@ export class CallIdentifier {
   readonly #attempt: TaskAttempt;
   readonly #problems: ReplayProblems;
   readonly #host: IdentifierHost;
+  readonly #concurrentIo: ConcurrentIoCheck;
   readonly borrowed: BorrowedPositions;
   readonly #matchers: Partial<Record<CallKind, CallMatcher>> = {};
   readonly #tasksBeforeFailure: Map<string, readonly unknown[]> = new Map();
@@ -49,6 +51,7 @@ export class CallIdentifier {
     this.#attempt = attempt;
     this.#problems = problems;
     this.#host = host;
+    this.#concurrentIo = new ConcurrentIoCheck(attempt, problems);
     this.late = new LateCalls(attempt, problems, {
       ...host,
       displacedFor: (call) => this.#displacedFor(call),
@@ -149,7 +152,10 @@ export class CallIdentifier {
       const slot = attempt.takeLabel(call) ?? this.#problems.fail("replay-duplicate-id", call);
       return { owner: attempt, slot };
     }
-    if (attempt.timing.hasPlainIo) this.#problems.failIfStrict("replay-after-plain-io", call);
+    if (attempt.timing.hasPlainIo) {
+      this.#problems.failIfStrict("replay-after-plain-io", call);
+      this.#concurrentIo.onCall(call);
+    }
     this.late.onCall(call);
     const { contextOwner: owner } = call;
     if (owner.taskId === attempt.taskId || !attempt.options.scope.journal.persists) return undefined;
@@ -161,8 +167,11 @@ export class CallIdentifier {
 
   /** After plain I/O, only its arguments show that an earlier execution made a call before the question, and gave it a position. */
   #isStoredAhead(call: Call): boolean {
-    const mayBeLate = this.late.isPastQuestion || this.late.hasNamesake(call);
-    return mayBeLate && this.#attempt.timing.hasPlainIo && this.#matcherFor(call)?.isStoredAhead(call) === true;
+    const { hasPlainIo, hasConcurrentIo } = this.#attempt.timing;
+    if (!hasPlainIo || !(this.late.isPastQuestion || this.late.hasNamesake(call))) return false;
+    // Equal calls are counted in the order of their arrival, which an answer changes too.
+    if (!hasConcurrentIo && this.late.isDue(call)) return false;
+    return this.#matcherFor(call)?.isStoredAhead(call) === true;
   }
 
   #addIfLate(call: Call): Slot | undefined {
@@ -179,7 +188,7 @@ export class CallIdentifier {
     // Plain I/O can reorder branches, which are then left to the matcher.
     const keepsOrder = () =>
       this.#displaced[kind]?.passedCalls.length || (branches.isPastFailure && code && isOnlyBranch({ code }, branches));
-    if (sharesState || (this.#attempt.timing.hasPlainIo && !keepsOrder())) return undefined;
+    if (sharesState || (this.#attempt.timing.hasConcurrentIo && !keepsOrder())) return undefined;
     if (branches.isPastFailure)
       this.#displaced[kind] ??= new DisplacedCalls(
         this.#attempt,

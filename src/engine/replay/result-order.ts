@@ -123,7 +123,7 @@ export class ResultOrder {
     if (first.startsWith("task:shared-") && this.isReplaying && !this.includes(first))
       return { key: first, isStored: true };
     // Without plain I/O, a skipped result has moved for good, as that of a `finally` block does. Its new turn has to be stored.
-    if (!isChildKey(first) && this.#skipped.delete(first) && this.#attempt.timing.hasPlainIo)
+    if (!isChildKey(first) && this.#skipped.delete(first) && this.#attempt.timing.hasConcurrentIo)
       return { key: first, isStored: true };
     const stored = this.#takeStored(results);
     if (stored) return stored === awaitedResult ? undefined : { key: stored, isStored: true };

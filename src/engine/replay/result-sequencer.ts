@@ -26,6 +26,8 @@ export interface Delivery {
 export interface ChildResults {
   /** Whether a call for a child is in progress, which may produce further results. */
   readonly isBusy: boolean;
+  /** Like `isBusy`, but without the new children that wait for the function to repeat its stored ones. */
+  readonly mayFindResult: boolean;
   /** Whether any result is still to be delivered. */
   readonly hasUndelivered: boolean;
   readonly undeliveredCount: number;
@@ -112,9 +114,14 @@ export class ResultSequencer {
     return this.#order.hasFailed;
   }
 
+  /** Whether the function has got the results of all its calls. */
+  get isSettled(): boolean {
+    return this.#undelivered === 0 && !this.children?.hasUndelivered;
+  }
+
   /** Whether the function has failed, and has since got all its results. */
   get isDrained(): boolean {
-    return this.hasFailed && this.#undelivered === 0 && !this.children?.hasUndelivered && !this.isOver;
+    return this.hasFailed && this.isSettled && !this.isOver;
   }
 
   get isCatchingUp(): boolean {
@@ -356,7 +363,7 @@ export class ResultSequencer {
       const maySucceed = (key: string) => this.#running.has(key) || this.#held.has(key);
       for (const [key, { step }] of this.#held) {
         // A child that has ended wins a race against a wait, as it may already have done in an earlier execution.
-        if (this.children?.isBusy && key.startsWith("wait")) continue;
+        if (this.children?.mayFindResult && key.startsWith("wait")) continue;
         const isNewFailure = key.endsWith(failedSuffix) && !this.#order.includes(key);
         if (!isNewFailure || !this.#settled.holdsBack(step, maySucceed)) return key;
       }

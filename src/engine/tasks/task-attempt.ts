@@ -9,7 +9,7 @@ import type { StartedCall, StoredCall, StoredSignatures } from "../durable-calls
 import { CallTimingTracker } from "../durable-calls/call-timing.ts";
 import { FailureLog, FailureReplay, restartsSubgraphs } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
-import { captureTrace } from "../durable-calls/stack-trace.ts";
+import { captureTrace, fullTraceFrames } from "../durable-calls/stack-trace.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { Plan } from "../graph/execution-plan.ts";
@@ -98,7 +98,6 @@ export interface TaskAttemptOptions {
 
 /** The frames of the engine, the few that `stored-site.ts` stores, and those of the event loop, whose number varies. */
 const siteFrames = 16;
-const fullTraceFrames = 40;
 
 /** The attempt whose function is executing synchronously. */
 let executing: TaskAttempt | undefined;

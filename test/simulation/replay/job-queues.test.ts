@@ -42,6 +42,7 @@ function generateProgram(seed: number) {
     join: pick(["all", "all", "all", "settled"]),
     variant: pick([undefined, undefined, "yields", "audits", "skipsChecks"]),
     extra: pick<string | undefined>(extras[Math.floor(seed / seedsPerGroup) % extras.length]!),
+    startsWithIo: false,
   };
 }
 
@@ -131,6 +132,7 @@ async function check(seed: number, overrides: Partial<Program> = {}): Promise<st
       };
       const approval = entrypoint("approval", (item: string, ctx) => ctx.interrupt(item));
       const main = async (_input: unknown, ctx: NodeRunContext) => {
+        if (program.startsWithIo) await new Promise<void>((resolve) => ports.timers.after(1, resolve));
         const task = (style: string, name: string, item: string) => {
           const request = `${name} ${item}`;
           const args = { item: [item], constant: ["EUR"], timestamp: [item, timestamp++] }[style] ?? [];
@@ -258,12 +260,20 @@ const firstSeeds =
   givenSeed() === undefined ? extras.map((_extra, group) => group * seedsPerGroup + 1) : [givenSeed()!];
 const timeout = 120_000 + programCount * 500;
 
-test.each(firstSeeds)("each job keeps its results, answer and keys, from seed %i", { timeout }, async (firstSeed) => {
+async function checkAll(firstSeed: number, count: number, overrides?: Partial<Program>): Promise<void> {
   const failures: string[] = [];
-  for (let seed = firstSeed; seed < firstSeed + programCount; seed++) {
-    const failure = await check(seed);
+  for (let seed = firstSeed; seed < firstSeed + count; seed++) {
+    const failure = await check(seed, overrides);
     if (failure) failures.push(failure);
   }
   const shortest = failures.sort((a, b) => a.length - b.length).slice(0, 10);
   expect(failures.length, shortest.join("\n\n")).toBe(0);
-});
+}
+
+test.each(firstSeeds)("each job keeps its results, answer and keys, from seed %i", { timeout }, (firstSeed) =>
+  checkAll(firstSeed, programCount),
+);
+
+test("a lookup before the first job changes nothing", { timeout }, () =>
+  checkAll(firstSeeds[0]!, Math.ceil(programCount * 0.6), { startsWithIo: true, isStrict: false }),
+);

@@ -133,7 +133,7 @@ export class CallOrigins {
   /** Whether fewer `await`s have led to a call than to the stored one. A queued job needs more than the job that frees its slot. */
   isShallower(call: Call, stored: CallOrigin | undefined): boolean {
     const origin = stored && this.originOf(call);
-    return origin !== undefined && !this.#attempt.timing.hasPlainIo && origin.depth! < (stored!.depth ?? 0);
+    return origin !== undefined && !this.#attempt.timing.hasConcurrentIo && origin.depth! < (stored!.depth ?? 0);
   }
 
   #nodeSource(): string {

@@ -1,5 +1,4 @@
 /** Identifies the late calls that only a whole turn can: those whose arguments have changed, and equal sleeps. */
-import { plainIoTurn } from "../../durable-calls/call-timing.ts";
 import type { Slot } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
@@ -57,8 +56,7 @@ export class ChangedCalls {
       positionsTaken: this.#attempt.positions[call.kind],
       decided: Promise.withResolvers<Slot>(),
     };
-    if (this.#attempt.timing.turn === plainIoTurn && !candidates.some((late) => late.content === content))
-      return undefined;
+    if (this.#attempt.timing.followsPlainIo && !candidates.some((late) => late.content === content)) return undefined;
     if (this.#undecided.push(undecided) === 1) this.#turns.atTurnEnd(() => this.#decide());
     return undecided.decided.promise;
   }
@@ -66,7 +64,7 @@ export class ChangedCalls {
   /** A limiter starts its next call after a result instead of after the pause, perhaps with a new timestamp in its arguments. */
   #findQueued(call: Call, candidates: readonly LateCall[]): Slot | undefined {
     const next = candidates.find((late) => late.isQueued && !this.#history.claimed.has(late));
-    if (!next || this.#attempt.timing.hasPlainIo || candidates.some((late) => late.isUnwinding)) return undefined;
+    if (!next || this.#attempt.timing.hasConcurrentIo || candidates.some((late) => late.isUnwinding)) return undefined;
     if (this.#origins.compare(call, next.origin).site !== "same" || this.#mayBeOtherJob(call, next)) return undefined;
     if (this.#turns.displacedFor(call)?.isStored(call)) return undefined;
     this.#problems.failOrWarn("replay-call-changed", call);
@@ -77,7 +75,7 @@ export class ChangedCalls {
   #mayBeChangedTo(call: Call, late: LateCall): boolean {
     if (this.#history.claimed.has(late) || !this.#history.isInTurn(late) || this.#history.followsRetriedFailure(late))
       return false;
-    const isDue = this.#attempt.timing.hasPlainIo ? this.#history.isDueInTurn(late) : this.#history.isDue(late);
+    const isDue = this.#attempt.timing.hasConcurrentIo ? this.#history.isDueInTurn(late) : this.#history.isDue(late);
     return isDue && !this.#mayBeOtherJob(call, late) && this.#origins.compare(call, late.origin).site !== "other";
   }
 

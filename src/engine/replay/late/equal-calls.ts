@@ -39,7 +39,7 @@ export class EqualCalls {
     // An answered branch that awaits its answer reaches its `finally` block later, and may fall behind another's.
     const mayBeOvertaken = inTurn?.isUnwinding && inTurn.indexInTurn !== this.#history.callsInTurn - 1;
     if (inTurn) return mayBeOvertaken && call.kind !== "wait" ? this.#chooseBranch(call, inTurn, equal) : inTurn;
-    const { turn, hasPlainIo } = this.#attempt.timing;
+    const { turn, hasConcurrentIo } = this.#attempt.timing;
     const isSurplus = (late: LateCall) => {
       // A loop may pass through the same `finally` block again in a later turn.
       const repeatTurn = this.#repeatTurns.get(late);
@@ -54,7 +54,7 @@ export class EqualCalls {
       return undefined;
     // A call in a `finally` block moves to a later turn once the question is answered.
     const moved =
-      unclaimed.find((late) => late.turn === plainIoTurn || hasPlainIo || this.#history.hasPassed(late)) ??
+      unclaimed.find((late) => late.turn === plainIoTurn || hasConcurrentIo || this.#history.hasPassed(late)) ??
       unclaimed.find((late) => this.#followsSkippedCatch(call, late)) ??
       unclaimed.find(
         (late) =>
@@ -67,16 +67,23 @@ export class EqualCalls {
       if (this.#attempt.failures.currentOccurrence) return undefined;
       this.#problems.failOrWarn("replay-after-failure", call);
     }
-    if (!moved && !hasPlainIo && this.#history.isAnonymous(call, content)) this.#pooled.checkNextItem(call, unclaimed);
-    return moved && call.kind !== "wait" && !hasPlainIo ? this.#chooseBranch(call, moved, equal) : moved;
+    if (!moved && !hasConcurrentIo && this.#history.isAnonymous(call, content))
+      this.#pooled.checkNextItem(call, unclaimed);
+    return moved && call.kind !== "wait" && !hasConcurrentIo ? this.#chooseBranch(call, moved, equal) : moved;
   }
 
   /** A `finally` block repeats its call after the answer. A `catch` block does not, so an equal call may only share its name. */
   checkRepeat(call: Call, late: LateCall, isPastQuestion: boolean): void {
     const { site, hasOtherSource, hasOtherCallers } = this.#origins.compare(call, late.origin);
+    // Concurrent I/O decides which worker of a pool takes an item.
+    const mayBeOtherWorker =
+      this.#attempt.timing.hasConcurrentIo &&
+      call.args.length > 0 &&
+      this.#origins.isFromOtherBranch(call, late.origin);
     if (
       late.isUnwinding &&
       hasOtherCallers &&
+      !mayBeOtherWorker &&
       (this.#problems.isStrict || !this.#origins.differsAtWrapper(call, late.origin))
     )
       this.#problems.fail("replay-ambiguous-call", call);

@@ -86,8 +86,8 @@ export class LateCalls {
 
   /** The turn of a late call that is made now. It is `pauseTurn` if a question's interrupt may have led to the call. */
   get lateTurn(): string | undefined {
-    const { turn, hasPlainIo } = this.#attempt.timing;
-    if (!this.isPastQuestion || hasPlainIo) return undefined;
+    const { turn, hasConcurrentIo } = this.#attempt.timing;
+    if (!this.isPastQuestion || hasConcurrentIo) return undefined;
     return turn === this.#questionTurn && this.#origins.isResumed ? pauseTurn : turn;
   }
 
@@ -99,6 +99,11 @@ export class LateCalls {
   /** Whether an earlier execution made a late call of this kind and name. */
   hasNamesake(call: CallName): boolean {
     return this.#history.earlier.has(nameKey(call));
+  }
+
+  /** Whether the order of calls so far allows this one to be late. */
+  isDue(call: CallName): boolean {
+    return this.isPastQuestion || this.#history.earlier.get(nameKey(call))!.some((late) => this.#history.isDue(late));
   }
 
   /** Call this synchronously for every call that has no `id`. */
@@ -199,6 +204,7 @@ export class LateCalls {
       position: position ?? positionsTaken,
       retriedCount: this.#turns.branches.retriedCount,
       indexInTurn: this.#history.callsInTurn - 1,
+      ...(timing.hasConcurrentIo && turn !== plainIoTurn && { followsConcurrentIo: true as const }),
       ...(origin && { origin }),
       ...(origin &&
         !(tracesShowBranches() && this.#origins.isSequential(call)) && {
@@ -253,8 +259,8 @@ export class LateCalls {
     return this.#pooled.release();
   }
 
-  /** Call this for the first call after plain I/O, before `onCall`. */
-  onPlainIo(): void {
+  /** Call this for the first call after concurrent I/O, before `onCall`. */
+  onConcurrentIo(): void {
     this.#history.callsInTurn = 0;
   }
 
@@ -275,7 +281,7 @@ export class LateCalls {
 
   #checkRepeat(call: Call, late: LateCall, candidates: readonly LateCall[]): void {
     this.#equal.checkRepeat(call, late, this.isPastQuestion);
-    if (!this.#attempt.timing.hasPlainIo) this.#jobs.checkRepeat(call, late, candidates);
+    if (!this.#attempt.timing.hasConcurrentIo) this.#jobs.checkRepeat(call, late, candidates);
     // The job that had followed a retried one is still waiting for a slot, and takes the first that becomes free.
     if (this.#turns.branches.loops.overtaken.size > 0 && this.#turns.displacedFor(call)?.isStored(call))
       this.#problems.fail("replay-ambiguous-call", call);

@@ -34,7 +34,7 @@ export class LateHistory {
   readonly passedTurns: Set<string> = new Set(["", pauseTurn]);
   /** The late calls of this execution. */
   readonly made: Map<string, LateCall> = new Map();
-  /** The calls without an `id` since the latest result or plain I/O. */
+  /** The calls without an `id` since the latest result or concurrent I/O. */
   callsInTurn = 0;
   /** The turn of the latest answer. */
   answerTurn: string | undefined;
@@ -112,8 +112,8 @@ export class LateHistory {
   /** Whether the calls that preceded this one have been made. */
   isDue(late: LateCall): boolean {
     if (late.position <= this.#attempt.positions[late.kind]) return true;
-    if (!this.precedesRetry(late)) return false;
-    return this.isInTurn(late) ? this.isDueInTurn(late) : this.followsRetriedFailure(late);
+    if (this.isInTurn(late)) return (late.followsConcurrentIo || this.precedesRetry(late)) && this.isDueInTurn(late);
+    return this.precedesRetry(late) && this.followsRetriedFailure(late);
   }
 
   /** Likewise, counting only the current turn. Plain I/O changes how many positions other branches have taken, but not that order. */

@@ -117,7 +117,7 @@ export class BranchLoops {
   /** Unlike `CallTimingTracker.turn`, this keeps its name across plain I/O. */
   get turn(): string {
     const { timing } = this.#attempt;
-    return timing.hasPlainIo ? (this.current?.result?.turn ?? "") : timing.turn;
+    return timing.hasConcurrentIo ? (this.current?.result?.turn ?? "") : timing.turn;
   }
 
   /** Says where the latest call is in its branch's loop, from the second iteration on. */

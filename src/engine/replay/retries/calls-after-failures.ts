@@ -59,7 +59,7 @@ export class CallCode {
   readonly #followsStoredPath: boolean;
   readonly #failures: TaskAttempt["failures"];
   readonly #run: Callee | undefined;
-  readonly #hasPlainIo: boolean;
+  readonly #hasConcurrentIo: boolean;
   #members: string | undefined;
   #encoded: string | undefined;
   #source: string | undefined;
@@ -70,7 +70,7 @@ export class CallCode {
     this.trace = trace;
     this.#failures = failures;
     this.#run = run;
-    this.#hasPlainIo = timing.hasPlainIo;
+    this.#hasConcurrentIo = timing.hasConcurrentIo;
     const occurrence = failures.currentOccurrence ?? failures.lastOccurrence;
     if (occurrence) this.path = this.describe(occurrence);
   }
@@ -176,7 +176,7 @@ export class CallCode {
   }
 
   get #isAwaited(): boolean {
-    return !this.#hasPlainIo && isAwaitedByFunction(this.trace);
+    return !this.#hasConcurrentIo && isAwaitedByFunction(this.trace);
   }
 
   #hashSource(): string {

@@ -145,7 +145,7 @@ export class RestartedCalls {
   #dropOrder(): void {
     const [next] = this.#unclaimed!;
     if (next && !this.#attempt.isOver) this.#problems.warn("replay-order-changed", next);
-    this.#attempt.timing.hasPlainIo = true;
+    Object.assign(this.#attempt.timing, { hasPlainIo: true, hasConcurrentIo: true });
     this.#order = [];
     this.#wake();
   }

@@ -77,7 +77,7 @@ export class RetryOrder {
 
   /** Returns the result that the failed attempt's order calls for, once the stored order has ended. */
   takePostponed(results: PendingResults): string | undefined {
-    if (this.#attempt.timing.hasPlainIo) return undefined;
+    if (this.#attempt.timing.hasConcurrentIo) return undefined;
     const started = this.#catchingUp && this.catchUp(this.#catchingUp.continuation.entry, results, () => false);
     if (started) return started;
     for (const entry of this.#postponed) {

@@ -43,7 +43,7 @@ export function skipWaitsAfterFailures(
       precedesResult &&
       comparison === "same" &&
       turn === timing.turn &&
-      !timing.hasPlainIo &&
+      !timing.hasConcurrentIo &&
       !(path as CodePath).branch
     )
       return;
@@ -53,7 +53,8 @@ export function skipWaitsAfterFailures(
       (path
         ? !followsOtherFailure && ignoresArguments(failed, comparison)
         : options.calls.failureTracker.findCaught(failed));
-    const isInOtherBranch = branches.hasRetriedBranch && !timing.hasPlainIo && (turn ?? timing.turn) !== timing.turn;
+    const isInOtherBranch =
+      branches.hasRetriedBranch && !timing.hasConcurrentIo && (turn ?? timing.turn) !== timing.turn;
     if ((isInOtherBranch || !mayDiffer) && content !== contentOf(call)) continue;
     const hasChanged = content !== contentOf(call) && comparison !== "replayed" && failed !== failures.lastId;
     if (comparison === "unknown" || (comparison && hasChanged)) problems.failOrWarn("replay-after-failure", call);
