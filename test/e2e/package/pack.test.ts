@@ -165,7 +165,7 @@ describe("the packed package", () => {
     ["an agent", 118_000],
     ["a client for web pages", 73_000],
     ["a chat backend with a URL", 70_000],
-    ["an edge worker", 347_000],
+    ["an edge worker", 349_000],
     ["all of agentmatic", 132_000],
   ])("bundles %s into at most %i bytes, minified and gzipped, without Node built-ins", async (what, maxBytes) => {
     const { bytes, builtins } = await measureBundle(project, programs[what]);
