@@ -255,8 +255,8 @@ export class ChildCalls {
   }
 
   /**
-   * An interrupt frees a limiter's slot, but after the answer the child that took it may have to wait for a new one. So a new child
-   * cannot wait for that one's repeat. `strict` refuses it at once if it comes from the same statement and branch.
+   * An interrupt frees a limiter's slot for a queued child. After the answer, a new child may hold that slot, so it cannot wait until
+   * the queued one has been repeated. `strict` refuses the new child at once if both come from the same statement and branch.
    */
   #checkQueuedChildren(log: ChildLog, graph: string, origin: NumberedChild["origin"]): void {
     const { children: queued } = this.#unrepeatedAt(log, this.#siteOf(graph, pauseTurn));

@@ -8,7 +8,7 @@
 const microtasksPerTurn = 128;
 
 /** The turn of the calls that follow concurrent I/O. */
-export const plainIoTurn = "io";
+export const concurrentIoTurn = "io";
 
 export class CallTimingTracker {
   /** Names the result that the function is reacting to. It is empty before the first one. */
@@ -43,7 +43,10 @@ export class CallTimingTracker {
     this.#wasDelayed = undefined;
     if (this.isDelayed) this.onPlainIo();
     // I/O before the first call only delays the start. If another branch has I/O too, its own call shows that.
-    if (this.#hasNewIo && !this.isFirstCall && (this.hasConcurrentIo || !isSequential())) this.onConcurrentIo();
+    if (this.#hasNewIo && !this.isFirstCall && (this.hasConcurrentIo || !isSequential())) {
+      this.turn = concurrentIoTurn;
+      this.onOrderLost();
+    }
     this.#hasNewIo = false;
     this.extendTurn();
   }
@@ -69,8 +72,8 @@ export class CallTimingTracker {
     this.hasPlainIo = this.followsPlainIo = this.#hasNewIo = true;
   }
 
-  onConcurrentIo(): void {
-    this.turn = plainIoTurn;
+  /** Treats all further calls as if they followed concurrent I/O. */
+  onOrderLost(): void {
     this.hasPlainIo = this.hasConcurrentIo = true;
   }
 

@@ -412,7 +412,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #onCall(isClosure = false): void {
     const { timing } = this.#attempt;
     timing.onCall(() => this.#isSequential());
-    if (timing.isDelayed && timing.hasConcurrentIo) this.#identifier.late.onConcurrentIo();
+    if (timing.isDelayed && timing.hasConcurrentIo) this.#identifier.late.restartTurn();
     this.ending.onProgress();
     this.sequencer.onCall(isClosure);
   }

@@ -8,7 +8,6 @@
  */
 import { hash } from "../../util/string-hash.ts";
 import { type CallSignature, hashArguments, type StoredCall } from "../durable-calls/call-signature.ts";
-import { plainIoTurn } from "../durable-calls/call-timing.ts";
 import type { CallIdentity, CallKind, Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { BorrowedPositions } from "./borrowed-positions.ts";
@@ -152,10 +151,8 @@ export class CallIdentifier {
       const slot = attempt.takeLabel(call) ?? this.#problems.fail("replay-duplicate-id", call);
       return { owner: attempt, slot };
     }
-    if (attempt.timing.hasPlainIo) {
-      this.#problems.failIfStrict("replay-after-plain-io", call);
-      this.#concurrentIo.onCall(call);
-    }
+    if (attempt.timing.hasPlainIo) this.#problems.failIfStrict("replay-after-plain-io", call);
+    this.#concurrentIo.onCall(call);
     this.late.onCall(call);
     const { contextOwner: owner } = call;
     if (owner.taskId === attempt.taskId || !attempt.options.scope.journal.persists) return undefined;
@@ -165,12 +162,13 @@ export class CallIdentifier {
     return slot === undefined ? undefined : { owner, slot: call.sharesState ? this.#slotAt(call, slot) : slot };
   }
 
-  /** After plain I/O, only its arguments show that an earlier execution made a call before the question, and gave it a position. */
+  /** Whether an earlier execution made the call before the question, and gave it a position. Plain I/O in either one can cause that. */
   #isStoredAhead(call: Call): boolean {
     const { hasPlainIo, hasConcurrentIo } = this.#attempt.timing;
-    if (!hasPlainIo || !(this.late.isPastQuestion || this.late.hasNamesake(call))) return false;
-    // Equal calls are counted in the order of their arrival, which an answer changes too.
-    if (!hasConcurrentIo && this.late.isDue(call)) return false;
+    if (!this.late.isPastQuestion && !this.late.hasNamesake(call)) return false;
+    // A retry changes the order too, and so do the late calls of an earlier release. Both have their own rules.
+    const isRetried = this.#host.branches.isPastFailure && (!hasPlainIo || this.late.isDue(call));
+    if (!hasConcurrentIo && (isRetried || (!hasPlainIo && this.borrowed.isLegacy))) return false;
     return this.#matcherFor(call)?.isStoredAhead(call) === true;
   }
 
@@ -229,7 +227,9 @@ export class CallIdentifier {
     const { after } = stored;
     if (key && stored.key) this.late.onArgumentsCompared(call, stored.key === key);
     if (!this.#problems.isStrict) {
-      const mayBeReordered = this.#attempt.timing.hasPlainIo || stored.turn === plainIoTurn;
+      const { hasPlainIo, followsPlainIo } = this.#attempt.timing;
+      if (stored.followsPlainIo && !followsPlainIo) this.#concurrentIo.onSkippedIo(call);
+      const mayBeReordered = hasPlainIo || stored.followsPlainIo;
       if (!mayBeReordered || stored.name !== call.name) return;
       const hasChanged = after ? after[1] !== hashArguments(call.args) : stored.key && stored.key !== key;
       if (hasChanged) this.#problems.warn("replay-arguments-changed", call);

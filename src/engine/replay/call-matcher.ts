@@ -285,7 +285,8 @@ export class CallMatcher {
     const expected = this.#keylessNames.has(name) ? this.#expected : undefined;
     this.#keylessNames.add(name);
     if (expected?.isAmongChildren && this.#sequence.kind === "task") throw ambiguousError(name);
-    if (expected?.timing === "concurrent" || expected?.timing === "delayed") this.#warn(name);
+    if (expected?.timing === "concurrent" || expected?.timing === "delayed")
+      this.#problems.warn("replay-after-plain-io", { kind: this.#sequence.kind, name });
   }
 
   /** The stored call at the next position. */

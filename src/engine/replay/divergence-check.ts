@@ -54,7 +54,13 @@ export class DivergenceCheck {
     const subgraphs = this.#subgraphs;
     if (this.#ownSubgraphs && !isKeyedTask(call)) this.dependsOnLastSubgraph = true;
     const argumentHash = call.kind === "task" && this.#hashArguments(call);
-    return { ...this.describeSite(call), ...(argumentHash && { argumentHash }), ...(subgraphs && { subgraphs }) };
+    const { followsPlainIo } = this.#attempt.timing;
+    return {
+      ...this.describeSite(call),
+      ...(argumentHash && { argumentHash }),
+      ...(subgraphs && { subgraphs }),
+      ...(followsPlainIo && { followsPlainIo }),
+    };
   }
 
   /** Call this for each wait, whose result does not depend on a subgraph's output. */
@@ -75,7 +81,7 @@ export class DivergenceCheck {
     if (typeof slot === "number") this.#arguments.compare(call, own.argumentHash, stored);
   }
 
-  /** Call this before a subgraph starts. It has no result to store its history with, which only a strict graph pays a write for. */
+  /** Call this before a subgraph starts. Its history needs a write of its own, and so is stored only if `checksStrictRules` is set. */
   onSubgraph(call: Call, slot: Slot): void {
     const { options, taskId, failures, isOver } = this.#attempt;
     const argumentHash = options.scope.journal.persists && typeof slot === "number" && this.#hashArguments(call);
@@ -90,7 +96,7 @@ export class DivergenceCheck {
     // A store failure ends the run attempt anyway.
     else
       options.calls
-        .saveSignatures(`${options.task.path}/history`, [{ id, name: call.name, signature }])
+        .saveSignatures(`${options.task.path}/subgraphs`, [{ id, name: call.name, signature }])
         .catch(() => undefined);
   }
 

@@ -3,7 +3,6 @@
  * question looks the same as one with a new timestamp, until it turns out to have a position of its own or the answered one turns up.
  */
 import type { QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
-import { plainIoTurn } from "../durable-calls/call-timing.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
 
@@ -12,7 +11,7 @@ export class QuestionCheck {
   readonly #problems: ReplayProblems;
   /** The questions whose answers went to a changed question. */
   readonly #displaced: Set<string | undefined>;
-  /** Likewise, without plain I/O or a restart. Programs of release 0.3 may choose their wording at random. */
+  /** The questions that changed without plain I/O. They only warn, since programs of release 0.3 may choose their wording at random. */
   readonly #reworded: Set<string | undefined> = new Set();
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems, outer: QuestionCheck | undefined) {
@@ -37,7 +36,7 @@ export class QuestionCheck {
     if ((isRestarted || !journal.persists) && answered?.hash) this.#displaced.add(answered.hash);
     if (this.#reworded.has(asked.hash)) this.#problems.failOrWarn("replay-answer-swapped", call);
     if (answered?.hash === undefined) return;
-    if (this.#attempt.timing.hasPlainIo || answered.turn === plainIoTurn) {
+    if (this.#attempt.timing.hasPlainIo || answered.followsPlainIo) {
       this.#displaced.add(answered.hash);
       this.#problems.failOrWarn("replay-question-changed", call);
       return;

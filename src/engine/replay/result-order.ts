@@ -2,6 +2,7 @@
  * The order in which a task received its results. Calls are identified by position, so concurrent branches that continued in
  * another order would receive each other's results. Every replay therefore follows the stored order.
  */
+import { concurrentIoTurn } from "../durable-calls/call-timing.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { childKey, failedSuffix, isChildKey, type PendingResults, withoutOutcome } from "./result-keys.ts";
 import { awaitedResult, type RetryOrder } from "./retries/retry-order.ts";
@@ -109,10 +110,12 @@ export class ResultOrder {
 
   /** Whether a release before 0.3, which stored no order, has finished the task's next durable call. */
   get isMissing(): boolean {
-    const { options, taskId, positions } = this.#attempt;
+    const { options, taskId, positions, timing } = this.#attempt;
     const next = this.#stored.items.length === 0 ? options.calls.stored(`${taskId}/${positions.task}`) : undefined;
-    // A call with a `turn` is newer. Its execution may have crashed before it had an order to store.
-    return next !== undefined && next.turn === undefined;
+    // A call with a `CodePath` is newer, and may come from a `catch` block that this retry has left out.
+    if (next === undefined || next.after?.[2] !== undefined) return false;
+    // So is one that did not follow a later result. Its execution may have crashed before it had an order to store.
+    return next.turn !== timing.turn && next.turn !== concurrentIoTurn;
   }
 
   /** Returns the result to deliver now, if there is one. */

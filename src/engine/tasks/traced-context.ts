@@ -1,18 +1,36 @@
 /**
  * Finds the running task in a runtime without `AsyncLocalStorage`. Each task's function is awaited by a function with a name of its
  * own, which V8's stack traces show after any chain of `await`s.
+ *
+ * A trace shows who awaits the code, and a task may also await a promise that its caller has started. Code that reacts to a later
+ * result of the caller therefore belongs to the caller.
  */
+import type { CallTimingTracker } from "../durable-calls/call-timing.ts";
 import { captureTrace, readAllFrames, tracedTaskPrefix } from "../durable-calls/stack-trace.ts";
+import type { NodeContext } from "../graph/nodes/node-context.ts";
+
+interface Attempt {
+  readonly context: NodeContext;
+  readonly timing: CallTimingTracker;
+  readonly parent: Attempt | undefined;
+}
+
+interface RunningTask {
+  readonly attempt: Attempt;
+  /** The caller's turn when the task started. */
+  readonly callerTurn: string | undefined;
+}
 
 const traceFrames = 64;
 
-export class TracedContext<Value> {
-  readonly #running: Map<string, Value> = new Map();
+export class TracedContext {
+  readonly #running: Map<string, RunningTask> = new Map();
   #count = 0;
 
-  run<T>(value: Value, body: () => T): T {
+  run<T>(context: NodeContext, body: () => T): T {
     const result = body();
     if (!(result instanceof Promise)) return result;
+    const { taskAttempt: attempt } = context as NodeContext & { readonly taskAttempt: Attempt };
     const name = tracedTaskPrefix + this.#count++;
     const awaitTask = async () => {
       try {
@@ -21,12 +39,20 @@ export class TracedContext<Value> {
         this.#running.delete(name);
       }
     };
-    this.#running.set(name, value);
+    this.#running.set(name, { attempt, callerTurn: attempt.parent?.timing.turn });
     return Object.defineProperty(awaitTask, "name", { value: name })() as T;
   }
 
-  getStore(): Value | undefined {
+  getStore(): NodeContext | undefined {
     const frames = this.#running.size > 0 ? readAllFrames(captureTrace(traceFrames)) : [];
-    return frames.map((frame) => this.#running.get(frame.getFunctionName() ?? "")).find(Boolean);
+    const task = frames.map((frame) => this.#running.get(frame.getFunctionName() ?? "")).find(Boolean);
+    if (!task) return undefined;
+    const { attempt, callerTurn } = task;
+    const isCaller = isReacting(attempt.parent, callerTurn) && !isReacting(attempt, "");
+    return (isCaller ? attempt.parent! : attempt).context;
   }
+}
+
+function isReacting(attempt: Attempt | undefined, firstTurn: string | undefined): boolean {
+  return attempt?.timing.turnEnd !== undefined && attempt.timing.turn !== firstTurn;
 }

@@ -47,8 +47,10 @@ export interface OpenInterrupt {
 export interface CallHistory {
   /** The statements that made a call without an `id`. */
   readonly site?: string;
-  /** Set for such a task or subgraph in a strict graph. */
+  /** Set for such a task or subgraph under `strict`, in `dev` and in `checkCrashes`. */
   readonly argumentHash?: string;
+  /** Set if plain I/O came between the latest result and the call. A replay may find that lookup in a cache. */
+  readonly followsPlainIo?: true;
   /** The caller's number of failures, and digests of the subgraphs whose outputs it had received. */
   readonly subgraphs?: readonly [failureCount: number, keys: number, outputs: number];
 }

@@ -11,7 +11,7 @@
  */
 import { hash } from "../../../util/string-hash.ts";
 import { type CallSignature, fingerprintOf } from "../../durable-calls/call-signature.ts";
-import { plainIoTurn } from "../../durable-calls/call-timing.ts";
+import { concurrentIoTurn } from "../../durable-calls/call-timing.ts";
 import type { Slot } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
@@ -93,7 +93,7 @@ export class SkippedTasks {
     if (!equal?.isReusable) return undefined;
     const expected = this.#findOtherTask(`${taskId}/${positions.task}`, call, fingerprint);
     // After plain I/O, only calls that follow the same result have a fixed order.
-    const isInOrder = runningChildren === 0 && timing.turn !== plainIoTurn && timing.turn === expected?.turn;
+    const isInOrder = runningChildren === 0 && timing.turn !== concurrentIoTurn && timing.turn === expected?.turn;
     const isWithoutPlainIo = !timing.hasPlainIo && expected?.trail !== undefined;
     return isInOrder || isWithoutPlainIo ? { call, taskId: equal.taskId } : undefined;
   }

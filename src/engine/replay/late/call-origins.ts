@@ -23,7 +23,7 @@ export interface CallOrigin {
   readonly members?: string;
   /** Set if an `await` lay between the latest unanswered question and the call. */
   readonly isResumed?: true;
-  /** See `CallTimingTracker.depth`. */
+  /** See `CallTimingTracker.depth`. Absent after plain I/O, which a cache may leave out. */
   readonly depth?: number;
 }
 
@@ -38,6 +38,7 @@ interface TracedCall {
   readonly site: CallSite;
   readonly isResumed: boolean;
   readonly depth: number;
+  readonly followsPlainIo: boolean;
 }
 
 /** Every attempt with a call pays for this trace, so it ends a few frames beyond the seven or eight of the engine. */
@@ -59,8 +60,8 @@ export class CallOrigins {
   /** Call this synchronously for every call. A stack trace is taken only for the first one, and where `isNeeded` is set. */
   onCall(call: Call, isNeeded: boolean): void {
     this.#firstSite ??= new CallSite(captureTrace(firstSiteFrames));
-    if (isNeeded)
-      this.#sites.set(call, { site: new CallSite(), isResumed: this.isResumed, depth: this.#attempt.timing.depth });
+    const { depth, followsPlainIo } = this.#attempt.timing;
+    if (isNeeded) this.#sites.set(call, { site: new CallSite(), isResumed: this.isResumed, depth, followsPlainIo });
   }
 
   /** See `CallOrigin.isResumed`. */
@@ -74,7 +75,7 @@ export class CallOrigins {
   }
 
   originOf(call: Call): CallOrigin | undefined {
-    const { site, isResumed, depth = 0 } = this.#sites.get(call) ?? {};
+    const { site, isResumed, depth = 0, followsPlainIo } = this.#sites.get(call) ?? {};
     if (site && !this.#origins.has(call)) {
       this.#revision ??= hash(`${this.#nodeSource()}/${this.#firstSite!.frames.filter(([, , column]) => column)}`);
       this.#origins.set(call, {
@@ -83,7 +84,7 @@ export class CallOrigins {
         frames: site.frames,
         members: site.members,
         ...(isResumed && { isResumed }),
-        depth,
+        ...(!followsPlainIo && { depth }),
       });
     }
     return this.#origins.get(call);
@@ -133,7 +134,7 @@ export class CallOrigins {
   /** Whether fewer `await`s have led to a call than to the stored one. A queued job needs more than the job that frees its slot. */
   isShallower(call: Call, stored: CallOrigin | undefined): boolean {
     const origin = stored && this.originOf(call);
-    return origin !== undefined && !this.#attempt.timing.hasConcurrentIo && origin.depth! < (stored!.depth ?? 0);
+    return origin?.depth !== undefined && !this.#attempt.timing.hasConcurrentIo && origin.depth < (stored!.depth ?? 0);
   }
 
   #nodeSource(): string {

@@ -56,7 +56,9 @@ export class ChangedCalls {
       positionsTaken: this.#attempt.positions[call.kind],
       decided: Promise.withResolvers<Slot>(),
     };
-    if (this.#attempt.timing.followsPlainIo && !candidates.some((late) => late.content === content)) return undefined;
+    const followsPlainIo =
+      this.#attempt.timing.followsPlainIo || this.#history.leftInTurn(call).some((late) => late.followsPlainIo);
+    if (followsPlainIo && !candidates.some((late) => late.content === content)) return undefined;
     if (this.#undecided.push(undecided) === 1) this.#turns.atTurnEnd(() => this.#decide());
     return undecided.decided.promise;
   }

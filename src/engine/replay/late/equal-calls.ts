@@ -1,6 +1,6 @@
 /** Chooses among the earlier late calls that have the name and arguments of a call. */
 import { hashArguments } from "../../durable-calls/call-signature.ts";
-import { plainIoTurn } from "../../durable-calls/call-timing.ts";
+import { concurrentIoTurn } from "../../durable-calls/call-timing.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { Call, ReplayProblems } from "../replay-problems.ts";
 import type { CallOrigins } from "./call-origins.ts";
@@ -44,17 +44,21 @@ export class EqualCalls {
       // A loop may pass through the same `finally` block again in a later turn.
       const repeatTurn = this.#repeatTurns.get(late);
       if (repeatTurn === undefined && this.#history.inferred.has(late)) return true;
-      return (repeatTurn ?? late.turn) === turn && turn !== plainIoTurn;
+      return (repeatTurn ?? late.turn) === turn && turn !== concurrentIoTurn;
     };
-    if (equal.some((late) => this.#history.claimed.has(late) && isSurplus(late)))
-      this.#problems.fail("replay-ambiguous-call", call);
+    if (equal.some((late) => this.#history.claimed.has(late) && isSurplus(late))) {
+      // Before any answer, the further call comes from a branch that plain I/O had delayed in the earlier execution.
+      const mayHaveSkippedIo = this.#attempt.timing.hasPlainIo && this.#history.answerTurn === undefined;
+      if (mayHaveSkippedIo) this.#problems.failOrWarn("replay-ambiguous-call", call);
+      else this.#problems.fail("replay-ambiguous-call", call);
+    }
     const continued = !this.#history.isDescribed(call) && this.#findAfterRetry(call, unclaimed);
     if (continued) return continued;
     if (call.kind !== "wait" && unclaimed.length > 0 && this.#turns.displacedFor(call)?.isStoredInBranch(call))
       return undefined;
     // A call in a `finally` block moves to a later turn once the question is answered.
     const moved =
-      unclaimed.find((late) => late.turn === plainIoTurn || hasConcurrentIo || this.#history.hasPassed(late)) ??
+      unclaimed.find((late) => late.turn === concurrentIoTurn || hasConcurrentIo || this.#history.hasPassed(late)) ??
       unclaimed.find((late) => this.#followsSkippedCatch(call, late)) ??
       unclaimed.find(
         (late) =>

@@ -20,6 +20,8 @@ export interface LateCall extends CallName {
   readonly position: number;
   /** How many calls preceded it in its turn. This replaces `position` once a retry has left calls out. */
   readonly indexInTurn?: number;
+  /** See `CallTimingTracker.followsPlainIo`. */
+  readonly followsPlainIo?: true;
   /** Set if concurrent I/O had come before the call's turn, so that `position` may count calls that a replay makes later. */
   readonly followsConcurrentIo?: true;
   /** For a question: a hash of the outcomes of the questions before it. */

@@ -10,7 +10,7 @@
  */
 
 import { hash } from "../../../util/string-hash.ts";
-import { plainIoTurn } from "../../durable-calls/call-timing.ts";
+import { concurrentIoTurn } from "../../durable-calls/call-timing.ts";
 import { tracesShowBranches } from "../../durable-calls/stack-trace.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { CallKind, Slot } from "../../tasks/call-types.ts";
@@ -103,7 +103,9 @@ export class LateCalls {
 
   /** Whether the order of calls so far allows this one to be late. */
   isDue(call: CallName): boolean {
-    return this.isPastQuestion || this.#history.earlier.get(nameKey(call))!.some((late) => this.#history.isDue(late));
+    return (
+      this.isPastQuestion || (this.#history.earlier.get(nameKey(call)) ?? []).some((late) => this.#history.isDue(late))
+    );
   }
 
   /** Call this synchronously for every call that has no `id`. */
@@ -176,7 +178,7 @@ export class LateCalls {
           late.trail === this.#trail &&
           this.#history.isInTurn(late) &&
           !this.#history.followsRetriedFailure(late) &&
-          late.turn !== plainIoTurn,
+          late.turn !== concurrentIoTurn,
       ) ?? this.#equal.find(call, contentOf(this.#attempt, call));
     if (!repeated && this.isPastQuestion) this.#equal.checkLostWait(call, candidates);
     return repeated && this.#history.claim(repeated);
@@ -204,7 +206,8 @@ export class LateCalls {
       position: position ?? positionsTaken,
       retriedCount: this.#turns.branches.retriedCount,
       indexInTurn: this.#history.callsInTurn - 1,
-      ...(timing.hasConcurrentIo && turn !== plainIoTurn && { followsConcurrentIo: true as const }),
+      ...(timing.followsPlainIo && { followsPlainIo: true as const }),
+      ...(timing.hasConcurrentIo && turn !== concurrentIoTurn && { followsConcurrentIo: true as const }),
       ...(origin && { origin }),
       ...(origin &&
         !(tracesShowBranches() && this.#origins.isSequential(call)) && {
@@ -260,7 +263,7 @@ export class LateCalls {
   }
 
   /** Call this for the first call after concurrent I/O, before `onCall`. */
-  onConcurrentIo(): void {
+  restartTurn(): void {
     this.#history.callsInTurn = 0;
   }
 

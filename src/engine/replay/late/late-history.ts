@@ -116,7 +116,7 @@ export class LateHistory {
     return this.precedesRetry(late) && this.followsRetriedFailure(late);
   }
 
-  /** Likewise, counting only the current turn. Plain I/O changes how many positions other branches have taken, but not that order. */
+  /** Whether the calls that preceded this one in its turn have been made. Unlike the positions, their order does not depend on plain I/O. */
   isDueInTurn({ indexInTurn = 0 }: LateCall): boolean {
     return indexInTurn < this.callsInTurn;
   }

@@ -145,7 +145,7 @@ export class RestartedCalls {
   #dropOrder(): void {
     const [next] = this.#unclaimed!;
     if (next && !this.#attempt.isOver) this.#problems.warn("replay-order-changed", next);
-    Object.assign(this.#attempt.timing, { hasPlainIo: true, hasConcurrentIo: true });
+    this.#attempt.timing.onOrderLost();
     this.#order = [];
     this.#wake();
   }

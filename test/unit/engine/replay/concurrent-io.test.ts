@@ -3,7 +3,7 @@ import { describe, expect, test } from "vitest";
 import { entrypoint, isGraphInterrupt } from "../../../../src/mod.ts";
 import { drive } from "../../../simulation/replay/driver.ts";
 import { type SimulatedProcess, World } from "../../../simulation/replay/world.ts";
-import { inBranches, lacksV8Traces, type Program, runProgram, setups } from "./program.ts";
+import { inBranches, lacksV8Traces, type Outside, type Program, runProgram, setups } from "./program.ts";
 
 const echo = entrypoint("echo", (input: number) => input);
 
@@ -52,6 +52,45 @@ describe.each(setups.filter(({ isStrict }) => !isStrict))("$title", (setup) => {
         }),
       );
     expect(await runProgram(program, setup)).toMatchObject({ output: [0, 1, 2] });
+  });
+
+  describe("with a lookup that the replay finds in a cache", () => {
+    const lookUpOnce = async ({ execution, io }: Outside, ms = 5) => void (execution === 0 && (await io(ms)));
+
+    test("runs a closure beside a question once", async () => {
+      const program: Program = async (ctx, outside) => {
+        await lookUpOnce(outside);
+        return await Promise.all([(async () => ctx.interrupt("Ada"))(), ctx.task("pay", () => outside.effect("paid"))]);
+      };
+      expect(await runProgram(program, setup)).toMatchObject({ output: ["yes", "paid"], effects: ["paid"] });
+    });
+
+    test.each([false, true])("runs a task once that the question now overtakes (other I/O: %s)", async (hasIo) => {
+      const program: Program = async (ctx, outside) => {
+        if (hasIo) await outside.io(2);
+        const ask = async () => {
+          if (outside.execution === 0) await outside.io(20);
+          return [ctx.interrupt("Ada"), ctx.interrupt("Sure?")];
+        };
+        return await Promise.all([ask(), ctx.task("pay", outside.effect, "paid")]);
+      };
+      expect(await runProgram(program, setup)).toMatchObject({ effects: ["paid"] });
+    });
+
+    test("fails if two questions change places", async () => {
+      const program: Program = (ctx, outside) =>
+        inBranches((name, index) => lookUpOnce(outside, 20 - 15 * index).then(() => ctx.interrupt(name)));
+      expect((await runProgram(program, setup)).error).toMatchObject({ details: { reason: "replay-answer-swapped" } });
+    });
+
+    test("warns if two closures change places", async () => {
+      const program: Program = (ctx, outside) =>
+        inBranches(async (name, index) => {
+          await lookUpOnce(outside, 20 - 15 * index);
+          return [await ctx.task("load", () => name), ctx.interrupt("Go on?")];
+        });
+      expect((await runProgram(program, setup)).warnings).toContain("replay-after-plain-io");
+    });
   });
 
   test("warns in a replay of tasks with equal arguments", async () => {

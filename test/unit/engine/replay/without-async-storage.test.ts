@@ -49,3 +49,26 @@ describe.skipIf(lacksV8Traces).each<[string, Before, boolean]>([
     expect(report).toMatchObject({ output: ["yes", "no"], warnings: [] });
   });
 });
+
+test.each([false, true])(
+  "a task does not get the calls of a promise that it only awaits (strict: %s)",
+  async (isStrict) => {
+    const report = await runProgram(
+      async (ctx, { effect }) => {
+        const write = async () => [
+          await ctx.task("outline", effect, "outline"),
+          await ctx.task("draft", effect, "draft"),
+        ];
+        const draft = write();
+        await ctx.task("publish", async () => effect(`publish ${await draft}`));
+        return ctx.interrupt("Ada");
+      },
+      { isStrict },
+    );
+    expect(report).toMatchObject({
+      output: "yes",
+      effects: ["outline", "draft", "publish outline,draft"],
+      warnings: [],
+    });
+  },
+);
