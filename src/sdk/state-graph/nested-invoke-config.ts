@@ -139,6 +139,7 @@ function parseCallOverrides(plan: Plan, config: InvokeConfig, parent: NodeContex
   if (settings instanceof Promise) {
     settings.catch(() => undefined);
     const validated = settings.then((checked) => ({ ...overrides, ...checked }));
+    // Strict replay compares the context during the call, before the schema has answered.
     return Object.assign(validated, { context: { ...contextConfig.configurable, ...context } });
   }
   return { ...overrides, ...settings };

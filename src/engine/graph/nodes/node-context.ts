@@ -92,8 +92,8 @@ export interface Nestable {
   /** The graph's compiled `Plan`. */
   readonly plan: object;
   readonly subgraphState: SubgraphState;
-  /** Overrides the settings inherited from the parent run. With an async context schema, this is a promise that also holds the unvalidated context. */
-  readonly own?: SubgraphCallSettings | (Promise<SubgraphCallSettings> & Pick<SubgraphCallSettings, "context">);
+  /** Overrides the settings inherited from the parent run. */
+  readonly own?: SubgraphCallSettings | Promise<SubgraphCallSettings>;
 }
 
 /**
