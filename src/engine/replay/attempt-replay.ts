@@ -8,6 +8,7 @@ import type { AgentmaticError } from "../../errors.ts";
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { CallPlace } from "../../storage/waits/children/child-log-entries.ts";
 import { type CallSignature, type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
+import { concurrentIoTurn } from "../durable-calls/call-timing.ts";
 import { collectCauses, markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { captureTrace, fullTraceFrames } from "../durable-calls/stack-trace.ts";
 import { isPartialError, originalError, replaceByStoredForm } from "../durable-calls/stored-error.ts";
@@ -270,6 +271,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (typeof identity.slot === "number") this.#questions.check(call, id, signature);
     const answered = isAnswered && questions?.get(id)?.signature;
     if (answered) this.#divergence.check(call, identity.slot, signature, answered);
+    if (answered && answered.turn === concurrentIoTurn) this.#identifier.hadConcurrentIo = true;
     const point = this.#identifier.caches.onCall(call, identity.slot, this.#identifier.late.isPastQuestion);
     if (!isAnswered) this.#identifier.caches.onPause(point);
     this.#identifier.late.onQuestion(identity.slot, isAnswered);

@@ -31,6 +31,8 @@ export interface IdentifierHost extends MatcherHost {
 }
 
 export class CallIdentifier {
+  /** Whether an answered question had followed concurrent I/O. This execution may find that lookup in a cache, and ask sooner. */
+  hadConcurrentIo = false;
   readonly late: LateCalls;
   readonly caches: TaskCaches;
   readonly #attempt: TaskAttempt;
@@ -166,10 +168,9 @@ export class CallIdentifier {
   #isStoredAhead(call: Call): boolean {
     const { hasPlainIo, hasConcurrentIo } = this.#attempt.timing;
     if (!this.late.isPastQuestion && !this.late.hasNamesake(call)) return false;
-    // A retry changes the order too, and so do the late calls of an earlier release. Both have their own rules.
-    const isRetried = this.#host.branches.isPastFailure && (!hasPlainIo || this.late.isDue(call));
-    if (!hasConcurrentIo && (isRetried || (!hasPlainIo && this.borrowed.isLegacy))) return false;
-    return this.#matcherFor(call)?.isStoredAhead(call) === true;
+    // The matcher counts equal calls in the order of their arrival, which answers and retries change too.
+    const needsMatcher = hasConcurrentIo || this.hadConcurrentIo || (hasPlainIo && !this.late.isDue(call));
+    return needsMatcher && this.#matcherFor(call)?.isStoredAhead(call) === true;
   }
 
   #addIfLate(call: Call): Slot | undefined {
