@@ -8,11 +8,17 @@ import type { Ids } from "../../ports.ts";
 import { isObject } from "../request/field-validators.ts";
 import type { ResidencyRule } from "../run-record.ts";
 import { cachedIdentity } from "../store/cached-identity.ts";
-import { writeDocument } from "../store/collections.ts";
-import { type DocumentStore, damagedDocument, readDocument } from "../store/document-store-interface.ts";
+import { documentName, writeDocument } from "../store/collections.ts";
+import { eachDocument, isUnreadable } from "../store/document-scans-and-updates.ts";
+import {
+  type DocumentStore,
+  damagedDocument,
+  readDocument,
+  type StoredDocument,
+} from "../store/document-store-interface.ts";
 import { installedMetrics } from "../telemetry/metrics/metrics-interface.ts";
 import { createRegionChecker } from "./enforcement-points.ts";
-import { intersectAllRules, narrowRule } from "./rule.ts";
+import { allowsRegion, intersectAllRules, narrowRule } from "./rule.ts";
 import type { LocatableStore } from "./store-locator.ts";
 import type { Zones } from "./zones.ts";
 
@@ -121,16 +127,33 @@ export class ThreadRuleStore {
 
   async #read(threadId: string): Promise<LoadedRule> {
     const found = await this.#documents.getDocument(prefix + threadId);
-    if (!found) return { rule: undefined, version: null };
-    const { format: storedFormat, regions, lent } = readDocument(found);
-    if (storedFormat === format) {
-      // A corrupt rule must not be treated as unrestricted.
-      if (!isRegions(regions)) throw damagedDocument(found.key);
-      return { rule: { regions }, version: found.version, provisional: isProvisionalRule(lent) ? lent : undefined };
-    }
-    const text = `The residency rule of thread ${threadId} has format ${storedFormat}, but this version reads format ${format}. Upgrade agentmatic.`;
-    throw new AgentmaticError("FailedPrecondition", text);
+    return found ? decodeRule(found) : { rule: undefined, version: null };
   }
+}
+
+/**
+ * Returns the first rule that keeps `region` from reading every thread of a store. An unreadable rule may exclude any region, so
+ * it counts too, and comes with its `error`.
+ */
+export async function findBlockingRule(
+  store: DocumentStore,
+  region: string,
+): Promise<{ readonly key: string; readonly error?: AgentmaticError } | undefined> {
+  let decoding: string | undefined;
+  try {
+    for await (const document of eachDocument(store, prefix)) {
+      decoding = document.key;
+      if (!allowsRegion(decodeRule(document).rule, region)) return { key: document.key };
+      decoding = undefined;
+    }
+  } catch (thrown) {
+    if (!isUnreadable(thrown)) throw thrown;
+    // The listing itself fails at a document that it cannot decrypt.
+    const key = decoding ?? thrown.details.document;
+    if (typeof key !== "string") throw thrown;
+    return { key, error: thrown };
+  }
+  return undefined;
 }
 
 /** Guards direct reads of a thread's state. Throws `ResidencyViolation` unless the thread's rule allows `region`. */
@@ -144,6 +167,17 @@ export async function checkReader(
   if ((await cachedIdentity(store, threadId)).region === "") return;
   const rule = await new ThreadRuleStore(store, ids).get(threadId);
   createRegionChecker(installedMetrics).check("claim", rule, "this process", region);
+}
+
+function decodeRule(document: StoredDocument): LoadedRule & { readonly rule: ResidencyRule } {
+  const { format: storedFormat, regions, lent } = readDocument(document);
+  if (storedFormat !== format) {
+    const text = `The residency rule of thread ${documentName(document.key)} has format ${storedFormat}, but this version reads format ${format}. Upgrade agentmatic.`;
+    throw new AgentmaticError("FailedPrecondition", text);
+  }
+  // A corrupt rule must not be treated as unrestricted.
+  if (!isRegions(regions)) throw damagedDocument(document.key);
+  return { rule: { regions }, version: document.version, provisional: isProvisionalRule(lent) ? lent : undefined };
 }
 
 function applyLimit(rule: ResidencyRule | undefined, limit: ResidencyRule | undefined): ResidencyRule | undefined {

@@ -7,12 +7,10 @@ import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
 import { type BackgroundJob, jobIntervalsMs, sweepStartDelayMs } from "../../run/background-job.ts";
 import { documentName } from "../../run/store/collections.ts";
-import { zoneStores } from "../../run/store/document-index.ts";
-import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { DueDocuments } from "../../storage/retention/due-documents.ts";
 import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
 import { isInStoreZone } from "./is-in-store-zone.ts";
-import { SweepJob, type SweepJobOptions } from "./sweep-job.ts";
+import { sweepEachZone } from "./sweep-job.ts";
 
 export const loadCleanupSweeps: LazyModule<typeof import("./cleanup-sweeps.ts")> = lazyImport(
   () => import("./cleanup-sweeps.ts"),
@@ -53,18 +51,5 @@ export function createCleanupJobs(
       sweep: async (signal) => (await loadCleanupSweeps()).sweepScheduleMarkers(store, ports.clock.wallMs(), signal),
     })),
     threadExpiry: { start: () => threadExpiry.start(sweepStartDelayMs), close: () => threadExpiry.close() },
-  };
-}
-
-function sweepEachZone(
-  { saver, ports }: CoordinatorCore,
-  describe: (store: Saver) => Omit<SweepJobOptions, "store" | "ports">,
-): BackgroundJob {
-  const jobs = zoneStores(saver).map((store) => new SweepJob({ ...describe(store), store, ports }));
-  return {
-    start() {
-      for (const job of jobs) job.start();
-    },
-    close: async () => void (await Promise.all(jobs.map((job) => job.close()))),
   };
 }

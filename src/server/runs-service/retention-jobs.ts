@@ -1,13 +1,10 @@
 /** Creates the jobs behind a worker's `--thread-ttl` and `--run-ttl`. They need only the store. */
 
 import type { Ports } from "../../ports.ts";
+import type { BackgroundJob } from "../../run/background-job.ts";
 import { hashJson } from "../../run/request/metadata.ts";
-import { allowsRegion } from "../../run/residency/rule.ts";
+import { findBlockingRule } from "../../run/residency/thread-rule-store.ts";
 import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
-import { zoneStores } from "../../run/store/document-index.ts";
-import { eachDocument } from "../../run/store/document-scans-and-updates.ts";
-import { readDocument } from "../../run/store/document-store-interface.ts";
-import { noProgress } from "../../run/store/sweep-progress.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { abortableSaver } from "../../storage/retention/abortable-saver.ts";
 import {
@@ -21,7 +18,7 @@ import { ThreadExpiry, type ThreadExpiryOptions } from "../../storage/retention/
 import { fitRefreshInterval, withoutRefresh } from "../../storage/retention/ttl-refreshing-saver.ts";
 import type { WorkerJobs } from "./background-jobs.ts";
 import { isInStoreZone, type ProcessLocation } from "./is-in-store-zone.ts";
-import { SweepJob } from "./sweep-job.ts";
+import { sweepEachZone } from "./sweep-job.ts";
 
 interface RetentionOptions {
   readonly threadTtlMs?: number | undefined;
@@ -54,39 +51,52 @@ function createJob(
   location: ProcessLocation,
   subject: SweepSubject,
   policy: Pick<ThreadExpiryOptions, "ttlMs" | "expireInterrupted">,
-): SweepJob {
+): BackgroundJob {
   const intervalMs = defaultSweepIntervalMs(subject, checkDurationMs("ttlMs", policy.ttlMs));
   const Expiry = subject === "threads" ? ThreadExpiry : RunExpiry;
-  let hasWarned = false;
-  return new SweepJob({
-    store: zoneStores(saver)[0]!,
-    // A sweep with other settings or zones does not replace this one, and a new TTL deletes nothing during its first interval.
-    key: `sweep/${subject}-${hashJson([policy, [...(saver.zones?.keys() ?? [])]], hashDigits)}`,
-    ports,
-    intervalMs,
-    subject: `expired ${subject}`,
-    maySweepEarly: () => mayReadAllThreads(saver, location),
-    async sweep(signal, progress) {
-      const view = abortableSaver(withoutRefresh(saver), signal);
-      if (!(await mayReadAllThreads(view, location))) {
-        const text = `A residency rule excludes this worker, so it deletes no expired ${subject}; set the TTL on a worker in the store's zone`;
-        if (!hasWarned) ports.logger.log("warn", text, { region: location.region });
-        hasWarned = true;
-        return;
-      }
-      // A position names a run or thread, which must not be stored in another zone.
-      const options = { ...policy, ports, progress: saver.zones ? noProgress : progress };
-      await sweepAndLog(new Expiry(view, options), subject, ports);
-    },
+  return sweepEachZone({ saver, ports }, (store) => {
+    const mayReadAllThreads = createResidencyCheck(location, subject, ports);
+    return {
+      // A sweep with other settings does not replace this one, and a new TTL deletes nothing during its first interval.
+      // The empty list once held a saver's zones, and keeps the keys that are already stored.
+      key: `sweep/${subject}-${hashJson([policy, []], hashDigits)}`,
+      intervalMs,
+      subject: `expired ${subject}`,
+      maySweepEarly: () => mayReadAllThreads(store),
+      async sweep(signal, progress) {
+        const view = abortableSaver(withoutRefresh(store), signal);
+        if (await mayReadAllThreads(view))
+          await sweepAndLog(new Expiry(view, { ...policy, ports, progress }), subject, ports);
+      },
+    };
   });
 }
 
-/** A sweep fetches the input, state and signals of any thread. Outside the store's zone, every thread's rule must allow that. */
-async function mayReadAllThreads(saver: Saver, location: ProcessLocation): Promise<boolean> {
-  for (const store of zoneStores(saver)) {
-    if (await isInStoreZone(location, store)) continue;
-    for await (const rule of eachDocument(store, "residency/", { strict: false }))
-      if (!allowsRegion({ regions: readDocument(rule).regions as string[] }, location.region)) return false;
-  }
-  return true;
+/**
+ * A sweep fetches the input, state and signals of any thread. Outside the store's zone, every thread's rule must allow that.
+ * The check logs each distinct warning once.
+ */
+function createResidencyCheck(
+  location: ProcessLocation,
+  subject: SweepSubject,
+  { logger }: Ports,
+): (store: Saver) => Promise<boolean> {
+  const { region } = location;
+  const warned = new Set<string>();
+  return async (store) => {
+    if (await isInStoreZone(location, store)) return true;
+    const rule = await findBlockingRule(store, region);
+    if (!rule) return true;
+    const { key, error } = rule;
+    const fix =
+      error?.code === "DataLoss"
+        ? "Restore the record from a backup, check this worker's encryption keys"
+        : "Upgrade agentmatic, add the record's encryption key";
+    const text = error
+      ? `Cannot read the residency rule ${key}, so this worker deletes no expired ${subject} in that store. ${fix}, or set the TTL on a worker in the store's zone`
+      : `A residency rule excludes this worker, so it deletes no expired ${subject}; set the TTL on a worker in the store's zone`;
+    if (!warned.has(text)) logger.log("warn", text, { region, ...(error && { document: key, error: error.message }) });
+    warned.add(text);
+    return false;
+  };
 }

@@ -10,13 +10,21 @@
 
 import type { Ports } from "../../ports.ts";
 import { type BackgroundJob, sweepStartDelayMs } from "../../run/background-job.ts";
-import { type DocumentKey, writeDocument } from "../../run/store/collections.ts";
-import { readDocumentVersion, readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
+import type { DocumentKey } from "../../run/store/collections.ts";
+import { zoneStores } from "../../run/store/document-index.ts";
+import { readDocumentVersion } from "../../run/store/document-scans-and-updates.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
+import {
+  parseSweepVersion,
+  readSweepPosition,
+  type SweepPosition,
+  writeSweepDocument,
+} from "../../run/store/sweep-documents.ts";
 import { noProgress, type SweepProgress } from "../../run/store/sweep-progress.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { Poller, type PollerOptions } from "../../util/poller.ts";
 
-export interface SweepJobOptions extends Pick<PollerOptions, "intervalMs" | "subject"> {
+interface SweepJobOptions extends Pick<PollerOptions, "intervalMs" | "subject"> {
   /** The store of one zone, which holds the due time. */
   readonly store: DocumentStore;
   /** Processes share a due time if they use the same key. */
@@ -28,19 +36,27 @@ export interface SweepJobOptions extends Pick<PollerOptions, "intervalMs" | "sub
   readonly maySweepEarly?: () => Promise<boolean>;
 }
 
-interface SweepPosition {
-  readonly scan: string;
-  readonly after: string;
-}
-
-const format = 1;
 /** An early sweep that has stopped is due again after this long. Each attempt without progress doubles that, up to the interval. */
 const retryMs = 300_000;
 const attemptsBeforeWarning = 3;
 /** An edge worker's maintenance sweeps for only 20 seconds. */
 const savePositionMs = 1_000;
 
-export class SweepJob implements BackgroundJob {
+/** Gives each zone's store a sweep of its own, so that no position leaves its zone and no zone holds up another. */
+export function sweepEachZone(
+  { saver, ports }: { readonly saver: Saver; readonly ports: Ports },
+  describe: (store: Saver) => Omit<SweepJobOptions, "store" | "ports">,
+): BackgroundJob {
+  const jobs = zoneStores(saver).map((store) => new SweepJob({ ...describe(store), store, ports }));
+  return {
+    start() {
+      for (const job of jobs) job.start();
+    },
+    close: async () => void (await Promise.all(jobs.map((job) => job.close()))),
+  };
+}
+
+class SweepJob implements BackgroundJob {
   readonly #options: SweepJobOptions;
   readonly #poller: Poller;
   readonly #closing = new AbortController();
@@ -86,7 +102,7 @@ export class SweepJob implements BackgroundJob {
     const { store, key, ports, intervalMs, subject, maySweepEarly } = this.#options;
     await ports.clock.sync?.();
     const version = await readDocumentVersion(store, key);
-    const [dueMs = Number.NaN, attempts = 0] = version?.split("_", 2).map(Number) ?? [];
+    const { dueMs, attempts } = parseSweepVersion(version);
     const waitMs = dueMs - ports.clock.wallMs();
     // The due time is missing, or comes from a clock that was far ahead.
     if (!(waitMs < 2 * intervalMs)) {
@@ -97,16 +113,11 @@ export class SweepJob implements BackgroundJob {
     if ((await maySweepEarly?.()) === false) return intervalMs;
     const isStuck = attempts >= attemptsBeforeWarning;
     // A scan that cannot get past its position must not keep the earlier ones from running.
-    const position = isStuck ? undefined : await this.#readPosition().catch(() => undefined);
+    const position = isStuck ? undefined : await readSweepPosition(store, key).catch(() => undefined);
     const claimed = await this.#postpone(version, retryMs * 2 ** attempts, attempts + 1, position);
     if (isStuck)
       ports.logger.log("warn", `Sweeps of ${subject} do not finish; keep one process running for longer`, { attempts });
     return this.#trackProgress(claimed, position);
-  }
-
-  async #readPosition(): Promise<SweepPosition | undefined> {
-    const document = await this.#options.store.getDocument(this.#options.key);
-    return document && (readVersionedDocument(document, format).position as SweepPosition | undefined);
   }
 
   /** Each stored position postpones the due time, which keeps other processes from repeating a sweep that is advancing. */
@@ -123,14 +134,14 @@ export class SweepJob implements BackgroundJob {
       },
       advance: async (after) => {
         if (this.#closing.signal.aborted || clock.monotonicMs() < savedAtMs + savePositionMs) return;
-        // This fails once another process has claimed or finished the sweep, which costs only repeated reads.
+        // This fails once another process has claimed or finished the sweep, and after an erasure. That costs only repeated reads.
         version = await this.#postpone(version, retryMs, 0, { scan, after }).catch(() => version);
         savedAtMs = clock.monotonicMs();
       },
     };
   }
 
-  /** Returns the new version. It holds the due time, so that a process can read that without the writer's encryption key. */
+  /** Returns the new version. */
   async #postpone(
     expected: string | undefined,
     delayMs: number,
@@ -138,9 +149,7 @@ export class SweepJob implements BackgroundJob {
     position?: SweepPosition,
   ): Promise<string> {
     const { store, key, ports, intervalMs } = this.#options;
-    const version = `${Math.ceil(ports.clock.wallMs() + Math.min(intervalMs, delayMs))}_${attempts}_${ports.ids.next()}`;
-    const value = new TextEncoder().encode(JSON.stringify({ format, position }));
-    await writeDocument(store, { key, version, value, expected: expected ?? null });
-    return version;
+    const dueMs = Math.ceil(ports.clock.wallMs() + Math.min(intervalMs, delayMs));
+    return await writeSweepDocument(store, ports.ids, { key, expected }, { dueMs, attempts, position });
   }
 }

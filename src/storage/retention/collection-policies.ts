@@ -145,6 +145,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
   queue: { owner: "cluster" },
   // A quota holds only the IDs of unfinished runs, under a hashed name. Erasure removes both in `eraseFromQuotas`.
   quota: { owner: "cluster" },
+  // A sweep's position names one record. Erasure removes all positions in `eraseSweepPositions`.
   sweep: { owner: "cluster" },
   unscheduled: { owner: "cluster" },
 };

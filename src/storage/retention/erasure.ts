@@ -9,7 +9,7 @@ import type { DataSubject } from "../../run/data-subject.ts";
 import { end } from "../../run/lifecycle/state-transitions.ts";
 import type { RunStatus } from "../../run/run-record.ts";
 import { type DocumentKey, documentName, writeDocument } from "../../run/store/collections.ts";
-import { deleteObsoleteEntries } from "../../run/store/document-index.ts";
+import { deleteObsoleteEntries, zoneStores } from "../../run/store/document-index.ts";
 import {
   deleteByKey,
   eachDocument,
@@ -18,6 +18,7 @@ import {
 } from "../../run/store/document-scans-and-updates.ts";
 import { documentConflict } from "../../run/store/document-store-interface.ts";
 import { threadOf } from "../../run/store/langgraph-thread-ids.ts";
+import { eraseSweepPositions } from "../../run/store/sweep-documents.ts";
 import { updateRunRecord } from "../../run/store/update-run-record.ts";
 import { eraseCaches } from "../checkpoint/erasable-caches.ts";
 import { hasRunsOrState } from "../checkpoint/has-runs-or-state.ts";
@@ -152,6 +153,7 @@ class Erasure {
     await eraseFromQuotas(saver, records, ids);
     await deleteObsoleteEntries(saver, this.#documentKeys, clock.wallMs());
     for (const threadId of records.threads) await deleteByKey(saver, markerPrefix + threadId);
+    for (const store of zoneStores(saver)) await eraseSweepPositions(store, ids);
     await eraseCaches(saver, ids);
     await saver.scrub?.();
   }

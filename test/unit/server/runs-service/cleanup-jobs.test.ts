@@ -6,7 +6,14 @@ import { sleep } from "../../../../src/ports.ts";
 import type { StoredDocument } from "../../../../src/run/store/document-store-interface.ts";
 import { temporaryKey } from "../../../../src/run/store/thread-record.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
-import { deleteThread, encrypted, KeyRing, longTermStore, RegionalSaver } from "../../../../src/storage/savers.ts";
+import {
+  deleteThread,
+  encrypted,
+  erase,
+  KeyRing,
+  longTermStore,
+  RegionalSaver,
+} from "../../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { openDataApi } from "../../../support/data-api.ts";
 import { until } from "../../../support/wait.ts";
@@ -170,6 +177,19 @@ test.each([0, 3])(
     expect(await count("item/")).toBe(0);
   },
 );
+
+test("erasure removes the stored positions of every zone, even undecryptable ones, and keeps their due times", async () => {
+  const [eu, us] = [new MemorySaver({ zone: "eu" }), new MemorySaver({ zone: "us" })];
+  const withKey = (id: string) => encrypted(us, { keys: KeyRing.parse(`${id}:${btoa(id.repeat(32))}`) });
+  const stored = { ...readFixture("sweep-position"), version: "1700000600000_2_id", expected: null };
+  for (const store of [eu, withKey("a")]) await store.putDocument(stored);
+  await erase(new RegionalSaver({ eu, us: withKey("b") }), { tenant: "m" });
+  for (const store of [eu, withKey("b")]) {
+    const { version, value } = (await store.getDocument(stored.key))!;
+    expect(version).toMatch(/^1700000600000_2_/);
+    expect(new TextDecoder().decode(value)).toBe('{"format":1}');
+  }
+});
 
 test.each([1, 2])("with %i zones, only a server in a store's zone reads its memories early", async (zones) => {
   const { ports, store, serve, scansOf } = setUp(new MemorySaver({ region: "eu-west-1", zone: "eu" }));
