@@ -291,14 +291,15 @@ class DurableCall {
       },
     );
     if (signatureReady || signatureSaved) await Promise.all([signatureReady, signatureSaved]);
+    const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
+    if (scope.cancellation.stopped && !lastAttempt?.hasLostCall) this.#saveLate(call);
     scope.cancellation.throwIfStopped();
     if (lastAttempt?.hasLostCall) throw attemptEndedError();
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     results.unfinished?.delete(this.#id);
     if (first) return first.result;
-    const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
-    if (scope.journal.persists) await this.#save(call);
+    if (scope.journal.persists) await saveOrStopRun(scope, [this.#encode(call)]);
     else results.remember(this.#id, call);
     this.#emitUpdate(result, false);
     return result;
@@ -316,9 +317,15 @@ class DurableCall {
     return replaced;
   }
 
-  async #save(call: StoredCall): Promise<void> {
-    const data = this.#options.results.encode(this.#id, call);
-    await saveOrStopRun(this.#options.scope, [{ ...this.#writeLocation(), kind: "done", data }]);
+  /** A function that can have seen an aborted signal may have caught its cancellation, and returned a fallback. */
+  #saveLate(call: StoredCall): void {
+    const { scope, results } = this.#options;
+    if (scope.journal.persists && !scope.cancellation.hasAbortedSignal && !results.find(this.#id))
+      scope.saveLateResult?.(this.#encode(call));
+  }
+
+  #encode(call: StoredCall): TaskWrites {
+    return { ...this.#writeLocation(), kind: "done", data: this.#options.results.encode(this.#id, call) };
   }
 
   #countFailure(): Promise<void> {

@@ -65,6 +65,11 @@ export class CancellationScope {
     return this.#reason;
   }
 
+  /** Whether any work can have seen the scope stop through its signal. */
+  get hasAbortedSignal(): boolean {
+    return this.#controller?.signal.aborted === true;
+  }
+
   get signal(): AbortSignal {
     if (!this.#controller) {
       this.#controller = new AbortController();

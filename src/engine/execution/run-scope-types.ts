@@ -12,7 +12,7 @@ import type { ContentRecorder } from "../../run/telemetry/tracing/content-record
 import type { Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { FailureCount } from "../../storage/checkpoint/checkpoint-body.ts";
 import type { AwaitedChildren } from "../../storage/checkpoint/decode-stored-interrupts.ts";
-import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { Saver, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { StreamedText } from "../../storage/checkpoint/streamed-text.ts";
 import type { ChildUsage } from "../../storage/waits/children/child-log-entries.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
@@ -106,6 +106,8 @@ export interface RunScope extends ScopedRun {
   readonly parentTask?: ActivityListener;
   /** In a subgraph, the parent task's context. */
   readonly parentContext?: object;
+  /** In a stored subgraph, keeps the result of a task that has finished after `cancellation` stopped. */
+  readonly saveLateResult?: (write: TaskWrites) => void;
 }
 
 /** What agents need for their background tasks, beyond the public methods. */

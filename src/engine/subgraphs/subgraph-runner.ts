@@ -23,6 +23,7 @@ import {
   readPreviousInvocation,
   type SubgraphInvocation,
 } from "./invocation-identity.ts";
+import { LateResults } from "./late-results.ts";
 import { UntrackedState } from "./untracked-state-for-retry.ts";
 
 /** Deeper nesting is assumed to be infinite recursion. */
@@ -40,6 +41,7 @@ export class SubgraphRunner {
   /** The namespaces of `checkpointer: true` subgraphs that are running. */
   readonly #active: Set<string> = new Set();
   readonly #untracked: UntrackedState = new UntrackedState();
+  readonly #lateResults: LateResults = new LateResults();
 
   /**
    * Runs a subgraph to completion, or rejects with `GraphInterrupt`. When the parent task is retried, an unfinished subgraph
@@ -138,7 +140,9 @@ export class SubgraphRunner {
     let result: LoopResult;
     try {
       if (call.legacyNs !== undefined && journal.persists) call = await resolveLegacyNamespace(call, journal);
-      const { resumes, invocation, ...found } = await this.#openLoop(call, scope);
+      const late = this.#lateResults.open(call.ns, scope);
+      if (late.saving.length > 0) await Promise.all(late.saving);
+      const { resumes, invocation, ...found } = await this.#openLoop(call, late.scope);
       if (!resumes) call.onStart?.();
       loop = found.loop;
       const earlyResult = resumes ? undefined : await loop.acceptInput(call.input);
@@ -157,6 +161,7 @@ export class SubgraphRunner {
     if (result.status === "interrupted") throw new GraphInterrupt(result.interrupts);
     if (call.state !== "thread") journal.close(call.ns);
     this.#untracked.release(call.ns);
+    this.#lateResults.release(call.ns);
     return visibleOutput(plan, loop.snapshot.values);
   }
 

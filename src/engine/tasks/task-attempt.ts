@@ -621,9 +621,17 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     };
     work.then(onSettled, () => {
       if (this.hasOutlivedCaller) this.#abandoned = this.hasLostCall = true;
+      this.noteCallIfStopped();
       onSettled();
     });
     return work;
+  }
+
+  /** A call that fails or is made after its graph has stopped is lost to this attempt, and to those around it. */
+  noteCallIfStopped(): void {
+    if (!this.options.scope.cancellation.stopped) return;
+    this.hasLostCall = true;
+    this.parent?.noteCallIfStopped();
   }
 
   /** Whether an enclosing attempt has timed out, or has been replaced by its retry. */

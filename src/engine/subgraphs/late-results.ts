@@ -1,0 +1,33 @@
+/**
+ * A subgraph that has failed or been cancelled no longer waits for its running tasks. If one of them still finishes, its result is
+ * stored, so that the parent's retry does not run it again.
+ */
+import { saveOrStopRun } from "../durable-calls/failure-replay.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
+import type { TaskAttempt } from "../tasks/task-attempt.ts";
+
+export class LateResults {
+  /** The writes of each namespace's latest invocation, unless that has completed. */
+  readonly #writes: Map<string, Promise<unknown>[]> = new Map();
+
+  /** Returns the scope for a new invocation, and the previous one's writes, which it must await before it reads its checkpoint. */
+  open(ns: string, scope: RunScope): { readonly scope: RunScope; readonly saving: readonly Promise<unknown>[] } {
+    const { journal, cancellation, parentContext } = scope;
+    if (!journal.persists || journal.writesOnExit) return { scope, saving: [] };
+    const saving = this.#writes.get(ns) ?? [];
+    const writes: Promise<unknown>[] = [...saving];
+    this.#writes.set(ns, writes);
+    const saveLateResult: RunScope["saveLateResult"] = (write) => {
+      const { calls, task } = (parentContext as { readonly taskAttempt: TaskAttempt }).taskAttempt.outermost.options;
+      // A later invocation runs the task itself, and may already have acted on its own result.
+      if (this.#writes.get(ns) !== writes || cancellation.root.stopped || calls.isOver(task)) return;
+      // A store failure ends the run attempt anyway.
+      writes.push(saveOrStopRun(scope, [write]).catch(() => undefined));
+    };
+    return { scope: { ...scope, saveLateResult }, saving };
+  }
+
+  release(ns: string): void {
+    this.#writes.delete(ns);
+  }
+}
