@@ -1,5 +1,5 @@
 /**
- * Checks the arguments of tasks and subgraphs for `strict`. A list that is shuffled, or read from an outer variable, moves calls to
+ * Checks the arguments of tasks and subgraphs. A list that is shuffled, or read from an outer variable, moves calls to
  * each other's positions without any I/O. One changed call looks like a new timestamp, and only warns. The move is certain if:
  *
  * - its new arguments are stored at another position, or

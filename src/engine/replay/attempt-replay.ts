@@ -27,7 +27,7 @@ import type { PausePoint } from "./caches/skipped-tasks.ts";
 import { CallIdentifier, type Identity } from "./call-identifier.ts";
 import type { Starting } from "./call-matcher.ts";
 import { CallSite, isSequential, traceAwaiters } from "./call-site.ts";
-import { DelayedStartCheck } from "./delayed-start-check.ts";
+import { type DelayedStart, DelayedStartCheck } from "./delayed-start-check.ts";
 import { DivergenceCheck } from "./divergence-check.ts";
 import { FailuresDuringPause } from "./failures-during-pause.ts";
 import { ObservedPromise } from "./observed-promise.ts";
@@ -71,7 +71,7 @@ interface PendingCall<T> {
   /** Whether this is a task or subgraph that may still have to run. */
   isUnstarted: boolean;
   /** Set if it has not started at once. */
-  checkStart?: () => void;
+  delayedStart?: DelayedStart;
   /** The number of results that had been delivered when code last began to wait for `result`. */
   awaitedAt?: number;
   /** What has to happen once the call has started. */
@@ -191,6 +191,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Notes a call. Returns what to give the caller instead if the call must not start. */
   admit(isClosure = false): Promise<never> | undefined {
     if (this.#attempt.onContinued) return this.#attempt.leaveToReplay();
+    this.#attempt.noteCallIfStopped();
     const refusal = this.problems.error ?? this.ending.refuseCall();
     if (refusal && this.ending.isCuttingShort) this.#identifier.late.onCutShort();
     if (refusal) return rejected(refusal);
@@ -204,7 +205,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     if (refusal) return refusal;
     const call = this.#withCode(request);
     if (this.#attempt.timing.isDelayed && call.id === undefined) this.sequencer.onDelayedCall();
-    const result = ObservedPromise.create<T>(() => this.#onAwaited(pending));
+    const result = ObservedPromise.create<T>((isChained) => this.#onAwaited(pending, isChained));
     const history = call.kind === "task" ? this.#divergence.describe(call) : undefined;
     const pending: PendingCall<T> = {
       call,
@@ -234,7 +235,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
         return mayFollowCaughtQuestion ? this.#startUnlessCaught(run) : run();
       };
       this.#identifier.identify(call, startAs, (taskId) => this.#reuse(pending, taskId))?.catch(result.reject);
-      if (pending.isUnstarted) pending.checkStart = this.#delayedStarts.watch(call);
+      if (pending.isUnstarted) pending.delayedStart = this.#delayedStarts.watch(call);
     } catch (thrown) {
       result.reject(thrown);
     }
@@ -521,9 +522,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #withChecks<T>(pending: PendingCall<T>, identity: Identity, cache: CallSignature | undefined): Identity {
     const { call, history } = pending;
     const onStart = () => {
-      const { checkStart } = pending;
-      Object.assign(pending, { isUnstarted: false, checkStart: undefined });
-      checkStart?.();
+      const { delayedStart } = pending;
+      Object.assign(pending, { isUnstarted: false, delayedStart: undefined });
+      delayedStart?.check();
       if (history) warnIfShifted(call, identity, this.problems);
     };
     if (!history) return { ...identity, onStart };
@@ -586,8 +587,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     });
   }
 
-  #onAwaited<T>(pending: PendingCall<T>): void {
+  #onAwaited<T>(pending: PendingCall<T>, isChained: boolean): void {
     const { caller } = this.#attempt;
+    pending.delayedStart?.onAwaited(isChained);
     pending.awaitedAt = this.sequencer.deliveredCount;
     this.sequencer.loops.onAwaited(pending.step);
     this.sequencer.wake();

@@ -230,8 +230,12 @@ export class CallIdentifier {
     if (!this.#problems.isStrict) {
       const { hasPlainIo, followsPlainIo } = this.#attempt.timing;
       if (stored.followsPlainIo && !followsPlainIo) this.#concurrentIo.onSkippedIo(call);
-      const mayBeReordered = hasPlainIo || stored.followsPlainIo;
-      if (!mayBeReordered || stored.name !== call.name) return;
+      if (stored.name !== call.name) return;
+      // A list that has lost an item moves the others to earlier positions.
+      const { indexByKey } = this.#attempt.options.calls.signaturesOf(this.#attempt.taskId);
+      if (key && stored.key && stored.key !== key && !after && indexByKey.has(key))
+        this.#problems.warn("replay-order-changed", call);
+      if (!hasPlainIo && !stored.followsPlainIo) return;
       const hasChanged = after ? after[1] !== hashArguments(call.args) : stored.key && stored.key !== key;
       if (hasChanged) this.#problems.warn("replay-arguments-changed", call);
       return;

@@ -83,6 +83,23 @@ export class CallSite {
     return index >= 0 || (this.reachesMarker && !branch) ? "callback" : "unknown";
   }
 
+  /**
+   * Given the frames of a call, says whether this code awaits it in a later statement. An `await` has the position of its operand, and
+   * a combinator precedes its members.
+   */
+  isLaterStatement(callFrames: readonly RuntimeFrame[]): boolean {
+    // Every trace starts in `captureTrace`.
+    for (const frame of readFrames(this.#error).slice(1)) {
+      if (frame.getFunctionName() === "finally") return false;
+      const caller = frame.getLineNumber() ? callFrames.find((each) => isSameFunction(each, frame)) : undefined;
+      if (caller)
+        return (
+          (frame.getLineNumber()! - caller.getLineNumber()! || frame.getColumnNumber()! - caller.getColumnNumber()!) > 0
+        );
+    }
+    return false;
+  }
+
   /** The frames from the call up to the start of the node or task. */
   get frames(): readonly Frame[] {
     return this.#callers.map(toFrame);

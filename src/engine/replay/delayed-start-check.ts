@@ -3,8 +3,16 @@
  * continues, and may change what the function is going to read. So may the caller of a subgraph, which never starts at once.
  */
 import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
-import { branchOf, readFrames } from "../durable-calls/stack-trace.ts";
+import { branchOf, type RuntimeFrame, readFrames } from "../durable-calls/stack-trace.ts";
+import { CallSite } from "./call-site.ts";
 import type { Call, ReplayProblems } from "./replay-problems.ts";
+
+export interface DelayedStart {
+  /** @param isChained Whether the code has called `then` or `catch`, instead of using `await` or a combinator. */
+  onAwaited(isChained: boolean): void;
+  /** Call this before the function starts. */
+  check(): void;
+}
 
 export class DelayedStartCheck {
   readonly #problems: ReplayProblems;
@@ -15,9 +23,15 @@ export class DelayedStartCheck {
     this.#problems = problems;
   }
 
-  /** Call this before the caller continues. Returns the check to run before the function starts. */
-  watch(call: Call): () => void {
-    const isInLoop = call.kind === "task" && this.#isClosureInLoop(call);
+  /** Call this before the caller continues. */
+  watch(call: Call): DelayedStart {
+    const frames = call.kind === "task" && call.trace ? readFrames(call.trace) : [];
+    // Each callback of `map` has its own variables.
+    const isOwnStatement = frames.length > 0 && !frames.some(isArrayMethod);
+    const isInLoop = isOwnStatement && this.#isClosureInLoop(call, frames);
+    // The variables of a closure cannot be read, so any further statement of its caller may have changed them.
+    const isWatchedClosure = isOwnStatement && call.args.length === 0;
+    let isAwaitedAtOnce: boolean | undefined;
     const before = listContents(call.args);
     const hasChanged = () => !areSame(before, listContents(call.args));
     let wasChangedByCaller: boolean | undefined;
@@ -26,27 +40,30 @@ export class DelayedStartCheck {
       this.#functions.clear();
       compare();
     });
-    return () => {
-      if (compare()) this.#problems.failOrWarnOncePerNode("replay-arguments-mutated", call);
-      // A later change may be that of an earlier task, which a function that had started at once would see too.
-      else if (hasChanged()) this.#problems.warnOncePerNode("replay-arguments-mutated", call);
-      else if (isInLoop) this.#problems.warnOncePerNode("replay-closure-delayed", call);
+    return {
+      onAwaited: (isChained) => {
+        if (isWatchedClosure) isAwaitedAtOnce ??= isChained || !new CallSite().isLaterStatement(frames);
+      },
+      check: () => {
+        if (compare()) this.#problems.failOrWarnOncePerNode("replay-arguments-mutated", call);
+        // A later change may be that of an earlier task, which a function that had started at once would see too.
+        else if (hasChanged()) this.#problems.warnOncePerNode("replay-arguments-mutated", call);
+        else if (isInLoop || (isWatchedClosure && !isAwaitedAtOnce))
+          this.#problems.warnOncePerNode("replay-closure-delayed", call);
+      },
     };
   }
 
-  /** The variables of a closure cannot be read. A loop is what usually changes them, whereas each callback of `map` has its own. */
-  #isClosureInLoop({ trace, run }: Call): boolean {
-    const frames = trace ? readFrames(trace) : [];
-    if (
-      frames.length === 0 ||
-      frames.some((frame) => /^(map|flatMap|forEach|from)$/.test(frame.getFunctionName() ?? ""))
-    )
-      return false;
+  #isClosureInLoop({ run }: Call, frames: readonly RuntimeFrame[]): boolean {
     const site = branchOf(frames) + frames.map((frame) => `${frame.getLineNumber()}:${frame.getColumnNumber()}`).join();
     const previous = this.#functions.get(site) ?? run;
     this.#functions.set(site, run);
     return previous !== run;
   }
+}
+
+function isArrayMethod(frame: RuntimeFrame): boolean {
+  return /^(map|flatMap|forEach|from)$/.test(frame.getFunctionName() ?? "");
 }
 
 /** Lists everything inside the arguments. Unlike a hash, this takes no longer for a long string. */

@@ -1,16 +1,16 @@
 /**
  * Enforces the rule that a function branches only on its input and on stored results. A position identifies a call only while that
- * holds, so a task, question, wait or a strict graph's subgraph is stored with what led to it:
+ * holds, so a task, question, wait or subgraph is stored with what led to it:
  *
  * - Its statement. Plain code that throws in one execution only, or a random branch, brings another statement to that position.
- * - Its arguments, in a strict graph (`argument-check.ts`).
+ * - Its arguments (`argument-check.ts`). Without `strict`, the matcher has those of a task.
  * - The outputs of earlier subgraphs. A retry restarts them, and may then pair a new draft with the old draft's approval.
  *
  * The check never identifies a call. It fails a strict graph, and otherwise warns.
  */
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { hash } from "../../util/string-hash.ts";
-import { type CodePath, hashArguments, type StoredCall } from "../durable-calls/call-signature.ts";
+import { type CodePath, hashArguments, type StartedCall, type StoredCall } from "../durable-calls/call-signature.ts";
 import type { Slot } from "../tasks/call-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 import { ArgumentCheck } from "./argument-check.ts";
@@ -26,6 +26,7 @@ export class DivergenceCheck {
   readonly #problems: ReplayProblems;
   readonly #outer: DivergenceCheck | undefined;
   readonly #arguments: ArgumentCheck;
+  readonly #unsaved: StartedCall[] = [];
   #ownSubgraphs: CallHistory["subgraphs"];
 
   constructor(attempt: TaskAttempt, problems: ReplayProblems, outer: DivergenceCheck | undefined) {
@@ -53,7 +54,7 @@ export class DivergenceCheck {
   describe(call: Call): CallHistory {
     const subgraphs = this.#subgraphs;
     if (this.#ownSubgraphs && !isKeyedTask(call)) this.dependsOnLastSubgraph = true;
-    const argumentHash = call.kind === "task" && this.#hashArguments(call);
+    const argumentHash = call.kind === "task" && this.#problems.checksStrictRules && hashUnlessKeyed(call);
     const { followsPlainIo } = this.#attempt.timing;
     return {
       ...this.describeSite(call),
@@ -81,10 +82,10 @@ export class DivergenceCheck {
     if (typeof slot === "number") this.#arguments.compare(call, own.argumentHash, stored);
   }
 
-  /** Call this before a subgraph starts. Its history needs a write of its own, and so is stored only if `checksStrictRules` is set. */
+  /** Call this before a subgraph starts. Its history is stored in the background, in one write with the calls beside it. */
   onSubgraph(call: Call, slot: Slot): void {
     const { options, taskId, failures, isOver } = this.#attempt;
-    const argumentHash = options.scope.journal.persists && typeof slot === "number" && this.#hashArguments(call);
+    const argumentHash = options.scope.journal.persists && typeof slot === "number" && hashUnlessKeyed(call);
     // The rules in `retries/` decide about the calls that follow a failure.
     if (!argumentHash || failures.lastId !== undefined || isOver) return;
     this.#arguments.onCall(call, argumentHash);
@@ -93,15 +94,13 @@ export class DivergenceCheck {
     const signature = { ...this.describeSite(call), argumentHash };
     const stored = options.calls.stored(id);
     if (stored) this.checkStored(call, slot, signature, stored);
-    // A store failure ends the run attempt anyway.
-    else
-      options.calls
-        .saveSignatures(`${options.task.path}/subgraphs`, [{ id, name: call.name, signature }])
-        .catch(() => undefined);
+    else if (this.#unsaved.push({ id, name: call.name, signature }) === 1) queueMicrotask(() => this.#saveHistories());
   }
 
-  #hashArguments({ id, args }: Call): string | false {
-    return this.#problems.checksStrictRules && id === undefined && args.length > 0 && hashArguments(args);
+  #saveHistories(): void {
+    const { calls, task } = this.#attempt.options;
+    // A store failure ends the run attempt anyway.
+    calls.saveSignatures(`${task.path}/subgraphs`, this.#unsaved.splice(0)).catch(() => undefined);
   }
 
   /** Call this before a call gets a stored result or answer. */
@@ -138,6 +137,10 @@ export class DivergenceCheck {
     const isRestart = firstTaskId !== taskId || !options.scope.journal.persists;
     return isRestart && stored.hash !== undefined && own.hash !== stored.hash;
   }
+}
+
+function hashUnlessKeyed({ id, args }: Call): string | false {
+  return id === undefined && args.length > 0 && hashArguments(args);
 }
 
 /** A task's `id` says what its result depends on, and may be derived from a subgraph's output. */

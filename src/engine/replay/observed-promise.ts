@@ -36,7 +36,7 @@ export class ObservedPromise<T> extends AdoptedPromise<T> {
   onUsed: (() => void) | undefined;
   /** The runtime's own function, which `traceAwaiters` needs. Use `resolve` to settle the promise. */
   builtInResolve!: (value: T) => void;
-  #onAwaited: (() => void) | undefined;
+  #onAwaited: ((isChained: boolean) => void) | undefined;
   #original: ObservedPromise<unknown> = this as ObservedPromise<unknown>;
   readonly #subscriptions: Subscription[] = [];
   /** Counts the reads of `constructor` that no `then` has followed, each of which is an `await`. */
@@ -61,9 +61,10 @@ export class ObservedPromise<T> extends AdoptedPromise<T> {
   /**
    * The rejection of this promise is never reported as unhandled.
    *
-   * @param onAwaited Called whenever code begins to wait for the pending promise, or for one derived from it.
+   * @param onAwaited Called whenever code begins to wait for the pending promise, or for one derived from it. Its argument
+   * is true for a call of `then`.
    */
-  static create<T>(onAwaited: () => void): ObservedPromise<T> {
+  static create<T>(onAwaited: (isChained: boolean) => void): ObservedPromise<T> {
     const settlers = Promise.withResolvers<T>();
     const promise = new ObservedPromise(settlers.promise);
     promise.#onAwaited = onAwaited;
@@ -114,7 +115,7 @@ export class ObservedPromise<T> extends AdoptedPromise<T> {
   ): Promise<Fulfilled | Rejected> {
     if (this.#wasJustRead) this.#awaitCount--;
     this.#wasJustRead = false;
-    this.#report();
+    this.#report(true);
     if (isBuiltInResolver(onFulfilled)) {
       const onFailed = (reason: unknown) => isGraphInterrupt(reason) || failedRaces.set(onFulfilled!, onRejected);
       void this.#derive(() => wonRaces.has(onFulfilled!) || wonRaces.set(onFulfilled!, this), onFailed);
@@ -144,12 +145,12 @@ export class ObservedPromise<T> extends AdoptedPromise<T> {
     void Promise.resolve().then(() => {
       this.#wasJustRead = false;
     });
-    this.#report();
+    this.#report(false);
     return Promise;
   }
 
-  #report(): void {
-    this.#original.#onAwaited?.();
+  #report(isChained: boolean): void {
+    this.#original.#onAwaited?.(isChained);
     this.#original.onUsed?.();
   }
 

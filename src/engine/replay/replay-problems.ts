@@ -77,7 +77,7 @@ const problems: Readonly<Record<ReplayProblem, string>> = {
     "returned an object that was changed before this retry, so this replay would see that change. Change a copy, or use a checkpointer.",
   "replay-arguments-mutated": "could not start at once, and its arguments have been changed since. Pass a copy.",
   "replay-closure-delayed":
-    "could not start at once, so it would see any variable that its loop has changed since. Use items.map, or define the function outside the loop and pass it arguments.",
+    "could not start at once, so it would see any variable that its caller has changed since. Await it in the same statement, use items.map, or define the function elsewhere and pass it arguments.",
   "replay-key-reused":
     "is in a subgraph that has restarted with other data, so this replay could give it the idempotency key of another request. Read the key in a task whose id names the request, or let the subgraph use the checkpointer and invoke it inside a task.",
   "replay-context-lost":

@@ -76,6 +76,25 @@ describe.each(setups.filter(({ isStrict }) => isStrict))("$title", (setup) => {
   });
 });
 
+describe.each(setups.filter(({ isStrict }) => !isStrict))("$title", (setup) => {
+  describe.each(Object.entries(calls).slice(0, 2))("%s", (_kind, call) => {
+    test.each([
+      ["reversed", lists("ab", "ba")],
+      ["rotated", lists("abc", "bca")],
+      ["without its first item", lists("ab", "b")],
+      ["longer at its start", lists("a", "za")],
+    ])("warns of another's result in a list that is %s", async (_title, items) => {
+      const report = await runProgram(createProgram(items, call), setup);
+      expect(report).toMatchObject({ warnings: ["replay-order-changed"] });
+    });
+
+    test("does not warn in an unchanged list", async () => {
+      const report = await runProgram(createProgram(lists("aab", "aab"), call), setup);
+      expect(report).toMatchObject({ output: "yes", effects: [], warnings: [] });
+    });
+  });
+});
+
 describe.each(setups)("in $title, a question", (setup) => {
   const reported = setup.isStrict ? refused("replay-answer-swapped") : { warnings: ["replay-answer-swapped"] };
   const askAll =

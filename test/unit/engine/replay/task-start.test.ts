@@ -79,6 +79,55 @@ describe.each([
   });
 });
 
+describe.each(setups)("in $title, a closure directly after a failure", (setup) => {
+  const runAfterFailure = (program: (ctx: Tasks) => unknown) =>
+    runProgram(async (ctx) => (await catchFailure(ctx)) && (await program(ctx)), setup);
+
+  async function awaitLater(ctx: Tasks, wait: (call: Promise<string>) => unknown) {
+    let text = "before";
+    const call = ctx.task("read", () => text);
+    text = "after";
+    await wait(call);
+  }
+
+  it.each<[string, (ctx: Tasks) => unknown]>([
+    [
+      "await",
+      async function read(ctx) {
+        let text = "before";
+        const call = ctx.task("read", () => text);
+        text = "after";
+        await call;
+      },
+    ],
+    ["a combinator", (ctx) => awaitLater(ctx, (call) => Promise.all([call]))],
+    ["the end of other work", (ctx) => awaitLater(ctx, () => ctx.task("other", Number, 1))],
+  ])("is reported if its caller continues until %s", async (_title, program) => {
+    expect(await runAfterFailure(program)).toMatchObject({ warnings: ["replay-closure-delayed"] });
+  });
+
+  const read = (ctx: Tasks) => ctx.task("read", () => "text");
+
+  it.each<[string, (ctx: Tasks) => unknown]>([
+    ["awaited", async (ctx) => ({ text: await ctx.task("read", () => "text") })],
+    ["returned", async (ctx) => read(ctx)],
+    ["followed by catch", async (ctx) => await read(ctx).catch(String)],
+    ["followed by finally", async (ctx) => await read(ctx).finally(String)],
+    ["a combinator's member", (ctx) => Promise.all([read(ctx), ctx.task("other", () => "text")])],
+    ["mapped", (ctx) => inBranches(() => read(ctx))],
+    [
+      "a function with arguments",
+      async (ctx) => {
+        const call = ctx.task("read", String, "text");
+        return await call;
+      },
+    ],
+  ])("is not reported if it is %s", async (_title, program) => {
+    const report = await runAfterFailure(program);
+    expect(report).toMatchObject({ output: expect.anything(), warnings: [] });
+  });
+});
+
 describe.each(setups)("in $title", (setup) => {
   it("tasks after concurrent results read what plain functions would", async () => {
     const plain = { task: async (_name, run, ...args) => run(...args) } as Tasks;
