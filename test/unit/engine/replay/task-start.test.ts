@@ -90,7 +90,7 @@ describe.each(setups)("in $title, a closure directly after a failure", (setup) =
     await wait(call);
   }
 
-  it.each<[string, (ctx: Tasks) => unknown]>([
+  it.skipIf(lacksV8Traces).each<[string, (ctx: Tasks) => unknown]>([
     [
       "await",
       async function read(ctx) {
