@@ -53,8 +53,6 @@ export interface Ids {
 export interface AsyncContext {
   run<T>(value: unknown, body: () => T): T;
   get(): unknown;
-  /** Keeps `error` from ending the process as an unhandled rejection. It is thrown into code whose node has stopped. */
-  allowUnhandled?(error: Error): void;
   /** Whether the stack shows that the function which `functionEnd` follows awaits the running code, or a rejected `Promise.all` did. */
   isAwaited?(functionEnd: Promise<unknown> | undefined): boolean;
 }

@@ -3,7 +3,6 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { asyncContext, installAsyncContext } from "../../src/engine/graph/nodes/node-context.ts";
 import { isAwaited } from "../../src/engine/tasks/is-awaited.ts";
 import type { AsyncContext } from "../../src/ports.ts";
-import { allowUnhandled } from "./liveness/allowed-rejections.ts";
 
 /**
  * Enables `interrupt()` and the other functions that find the current node through async context. Safe to call
@@ -15,7 +14,6 @@ export function install(): void {
   const context: AsyncContext = {
     run: (value, body) => storage.run(value, body),
     get: () => storage.getStore(),
-    allowUnhandled,
     isAwaited,
   };
   installAsyncContext(context);

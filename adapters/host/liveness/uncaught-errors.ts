@@ -6,8 +6,8 @@ import process from "node:process";
 import { asyncContext, type NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
+import { findAllowedError } from "../../../src/util/allowed-rejections.ts";
 import { codeFolder } from "../package-info.ts";
-import { findAllowedError } from "./allowed-rejections.ts";
 
 export interface UncaughtErrorOptions {
   readonly logger: Logger;
@@ -20,7 +20,7 @@ export interface UncaughtErrorOptions {
 
 export function handleUncaughtErrors({ logger, region, fail, exit }: UncaughtErrorOptions): void {
   const onUncaught = (thrown: unknown) => {
-    // The attempt that caused it is over, and its run may be in the middle of a retry.
+    // The attempt that caused it is over or pausing, and its run may be in the middle of a retry.
     if (findAllowedError(thrown)) return;
     // Some runtimes lose the async context here. The stack trace then decides where the error came from.
     const node = asyncContext()?.get() as NodeContext | undefined;

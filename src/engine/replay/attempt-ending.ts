@@ -117,6 +117,10 @@ export class AttemptEnding {
     return this.#mayAwaitRaceLoser && this.pauses.isCaught && !this.#trial?.isRequested;
   }
 
+  hasPassedOn(error: Error): boolean {
+    return this.#interrupted?.interrupt === error;
+  }
+
   onStart(): void {
     this.hasFinished = false;
     this.#pauseAfterFailure = undefined;

@@ -7,6 +7,7 @@
 import type { AgentmaticError } from "../../errors.ts";
 import type { CallHistory, QuestionSignature } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { CallPlace } from "../../storage/waits/children/child-log-entries.ts";
+import { allowUnhandled } from "../../util/allowed-rejections.ts";
 import { type CallSignature, type CodePath, hashArguments } from "../durable-calls/call-signature.ts";
 import { concurrentIoTurn } from "../durable-calls/call-timing.ts";
 import { collectCauses, markKeepsSubgraphs, markRepeatedFailure } from "../durable-calls/failure-replay.ts";
@@ -194,7 +195,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     this.#attempt.noteCallIfStopped();
     const refusal = this.problems.error ?? this.ending.refuseCall();
     if (refusal && this.ending.isCuttingShort) this.#identifier.late.onCutShort();
-    if (refusal) return rejected(refusal);
+    if (refusal) return rejected(this.#allowUnlessPassedOn(refusal));
     this.#attempt.hasLostCall ||= this.#attempt.isAbandoned;
     this.#onCall(isClosure);
     return undefined;
@@ -245,11 +246,11 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   ask<T>(request: CallRequest<TaskAttempt>, start: (identity: Identity) => T): T {
     const attempt = this.#attempt;
     const refusal = this.problems.error ?? this.ending.refuseQuestion();
-    if (refusal) throw refusal;
+    if (refusal) throw this.#allowUnlessPassedOn(refusal);
     // An attempt that a retry has replaced gets its results in any order, so a position could hold another question's answer.
     if (attempt.isAbandoned && !attempt.onContinued) {
       attempt.hasLostCall = true;
-      throw attemptEndedError();
+      throw this.#allowUnlessPassedOn(attemptEndedError());
     }
     this.#onCall();
     const call = this.#withCode(request);
@@ -281,8 +282,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     try {
       return start(identity);
     } catch (thrown) {
-      if (isGraphInterrupt(thrown)) Object.assign(thrown.interrupts[0]!, { signature });
-      throw thrown;
+      if (!isGraphInterrupt(thrown)) throw thrown;
+      Object.assign(thrown.interrupts[0]!, { signature });
+      throw this.#allowUnlessPassedOn(thrown);
     }
   }
 
@@ -346,6 +348,17 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     const { error } = this.problems;
     const final = error ? { thrown: error } : outcome;
     return this.ending.finish(final)?.then(() => final) ?? final;
+  }
+
+  /** Call this for a pause or refusal that is about to reach the function. It may end up in a helper that nothing awaits yet. */
+  #allowUnlessPassedOn(error: Error): Error {
+    const { timing } = this.#attempt;
+    void Promise.resolve()
+      .then(() => timing.turnEnd)
+      .then(() => {
+        if (!this.ending.hasPassedOn(error)) allowUnhandled(error, { warns: !isGraphInterrupt(error) });
+      });
+    return error;
   }
 
   /** A strict graph restarts completed subgraphs only if the last one's output may have caused the error, and nothing stored depends on it. */
@@ -583,7 +596,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
       hasLostRace: () => result.hasLostRace,
       isOvertaken: () => this.sequencer.deliveredCount > (pending.awaitedAt ?? 0),
       isReported: () => index < (attempt.reportedChildren ?? Number.POSITIVE_INFINITY),
-      release: () => result.reject(thrown),
+      release: () => result.reject(this.#allowUnlessPassedOn(thrown)),
     });
   }
 

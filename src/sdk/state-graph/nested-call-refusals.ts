@@ -1,12 +1,13 @@
 /** Refuses or reports graph calls that a node should not make. Few programs need this module, so it is loaded on first use. */
 
 import { getWorkerAccess } from "../../engine/execution/worker-access-for-adapters.ts";
-import { asyncContext, currentContextOrNone, type NodeContext } from "../../engine/graph/nodes/node-context.ts";
+import { currentContextOrNone, type NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import { warn } from "../../engine/replay/replay-problems.ts";
 import type { TaskAttempt } from "../../engine/tasks/task-attempt.ts";
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { allowUnhandled } from "../../util/allowed-rejections.ts";
 import { type InvokeConfig, parseCheckpointRef } from "./invoke-config.ts";
 
 export function refuseSubgraphStream(): never {
@@ -47,7 +48,7 @@ export async function refuseCutOffCall(parent: NodeContext, graph: string): Prom
   const error = new AgentmaticError("Cancelled", text, { details: { reason: "caller-stopped", graph, node } });
   // A limiter's next job follows in this turn, and is refused too.
   taskAttempt.timing.extendTurn();
-  asyncContext()?.allowUnhandled?.(error);
+  allowUnhandled(error);
   throw error;
 }
 

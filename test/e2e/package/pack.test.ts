@@ -161,12 +161,12 @@ describe("the packed package", () => {
 
   it.each<[keyof typeof programs, number]>([
     ["one constant", 15_000],
-    ["a graph", 86_000],
-    ["an agent", 118_000],
+    ["a graph", 88_000],
+    ["an agent", 120_000],
     ["a client for web pages", 73_000],
     ["a chat backend with a URL", 70_000],
-    ["an edge worker", 349_000],
-    ["all of agentmatic", 132_000],
+    ["an edge worker", 350_000],
+    ["all of agentmatic", 134_000],
   ])("bundles %s into at most %i bytes, minified and gzipped, without Node built-ins", async (what, maxBytes) => {
     const { bytes, builtins } = await measureBundle(project, programs[what]);
     console.info(`${what}: ${(bytes / 1_000).toFixed(1)} kB`);

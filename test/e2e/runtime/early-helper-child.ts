@@ -1,0 +1,62 @@
+/** Starts async helpers and awaits them later, so that a pause or cancellation first reaches a promise without a handler. */
+import process from "node:process";
+import { setImmediate } from "node:timers/promises";
+import { handleUncaughtErrors } from "../../../adapters/host/liveness/uncaught-errors.ts";
+import { Command, entrypoint, MemorySaver, type NodeRunContext } from "../../../src/mod.ts";
+
+const scenario = process.argv[2];
+if (scenario === "worker") {
+  const log = () => process.exit(2);
+  handleUncaughtErrors({ logger: { log }, region: "", fail: log, exit: process.exit });
+}
+
+const config = { threadId: "t" };
+const compile = (run: (ctx: NodeRunContext) => unknown, isStored = true) =>
+  entrypoint({ name: "main", ...(isStored && { checkpointer: new MemorySaver() }) }, (_: number, ctx) => run(ctx));
+const ask = entrypoint("ask", (_: number, ctx) => ctx.interrupt("Approve?"));
+const resume = new Command({ resume: "yes" });
+
+const sequential = compile(async (ctx) => [await ctx.sleep(1), await ctx.invoke(ask, 0)]);
+await sequential.invoke(1, config);
+console.log(`listeners after sequential code: ${process.listenerCount("rejectionHandled")}`);
+
+const pauses: Record<string, (ctx: NodeRunContext) => unknown> = {
+  question: (ctx) => ctx.interrupt("Approve?"),
+  "question in a task": (ctx) => ctx.task("ask", () => ctx.interrupt("Approve?")),
+  subgraph: (ctx) => ctx.invoke(ask, 0),
+  child: (ctx) => ctx.runChild(ask, 0),
+  sleep: (ctx) => ctx.sleep(1),
+};
+for (const [name, pause] of Object.entries(pauses)) {
+  const graph = compile(async (ctx) => {
+    const helper = (async () => void (await pause(ctx)))();
+    await ctx.task("quote", () => setImmediate().then(() => setImmediate()));
+    if (name === "sleep") ctx.interrupt("Approve?");
+    await helper;
+    return "done";
+  });
+  await graph.invoke(1, config);
+  console.log(`${name}: ${await graph.invoke(resume, config)}`);
+}
+
+const double = entrypoint("double", (n: number) => n * 2);
+const calls: Record<string, (ctx: NodeRunContext) => unknown> = {
+  task: (ctx) => ctx.task("double", () => 2),
+  subgraph: (ctx) => ctx.invoke(double, 1),
+  child: (ctx) => ctx.runChild(double, 1),
+};
+for (const isStored of [true, false]) {
+  for (const call of Object.values(calls)) {
+    const [ended, rejected] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const graph = compile(async (ctx) => {
+      const helper = ended.promise.then(() => call(ctx)).finally(rejected.resolve);
+      await ctx.task("load", () => Promise.reject(new Error("No such user")));
+      await helper;
+    }, isStored);
+    await graph.invoke(1, config).catch(ended.resolve);
+    await rejected.promise;
+    await setImmediate();
+  }
+}
+console.log("survived the failures");
+if (scenario === "bug") void Promise.reject(new Error("an unrelated bug"));
