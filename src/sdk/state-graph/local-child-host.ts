@@ -18,6 +18,7 @@ import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { ChildSupervisor } from "../../storage/waits/children/child-supervisor.ts";
 import { isChildAdmission, WithdrawalReader } from "../../storage/waits/children/late-admissions.ts";
+import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import { findPlan } from "./compiled-graph-registry.ts";
 import { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
@@ -48,6 +49,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   readonly #withdrawals: WithdrawalReader;
   /** The graphs that nodes have passed, by name and version. */
   readonly #plans: Map<string, Map<string, Plan>> = new Map();
+  readonly #ambiguousNames: Set<string> = new Set();
   readonly #executors: WeakMap<Plan, GraphExecutor> = new WeakMap();
   /** The runs that this process is executing or waiting to take over. */
   readonly #active: Set<string> = new Set();
@@ -154,10 +156,21 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
 
   #findPlan(name: string, version = ""): Plan {
     const root = this.#options.plan;
-    const plan = name === root.name ? root : (this.#plans.get(name)?.get(version) ?? findPlan(name));
+    const plan = name === root.name ? root : (this.#plans.get(name)?.get(version) ?? this.#findByName(name));
     if (plan) return plan;
     const text = `graph: no graph named "${name}" has been compiled in this process. Import its module, or pass the graph itself.`;
     throw new AgentmaticError("FailedPrecondition", text, { details: { field: "graph" } });
+  }
+
+  #findByName(name: string): Plan | undefined {
+    const { plan, isAmbiguous } = findPlan(name, this.#options.plan) ?? {};
+    if (isAmbiguous && !this.#ambiguousNames.has(name)) {
+      this.#ambiguousNames.add(name);
+      emitWarning(
+        `graph "${this.#options.plan.name}": several graphs are named "${name}" in this process, so its child was chosen by the order in which they were compiled. Give each one a name of its own, or compile it once and pass what varies as its input or context.`,
+      );
+    }
+    return plan;
   }
 
   async #executorOf({ name, version }: GraphRef): Promise<GraphExecutor> {

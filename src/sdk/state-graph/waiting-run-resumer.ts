@@ -266,7 +266,8 @@ export class WaitingRunResumer {
       // The scheduler may have stopped while this run was held.
       if (this.#held && end.status === "interrupted") this.onTimersSet();
       this.onRunEnded(threadId, end);
-      if (end.error) warn(end.error.code);
+      // An answer that arrives at the same moment cancels the wake run, and does its work.
+      if (end.error && end.status !== "cancelled") warn(end.error.code);
     } catch (thrown) {
       warn(AgentmaticError.from(thrown).code);
     }
