@@ -12,6 +12,7 @@ import { applyPolicies } from "../tasks/apply-policies.ts";
 import type { Slot } from "../tasks/call-types.ts";
 import { isControlFlowException, isReplayRefusal } from "../tasks/control-flow-exceptions.ts";
 import { runInTaskContext } from "../tasks/current-attempt.ts";
+import { isCutOff } from "../tasks/cut-off-attempts.ts";
 import type { ContextTask, DurableCalls, IdentifiedCall, TaskAttempt } from "../tasks/task-attempt.ts";
 import { startAttempt } from "../tasks/task-context.ts";
 import { tagCallError, tagSubgraphError } from "../tasks/wrap-node-errors.ts";
@@ -207,8 +208,12 @@ class DurableCall {
     if (check) await check;
     scope.cancellation.throwIfStopped();
     this.#emitTaskEvent({ input: this.#args, interrupts: [] });
+    const { outermost } = this.#parent;
+    const running = scope.journal.persists ? outermost.options.calls.runningTasks : undefined;
+    const execution = this.#execute(work);
+    running?.add(execution, outermost);
     try {
-      const result = await this.#execute(work);
+      const result = await execution;
       this.#emitTaskEvent({ result: { [returnKey]: result }, interrupts: [], error: null });
       return result;
     } catch (thrown) {
@@ -221,6 +226,8 @@ class DurableCall {
       if (isCounted && !scope.cancellation.stopped && !this.#parent.isAbandoned) await this.#countFailure();
       if (!isControlFlowException(thrown)) failureReplay.record(thrown);
       throw interrupts ? thrown : tagCallError(thrown, name);
+    } finally {
+      running?.delete(execution);
     }
   }
 
@@ -274,6 +281,10 @@ class DurableCall {
           await lastAttempt.abandon();
           if (lastAttempt.restartsSubgraphs) await this.#countFailure();
         }
+        // While this call waited for a retry or a limit, its caller may have been retried, and made the same call.
+        const finished = results.find(this.#id);
+        if (finished) return finished.result;
+        if (parent.isAbandoned || (lastAttempt && this.#hasLostCaller)) throw attemptEndedError();
         onStart?.();
         const attempt = this.#startAttempt(retryAttempt);
         if (signatureSaved) attempt.failures.waitBeforeNextCall(signatureSaved);
@@ -292,7 +303,7 @@ class DurableCall {
     );
     if (signatureReady || signatureSaved) await Promise.all([signatureReady, signatureSaved]);
     const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
-    if (scope.cancellation.stopped && !lastAttempt?.hasLostCall) this.#saveLate(call);
+    if (scope.cancellation.stopped && !lastAttempt?.hasLostCall) await this.#saveLate(call);
     scope.cancellation.throwIfStopped();
     if (lastAttempt?.hasLostCall) throw attemptEndedError();
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
@@ -303,6 +314,10 @@ class DurableCall {
     else results.remember(this.#id, call);
     this.#emitUpdate(result, false);
     return result;
+  }
+
+  get #hasLostCaller(): boolean {
+    return this.#parent.hasOutlivedCaller || (this.#options.scope.cancellation.stopped && isCutOff(this.#parent));
   }
 
   /** Returns the attempt that has to give way, if both a failed caller and its retry have started this call. */
@@ -318,10 +333,10 @@ class DurableCall {
   }
 
   /** A function that can have seen an aborted signal may have caught its cancellation, and returned a fallback. */
-  #saveLate(call: StoredCall): void {
+  async #saveLate(call: StoredCall): Promise<void> {
     const { scope, results } = this.#options;
     if (scope.journal.persists && !scope.cancellation.hasAbortedSignal && !results.find(this.#id))
-      scope.saveLateResult?.(this.#encode(call));
+      await scope.saveLateResult?.(this.#encode(call));
   }
 
   #encode(call: StoredCall): TaskWrites {

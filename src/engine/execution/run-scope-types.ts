@@ -107,7 +107,7 @@ export interface RunScope extends ScopedRun {
   /** In a subgraph, the parent task's context. */
   readonly parentContext?: object;
   /** In a stored subgraph, keeps the result of a task that has finished after `cancellation` stopped. */
-  readonly saveLateResult?: (write: TaskWrites) => void;
+  readonly saveLateResult?: (write: TaskWrites) => Promise<void>;
 }
 
 /** What agents need for their background tasks, beyond the public methods. */

@@ -8,6 +8,7 @@ import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { CallResults, countFailure, createDurableCalls } from "../durable-calls/durable-call.ts";
 import { restartsSubgraphs } from "../durable-calls/failure-replay.ts";
 import { buildFailureWrite, FailureTracker } from "../durable-calls/failure-tracker.ts";
+import { RunningTasks } from "../durable-calls/running-tasks.ts";
 import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
 import { nodeAttributes } from "../events/tracing-span-attributes.ts";
 import { PREVIOUS } from "../graph/execution-plan.ts";
@@ -57,7 +58,7 @@ export interface SuperstepResult {
 }
 
 const noWrites: ReadonlyMap<string, TaskWrites> = new Map();
-/** How long the other tasks get to complete after one has failed. */
+/** How long the other nodes and the running durable calls get to complete after a node has failed. */
 const graceMs = 1_000;
 
 export class Superstep implements DurableCalls {
@@ -74,6 +75,9 @@ export class Superstep implements DurableCalls {
   readonly #done: ReadonlyMap<string, TaskWrites>;
   #calls: DurableCalls | undefined;
   #failureTracker: FailureTracker | undefined;
+  #runningTasks: RunningTasks | undefined;
+  /** The loops that take tasks from the queue, if there are several tasks. */
+  #workers: readonly Promise<void>[] | undefined;
   #invalidResumeIds: Set<string> | undefined;
   #positions: ReadonlyMap<Task, number> | undefined;
   /** How many of the outcomes have been reported before the commit. */
@@ -106,8 +110,16 @@ export class Superstep implements DurableCalls {
     const remaining = this.#done.size === 0 ? tasks : tasks.filter((task) => !this.#restore(task));
     this.#running = remaining.length;
     this.#reportedCount = this.#outcomes.length;
-    // Most supersteps have one task, which needs neither a queue nor a grace period.
-    await (remaining.length === 1 ? this.#executeAndSave(remaining[0]!) : this.#executeAll(remaining));
+    try {
+      // Most supersteps have one task, which needs no queue.
+      await (remaining.length === 1 ? this.#executeAndSave(remaining[0]!) : this.#executeAll(remaining));
+    } catch (thrown) {
+      this.#failing = true;
+      if (this.#workers || this.#runningTasks) await this.#awaitGracePeriod();
+      throw thrown;
+    } finally {
+      if (this.#runningTasks) this.#runningTasks.isClosed = true;
+    }
     // Early updates refer to this order, which unlike the order of completion is the same in every attempt.
     if (tasks.length > 1 && this.#options.scope.journal.durable)
       this.#outcomes.sort((a, b) => this.#positionOf(a) - this.#positionOf(b));
@@ -167,6 +179,11 @@ export class Superstep implements DurableCalls {
     return this.#failureTracker;
   }
 
+  get runningTasks(): RunningTasks {
+    this.#runningTasks ??= new RunningTasks();
+    return this.#runningTasks;
+  }
+
   async countFailure(task: ContextTask): Promise<void> {
     const { scope, location } = this.#options;
     if (this.#failureTracker) await countFailure({ scope, location, failureTracker: this.#failureTracker }, task);
@@ -195,28 +212,19 @@ export class Superstep implements DurableCalls {
       for (let task = remaining[next++]; task && !this.#failing; task = remaining[next++])
         await this.#executeAndSave(task);
     };
-    await this.#awaitWithGracePeriod(Array.from({ length: Math.min(concurrency, remaining.length) }, drainQueue));
+    this.#workers = Array.from({ length: Math.min(concurrency, remaining.length) }, drainQueue);
+    await Promise.all(this.#workers);
   }
 
-  /**
-   * Like `Promise.all`, but gives the other tasks a grace period after a failure, so that their work need not be
-   * repeated.
-   */
-  async #awaitWithGracePeriod(work: readonly Promise<void>[]): Promise<void> {
-    const { timers } = this.#options.scope.ports;
-    try {
-      await Promise.all(work);
-    } catch (thrown) {
-      this.#failing = true;
-      await new Promise<void>((resolve) => {
-        const cancel = timers.after(graceMs, resolve);
-        void Promise.allSettled(work).then(() => {
-          cancel();
-          resolve();
-        });
-      });
-      throw thrown;
-    }
+  /** Lets the work that is running at a failure complete, so that it need not be repeated. */
+  #awaitGracePeriod(): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>();
+    const cancel = this.#options.scope.ports.timers.after(graceMs, resolve);
+    void Promise.allSettled(this.#workers ?? [])
+      .then(() => this.#runningTasks?.finish())
+      .then(cancel)
+      .then(resolve);
+    return promise;
   }
 
   /** True while other tasks run, or if one is paused and a subscriber would otherwise not see its siblings' results. */

@@ -17,12 +17,13 @@ export class LateResults {
     const saving = this.#writes.get(ns) ?? [];
     const writes: Promise<unknown>[] = [...saving];
     this.#writes.set(ns, writes);
-    const saveLateResult: RunScope["saveLateResult"] = (write) => {
-      const { calls, task } = (parentContext as { readonly taskAttempt: TaskAttempt }).taskAttempt.outermost.options;
+    const saveLateResult: RunScope["saveLateResult"] = async (write) => {
+      const { calls } = (parentContext as { readonly taskAttempt: TaskAttempt }).taskAttempt.outermost.options;
       // A later invocation runs the task itself, and may already have acted on its own result.
-      if (this.#writes.get(ns) !== writes || cancellation.root.stopped || calls.isOver(task)) return;
+      if (this.#writes.get(ns) !== writes || cancellation.root.stopped || calls.runningTasks?.isClosed) return;
       // A store failure ends the run attempt anyway.
       writes.push(saveOrStopRun(scope, [write]).catch(() => undefined));
+      await writes.at(-1);
     };
     return { scope: { ...scope, saveLateResult }, saving };
   }

@@ -59,6 +59,8 @@ export async function runNodeWithPolicies(task: Task, options: NodeRunOptions): 
     return await applyPolicies<CacheableOutcome>(target, policies, async (retryAttempt, timeout) => {
       attempts = retryAttempt;
       if (lastAttempt) await lastAttempt.fail();
+      // Another node may have failed this subgraph meanwhile, which does not abort the wait for a retry or a limit.
+      scope.cancellation.throwIfStopped();
       const attempt = nextAttempt(retryAttempt);
       attempt.timeout = timeout;
       attempt.canBeRetried ||= Boolean(node.retry?.length);

@@ -5,10 +5,12 @@ import { isPlainObject } from "../../run/request/field-validators.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { type AmbientRun, ambientRun, restoreAmbientRun } from "../../run/residency/ambient-run.ts";
 import type { TraceContext } from "../../run/run-record.ts";
+import { allowUnhandled } from "../../util/allowed-rejections.ts";
 import type { StartedCall, StoredCall, StoredSignatures } from "../durable-calls/call-signature.ts";
 import { CallTimingTracker } from "../durable-calls/call-timing.ts";
 import { FailureLog, FailureReplay, restartsSubgraphs } from "../durable-calls/failure-replay.ts";
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
+import type { RunningTasks } from "../durable-calls/running-tasks.ts";
 import { captureTrace, fullTraceFrames } from "../durable-calls/stack-trace.ts";
 import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
@@ -67,6 +69,8 @@ export interface DurableCalls {
   /** Stores the signatures of calls that have no result here: unfinished tasks, and subgraphs. */
   saveSignatures(path: string, calls: readonly StartedCall[]): Promise<void>;
   readonly failureTracker: FailureTracker;
+  /** Present for the nodes of a superstep. */
+  readonly runningTasks?: RunningTasks;
   /** Counts a failed attempt of a task or durable call, and persists the count. */
   countFailure(task: ContextTask): Promise<void>;
   /** Whether the task has ended. */
@@ -619,7 +623,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       if (this.root.calledGraphs && this.isOver) this.timing.extendTurn();
       this.onChildSettled?.();
     };
-    work.then(onSettled, () => {
+    work.then(onSettled, (thrown: unknown) => {
+      if (this.isOver) allowUnhandled(thrown);
       if (this.hasOutlivedCaller) this.#abandoned = this.hasLostCall = true;
       this.noteCallIfStopped();
       onSettled();
@@ -748,11 +753,16 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     return part;
   }
 
+  /** Refuses further calls, and cancels this attempt's subgraphs. Its running tasks can still store their results. */
+  cutOff(): void {
+    this.#abandoned = true;
+    this.#childScope?.stop(attemptEndedError());
+  }
+
   /** Cancels this attempt's subgraphs and waits for them to stop, because a retry would write to the same checkpoints. */
   async abandon(thrown?: unknown): Promise<void> {
     this.retractMessages?.();
-    this.#abandoned = true;
-    this.#childScope?.stop(attemptEndedError());
+    this.cutOff();
     await Promise.allSettled(this.#subgraphs);
     if (this.#children) await this.failures.retract(thrown);
   }

@@ -1,5 +1,6 @@
 /** Calls a tool's `execute` in a span, under its timeout, retry policy and shared rate limit. */
 
+import { attemptEndedError } from "../../../engine/execution/cancellation-scope.ts";
 import {
   asyncContext,
   type CallSpan,
@@ -67,6 +68,8 @@ function executeWithRetries(
   const { ports, signal, deadlineMs, heartbeat } = context;
   const runAttempt = async (attempt: number): Promise<unknown> => {
     if (sharedLimit) await acquirePermit(sharedLimit, context);
+    // The wait for a retry continues if another node has failed this subgraph, whose caller may have repeated the tool by now.
+    if (attempt > 1 && (context as Partial<TaskContext>).isCutOff) throw attemptEndedError();
     const part = (context as TaskContext).part(attempt, retryPolicy !== undefined);
     const run = async () => runSuspendable(part, () => tool.execute(input as never, toolContext.forAttempt(part)));
     const work = () => asyncContext()?.run(part, run) ?? run();
