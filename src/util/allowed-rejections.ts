@@ -7,12 +7,13 @@
  *
  * A process gets the listeners only once this may have happened, and its other rejections have their usual effect.
  */
+import { AgentmaticError } from "../errors.ts";
 import { emitWarning, findBuiltinModule } from "./optional-runtime-apis.ts";
 import { readProperty } from "./read-property.ts";
 
 type Listener = (reason: unknown) => void;
 
-interface Process {
+interface ProcessEvents {
   listeners(event: string): Listener[];
   on(event: string, listener: Listener): void;
   off(event: string, listener: Listener): void;
@@ -32,42 +33,39 @@ const maxCauseDepth = 8;
 let hasWarned = false;
 
 export function allowUnhandled(error: unknown, { warns = true }: { readonly warns?: boolean } = {}): void {
-  const process = findBuiltinModule<Process>("node:process");
-  if (!process || typeof error !== "object" || !error) return;
-  // Without a listener, Node would also warn when the node awaits the helper after all.
+  const events = findBuiltinModule<ProcessEvents>("node:process");
+  if (!events || typeof error !== "object" || !error) return;
+  // Without a listener for `rejectionHandled`, Node would warn when the node awaits the helper after all.
   globals[registryKey] ??= {
     allowed: new WeakMap(),
-    listeners: { unhandledRejection: (reason) => onUnhandled(process, reason), rejectionHandled: () => undefined },
+    listeners: { unhandledRejection: (reason) => onUnhandled(events, reason), rejectionHandled: () => undefined },
   };
   const { allowed, listeners } = globals[registryKey];
   allowed.set(error, warns);
   for (const [event, listener] of Object.entries(listeners))
-    if (!process.listeners(event).includes(listener)) process.on(event, listener);
+    if (!events.listeners(event).includes(listener)) events.on(event, listener);
 }
 
 /** Returns the allowed error that `thrown` is, or has among its causes. */
 export function findAllowedError(thrown: unknown, depth = 0): object | undefined {
   if (typeof thrown !== "object" || !thrown || depth > maxCauseDepth) return undefined;
-  return globals[registryKey]?.allowed.has(thrown)
-    ? thrown
-    : findAllowedError(readProperty(thrown, "cause"), depth + 1);
+  if (globals[registryKey]?.allowed.has(thrown)) return thrown;
+  // The error of a failed run is for its caller to handle, whatever has caused it.
+  return AgentmaticError.is(thrown) ? undefined : findAllowedError(readProperty(thrown, "cause"), depth + 1);
 }
 
-function onUnhandled(process: Process, reason: unknown): void {
+function onUnhandled(events: ProcessEvents, reason: unknown): void {
   const { allowed, listeners } = globals[registryKey]!;
   const error = findAllowedError(reason);
   if (error) {
     if (hasWarned || !allowed.get(error)) return;
     hasWarned = true;
-    // The error's message is left out, since that of a task may contain a run's data.
-    emitWarning(
-      "A node has ended without awaiting one of its promises, whose call has since been cancelled or failed.",
-    );
-  } else if (process.listeners("unhandledRejection").length === 1) {
+    emitWarning("A node has ended without awaiting one of its promises, whose call has since been cancelled.");
+  } else if (events.listeners("unhandledRejection").length === 1) {
     // A listener turns off the runtime's default, which depends on its flags. Repeat the rejection without one. Bun would lose
     // it in a microtask if the program is about to end.
     findBuiltinModule<{ setImmediate(step: () => void): void }>("node:timers")!.setImmediate(() => {
-      for (const [event, listener] of Object.entries(listeners)) process.off(event, listener);
+      for (const [event, listener] of Object.entries(listeners)) events.off(event, listener);
       void Promise.reject(reason);
     });
   }

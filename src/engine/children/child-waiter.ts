@@ -6,7 +6,6 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { currentTry } from "../../storage/waits/children/child-log-state.ts";
-import { allowUnhandled } from "../../util/allowed-rejections.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { markRepeatedFailure } from "../durable-calls/failure-replay.ts";
 import { captureTrace, childTraceFrames } from "../durable-calls/stack-trace.ts";
@@ -157,7 +156,7 @@ export class ChildWaiter implements AwaitedChildRuns, WaitingTask {
     this.#operations.add(work);
     this.#attempt.progress();
     work.then(done, (thrown: unknown) => {
-      if (this.isOver) allowUnhandled(thrown);
+      this.#attempt.onCallRejected(thrown);
       done();
     });
     return work;

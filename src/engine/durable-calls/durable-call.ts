@@ -303,9 +303,12 @@ class DurableCall {
     );
     if (signatureReady || signatureSaved) await Promise.all([signatureReady, signatureSaved]);
     const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
-    if (scope.cancellation.stopped && !lastAttempt?.hasLostCall) await this.#saveLate(call);
+    // A result that comes after its graph has stopped or failed may be a fallback for a caught cancellation.
+    const isLate = scope.cancellation.stopped || parent.outermost.options.calls.runningTasks?.isFinishing;
+    const isDoubtful = lastAttempt?.hasLostCall || (isLate && (lastAttempt ?? parent).mayHaveSeenCancellation);
+    if (scope.cancellation.stopped && !isDoubtful && (await this.#saveLate(call))) return result;
     scope.cancellation.throwIfStopped();
-    if (lastAttempt?.hasLostCall) throw attemptEndedError();
+    if (isDoubtful) throw attemptEndedError();
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     results.unfinished?.delete(this.#id);
@@ -332,11 +335,11 @@ class DurableCall {
     return replaced;
   }
 
-  /** A function that can have seen an aborted signal may have caught its cancellation, and returned a fallback. */
-  async #saveLate(call: StoredCall): Promise<void> {
+  /** Returns whether the result has been stored. */
+  async #saveLate(call: StoredCall): Promise<boolean> {
     const { scope, results } = this.#options;
-    if (scope.journal.persists && !scope.cancellation.hasAbortedSignal && !results.find(this.#id))
-      await scope.saveLateResult?.(this.#encode(call));
+    if (!scope.journal.persists || results.find(this.#id)) return false;
+    return (await scope.saveLateResult?.(this.#encode(call))) === true;
   }
 
   #encode(call: StoredCall): TaskWrites {

@@ -6,22 +6,25 @@ interface NodeAttempt {
 }
 
 export class RunningTasks {
+  /** Set once the superstep has failed, and only waits for these calls. */
+  isFinishing = false;
   /** Set once the superstep has ended, so that no retry in this run can need their results. */
   isClosed = false;
   /** Maps each call to the attempt of its outermost node. */
-  readonly #nodes: Map<Promise<unknown>, NodeAttempt> = new Map();
+  readonly #nodeByCall: Map<Promise<unknown>, NodeAttempt> = new Map();
 
   add(work: Promise<unknown>, node: NodeAttempt): void {
-    this.#nodes.set(work, node);
+    this.#nodeByCall.set(work, node);
   }
 
   delete(work: Promise<unknown>): void {
-    this.#nodes.delete(work);
+    this.#nodeByCall.delete(work);
   }
 
-  /** Call this when the superstep has failed. Resolves once the calls have ended. The failed nodes can make no new ones. */
+  /** Cuts off the failed nodes, so that they start no further work. Resolves once their running calls have ended. */
   finish(): Promise<unknown> | undefined {
-    for (const node of new Set(this.#nodes.values())) if (!node.hasReturned) node.cutOff();
-    return this.#nodes.size > 0 ? Promise.allSettled(this.#nodes.keys()) : undefined;
+    this.isFinishing = true;
+    for (const node of new Set(this.#nodeByCall.values())) if (!node.hasReturned) node.cutOff();
+    return this.#nodeByCall.size > 0 ? Promise.allSettled(this.#nodeByCall.keys()) : undefined;
   }
 }

@@ -106,8 +106,8 @@ export interface RunScope extends ScopedRun {
   readonly parentTask?: ActivityListener;
   /** In a subgraph, the parent task's context. */
   readonly parentContext?: object;
-  /** In a stored subgraph, keeps the result of a task that has finished after `cancellation` stopped. */
-  readonly saveLateResult?: (write: TaskWrites) => Promise<void>;
+  /** In a stored subgraph, keeps the result of a task that has finished after `cancellation` stopped. Returns false if it is too late. */
+  readonly saveLateResult?: (write: TaskWrites) => Promise<boolean>;
 }
 
 /** What agents need for their background tasks, beyond the public methods. */

@@ -58,7 +58,7 @@ export interface SuperstepResult {
 }
 
 const noWrites: ReadonlyMap<string, TaskWrites> = new Map();
-/** How long the other nodes and the running durable calls get to complete after a node has failed. */
+/** How long the other nodes get to complete after one has failed. In a strict graph, so do the running durable calls. */
 const graceMs = 1_000;
 
 export class Superstep implements DurableCalls {
@@ -115,7 +115,7 @@ export class Superstep implements DurableCalls {
       await (remaining.length === 1 ? this.#executeAndSave(remaining[0]!) : this.#executeAll(remaining));
     } catch (thrown) {
       this.#failing = true;
-      if (this.#workers || this.#runningTasks) await this.#awaitGracePeriod();
+      await this.#awaitGracePeriod();
       throw thrown;
     } finally {
       if (this.#runningTasks) this.#runningTasks.isClosed = true;
@@ -217,11 +217,15 @@ export class Superstep implements DurableCalls {
   }
 
   /** Lets the work that is running at a failure complete, so that it need not be repeated. */
-  #awaitGracePeriod(): Promise<void> {
+  #awaitGracePeriod(): Promise<void> | undefined {
+    const { isStrict, ports, deadlineMs = Number.POSITIVE_INFINITY } = this.#options.scope;
+    if (!this.#workers && !(isStrict && this.#runningTasks)) return undefined;
+    // The run's deadline would otherwise replace the real error.
+    const limitMs = Math.min(graceMs, Math.max(0, deadlineMs - ports.clock.monotonicMs()) / 2);
     const { promise, resolve } = Promise.withResolvers<void>();
-    const cancel = this.#options.scope.ports.timers.after(graceMs, resolve);
+    const cancel = ports.timers.after(limitMs, resolve);
     void Promise.allSettled(this.#workers ?? [])
-      .then(() => this.#runningTasks?.finish())
+      .then(() => isStrict && this.#runningTasks?.finish())
       .then(cancel)
       .then(resolve);
     return promise;

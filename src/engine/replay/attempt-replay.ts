@@ -192,7 +192,6 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Notes a call. Returns what to give the caller instead if the call must not start. */
   admit(isClosure = false): Promise<never> | undefined {
     if (this.#attempt.onContinued) return this.#attempt.leaveToReplay();
-    this.#attempt.noteCallIfStopped();
     const refusal = this.problems.error ?? this.ending.refuseCall();
     if (refusal && this.ending.isCuttingShort) this.#identifier.late.onCutShort();
     if (refusal) return rejected(this.#allowUnlessPassedOn(refusal));
@@ -353,6 +352,9 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   /** Call this for a pause or refusal that is about to reach the function. It may end up in a helper that nothing awaits yet. */
   #allowUnlessPassedOn(error: Error): Error {
     const { timing } = this.#attempt;
+    this.#attempt.onCallRejected(error);
+    // A replay error is the run's own failure.
+    if (error === this.problems.error) return error;
     void Promise.resolve()
       .then(() => timing.turnEnd)
       .then(() => {

@@ -20,10 +20,12 @@ export class LateResults {
     const saveLateResult: RunScope["saveLateResult"] = async (write) => {
       const { calls } = (parentContext as { readonly taskAttempt: TaskAttempt }).taskAttempt.outermost.options;
       // A later invocation runs the task itself, and may already have acted on its own result.
-      if (this.#writes.get(ns) !== writes || cancellation.root.stopped || calls.runningTasks?.isClosed) return;
+      if (this.#writes.get(ns) !== writes || cancellation.root.stopped || calls.runningTasks?.isClosed) return false;
+      const storing = saveOrStopRun(scope, [write]);
       // A store failure ends the run attempt anyway.
-      writes.push(saveOrStopRun(scope, [write]).catch(() => undefined));
-      await writes.at(-1);
+      writes.push(storing.catch(() => undefined));
+      await storing;
+      return true;
     };
     return { scope: { ...scope, saveLateResult }, saving };
   }

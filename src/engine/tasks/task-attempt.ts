@@ -1,6 +1,6 @@
 /** One attempt of a task. It numbers and tracks the interrupts, durable calls and subgraphs that the node starts. */
 
-import { invalid } from "../../errors.ts";
+import { AgentmaticError, invalid } from "../../errors.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { type AmbientRun, ambientRun, restoreAmbientRun } from "../../run/residency/ambient-run.ts";
@@ -12,7 +12,13 @@ import { FailureLog, FailureReplay, restartsSubgraphs } from "../durable-calls/f
 import type { FailureTracker } from "../durable-calls/failure-tracker.ts";
 import type { RunningTasks } from "../durable-calls/running-tasks.ts";
 import { captureTrace, fullTraceFrames } from "../durable-calls/stack-trace.ts";
-import { attemptEndedError, type CancellationScope, graphEndedError } from "../execution/cancellation-scope.ts";
+import {
+  attemptEndedError,
+  type CancellationScope,
+  graphEndedError,
+  runEndedError,
+} from "../execution/cancellation-scope.ts";
+import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import type { CallOptions } from "../graph/nodes/durable-task-options.ts";
@@ -165,6 +171,8 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #childScope: CancellationScope | undefined;
   #activeChildren = 0;
   #abandoned = false;
+  /** Only the outermost attempt keeps this. */
+  #hasCancelledCall = false;
 
   constructor(options: TaskAttemptOptions, createContext: (attempt: TaskAttempt) => Context) {
     this.options = options;
@@ -624,19 +632,30 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
       this.onChildSettled?.();
     };
     work.then(onSettled, (thrown: unknown) => {
-      if (this.isOver) allowUnhandled(thrown);
+      this.onCallRejected(thrown);
       if (this.hasOutlivedCaller) this.#abandoned = this.hasLostCall = true;
-      this.noteCallIfStopped();
       onSettled();
     });
     return work;
   }
 
-  /** A call that fails or is made after its graph has stopped is lost to this attempt, and to those around it. */
-  noteCallIfStopped(): void {
-    if (!this.options.scope.cancellation.stopped) return;
-    this.hasLostCall = true;
-    this.parent?.noteCallIfStopped();
+  /** Call this before an error of a call reaches the function. Once the attempt is over, it may be a cancellation. */
+  onCallRejected(thrown: unknown): void {
+    const { cancellation, saver } = this.options.scope;
+    const isCancellation =
+      thrown === cancellation.reason ||
+      thrown instanceof InfrastructureError ||
+      AgentmaticError.is(thrown, "Cancelled");
+    if (!isCancellation || !this.isOver) return;
+    this.outermost.#hasCancelledCall = true;
+    // The caller of a run that is not stored gets this very error, and must not lose it.
+    if (saver || thrown !== cancellation.root.reason || thrown === runEndedError) allowUnhandled(thrown);
+  }
+
+  /** Whether a cancellation has reached any code of the node. A task may have caught it, even through another call's promise. */
+  get mayHaveSeenCancellation(): boolean {
+    const isAborted = this.timeout?.signal.aborted || this.options.scope.cancellation.hasAbortedSignal;
+    return isAborted || this.#hasCancelledCall || this.outer?.mayHaveSeenCancellation === true;
   }
 
   /** Whether an enclosing attempt has timed out, or has been replaced by its retry. */

@@ -49,6 +49,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   readonly #withdrawals: WithdrawalReader;
   /** The graphs that nodes have passed, by name and version. */
   readonly #plans: Map<string, Map<string, Plan>> = new Map();
+  readonly #calledByName: Set<string> = new Set();
   readonly #ambiguousNames: Set<string> = new Set();
   readonly #executors: WeakMap<Plan, GraphExecutor> = new WeakMap();
   /** The runs that this process is executing or waiting to take over. */
@@ -113,6 +114,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   }
 
   async resolveGraph(name: string, _threadId: string, version: string | undefined): Promise<GraphRef> {
+    if (version === undefined) this.#calledByName.add(name);
     const plan = this.#findPlan(name, version);
     const residency =
       plan.residency && expandRule(plan.residency, new Zones(this.#options.zones).withDefaults(plan.zones));
@@ -163,7 +165,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   }
 
   #findByName(name: string): Plan | undefined {
-    const { plan, isAmbiguous } = findPlan(name, this.#options.plan) ?? {};
+    const { plan, isAmbiguous } = findPlan(name, this.#options.plan, this.#calledByName.has(name)) ?? {};
     if (isAmbiguous && !this.#ambiguousNames.has(name)) {
       this.#ambiguousNames.add(name);
       emitWarning(

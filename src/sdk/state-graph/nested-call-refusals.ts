@@ -7,7 +7,6 @@ import type { TaskAttempt } from "../../engine/tasks/task-attempt.ts";
 import type { TaskContext } from "../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { allowUnhandled } from "../../util/allowed-rejections.ts";
 import { type InvokeConfig, parseCheckpointRef } from "./invoke-config.ts";
 
 export function refuseSubgraphStream(): never {
@@ -48,7 +47,7 @@ export async function refuseCutOffCall(parent: NodeContext, graph: string): Prom
   const error = new AgentmaticError("Cancelled", text, { details: { reason: "caller-stopped", graph, node } });
   // A limiter's next job follows in this turn, and is refused too.
   taskAttempt.timing.extendTurn();
-  allowUnhandled(error);
+  taskAttempt.onCallRejected(error);
   throw error;
 }
 

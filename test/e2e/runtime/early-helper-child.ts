@@ -60,3 +60,13 @@ for (const isStored of [true, false]) {
 }
 console.log("survived the failures");
 if (scenario === "bug") void Promise.reject(new Error("an unrelated bug"));
+if (scenario === "failed run") {
+  const wrapPause = async (ctx: NodeRunContext) => {
+    const [{ reason }] = (await Promise.allSettled([(async () => ctx.interrupt("Approve?"))()])) as [
+      PromiseRejectedResult,
+    ];
+    await setImmediate();
+    throw new Error("an unrelated bug", { cause: reason });
+  };
+  void compile(wrapPause).invoke(1, config);
+}

@@ -20,8 +20,8 @@ describe.each(sampled(runtimes(), 1))(
       expect(code).toBe(0);
     });
 
-    test("leaves other unhandled rejections fatal", async () => {
-      const { code, output } = await runChild("bug");
+    test.each(["bug", "failed run"])("leaves the unhandled rejection of a %s fatal", async (scenario) => {
+      const { code, output } = await runChild(scenario);
       expect(output).toContain("survived the failures");
       expect(output).toContain("an unrelated bug");
       expect(code).toBe(1);

@@ -1,6 +1,5 @@
 /** Calls a tool's `execute` in a span, under its timeout, retry policy and shared rate limit. */
 
-import { attemptEndedError } from "../../../engine/execution/cancellation-scope.ts";
 import {
   asyncContext,
   type CallSpan,
@@ -69,7 +68,8 @@ function executeWithRetries(
   const runAttempt = async (attempt: number): Promise<unknown> => {
     if (sharedLimit) await acquirePermit(sharedLimit, context);
     // The wait for a retry continues if another node has failed this subgraph, whose caller may have repeated the tool by now.
-    if (attempt > 1 && (context as Partial<TaskContext>).isCutOff) throw attemptEndedError();
+    if (attempt > 1 && (context as Partial<TaskContext>).isCutOff)
+      throw new AgentmaticError("Cancelled", `tool "${name}": not retried, because its graph has stopped`);
     const part = (context as TaskContext).part(attempt, retryPolicy !== undefined);
     const run = async () => runSuspendable(part, () => tool.execute(input as never, toolContext.forAttempt(part)));
     const work = () => asyncContext()?.run(part, run) ?? run();

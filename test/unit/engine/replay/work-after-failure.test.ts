@@ -1,6 +1,7 @@
 /** Tasks that are running, or waiting for their own retry, when another branch fails their node. */
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
+import { install } from "../../../../adapters/node/mod.ts";
 import {
   Annotation,
   createReactAgent,
@@ -104,7 +105,7 @@ describe.each(setups)("in $title with a retry policy", (setup) => {
 describe.each([
   ["its node", false],
   ["a subgraph", true],
-])("when a branch of %s fails the run", (_title, isSubgraph) => {
+])("when a branch of %s fails a strict run", (_title, isSubgraph) => {
   function createOrder(chargeMs: number) {
     const ports = virtualPorts();
     const effects: string[] = [];
@@ -117,9 +118,13 @@ describe.each([
         ctx.task("mail", () => call("mail")),
       ]);
     const inner = entrypoint("inner", body);
-    const options = { name: "order", checkpointer: new MemorySaver(), ports };
+    const options = { name: "order", checkpointer: new MemorySaver(), ports, replay: "strict" as const };
     const graph = entrypoint(options, (input: unknown, ctx) => (isSubgraph ? ctx.invoke(inner, {}) : body(input, ctx)));
-    return { ports, effects, invoke: (input: object | null) => ports.settle(graph.invoke(input, { threadId: "t" })) };
+    return {
+      ports,
+      effects,
+      invoke: (input: object | null, config = {}) => ports.settle(graph.invoke(input, { threadId: "t", ...config })),
+    };
   }
 
   test("a running task keeps its result, and no further one starts", async () => {
@@ -130,10 +135,65 @@ describe.each([
     expect(effects).toEqual(["charge", "ship"]);
   });
 
+  test("a near deadline does not hide the error", async () => {
+    await expect(createOrder(60_000).invoke({}, { timeout: 300 })).rejects.toThrow("Offline");
+  });
+
   test("a slow task delays the failure by a second", async () => {
     const { ports, invoke } = createOrder(60_000);
     const startMs = ports.clock.monotonicMs();
     await expect(invoke({})).rejects.toThrow("Offline");
     expect(ports.clock.monotonicMs() - startMs).toBe(1_000);
+  });
+});
+
+describe.each([
+  ["a subgraph fails", true],
+  ["a strict run fails", false],
+])("when %s, a task stores no fallback for the cancellation of", (_title, isSubgraph) => {
+  const ports = virtualPorts();
+  const delay = (ms: number) => sleep(ports.timers, ms);
+  const lookUp = entrypoint("look up", () => delay(50).then(() => "real"));
+
+  test.each<[string, (ctx: NodeRunContext) => () => Promise<unknown>]>([
+    ["its own subgraph", (ctx) => () => delay(20).then(() => ctx.invoke(lookUp, 1, { id: "1" }))],
+    ["a graph call without ctx", () => () => delay(20).then(() => lookUp.invoke(1))],
+    [
+      "its sibling",
+      (ctx) => {
+        const sibling = ctx.invoke(lookUp, 1);
+        return () => sibling;
+      },
+    ],
+    [
+      "a helper's second call",
+      (ctx) => {
+        const helper = ctx.task("first", () => delay(20)).then(() => ctx.task("second", () => "real"));
+        return () => helper;
+      },
+    ],
+  ])("%s", async (title, prepare) => {
+    install();
+    const call = failingOnce();
+    const body = async (_input: unknown, ctx: NodeRunContext) => {
+      const read = prepare(ctx);
+      const quote = ctx.task("quote", () => read().catch(() => "fallback"));
+      return (await Promise.all([quote, ctx.task("mail", () => delay(5).then(() => call("mail")))]))[0];
+    };
+    const inner = entrypoint("inner", body);
+    // A graph call without `ctx` has no `id`, so a strict graph refuses it after plain I/O.
+    const isStrict = !isSubgraph && !title.includes("without ctx");
+    const graph = entrypoint(
+      {
+        name: "order",
+        checkpointer: new MemorySaver(),
+        ports,
+        ...(isStrict && { replay: "strict" as const }),
+        ...(isSubgraph && { retryPolicy: retryAfter(500) }),
+      },
+      (input: unknown, ctx) => (isSubgraph ? ctx.invoke(inner, {}) : body(input, ctx)),
+    );
+    const invoke = (input: object | null) => graph.invoke(input, { threadId: "t" });
+    expect(await ports.settle(invoke({}).catch(() => invoke(null)))).toBe("real");
   });
 });
