@@ -7,7 +7,11 @@ const progress = formatChunk({ type: "data-progress", data: 1, transient: true }
 const stream = (text: string) => new Response(text, { headers: { "content-type": "text/event-stream" } });
 
 function request(responses: (Response | Promise<Response>)[], maxRetries = 2, fields: object = {}) {
-  const fetch = vi.fn(async (_url: unknown, _init?: RequestInit) => responses.shift() ?? stream(start));
+  const fetch = vi.fn(async (_url: unknown, init?: RequestInit) => {
+    // A real request listens too. A combined signal that has no listener can forget a source that has been garbage collected.
+    init?.signal?.addEventListener("abort", () => undefined);
+    return responses.shift() ?? stream(start);
+  });
   const init = { method: "POST", body: JSON.stringify({ id: "c:1", ...fields }), headers: { authorization: "key" } };
   return {
     fetch,
