@@ -1,5 +1,5 @@
 /**
- * Keeps the engine's own pauses and cancellations from ending the process:
+ * Keeps the engine's own pauses, cancellations and replay errors from ending the process:
  *
  * 1. A node calls an async helper, and awaits something else first.
  * 2. The helper asks a question, or the node fails and the engine cancels the helper's call.

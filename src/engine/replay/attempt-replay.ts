@@ -353,7 +353,7 @@ export class AttemptReplay implements Replay<TaskAttempt> {
   #allowUnlessPassedOn(error: Error): Error {
     const { timing } = this.#attempt;
     this.#attempt.onCallRejected(error);
-    // A replay error is the run's own failure.
+    // `#fail` has allowed that one.
     if (error === this.problems.error) return error;
     void Promise.resolve()
       .then(() => timing.turnEnd)
@@ -658,6 +658,8 @@ export class AttemptReplay implements Replay<TaskAttempt> {
     tagSubgraphError(error);
     // A refusal is no reason to restart the subgraphs that have completed.
     markRepeatedFailure(error);
+    // The run reports it, even if it first reaches a helper that nothing awaits yet.
+    allowUnhandled(error, { warns: false });
     for (let replay: AttemptReplay | undefined = this; replay; replay = replay.outer) replay.problems.error ??= error;
   }
 }

@@ -58,6 +58,12 @@ for (const isStored of [true, false]) {
     await setImmediate();
   }
 }
+const duplicate = compile(async (ctx) => {
+  const helper = (async () => await Promise.all([1, 2].map(() => ctx.task({ name: "pay", id: "1" }, () => 1))))();
+  await setImmediate();
+  await helper;
+});
+console.log(await duplicate.invoke(1, config).catch(({ details }) => details.reason));
 console.log("survived the failures");
 if (scenario === "bug") void Promise.reject(new Error("an unrelated bug"));
 if (scenario === "failed run") {

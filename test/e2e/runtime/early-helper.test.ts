@@ -16,6 +16,7 @@ describe.each(sampled(runtimes(), 1))(
       const { code, output } = await runChild(scenario);
       expect(output).toContain("listeners after sequential code: 0");
       expect(output.match(/: done/g), output).toHaveLength(5);
+      expect(output).toContain("replay-duplicate-id");
       expect(output).toContain("survived the failures");
       expect(code).toBe(0);
     });
