@@ -305,10 +305,10 @@ class DurableCall {
     const call: StoredCall = { name, result, ...signature, ...(after && { after }) };
     // A result that comes after its graph has stopped or failed may be a fallback for a caught cancellation.
     const isLate = scope.cancellation.stopped || parent.outermost.options.calls.runningTasks?.isFinishing;
-    const isDoubtful = lastAttempt?.hasLostCall || (isLate && (lastAttempt ?? parent).mayHaveSeenCancellation);
-    if (scope.cancellation.stopped && !isDoubtful && (await this.#saveLate(call))) return result;
+    const mayBeFallback = lastAttempt?.hasLostCall || (isLate && (lastAttempt ?? parent).mayHaveSeenCancellation);
+    if (scope.cancellation.stopped && !mayBeFallback && (await this.#saveLate(call))) return result;
     scope.cancellation.throwIfStopped();
-    if (isDoubtful) throw attemptEndedError();
+    if (mayBeFallback) throw attemptEndedError();
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
     const first = results.find(this.#id);
     results.unfinished?.delete(this.#id);

@@ -77,7 +77,7 @@ export class Superstep implements DurableCalls {
   #failureTracker: FailureTracker | undefined;
   #runningTasks: RunningTasks | undefined;
   /** The loops that take tasks from the queue, if there are several tasks. */
-  #workers: readonly Promise<void>[] | undefined;
+  #queueLoops: readonly Promise<void>[] | undefined;
   #invalidResumeIds: Set<string> | undefined;
   #positions: ReadonlyMap<Task, number> | undefined;
   /** How many of the outcomes have been reported before the commit. */
@@ -212,19 +212,19 @@ export class Superstep implements DurableCalls {
       for (let task = remaining[next++]; task && !this.#failing; task = remaining[next++])
         await this.#executeAndSave(task);
     };
-    this.#workers = Array.from({ length: Math.min(concurrency, remaining.length) }, drainQueue);
-    await Promise.all(this.#workers);
+    this.#queueLoops = Array.from({ length: Math.min(concurrency, remaining.length) }, drainQueue);
+    await Promise.all(this.#queueLoops);
   }
 
   /** Lets the work that is running at a failure complete, so that it need not be repeated. */
   #awaitGracePeriod(): Promise<void> | undefined {
     const { isStrict, ports, deadlineMs = Number.POSITIVE_INFINITY } = this.#options.scope;
-    if (!this.#workers && !(isStrict && this.#runningTasks)) return undefined;
-    // The run's deadline would otherwise replace the real error.
-    const limitMs = Math.min(graceMs, Math.max(0, deadlineMs - ports.clock.monotonicMs()) / 2);
+    if (!this.#queueLoops && !(isStrict && this.#runningTasks)) return undefined;
+    // A strict graph may wait here for a single task, and the run's deadline would then replace the real error.
+    const limitMs = isStrict ? Math.min(graceMs, Math.max(0, deadlineMs - ports.clock.monotonicMs()) / 2) : graceMs;
     const { promise, resolve } = Promise.withResolvers<void>();
     const cancel = ports.timers.after(limitMs, resolve);
-    void Promise.allSettled(this.#workers ?? [])
+    void Promise.allSettled(this.#queueLoops ?? [])
       .then(() => isStrict && this.#runningTasks?.finish())
       .then(cancel)
       .then(resolve);

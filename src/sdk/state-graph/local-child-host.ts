@@ -160,6 +160,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     const root = this.#options.plan;
     const plan = name === root.name ? root : (this.#plans.get(name)?.get(version) ?? this.#findByName(name));
     if (plan) return plan;
+    this.#calledByName.delete(name);
     const text = `graph: no graph named "${name}" has been compiled in this process. Import its module, or pass the graph itself.`;
     throw new AgentmaticError("FailedPrecondition", text, { details: { field: "graph" } });
   }

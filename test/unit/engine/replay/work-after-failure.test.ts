@@ -59,6 +59,39 @@ describe.each(setups)("in $title with a retry policy", (setup) => {
     }
   });
 
+  test("a task that waits for its retry takes the result that the failed attempt has stored meanwhile", async () => {
+    const call = failingOnce();
+    const report = await runProgram(
+      async (ctx, { io, effect, execution }) => {
+        const charge = () =>
+          execution === 0 ? io(3_000).then(() => effect("first")) : (call("charge") ?? effect("again"));
+        const charging = ctx.task({ name: "charge", retryPolicy: retryAfter(10_000) }, charge);
+        return (await Promise.all([charging, ctx.task("reserve", () => call("reserve"))]))[0];
+      },
+      { ...setup, maxAttempts: 2 },
+    );
+    expect(report).toMatchObject({ output: "first", effects: ["first"] });
+  });
+
+  test("a node does not retry after its sibling has failed their subgraph", async () => {
+    const call = failingOnce();
+    let charges = 0;
+    const order = new StateGraph({ count: Annotation<number> })
+      .addNode("charge", () => call("charge") ?? { count: ++charges }, { retryPolicy: retryAfter(5_000) })
+      .addNode("reserve", () => call("reserve") ?? {})
+      .addEdge(START, "charge")
+      .addEdge(START, "reserve")
+      .compile();
+    const report = await runProgram(
+      async (ctx, { io }) => {
+        await ctx.invoke(order, {});
+        return await ctx.task("ship", () => io(10_000).then(() => charges));
+      },
+      { ...setup, maxAttempts: 2 },
+    );
+    expect(report).toMatchObject({ output: 1 });
+  });
+
   const subgraphs = {
     node: (charge: () => string) =>
       new StateGraph({ text: Annotation<string> })
@@ -196,4 +229,32 @@ describe.each([
     const invoke = (input: object | null) => graph.invoke(input, { threadId: "t" });
     expect(await ports.settle(invoke({}).catch(() => invoke(null)))).toBe("real");
   });
+});
+
+test("a subgraph's task stores no fallback for the timeout of the outer node", async () => {
+  const ports = virtualPorts();
+  const options = { name: "order", checkpointer: new MemorySaver(), ports, timeout: 100, retryPolicy: retryAfter(500) };
+  const graph = entrypoint(options, (_input: unknown, ctx) => {
+    const quote = () =>
+      sleep(ports.timers, ctx.retryAttempt === 1 ? 200 : 1).then(() => (ctx.signal.aborted ? "fallback" : "real"));
+    return ctx.invoke(
+      entrypoint("inner", (_: unknown, inner) => inner.task("quote", quote)),
+      {},
+    );
+  });
+  expect(await ports.settle(graph.invoke({}, { threadId: "t" }))).toBe("real");
+});
+
+test("without strict, sibling nodes keep their full second before a deadline", async () => {
+  const ports = virtualPorts();
+  const call = failingOnce();
+  let charges = 0;
+  const graph = new StateGraph({ count: Annotation<number> })
+    .addNode("charge", () => sleep(ports.timers, 800).then(() => ({ count: ++charges })))
+    .addNode("mail", () => call("mail") ?? {})
+    .addEdge(START, "charge")
+    .addEdge(START, "mail")
+    .compile({ checkpointer: new MemorySaver(), ports });
+  await expect(ports.settle(graph.invoke({}, { threadId: "t", timeout: 1_200 }))).rejects.toThrow("Offline");
+  expect(await ports.settle(graph.invoke(null, { threadId: "t" }))).toEqual({ count: 1 });
 });
