@@ -195,7 +195,7 @@ export class ChildCalls {
     const site = this.#siteOf(call.graph, lateTurn ?? lastOccurrence);
     // Without an async context, the call may come from inside a durable call, which a replay skips.
     const mustRepeat = id === undefined && this.#attempt.runningChildren === 0;
-    if (call.plan) this.#writer.listener.onGraph?.(call.plan);
+    const compileOffset = call.plan && this.#writer.listener.onGraph?.(call.plan);
     const legacyKey = this.#legacyKey(call);
     const { persisting } = this.#attempt.failures;
     const refusing = id === undefined && replayOf(this.#attempt).refuseIfQuestionCaught();
@@ -226,7 +226,14 @@ export class ChildCalls {
     const isInTask = this.#attempt.options.within !== undefined;
     // Programs of release 0.3 may rely on a handle's exact fields.
     const startId = scope.isStrict ? scope.ports.ids.next() : undefined;
-    const child = await this.#writer.start(scope, call, { ...identity, place, isInTask, hasHandle, startId });
+    const child = await this.#writer.start(scope, call, {
+      ...identity,
+      place,
+      isInTask,
+      hasHandle,
+      startId,
+      compileOffset,
+    });
     this.#writer.checkHandleReceipt(log, child);
     return { log, firstKey, child };
   }

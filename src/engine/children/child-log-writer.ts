@@ -31,8 +31,8 @@ import { UncommittedEntries } from "./uncommitted-entries.ts";
 export interface ChildRunListener {
   /** Reports that the log needs attention. A timer does so too, but later. */
   onLogChanged(parent: ParentRef): void;
-  /** Offers the code of a child's graph, for running it in this process. */
-  onGraph?(plan: Plan): void;
+  /** Offers the code of a child's graph, for running it in this process. Returns its `StartEntry.compileOffset`. */
+  onGraph?(plan: Plan): number | undefined;
 }
 
 export interface ChildLogWriterOptions {
@@ -143,7 +143,7 @@ export class ChildLogWriter {
     call: ChildCall,
     identity: Pick<
       StartEntry,
-      "key" | "site" | "place" | "trace" | "checkpointId" | "isInTask" | "hasHandle" | "startId"
+      "key" | "site" | "place" | "trace" | "checkpointId" | "isInTask" | "hasHandle" | "startId" | "compileOffset"
     >,
   ): Promise<Child> {
     const log = await this.open();

@@ -1,52 +1,76 @@
 /**
  * Finds graphs by name for child runs that execute in this process, when no parent has passed the graph itself since the process
  * started. On a cluster, workers say which graphs they serve.
+ *
+ * A factory may compile several graphs of one name. Their compile offset tells them apart: -1 is the last one that was compiled
+ * before the root graph, 0 the first one after it, and so on. It does not depend on how often the factory was called before.
  */
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 
 interface GraphsOfName {
   latest: Plan;
-  count: number;
-  /** The earlier graphs by their compile index, for as long as their parents hold them. */
-  readonly earlier: Map<number, WeakRef<Plan>>;
+  /** In the order of compilation. An earlier graph stays available for as long as its parent holds it. */
+  readonly compiled: { readonly index: number; plan?: WeakRef<Plan> }[];
 }
 
 const maxNames = 256;
-const maxEarlierGraphs = 4_096;
+const maxGraphsPerName = 4_096;
 const byName: Map<string, GraphsOfName> = new Map();
-/** How many graphs of the same name preceded each one. The key is `Plan.nodes`, which the copies of a graph share. */
+/** How many graphs preceded each one. The key is `Plan.nodes`, which the copies of a graph share. */
 const compileIndexes: WeakMap<object, number> = new WeakMap();
+let compiledCount = 0;
 
 export function registerPlan(plan: Plan): void {
-  const graphs = byName.get(plan.name) ?? { latest: plan, count: 0, earlier: new Map() };
-  if (!compileIndexes.has(plan.nodes)) {
-    const { latest, count, earlier } = graphs;
-    if (count > 0 && typeof WeakRef === "function") earlier.set(count - 1, new WeakRef(latest));
-    earlier.delete(count - 1 - maxEarlierGraphs);
-    compileIndexes.set(plan.nodes, graphs.count++);
+  const graphs = byName.get(plan.name) ?? { latest: plan, compiled: [] };
+  const { compiled } = graphs;
+  if (!isRegistered(plan)) {
+    compileIndexes.set(plan.nodes, compiledCount);
+    compiled.push({ index: compiledCount++ });
+    if (compiled.length > maxGraphsPerName) compiled.shift();
   }
-  if (compileIndexes.get(plan.nodes) === graphs.count - 1) graphs.latest = plan;
+  // An agent registers a copy of the graph that it has just compiled, and keeps only that copy.
+  const last = compiled.at(-1);
+  if (last && last.index === compileIndexes.get(plan.nodes)) {
+    graphs.latest = plan;
+    if (typeof WeakRef === "function") last.plan = new WeakRef(plan);
+  }
   byName.delete(plan.name);
   byName.set(plan.name, graphs);
   if (byName.size > maxNames) byName.delete(byName.keys().next().value!);
 }
 
+export function isRegistered(plan: Plan): boolean {
+  return compileIndexes.has(plan.nodes);
+}
+
+/** Returns undefined if the registry does not hold the child. */
+export function compileOffsetOf(child: Plan, root: Plan): number | undefined {
+  const graphs = byName.get(child.name);
+  const childIndex = compileIndexes.get(child.nodes);
+  const position = graphs?.compiled.findLastIndex(({ index }) => index === childIndex) ?? -1;
+  return graphs && position >= 0 ? position - countBefore(root, graphs) : undefined;
+}
+
 /**
- * Returns the graph that was compiled last under a name. A factory that has built several parents, each with its own child, is the
- * exception: the n-th parent then gets the n-th child. `isAmbiguous` says that only the order of compilation supports the choice.
- *
- * @param isCalledByName Such a call always gets the latest graph, since its parent does not keep an earlier one alive.
+ * Returns the graph at a compile offset, or else the latest one of that name. `isAmbiguous` says that the latest one may have
+ * been compiled for another parent.
  */
 export function findPlan(
   name: string,
   root: Plan,
-  isCalledByName: boolean,
+  compileOffset: number | undefined,
 ): { readonly plan: Plan; readonly isAmbiguous: boolean } | undefined {
-  const children = name === "graph" ? undefined : byName.get(name);
-  if (!children) return undefined;
-  const [index = 0, rootCount = 0] = [compileIndexes.get(root.nodes), byName.get(root.name)?.count];
-  const isAmbiguous = children.count > 1 && index < rootCount - 1;
-  const own =
-    isAmbiguous && !isCalledByName && children.count === rootCount ? children.earlier.get(index)?.deref() : undefined;
-  return { plan: own ?? children.latest, isAmbiguous };
+  const graphs = name === "graph" ? undefined : byName.get(name);
+  if (!graphs) return undefined;
+  const { latest, compiled } = graphs;
+  const before = countBefore(root, graphs);
+  if (compileOffset === undefined) return { plan: latest, isAmbiguous: compiled.length > Math.max(1, before) };
+  const position = before + compileOffset;
+  const own = position === compiled.length - 1 ? latest : compiled[position]?.plan?.deref();
+  return { plan: own ?? latest, isAmbiguous: !own && compiled.length > 1 };
+}
+
+function countBefore(root: Plan, { compiled }: GraphsOfName): number {
+  const rootIndex = compileIndexes.get(root.nodes) ?? compiledCount;
+  return compiled.findLastIndex(({ index }) => index < rootIndex) + 1;
 }

@@ -2,7 +2,6 @@
 
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import { type LocalChildListener, LocalRunner } from "../../engine/local/local-runner.ts";
-import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
 import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";
@@ -16,10 +15,10 @@ import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
 import { endInterrupts, pendingInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
+import { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { ChildSupervisor } from "../../storage/waits/children/child-supervisor.ts";
 import { isChildAdmission, WithdrawalReader } from "../../storage/waits/children/late-admissions.ts";
-import { emitWarning } from "../../util/optional-runtime-apis.ts";
-import { findPlan } from "./compiled-graph-registry.ts";
+import { ChildGraphs } from "./child-graphs.ts";
 import { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
 export interface LocalChildHostOptions {
@@ -47,10 +46,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   readonly #options: LocalChildHostOptions;
   readonly #supervisor: ChildSupervisor = new ChildSupervisor(this);
   readonly #withdrawals: WithdrawalReader;
-  /** The graphs that nodes have passed, by name and version. */
-  readonly #plans: Map<string, Map<string, Plan>> = new Map();
-  readonly #calledByName: Set<string> = new Set();
-  readonly #ambiguousNames: Set<string> = new Set();
+  readonly #graphs: ChildGraphs;
   readonly #executors: WeakMap<Plan, GraphExecutor> = new WeakMap();
   /** The runs that this process is executing or waiting to take over. */
   readonly #active: Set<string> = new Set();
@@ -59,19 +55,16 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     this.saver = options.saver;
     this.ports = withStoreClock(options.ports, options.saver);
     this.#options = options;
+    this.#graphs = new ChildGraphs(options.plan);
     this.#withdrawals = new WithdrawalReader(this.saver, this.ports);
   }
 
-  /** Throws `InvalidArgument` for a second graph with the same name and version, whose children would run the wrong closure. */
-  onGraph(plan: Plan): void {
-    const versions = this.#plans.get(plan.name) ?? new Map<string, Plan>();
-    const { version } = graphRefOf(plan);
-    if ((versions.get(version) ?? plan).nodes !== plan.nodes)
-      throw invalid(
-        "graph",
-        `two different graphs are named "${plan.name}". Compile a child once, outside the node, and pass what varies as its input or context`,
-      );
-    this.#plans.set(plan.name, versions.set(version, plan));
+  onGraph(plan: Plan): number | undefined {
+    return this.#graphs.onPassed(plan);
+  }
+
+  onLogRead({ state }: ChildLog): void {
+    for (const start of state.lastStartByGraph.values()) this.#graphs.onStored(start);
   }
 
   onLogChanged(parent: ParentRef): void {
@@ -101,9 +94,15 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
 
   /** Fires the timer of a parent whose tree belongs to this graph. */
   async fire(parent: ParentRef): Promise<boolean> {
-    let root = await this.saver.getRun(parent.runId);
+    const run = await this.saver.getRun(parent.runId);
+    let root = run;
     while (root?.spec.parent) root = await this.saver.getRun(root.spec.parent.runId);
-    return (!root || root.spec.graph.name === this.#options.plan.name) && (await this.#supervisor.sync(parent, "all"));
+    if (root && root.spec.graph.name !== this.#options.plan.name) return false;
+    // After a restart, this timer may fire before that of the grandparent, whose log identifies the parent's graph.
+    const grandparent = run && !this.#graphs.has(currentGraph(run)) && run.spec.parent;
+    if (grandparent && (await this.isInRegion(grandparent.threadId)))
+      this.onLogRead(await ChildLog.open(this.saver, grandparent, this.ports));
+    return await this.#supervisor.sync(parent, "all");
   }
 
   async isInRegion(threadId: string): Promise<boolean> {
@@ -114,8 +113,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   }
 
   async resolveGraph(name: string, _threadId: string, version: string | undefined): Promise<GraphRef> {
-    if (version === undefined) this.#calledByName.add(name);
-    const plan = this.#findPlan(name, version);
+    const plan = this.#graphs.find(name, version);
     const residency =
       plan.residency && expandRule(plan.residency, new Zones(this.#options.zones).withDefaults(plan.zones));
     return { ...graphRefOf(plan), ...(residency && { residency }) };
@@ -156,29 +154,15 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     await deleteChildThread(this.saver, threadId, this.ports);
   }
 
-  #findPlan(name: string, version = ""): Plan {
-    const root = this.#options.plan;
-    const plan = name === root.name ? root : (this.#plans.get(name)?.get(version) ?? this.#findByName(name));
-    if (plan) return plan;
-    this.#calledByName.delete(name);
-    const text = `graph: no graph named "${name}" has been compiled in this process. Import its module, or pass the graph itself.`;
-    throw new AgentmaticError("FailedPrecondition", text, { details: { field: "graph" } });
-  }
-
-  #findByName(name: string): Plan | undefined {
-    const { plan, isAmbiguous } = findPlan(name, this.#options.plan, this.#calledByName.has(name)) ?? {};
-    if (isAmbiguous && !this.#ambiguousNames.has(name)) {
-      this.#ambiguousNames.add(name);
-      emitWarning(
-        `graph "${this.#options.plan.name}": several graphs are named "${name}" in this process, so its child was chosen by the order in which they were compiled. Give each one a name of its own, or compile it once and pass what varies as its input or context.`,
-      );
-    }
-    return plan;
+  /** Another root graph on this store may have a different child graph of the same name and version. */
+  #ownsChild(plan: Plan, run: RunRecord): boolean {
+    const { name, version } = currentGraph(run);
+    return this.#supervisor.supervises(run.spec.parent!) && this.#graphs.find(name, version).nodes === plan.nodes;
   }
 
   async #executorOf({ name, version }: GraphRef): Promise<GraphExecutor> {
     const { saver, ports, region, zones, openRoot } = this.#options;
-    const plan = this.#findPlan(name, version);
+    const plan = this.#graphs.find(name, version);
     if (plan === this.#options.plan && openRoot) return await openRoot();
     if (!this.#executors.has(plan)) {
       const runner = new LocalRunner({ plan, saver, ports, region, zones, children: this });
@@ -189,6 +173,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
         ports,
         isInProcess: true,
         isStreamed: () => false,
+        ownsChild: (run) => this.#ownsChild(plan, run),
         checkChildren: (parent) => this.fire(parent),
         checkThread: (threadId) => runner.checkThread(threadId),
       });

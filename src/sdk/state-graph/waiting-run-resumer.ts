@@ -32,6 +32,8 @@ export interface WaitingRunResumerOptions extends Pick<TimerSchedulerOptions, "c
   readonly isInProcess: boolean;
   /** Whether a call of `stream` is open on the thread, and will follow its wait once its reader has caught up. */
   readonly isStreamed: (threadId: string) => boolean;
+  /** Whether this graph is the one to wake a child of its name. Default: as for any other run. */
+  readonly ownsChild?: (run: RunRecord) => boolean;
   /** Throws `ResidencyViolation` if this process may not handle the thread. */
   readonly checkThread: (threadId: string) => Promise<unknown>;
 }
@@ -219,12 +221,13 @@ export class WaitingRunResumer {
   }
 
   #fire(timer: Timer, anyVersion: boolean): Promise<boolean> {
-    const { graph, runner, isStreamed } = this.#options;
+    const { graph, runner, isStreamed, ownsChild } = this.#options;
     const { runId, threadId, cancel } = timer;
     const serves = (run: RunRecord) => {
-      // Unnamed graphs on one store share a name, so by default the version must match too.
       const { name, version } = currentGraph(run);
-      return name === graph.name && (version === graph.version || anyVersion);
+      if (name !== graph.name) return false;
+      // Unnamed graphs on one store share a name, so by default the version must match too.
+      return anyVersion || (run.spec.parent && ownsChild ? ownsChild(run) : version === graph.version);
     };
     return this.chain.fireTimer(timer, {
       serves,

@@ -11,7 +11,7 @@ export class ScenarioChildHost extends LocalChildHost {
   hasParentRestarted = false;
   readonly #graphs: Set<string> = new Set();
 
-  override onGraph(plan: Plan): void {
+  override onGraph(plan: Plan): undefined {
     const graph = `${plan.name}@${graphRefOf(plan).version}`;
     if (!this.hasParentRestarted || !this.#graphs.has(graph)) super.onGraph(plan);
     this.#graphs.add(graph);

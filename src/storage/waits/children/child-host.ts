@@ -3,6 +3,7 @@ import type { ResidencyRule, RunRecord, RunSpec } from "../../../run/run-record.
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import type { GraphRef } from "../../../run/worker-protocol-types.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
+import type { ChildLog } from "./child-log.ts";
 
 /** How a `ChildSupervisor` executes runs: on a coordinator, or in this process. The host reports each run's end to it. */
 export interface ChildHost {
@@ -12,6 +13,8 @@ export interface ChildHost {
   readonly firesTimers: boolean;
   /** Whether this process may read the thread. */
   isInRegion(threadId: string): Promise<boolean>;
+  /** Called before the supervisor acts on a log. */
+  onLogRead?(log: ChildLog): void;
   /** Chooses a version, and returns it with its expanded residency rule. Throws `FailedPrecondition` for an unknown graph. */
   resolveGraph(
     name: string,

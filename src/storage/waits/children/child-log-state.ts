@@ -53,6 +53,8 @@ export class ChildLogState {
   readonly children: Child[] = [];
   readonly byKey: Map<string, Child> = new Map();
   readonly bySite: Map<string, Child[]> = new Map();
+  /** Has one entry for each version of each graph. */
+  readonly lastStartByGraph: Map<string, StartEntry> = new Map();
   readonly origins: Map<string, OriginEntry> = new Map();
   /** The first result of an attached child under each rule that is stricter than the parent's. */
   readonly restrictions: Map<string, { readonly residency: ResidencyRule; readonly position: number }> = new Map();
@@ -140,6 +142,7 @@ export class ChildLogState {
     };
     this.children.push(child);
     this.byKey.set(start.key, child);
+    this.lastStartByGraph.set(`${start.graph}\n${start.version}`, start);
     this.#open(child);
     if (start.site === undefined) return;
     if (!this.bySite.has(start.site)) this.bySite.set(start.site, []);

@@ -127,6 +127,7 @@ export class SupervisedParent {
     await log.refresh();
     const startAgain = () => this.#pass(new Set([...changes, "parent"]));
     if (log.isObsolete) return await startAgain();
+    this.#host.onLogRead?.(log);
     if (checksAll) reconciler.forgetChecks();
     if (checksAll && active) await this.#host.recover(active);
     if (checksParent && !log.state.isSettled) await this.#cascade(log);

@@ -1,61 +1,158 @@
 // @isolate the registry holds every graph that the process has compiled
 /** A child that no parent has passed in this process is found by its name, as after a restart. */
 import process from "node:process";
-import { afterEach, expect, test, vi } from "vitest";
+import { beforeEach, expect, test, vi } from "vitest";
 import { entrypoint, MemorySaver } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { generator } from "../../../support/seed.ts";
 
-afterEach(() => void vi.restoreAllMocks());
+type Ports = ReturnType<typeof virtualPorts>;
+type Graph = ReturnType<typeof entrypoint<string, unknown>>;
 
-test.each([true, false])("each parent of a factory recovers its own child (child first: %s)", async (isChildFirst) => {
-  const emitWarning = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  const savers = { a: new MemorySaver(), b: new MemorySaver(), c: new MemorySaver() };
-  const bills: string[] = [];
-  const createShops = (ports: ReturnType<typeof virtualPorts>) =>
-    Object.entries(savers).map(([shop, checkpointer]) => {
-      const createBill = () =>
-        entrypoint(`bill-${isChildFirst}`, async (n: number, ctx) => {
-          await ctx.sleep(3_600_000);
-          bills.push(`${n} billed by ${shop}`);
-        });
-      const early = isChildFirst && createBill();
-      const options = { name: `order-${isChildFirst}`, checkpointer, ports };
-      const order = entrypoint(options, (n: number, ctx) => ctx.runChild(bill, n));
-      const bill = early || createBill();
-      return order;
-    });
+const sleepMs = 120_000;
+const shops = ["a", "b", "c"];
+let warnings: string[];
+
+beforeEach(() => {
+  warnings = [];
+  vi.spyOn(process, "emitWarning").mockImplementation((text) => void warnings.push(String(text)));
+});
+
+/** Starts an order in each shop, and lets a second process finish them. */
+async function runWithRestart(createOrders: (ports: Ports, isRestart: boolean) => Record<string, Graph>) {
   // The first process stops for good, because nothing advances its clock any further.
   const before = virtualPorts();
+  const first = Object.entries(createOrders(before, false));
   await before.settle(
-    Promise.all(createShops(before).map((order, n) => order.invoke(n, { threadId: "t", onWait: "return" }))),
+    Promise.all(first.map(([shop, order]) => order.invoke(shop, { threadId: shop, onWait: "return" }))),
   );
-  const after = virtualPorts();
-  const shops = createShops(after);
-  await after.settle(Promise.all(shops.map((order) => order.startTimers())));
-  await after.settle(sleep(after.timers, 7_200_000));
-  await after.settle(Promise.all(shops.map((order) => order.stopTimers())));
-  expect(bills.sort()).toEqual(["0 billed by a", "1 billed by b", "2 billed by c"]);
-  expect(emitWarning).toHaveBeenCalledWith(expect.stringContaining("several graphs are named"), expect.anything());
+  await before.settle(sleep(before.timers, 5_000));
+  const after = virtualPorts({ seed: 2 });
+  const orders = Object.values(createOrders(after, true));
+  await after.settle(Promise.all(orders.map((order) => order.startTimers())));
+  await after.settle(sleep(after.timers, 5 * sleepMs));
+  await after.settle(Promise.all(orders.map((order) => order.stopTimers())));
+}
+
+function createBill(name: string, shop: string, bills: string[], version = "1"): Graph {
+  return entrypoint({ name, version }, async (customer: string, ctx) => {
+    await ctx.sleep(sleepMs);
+    return await ctx.task("bill", () => bills.push(`${customer} billed by ${shop}`));
+  });
+}
+
+function shuffle<T>(items: readonly T[], random: () => number): T[] {
+  const left = [...items];
+  return items.map(() => left.splice(Math.floor(random() * left.length), 1)[0]!);
+}
+
+const createSavers = (shared?: MemorySaver) =>
+  Object.fromEntries(shops.map((shop) => [shop, shared ?? new MemorySaver()]));
+
+test.each(Array.from({ length: 20 }, (_, index) => index + 1))(
+  "each parent of a factory recovers its own descendants (seed %i)",
+  async (seed) => {
+    const random = generator(seed);
+    const [hasOwnName, isNested, isDetached, isBuiltOnDemand] = Array.from({ length: 4 }, () => random() < 0.5);
+    const parts = shuffle(["order", "ship", "bill"], random);
+    const stepsOf = (shop: string) => parts.map((part) => ({ shop, part }));
+    const fixedSteps = shuffle(shops.flatMap(stepsOf), random);
+    const savers = createSavers(hasOwnName && random() < 0.7 ? new MemorySaver() : undefined);
+    const bills: string[] = [];
+    await runWithRestart((ports) => {
+      const orders: Record<string, Graph> = {};
+      const children: Record<string, Graph> = {};
+      for (const { shop, part } of isBuiltOnDemand ? shuffle(shops, random).flatMap(stepsOf) : fixedSteps) {
+        const name = `${part}-${seed}`;
+        if (part === "bill") children[part + shop] = createBill(name, shop, bills);
+        else if (part === "ship")
+          children[part + shop] = entrypoint(name, async (customer: string, ctx) => {
+            await ctx.runChild(children[`bill${shop}`]!, customer);
+            return await ctx.task("ship", () => bills.push(`${customer} shipped by ${shop}`));
+          });
+        else
+          orders[shop] = entrypoint(
+            { name: hasOwnName ? name + shop : name, checkpointer: savers[shop]!, ports },
+            (customer: string, ctx) => {
+              const child = children[(isNested ? "ship" : "bill") + shop]!;
+              return isDetached ? ctx.startChild(child, customer, { detached: true }) : ctx.runChild(child, customer);
+            },
+          );
+      }
+      return orders;
+    });
+    const actions = isNested ? ["billed", "shipped"] : ["billed"];
+    expect(bills.sort()).toEqual(shops.flatMap((shop) => actions.map((action) => `${shop} ${action} by ${shop}`)));
+    expect(warnings).toEqual([]);
+  },
+);
+
+test("sleeping and queued children continue with the new version of their own graph after a deploy", async () => {
+  const savers = createSavers();
+  const bills: string[] = [];
+  await runWithRestart((ports, isRestart) => {
+    const createOrder = (shop: string): Graph => {
+      const bill = createBill("deployed-bill", shop, bills, isRestart ? "2" : "1");
+      return entrypoint({ name: `deployed-${shop}`, checkpointer: savers[shop]!, ports }, (customer: string, ctx) =>
+        Promise.all(["1", "2"].map((id) => ctx.startChild(bill, customer + id, { detached: true, concurrency: 1 }))),
+      );
+    };
+    return Object.fromEntries(shops.map((shop) => [shop, createOrder(shop)]));
+  });
+  expect(bills.sort()).toEqual(shops.flatMap((shop) => [1, 2].map((id) => `${shop}${id} billed by ${shop}`)));
+  expect(warnings).toEqual([]);
 });
 
-test("a call by name gets the latest graph", async () => {
-  vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  const [first] = ["old", "new"].map((text) => ({
-    child: entrypoint("kid", () => text),
-    parent: entrypoint({ name: "caller", checkpointer: new MemorySaver() }, (_: number, ctx) => ctx.runChild("kid", 1)),
-  }));
-  expect(await first!.parent.invoke(1, { threadId: "t" })).toBe("new");
+test("parents that share a store wake only their own children", async () => {
+  const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+  const bills: string[] = [];
+  const order = (shop: string) => {
+    const bill = createBill("shared-bill", shop, bills);
+    const graph = entrypoint({ name: `shared-${shop}`, checkpointer, ports }, (_: string, ctx) =>
+      ctx.runChild(bill, shop),
+    );
+    return graph.invoke(shop, { threadId: shop });
+  };
+  await ports.settle(Promise.all(shops.map(order)));
+  expect(bills.sort()).toEqual(shops.map((shop) => `${shop} billed by ${shop}`));
+  expect(warnings).toEqual([]);
 });
 
-test("parents share a child that was compiled once, and a single parent gets the latest one", async () => {
-  const emitWarning = vi.spyOn(process, "emitWarning");
+test("a parent reports another graph that has its own name", async () => {
+  const create = (child?: Graph): Graph => {
+    const graph: Graph = entrypoint({ name: "self", checkpointer: new MemorySaver() }, (text: string, ctx) =>
+      text === "leaf" ? text : ctx.runChild(child ?? graph, "leaf"),
+    );
+    return graph;
+  };
+  await create().invoke("root", { threadId: "t" });
+  expect(warnings).toEqual([]);
+  await create(create()).invoke("root", { threadId: "t" });
+  expect(warnings).toEqual([expect.stringContaining("runs the parent's own code")]);
+});
+
+test("a parent reports that its child was recovered with another graph", async () => {
+  const checkpointer = new MemorySaver();
+  await runWithRestart((ports, isRestart) => {
+    const bills = new Map(
+      (isRestart ? shops.toReversed() : shops).map((shop) => [shop, createBill("moved", shop, [])]),
+    );
+    const options = { name: "moved-order", checkpointer, ports };
+    return { a: entrypoint(options, (shop: string, ctx) => ctx.runChild(bills.get(shop)!, shop)) };
+  });
+  expect(warnings).toEqual([expect.stringContaining("recovered with another one")]);
+});
+
+test("a call by name gets the latest graph, and warns if that may be another parent's", async () => {
   const createParent = (name: string) =>
-    entrypoint({ name, checkpointer: new MemorySaver() }, (_: number, ctx) => ctx.runChild("shared", 1));
-  entrypoint("shared", () => "first");
-  const [twin, , single] = ["twin", "twin", "single"].map(createParent);
-  expect(await twin!.invoke(1, { threadId: "t" })).toBe("first");
-  entrypoint("shared", () => "second");
-  expect(await single!.invoke(1, { threadId: "t" })).toBe("second");
-  expect(emitWarning).not.toHaveBeenCalled();
+    entrypoint({ name, checkpointer: new MemorySaver() }, (_: number, ctx) => ctx.runChild("named", 1));
+  const first = createParent("first");
+  entrypoint("named", () => "old");
+  expect(await first.invoke(1, { threadId: "1" })).toBe("old");
+  entrypoint("named", () => "new");
+  expect(await createParent("second").invoke(1, { threadId: "1" })).toBe("new");
+  expect(warnings).toEqual([]);
+  expect(await first.invoke(1, { threadId: "2" })).toBe("new");
+  expect(warnings).toEqual([expect.stringContaining("uses the latest one")]);
 });
