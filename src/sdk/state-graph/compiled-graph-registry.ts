@@ -6,11 +6,13 @@
  * before the root graph, 0 the first one after it, and so on. It does not depend on how often the factory was called before.
  */
 import type { Plan } from "../../engine/graph/execution-plan.ts";
+import { emitWarning } from "../../util/optional-runtime-apis.ts";
 
 interface GraphsOfName {
   latest: Plan;
+  hasWarned?: boolean;
   /** In the order of compilation. An earlier graph stays available for as long as its parent holds it. */
-  readonly compiled: { readonly index: number; plan?: WeakRef<Plan> }[];
+  readonly compiled: { readonly index: number; readonly version: string; plan?: WeakRef<Plan> }[];
 }
 
 const maxNames = 256;
@@ -25,7 +27,7 @@ export function registerPlan(plan: Plan): void {
   const { compiled } = graphs;
   if (!isRegistered(plan)) {
     compileIndexes.set(plan.nodes, compiledCount);
-    compiled.push({ index: compiledCount++ });
+    compiled.push({ index: compiledCount++, version: plan.version });
     if (compiled.length > maxGraphsPerName) compiled.shift();
   }
   // An agent registers a copy of the graph that it has just compiled, and keeps only that copy.
@@ -68,6 +70,16 @@ export function findPlan(
   const position = before + compileOffset;
   const own = position === compiled.length - 1 ? latest : compiled[position]?.plan?.deref();
   return { plan: own ?? latest, isAmbiguous: !own && compiled.length > 1 };
+}
+
+/** Call this when an arbitrary instance of a graph continues a run, because the one that started it is not in this process. */
+export function warnIfCompiledRepeatedly({ name, version }: Plan): void {
+  const graphs = byName.get(name);
+  if (!graphs || graphs.hasWarned || graphs.compiled.filter((each) => each.version === version).length < 2) return;
+  graphs.hasWarned = true;
+  emitWarning(
+    `graph "${name}" has been compiled several times, and one instance is waking a run that it did not start. Give each one a name of its own, or compile it once and pass what varies as its input or context.`,
+  );
 }
 
 function countBefore(root: Plan, { compiled }: GraphsOfName): number {

@@ -141,6 +141,7 @@ export class CompiledGraph<
   #runner: Runner | undefined;
   #children: LocalChildHost | undefined;
   #nextAgentCheckMs = 0;
+  readonly #invocations: Set<{ readonly threadId: string }> = new Set();
   #waits: WaitingRunResumer | undefined;
 
   constructor(plan: Plan, options: CompiledGraphOptions = {}) {
@@ -227,12 +228,7 @@ export class CompiledGraph<
       return result;
     }
     if (currentContextOrNone()) await (await loadRefusals()).checkNoSelfDeadlock(await this.#openSaver(), config);
-    let end = await (await this.start(input, config, [])).end;
-    while (followsWait(end, config)) {
-      const next = await this.#followWait(end, config, []);
-      if (!next) break;
-      end = await next.end;
-    }
+    const end = await this.#awaitEnd(await this.start(input, config, []), config);
     const result = decodeRunResult<S, Output>(this.plan, end);
     checkDrained(this.plan, config, result);
     return result;
@@ -638,6 +634,23 @@ export class CompiledGraph<
     throw invalid("checkpointer", "is required to read or update thread state; use compile({ checkpointer })");
   }
 
+  /** Follows a run through its waits. */
+  async #awaitEnd(first: RunHandle, config: InvokeConfig): Promise<RunEnd> {
+    const invocation = { threadId: requireThreadId(config) };
+    this.#invocations.add(invocation);
+    try {
+      let end = await first.end;
+      while (followsWait(end, config)) {
+        const next = await this.#followWait(end, config, []);
+        if (!next) break;
+        end = await next.end;
+      }
+      return end;
+    } finally {
+      this.#invocations.delete(invocation);
+    }
+  }
+
   /** Starts the background timers if the run ends at a wait, because its caller may not stay to follow it. */
   #watchForWaits(handle: RunHandle, config: InvokeConfig): RunHandle {
     const end = handle.end.then(async (ended) => {
@@ -673,6 +686,9 @@ export class CompiledGraph<
       isInProcess: !this.#cluster,
       checkChildren: async (parent) => (await this.#children?.fire(parent)) ?? false,
       isStreamed: (threadId) => [...this.#streams].some((stream) => stream.threadId === threadId),
+      isInvoked: (threadId) => [...this.#invocations].some((invocation) => invocation.threadId === threadId),
+      findOwner: (run) => this.#children?.findOwner(run),
+      onAdopted: () => this.#children?.onAdopted(),
       checkThread: (threadId) => this.#saverForReading(threadId),
     });
     return this.#waits;

@@ -3,6 +3,8 @@
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import { type LocalChildListener, LocalRunner } from "../../engine/local/local-runner.ts";
 import type { Ports } from "../../ports.ts";
+import { submittedRunId } from "../../run/chain-links.ts";
+import { endedAsHeld } from "../../run/classify-run-end.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
 import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";
 import { allowsRegion, expandRule } from "../../run/residency/rule.ts";
@@ -18,7 +20,9 @@ import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { ChildSupervisor } from "../../storage/waits/children/child-supervisor.ts";
 import { isChildAdmission, WithdrawalReader } from "../../storage/waits/children/late-admissions.ts";
+import { ChainOwners, type Ownership } from "./chain-owners.ts";
 import { ChildGraphs } from "./child-graphs.ts";
+import { warnIfCompiledRepeatedly } from "./compiled-graph-registry.ts";
 import { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
 export interface LocalChildHostOptions {
@@ -39,6 +43,11 @@ export interface GraphExecutor {
 /** The most children of one graph and queue key that execute at once. */
 const maxLocalChildren = 256;
 
+/** The host whose root graph has started each chain, while that is running or waiting. */
+const starters: ChainOwners<LocalChildHost> = new ChainOwners();
+/** The host that is supervising each chain's children. */
+const supervisors: ChainOwners<LocalChildHost> = new ChainOwners();
+
 export class LocalChildHost implements ChildHost, LocalChildListener {
   readonly saver: Saver;
   readonly ports: Ports;
@@ -47,6 +56,8 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   readonly #supervisor: ChildSupervisor = new ChildSupervisor(this);
   readonly #withdrawals: WithdrawalReader;
   readonly #graphs: ChildGraphs;
+  readonly #started: Ownership<LocalChildHost>;
+  readonly #supervised: Ownership<LocalChildHost>;
   readonly #executors: WeakMap<Plan, GraphExecutor> = new WeakMap();
   /** The runs that this process is executing or waiting to take over. */
   readonly #active: Set<string> = new Set();
@@ -56,11 +67,23 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     this.ports = withStoreClock(options.ports, options.saver);
     this.#options = options;
     this.#graphs = new ChildGraphs(options.plan);
+    const { saver, ports, plan, region } = options;
+    const scope = { saver, clock: ports.clock, graph: graphRefOf(plan), region };
+    this.#started = starters.open(this, scope);
+    this.#supervised = supervisors.open(this, scope);
     this.#withdrawals = new WithdrawalReader(this.saver, this.ports);
   }
 
   onGraph(plan: Plan): number | undefined {
     return this.#graphs.onPassed(plan);
+  }
+
+  onSupervised(parent: ParentRef): void {
+    this.#supervised.claim(parent);
+  }
+
+  onReleased(parent: ParentRef): void {
+    this.#supervised.release(parent);
   }
 
   onLogRead({ state }: ChildLog): void {
@@ -76,12 +99,14 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     return (await this.#withdrawals.read(spec)) !== undefined;
   }
 
-  onRunStarted({ runId }: RunSpec): void {
-    this.#active.add(runId);
+  onRunStarted(spec: RunSpec): void {
+    this.#active.add(spec.runId);
+    if (!spec.parent) this.#started.claim(chainOf(spec));
   }
 
   onRunEnded(spec: RunSpec, end: RunEnd | undefined): void {
     this.#active.delete(spec.runId);
+    if (end && !spec.parent && !continuesLater(end)) this.#started.release(chainOf(spec));
     if (!end && !spec.parent) return;
     // A caller answered the child through its own graph. The parent's process finds the outcome in its next check.
     const { parent, ...alone } = spec;
@@ -92,8 +117,20 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     this.#supervisor.close();
   }
 
+  /** Returns the resumer of the root graph's instance that has started the run, or that supervises its parent. */
+  async findOwner({ spec }: RunRecord): Promise<WaitingRunResumer | undefined> {
+    const host = spec.parent ? this.#supervised.find(spec.parent) : this.#started.find(chainOf(spec));
+    return host && (await host.#options.openRoot?.())?.waits;
+  }
+
+  onAdopted(): void {
+    warnIfCompiledRepeatedly(this.#options.plan);
+  }
+
   /** Fires the timer of a parent whose tree belongs to this graph. */
   async fire(parent: ParentRef): Promise<boolean> {
+    const owner = this.#supervised.find(parent) ?? this.#started.find(parent) ?? this;
+    if (owner !== this) return await owner.fire(parent);
     const run = await this.saver.getRun(parent.runId);
     let root = run;
     while (root?.spec.parent) root = await this.saver.getRun(root.spec.parent.runId);
@@ -181,6 +218,14 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     }
     return this.#executors.get(plan)!;
   }
+}
+
+function chainOf(spec: RunSpec): ParentRef {
+  return { threadId: spec.threadId, runId: submittedRunId(spec) };
+}
+
+function continuesLater(end: RunEnd): boolean {
+  return end.status === "interrupted" && (endedAsHeld(end) || endInterrupts(end).some(({ wait }) => wait));
 }
 
 function watchForWaits({ end }: RunHandle, threadId: string, waits: WaitingRunResumer): void {

@@ -32,6 +32,12 @@ export interface WaitingRunResumerOptions extends Pick<TimerSchedulerOptions, "c
   readonly isInProcess: boolean;
   /** Whether a call of `stream` is open on the thread, and will follow its wait once its reader has caught up. */
   readonly isStreamed: (threadId: string) => boolean;
+  /** Whether a call of `invoke` is open on the thread. */
+  readonly isInvoked?: (threadId: string) => boolean;
+  /** Finds the instance of this graph that is responsible for a run. See chain-owners.ts. */
+  readonly findOwner?: (run: RunRecord) => Promise<WaitingRunResumer | undefined> | undefined;
+  /** Called when a graph that has not called `startTimers` wakes a run of another process. */
+  readonly onAdopted?: () => void;
   /** Whether this graph is the one to wake a child of its name. Default: as for any other run. */
   readonly ownsChild?: (run: RunRecord) => boolean;
   /** Throws `ResidencyViolation` if this process may not handle the thread. */
@@ -50,6 +56,8 @@ export class WaitingRunResumer {
   #held: HeldRunScheduler | undefined;
   #repair: WaitRepair | undefined;
   #wakesAllVersions = false;
+  /** Set from `stopTimers` until the next wait. Other instances of the graph then take over its runs. */
+  #isStopped = false;
   /** The latest time limit among the waits that began in this process. */
   #lastWakeMs = 0;
 
@@ -86,6 +94,7 @@ export class WaitingRunResumer {
 
   /** Implements `CompiledGraph.stopTimers`. */
   async stopTimers(): Promise<void> {
+    this.#isStopped = true;
     await Promise.all([this.#stopScheduler(), this.#stopHeldRuns(), this.#repair?.close()]);
   }
 
@@ -150,7 +159,7 @@ export class WaitingRunResumer {
     const { duplicate, runId } = await sendSignal(saver, signal, ports);
     if (runId === undefined) return { duplicate };
     // The signal is durable, and its timer fires again if this fails.
-    await this.#fire({ runId, threadId: signal.threadId }, true).catch(() => undefined);
+    await this.#fire({ runId, threadId: signal.threadId }, true, "signal").catch(() => undefined);
     this.onTimersSet();
     return { duplicate };
   }
@@ -207,6 +216,7 @@ export class WaitingRunResumer {
       if (!keepAlive && this.#waking.size === 0 && untilMs > this.#lastWakeMs) void this.#stopScheduler();
     };
     const isInRegion = (threadId: string) => checkThread(threadId).then(() => true);
+    this.#isStopped = false;
     this.#scheduler ??= new TimerScheduler({
       saver,
       ports,
@@ -220,9 +230,9 @@ export class WaitingRunResumer {
     this.#scheduler.pollNow();
   }
 
-  #fire(timer: Timer, anyVersion: boolean): Promise<boolean> {
-    const { graph, runner, isStreamed, ownsChild } = this.#options;
-    const { runId, threadId, cancel } = timer;
+  #fire(timer: Timer, anyVersion: boolean, cause: "timer" | "signal" = "timer"): Promise<boolean> {
+    const { graph, runner, ownsChild } = this.#options;
+    const { runId, cancel } = timer;
     const serves = (run: RunRecord) => {
       const { name, version } = currentGraph(run);
       if (name !== graph.name) return false;
@@ -244,11 +254,28 @@ export class WaitingRunResumer {
         return true;
       },
       execute: async (run, status) => {
-        // A follower starts the wake run itself, so that it receives the events.
-        if (cancel || !(this.chain.isFollowed(runId) || isStreamed(threadId)))
-          await this.#startInBackground(runId, this.#wakeRequest(run, status, cancel));
+        const owner = await this.#options.findOwner?.(run);
+        if (!owner && !anyVersion && status.kind === "due") this.#options.onAdopted?.();
+        if (!owner || owner === this || !owner.#keeps(timer, cause)) return await this.#wake(run, status, cancel);
+        await owner.#wake(run, status, cancel);
+        owner.chain.notify(runId);
+        if (!owner.#scheduler && !owner.#isStopped) owner.onTimersSet();
       },
     });
+  }
+
+  /** Whether this instance continues its run when another has found it due. Like an answer, a signal otherwise uses its sender's code. */
+  #keeps({ runId, threadId }: Timer, cause: "timer" | "signal"): boolean {
+    const { isStreamed, isInvoked } = this.#options;
+    if (cause === "timer" && !this.#isStopped) return true;
+    return this.chain.isFollowed(runId) || isStreamed(threadId) || isInvoked?.(threadId) === true;
+  }
+
+  async #wake(run: RunRecord, status: WaitStatus, cancel: boolean | undefined): Promise<void> {
+    const { runId, threadId } = run.spec;
+    // A follower starts the wake run itself, so that it receives the events.
+    if (cancel || !(this.chain.isFollowed(runId) || this.#options.isStreamed(threadId)))
+      await this.#startInBackground(runId, this.#wakeRequest(run, status, cancel));
   }
 
   async #startInBackground(runId: string, request: BoundRequest): Promise<void> {

@@ -1,5 +1,5 @@
 import type { Ports } from "../../../ports.ts";
-import type { ResidencyRule, RunRecord, RunSpec } from "../../../run/run-record.ts";
+import type { ParentRef, ResidencyRule, RunRecord, RunSpec } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import type { GraphRef } from "../../../run/worker-protocol-types.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -13,6 +13,9 @@ export interface ChildHost {
   readonly firesTimers: boolean;
   /** Whether this process may read the thread. */
   isInRegion(threadId: string): Promise<boolean>;
+  /** Called when the supervisor takes a parent into memory. */
+  onSupervised?(parent: ParentRef): void;
+  onReleased?(parent: ParentRef): void;
   /** Called before the supervisor acts on a log. */
   onLogRead?(log: ChildLog): void;
   /** Chooses a version, and returns it with its expanded residency rule. Throws `FailedPrecondition` for an unknown graph. */

@@ -66,10 +66,12 @@ export class ChildSupervisor {
       },
       onReleased: () => {
         this.#blocked.delete(parent);
+        this.#host.onReleased?.({ threadId, runId });
         if (parents.delete(runId) && parents.size === 0) this.#threads.delete(threadId);
       },
     });
     this.#threads.set(threadId, parents.set(runId, parent));
+    this.#host.onSupervised?.({ threadId, runId });
     return parent;
   }
 }
