@@ -42,7 +42,9 @@ export class ChainOwners<Owner extends object> {
     const keyOf = ({ threadId, runId }: ParentRef) => [graph.name, graph.version, region, threadId, runId].join("\n");
     return {
       claim: (chain) => {
-        if (self) owners.set(keyOf(chain), self);
+        const key = keyOf(chain);
+        owners.delete(key);
+        if (self) owners.set(key, self);
         if (owners.size > maxChainsPerStore) owners.delete(owners.keys().next().value!);
       },
       release: (chain) => {

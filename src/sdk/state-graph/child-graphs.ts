@@ -2,18 +2,22 @@
 
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import { graphRefOf } from "../../run/graph-version.ts";
+import { baseVersion, graphRefOf } from "../../run/graph-version.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import type { StartEntry } from "../../storage/waits/children/child-log-entries.ts";
 import { emitWarning } from "../../util/optional-runtime-apis.ts";
-import { compileOffsetOf, findPlan, isRegistered } from "./compiled-graph-registry.ts";
+import {
+  compileOffsetOf,
+  type FoundPlan,
+  findLatestPlan,
+  findPassedPlan,
+  isRegistered,
+} from "./compiled-graph-registry.ts";
 
 /** What this process knows about one version of a child graph. */
 interface ChildGraph {
   /** The graph that a node has passed. */
   passed?: Plan;
-  /** The graph that the registry has supplied before that, as after a restart. */
-  recovered?: Plan;
   compileOffset?: number | undefined;
 }
 
@@ -34,14 +38,12 @@ export class ChildGraphs {
    */
   onPassed(plan: Plan): number | undefined {
     const key = keyOf(plan.name, graphRefOf(plan).version);
-    const { passed, recovered, compileOffset } = this.#graphs.get(key) ?? {};
+    const { passed, compileOffset } = this.#graphs.get(key) ?? {};
     if (passed && passed.nodes !== plan.nodes)
       throw invalid(
         "graph",
         `two different graphs are named "${plan.name}". Compile a child once, outside the node, and pass what varies as its input or context`,
       );
-    if (recovered && recovered.nodes !== plan.nodes)
-      this.#warn(plan.name, "a child was recovered with another one than its parent passes");
     // `checkCrashes` runs an unregistered copy of the root graph, with other nodes.
     if (plan.name === this.#root.name && plan.nodes !== this.#root.nodes && isRegistered(this.#root))
       this.#warn(plan.name, "a child of that name runs the parent's own code");
@@ -69,21 +71,22 @@ export class ChildGraphs {
     if (name === this.#root.name) return this.#root;
     const known = this.#graphs.get(keyOf(name, version));
     if (known?.passed) return known.passed;
-    const found = findPlan(name, this.#root, known ? known.compileOffset : this.#offsetAfterDeploy(name, version));
+    const graph = { name, version: baseVersion(version) };
+    const found = known
+      ? findPassedPlan(graph, this.#root, known.compileOffset)
+      : (this.#findAfterDeploy(graph) ?? findLatestPlan(name, this.#root));
     if (!found) {
       const text = `graph: no graph named "${name}" has been compiled in this process. Import its module, or pass the graph itself.`;
       throw new AgentmaticError("FailedPrecondition", text, { details: { field: "graph" } });
     }
-    if (found.isAmbiguous) this.#warn(name, "its child uses the latest one");
-    if (known) known.recovered ??= found.plan;
+    if (found.isAmbiguous) this.#warn(name, "its child was chosen by the order in which they were compiled");
     return found.plan;
   }
 
   /** A child that is admitted or answered after a deploy has a newer version than its stored call. */
-  #offsetAfterDeploy(name: string, version: string): number | undefined {
-    const offset = this.#offsetsByName.get(name);
-    const plan = findPlan(name, this.#root, offset)?.plan;
-    return plan && graphRefOf(plan).version === version ? offset : undefined;
+  #findAfterDeploy(graph: GraphRef): FoundPlan | undefined {
+    const offset = this.#offsetsByName.get(graph.name);
+    return graph.version && offset !== undefined ? findPassedPlan(graph, this.#root, offset) : undefined;
   }
 
   #warn(name: string, consequence: string): void {

@@ -2,17 +2,23 @@
  * Finds graphs by name for child runs that execute in this process, when no parent has passed the graph itself since the process
  * started. On a cluster, workers say which graphs they serve.
  *
- * A factory may compile several graphs of one name. Their compile offset tells them apart: -1 is the last one that was compiled
- * before the root graph, 0 the first one after it, and so on. It does not depend on how often the factory was called before.
+ * A factory may compile several graphs of one name and version. Their compile offset is -1 for the last one before the root graph,
+ * 0 for the first one after it, and so on. That is only evidence, since another process may compile them in another order.
  */
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import { emitWarning } from "../../util/optional-runtime-apis.ts";
+
+interface Compilation {
+  readonly index: number;
+  readonly version: string;
+  plan?: WeakRef<Plan>;
+}
 
 interface GraphsOfName {
   latest: Plan;
   hasWarned?: boolean;
   /** In the order of compilation. An earlier graph stays available for as long as its parent holds it. */
-  readonly compiled: { readonly index: number; readonly version: string; plan?: WeakRef<Plan> }[];
+  readonly compiled: Compilation[];
 }
 
 const maxNames = 256;
@@ -47,42 +53,60 @@ export function isRegistered(plan: Plan): boolean {
 
 /** Returns undefined if the registry does not hold the child. */
 export function compileOffsetOf(child: Plan, root: Plan): number | undefined {
-  const graphs = byName.get(child.name);
-  const childIndex = compileIndexes.get(child.nodes);
-  const position = graphs?.compiled.findLastIndex(({ index }) => index === childIndex) ?? -1;
-  return graphs && position >= 0 ? position - countBefore(root, graphs) : undefined;
+  const compiled = listCompilations(child);
+  const position = compiled.findLastIndex(({ index }) => index === compileIndexes.get(child.nodes));
+  return position < 0 ? undefined : position - countBefore(root, compiled);
 }
 
-/**
- * Returns the graph at a compile offset, or else the latest one of that name. `isAmbiguous` says that the latest one may have
- * been compiled for another parent.
- */
-export function findPlan(
-  name: string,
-  root: Plan,
-  compileOffset: number | undefined,
-): { readonly plan: Plan; readonly isAmbiguous: boolean } | undefined {
+export interface FoundPlan {
+  readonly plan: Plan;
+  /** Whether only the order of compilation supports the choice. */
+  readonly isAmbiguous: boolean;
+}
+
+/** Returns the graph for a call by name. If it was compiled after the root graph, it may be another parent's. */
+export function findLatestPlan(name: string, root: Plan): FoundPlan | undefined {
   const graphs = name === "graph" ? undefined : byName.get(name);
   if (!graphs) return undefined;
   const { latest, compiled } = graphs;
-  const before = countBefore(root, graphs);
-  if (compileOffset === undefined) return { plan: latest, isAmbiguous: compiled.length > Math.max(1, before) };
-  const position = before + compileOffset;
-  const own = position === compiled.length - 1 ? latest : compiled[position]?.plan?.deref();
-  return { plan: own ?? latest, isAmbiguous: !own && compiled.length > 1 };
+  return { plan: latest, isAmbiguous: compiled.length > Math.max(1, countBefore(root, compiled)) };
+}
+
+/** Returns the graph that a parent passed in another process, or its latest version if this process lacks that one. */
+export function findPassedPlan(
+  { name, version }: Pick<Plan, "name" | "version">,
+  root: Plan,
+  compileOffset: number | undefined,
+): FoundPlan | undefined {
+  const latest = findLatestPlan(name, root)?.plan;
+  if (!latest) return undefined;
+  const fallback =
+    listCompilations({ name, version })
+      .findLast(({ plan }) => plan?.deref())
+      ?.plan?.deref() ?? latest;
+  const [children, roots] = [listCompilations(fallback), listCompilations(root)];
+  let own: Compilation | undefined;
+  // If each instance of the root graph has a child, the n-th gets the n-th. That still holds after a tenant has been added.
+  if (children.length === roots.length) own = children[countBefore(root, roots)];
+  else if (compileOffset !== undefined) own = children[countBefore(root, children) + compileOffset];
+  return { plan: own?.plan?.deref() ?? fallback, isAmbiguous: children.length > 1 };
 }
 
 /** Call this when an arbitrary instance of a graph continues a run, because the one that started it is not in this process. */
 export function warnIfCompiledRepeatedly({ name, version }: Plan): void {
   const graphs = byName.get(name);
-  if (!graphs || graphs.hasWarned || graphs.compiled.filter((each) => each.version === version).length < 2) return;
+  if (!graphs || graphs.hasWarned || listCompilations({ name, version }).length < 2) return;
   graphs.hasWarned = true;
   emitWarning(
     `graph "${name}" has been compiled several times, and one instance is waking a run that it did not start. Give each one a name of its own, or compile it once and pass what varies as its input or context.`,
   );
 }
 
-function countBefore(root: Plan, { compiled }: GraphsOfName): number {
+function countBefore(root: Plan, compiled: readonly Compilation[]): number {
   const rootIndex = compileIndexes.get(root.nodes) ?? compiledCount;
   return compiled.findLastIndex(({ index }) => index < rootIndex) + 1;
+}
+
+function listCompilations({ name, version }: Pick<Plan, "name" | "version">): Compilation[] {
+  return byName.get(name)?.compiled.filter((each) => each.version === version) ?? [];
 }

@@ -716,7 +716,8 @@ export class CompiledGraph<
     }
     // Concurrent first calls must share one runner.
     const openRoot = async () => ({ waits: await this.#openWaits(), runner: this.#runner as LocalRunner });
-    this.#children ??= new LocalChildHost({ ...local, saver: checkpointer, openRoot });
+    const wakesAllVersions = () => this.#waits?.wakesAllVersions === true;
+    this.#children ??= new LocalChildHost({ ...local, saver: checkpointer, openRoot, wakesAllVersions });
     this.#runner ??= new LocalRunner({ ...local, saver: checkpointer, children: this.#children });
     return this.#runner;
   }

@@ -33,6 +33,8 @@ export interface LocalChildHostOptions {
   readonly zones?: ZoneTable | undefined;
   /** Returns the executor of `plan`, whose callers may be following its runs. */
   readonly openRoot?: () => Promise<GraphExecutor>;
+  /** Whether children that another version left waiting are woken too, as after the root graph's `startTimers`. */
+  readonly wakesAllVersions?: () => boolean;
 }
 
 export interface GraphExecutor {
@@ -40,10 +42,12 @@ export interface GraphExecutor {
   readonly waits: WaitingRunResumer;
 }
 
+type ChildPlace = Pick<RunSpec, "threadId" | "parent">;
+
 /** The most children of one graph and queue key that execute at once. */
 const maxLocalChildren = 256;
 
-/** The host whose root graph has started each chain, while that is running or waiting. */
+/** The host whose root graph has started the latest run of each chain, while the chain is running or waiting. */
 const starters: ChainOwners<LocalChildHost> = new ChainOwners();
 /** The host that is supervising each chain's children. */
 const supervisors: ChainOwners<LocalChildHost> = new ChainOwners();
@@ -58,6 +62,8 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   readonly #graphs: ChildGraphs;
   readonly #started: Ownership<LocalChildHost>;
   readonly #supervised: Ownership<LocalChildHost>;
+  /** The graph of each child by its thread, for each supervised parent by its run ID. */
+  readonly #childPlans: Map<string, Map<string, Plan>> = new Map();
   readonly #executors: WeakMap<Plan, GraphExecutor> = new WeakMap();
   /** The runs that this process is executing or waiting to take over. */
   readonly #active: Set<string> = new Set();
@@ -80,10 +86,12 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
 
   onSupervised(parent: ParentRef): void {
     this.#supervised.claim(parent);
+    this.#childPlans.set(parent.runId, new Map());
   }
 
   onReleased(parent: ParentRef): void {
     this.#supervised.release(parent);
+    this.#childPlans.delete(parent.runId);
   }
 
   onLogRead({ state }: ChildLog): void {
@@ -161,14 +169,14 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   }
 
   async start(request: BoundRequest): Promise<void> {
-    const { runner, waits } = await this.#executorOf(request.graph);
+    const { runner, waits } = await this.#executorOf(request.graph, request);
     watchForWaits(await runner.start(request), request.threadId, waits);
   }
 
   async recover(run: RunRecord): Promise<void> {
     const { runId, threadId } = run.spec;
     if (this.#active.has(runId)) return;
-    const { runner, waits } = await this.#executorOf(currentGraph(run));
+    const { runner, waits } = await this.#executorOf(currentGraph(run), run.spec);
     if (!isTerminal(run.state.status)) return watchForWaits(await runner.join(runId, []), threadId, waits);
     const head = await this.saver.get(threadId, "");
     const interrupts = head ? pendingInterrupts(head) : [];
@@ -179,11 +187,11 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   }
 
   async wake(run: RunRecord): Promise<void> {
-    await (await this.#executorOf(currentGraph(run))).waits.wakeIfDue(run.spec);
+    await (await this.#executorOf(currentGraph(run), run.spec)).waits.wakeIfDue(run.spec);
   }
 
   async cancel(run: RunRecord): Promise<void> {
-    await (await this.#executorOf(currentGraph(run))).waits.chain.cancel(run);
+    await (await this.#executorOf(currentGraph(run), run.spec)).waits.chain.cancel(run);
   }
 
   async deleteThread(threadId: string): Promise<void> {
@@ -193,13 +201,24 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
 
   /** Another root graph on this store may have a different child graph of the same name and version. */
   #ownsChild(plan: Plan, run: RunRecord): boolean {
-    const { name, version } = currentGraph(run);
-    return this.#supervisor.supervises(run.spec.parent!) && this.#graphs.find(name, version).nodes === plan.nodes;
+    const { threadId, parent } = run.spec;
+    if (this.#childPlans.get(parent!.runId)?.get(threadId) !== plan) return false;
+    return currentGraph(run).version === graphRefOf(plan).version || this.#options.wakesAllVersions?.() === true;
   }
 
-  async #executorOf({ name, version }: GraphRef): Promise<GraphExecutor> {
+  /** A child keeps its graph, even if another of that name has been compiled since. */
+  #planOf({ name, version }: GraphRef, { threadId, parent }: ChildPlace): Plan {
+    const plans = parent && this.#childPlans.get(parent.runId);
+    const known = plans?.get(threadId);
+    const plan =
+      known?.name === name && graphRefOf(known).version === version ? known : this.#graphs.find(name, version);
+    plans?.set(threadId, plan);
+    return plan;
+  }
+
+  async #executorOf(graph: GraphRef, place: ChildPlace): Promise<GraphExecutor> {
     const { saver, ports, region, zones, openRoot } = this.#options;
-    const plan = this.#graphs.find(name, version);
+    const plan = this.#planOf(graph, place);
     if (plan === this.#options.plan && openRoot) return await openRoot();
     if (!this.#executors.has(plan)) {
       const runner = new LocalRunner({ plan, saver, ports, region, zones, children: this });

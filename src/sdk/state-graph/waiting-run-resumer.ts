@@ -36,7 +36,7 @@ export interface WaitingRunResumerOptions extends Pick<TimerSchedulerOptions, "c
   readonly isInvoked?: (threadId: string) => boolean;
   /** Finds the instance of this graph that is responsible for a run. See chain-owners.ts. */
   readonly findOwner?: (run: RunRecord) => Promise<WaitingRunResumer | undefined> | undefined;
-  /** Called when a graph that has not called `startTimers` wakes a run of another process. */
+  /** Called when a graph that has not called `startTimers` wakes a run without a known owner. */
   readonly onAdopted?: () => void;
   /** Whether this graph is the one to wake a child of its name. Default: as for any other run. */
   readonly ownsChild?: (run: RunRecord) => boolean;
@@ -72,6 +72,10 @@ export class WaitingRunResumer {
       cancelRun: async (runId) => await runner.cancel?.(runId),
       isInRegion: (threadId) => options.checkThread(threadId).then(() => true),
     });
+  }
+
+  get wakesAllVersions(): boolean {
+    return this.#wakesAllVersions;
   }
 
   /** Implements `CompiledGraph.startTimers`. */
@@ -159,7 +163,7 @@ export class WaitingRunResumer {
     const { duplicate, runId } = await sendSignal(saver, signal, ports);
     if (runId === undefined) return { duplicate };
     // The signal is durable, and its timer fires again if this fails.
-    await this.#fire({ runId, threadId: signal.threadId }, true, "signal").catch(() => undefined);
+    await this.#fire({ runId, threadId: signal.threadId }, true, { isOwnSignal: true }).catch(() => undefined);
     this.onTimersSet();
     return { duplicate };
   }
@@ -230,9 +234,9 @@ export class WaitingRunResumer {
     this.#scheduler.pollNow();
   }
 
-  #fire(timer: Timer, anyVersion: boolean, cause: "timer" | "signal" = "timer"): Promise<boolean> {
-    const { graph, runner, ownsChild } = this.#options;
-    const { runId, cancel } = timer;
+  #fire(timer: Timer, anyVersion: boolean, { isOwnSignal = false }: { isOwnSignal?: boolean } = {}): Promise<boolean> {
+    const { graph, runner, isStreamed, ownsChild } = this.#options;
+    const { runId, threadId, cancel } = timer;
     const serves = (run: RunRecord) => {
       const { name, version } = currentGraph(run);
       if (name !== graph.name) return false;
@@ -256,26 +260,35 @@ export class WaitingRunResumer {
       execute: async (run, status) => {
         const owner = await this.#options.findOwner?.(run);
         if (!owner && !anyVersion && status.kind === "due") this.#options.onAdopted?.();
-        if (!owner || owner === this || !owner.#keeps(timer, cause)) return await this.#wake(run, status, cancel);
-        await owner.#wake(run, status, cancel);
-        owner.chain.notify(runId);
-        if (!owner.#scheduler && !owner.#isStopped) owner.onTimersSet();
+        const request = this.#wakeRequest(run, status, cancel);
+        // Once the owner's caller has left, the instance that sends a signal takes the run over, as one that answers does.
+        if (owner && owner !== this && (!(isOwnSignal || owner.#isStopped) || owner.#hasCaller(timer)))
+          await this.#leaveToOwner(owner, timer, request);
+        // A follower starts the wake run itself, so that it receives the events.
+        else if (cancel || !(this.chain.isFollowed(runId) || isStreamed(threadId)))
+          await this.#startInBackground(runId, request);
       },
     });
   }
 
-  /** Whether this instance continues its run when another has found it due. Like an answer, a signal otherwise uses its sender's code. */
-  #keeps({ runId, threadId }: Timer, cause: "timer" | "signal"): boolean {
+  #hasCaller({ runId, threadId }: Timer): boolean {
     const { isStreamed, isInvoked } = this.#options;
-    if (cause === "timer" && !this.#isStopped) return true;
     return this.chain.isFollowed(runId) || isStreamed(threadId) || isInvoked?.(threadId) === true;
   }
 
-  async #wake(run: RunRecord, status: WaitStatus, cancel: boolean | undefined): Promise<void> {
-    const { runId, threadId } = run.spec;
-    // A follower starts the wake run itself, so that it receives the events.
-    if (cancel || !(this.chain.isFollowed(runId) || this.#options.isStreamed(threadId)))
-      await this.#startInBackground(runId, this.#wakeRequest(run, status, cancel));
+  /** Does not wait for the reader of a stream to catch up, since it may have dropped the stream. */
+  async #leaveToOwner(owner: WaitingRunResumer, { runId, cancel }: Timer, request: BoundRequest): Promise<void> {
+    if (cancel || !owner.chain.isFollowed(runId)) await owner.#startInBackground(runId, request);
+    owner.chain.notify(runId);
+    // The wake run may wait again, by when this instance may have stopped polling.
+    if (!owner.#scheduler && !owner.#isStopped) owner.onTimersSet();
+    // The run counts towards the `maxBackgroundRuns` of the instance that is firing the timers.
+    const waking = owner.#waking.get(runId);
+    if (waking && !this.#waking.has(runId))
+      this.#waking.set(
+        runId,
+        waking.finally(() => this.#waking.delete(runId)),
+      );
   }
 
   async #startInBackground(runId: string, request: BoundRequest): Promise<void> {

@@ -79,6 +79,43 @@ test("another instance takes over after stopTimers", async () => {
   expect(effects).toEqual(["ada:second"]);
 });
 
+test("a dropped stream does not keep another instance from waking its run", async () => {
+  const { ports, effects, compile, advance } = createApp("dropped");
+  const [first, second] = ["first", "second"].map((user) =>
+    compile(user, [
+      ["sleep", 1_000],
+      ["sleep", 60_000],
+    ]),
+  );
+  const stream = first!.stream("ada", { threadId: "t" });
+  await ports.settle(stream.next());
+  await advance(1_000);
+  await ports.settle(second!.startTimers());
+  await advance(120_000);
+  await ports.settle(Promise.all([stream.return(), second!.stopTimers()]));
+  expect(effects).toEqual(["ada:first", "ada:first"]);
+});
+
+test("runs that are left to their owner count towards the limit on background runs", async () => {
+  const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+  let [started, finished, peak] = [0, 0, 0];
+  const [owner, poller] = [1, 2].map(() =>
+    entrypoint({ name: "limited", checkpointer, ports }, async (_: number, ctx) => {
+      await ctx.sleep(60_000);
+      peak = Math.max(peak, ++started - finished);
+      await sleep(ports.timers, 1_000);
+      finished++;
+    }),
+  );
+  const start = (_: unknown, index: number) => owner!.invoke(1, { threadId: `t${index}`, onWait: "return" });
+  await ports.settle(Promise.all(Array.from({ length: 300 }, start)));
+  await ports.settle(poller!.startTimers());
+  await ports.settle(sleep(ports.timers, 120_000));
+  await ports.settle(poller!.stopTimers());
+  expect(finished).toBe(300);
+  expect(peak).toBeLessThan(200);
+});
+
 test("an instance warns if it wakes the run of another process", async () => {
   using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
   const checkpointer = new MemorySaver();

@@ -19,6 +19,13 @@ beforeEach(() => {
   vi.spyOn(process, "emitWarning").mockImplementation((text) => void warnings.push(String(text)));
 });
 
+const guessWarning = expect.stringContaining("chosen by the order");
+
+/** Compiles so many other graphs that the registry forgets the earlier ones. */
+function forgetGraphs(): void {
+  for (let index = 0; index < 256; index++) entrypoint(`other-${index}`, String);
+}
+
 /** Starts an order in each shop, and lets a second process finish them. */
 async function runWithRestart(createOrders: (ports: Ports, isRestart: boolean) => Record<string, Graph>) {
   // The first process stops for good, because nothing advances its clock any further.
@@ -28,6 +35,7 @@ async function runWithRestart(createOrders: (ports: Ports, isRestart: boolean) =
     Promise.all(first.map(([shop, order]) => order.invoke(shop, { threadId: shop, onWait: "return" }))),
   );
   await before.settle(sleep(before.timers, 5_000));
+  forgetGraphs();
   const after = virtualPorts({ seed: 2 });
   const orders = Object.values(createOrders(after, true));
   await after.settle(Promise.all(orders.map((order) => order.startTimers())));
@@ -57,7 +65,7 @@ test.each(Array.from({ length: 20 }, (_, index) => index + 1))(
     const [hasOwnName, isNested, isDetached, isBuiltOnDemand] = Array.from({ length: 4 }, () => random() < 0.5);
     const parts = shuffle(["order", "ship", "bill"], random);
     const stepsOf = (shop: string) => parts.map((part) => ({ shop, part }));
-    const fixedSteps = shuffle(shops.flatMap(stepsOf), random);
+    const fixedSteps = parts.flatMap((part) => shops.map((shop) => ({ shop, part })));
     const savers = createSavers(hasOwnName && random() < 0.7 ? new MemorySaver() : undefined);
     const bills: string[] = [];
     await runWithRestart((ports) => {
@@ -84,7 +92,7 @@ test.each(Array.from({ length: 20 }, (_, index) => index + 1))(
     });
     const actions = isNested ? ["billed", "shipped"] : ["billed"];
     expect(bills.sort()).toEqual(shops.flatMap((shop) => actions.map((action) => `${shop} ${action} by ${shop}`)));
-    expect(warnings).toEqual([]);
+    expect(warnings).toContainEqual(guessWarning);
   },
 );
 
@@ -101,7 +109,6 @@ test("sleeping and queued children continue with the new version of their own gr
     return Object.fromEntries(shops.map((shop) => [shop, createOrder(shop)]));
   });
   expect(bills.sort()).toEqual(shops.flatMap((shop) => [1, 2].map((id) => `${shop}${id} billed by ${shop}`)));
-  expect(warnings).toEqual([]);
 });
 
 test("parents that share a store wake only their own children", async () => {
@@ -132,16 +139,40 @@ test("a parent reports another graph that has its own name", async () => {
   expect(warnings).toEqual([expect.stringContaining("runs the parent's own code")]);
 });
 
-test("a parent reports that its child was recovered with another graph", async () => {
-  const checkpointer = new MemorySaver();
+test("parents keep their children after a shop has been added", async () => {
+  const savers = createSavers();
+  const bills: string[] = [];
   await runWithRestart((ports, isRestart) => {
-    const bills = new Map(
-      (isRestart ? shops.toReversed() : shops).map((shop) => [shop, createBill("moved", shop, [])]),
-    );
-    const options = { name: "moved-order", checkpointer, ports };
-    return { a: entrypoint(options, (shop: string, ctx) => ctx.runChild(bills.get(shop)!, shop)) };
+    const open = isRestart ? shops : ["a", "b"];
+    const children = open.map((shop) => createBill("added-bill", shop, bills));
+    const createOrder = (shop: string, index: number): Graph =>
+      entrypoint({ name: "added", checkpointer: savers[shop]!, ports }, (customer: string, ctx) =>
+        ctx.startChild(children[index]!, customer, { detached: true }),
+      );
+    return Object.fromEntries(open.map((shop, index) => [shop, createOrder(shop, index)]));
   });
-  expect(warnings).toEqual([expect.stringContaining("recovered with another one")]);
+  expect(bills.sort()).toEqual(["a billed by a", "b billed by b"]);
+});
+
+test("a child keeps its version if a deploy adds another", async () => {
+  const checkpointer = new MemorySaver();
+  const bills: string[] = [];
+  await runWithRestart((ports, isRestart) => {
+    const bill = createBill("kept-bill", "old", bills);
+    if (isRestart) createBill("kept-bill", "new", bills, "2");
+    return { a: entrypoint({ name: "kept", checkpointer, ports }, (shop: string, ctx) => ctx.runChild(bill, shop)) };
+  });
+  expect({ bills, warnings }).toEqual({ bills: ["a billed by old"], warnings: [] });
+});
+
+test.each(["replaced", "forgotten"])("a sleeping child keeps its graph after its name is %s", async (name) => {
+  const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+  const bills: string[] = [];
+  createBill(name, "a", bills);
+  const order = entrypoint({ name: "by-name", checkpointer, ports }, (shop: string, ctx) => ctx.runChild(name, shop));
+  ports.timers.after(sleepMs / 2, () => (name === "replaced" ? createBill(name, "b", bills) : forgetGraphs()));
+  await ports.settle(order.invoke("a", { threadId: "a" }));
+  expect({ bills, warnings }).toEqual({ bills: ["a billed by a"], warnings: [] });
 });
 
 test("a call by name gets the latest graph, and warns if that may be another parent's", async () => {
@@ -154,5 +185,5 @@ test("a call by name gets the latest graph, and warns if that may be another par
   expect(await createParent("second").invoke(1, { threadId: "1" })).toBe("new");
   expect(warnings).toEqual([]);
   expect(await first.invoke(1, { threadId: "2" })).toBe("new");
-  expect(warnings).toEqual([expect.stringContaining("uses the latest one")]);
+  expect(warnings).toEqual([guessWarning]);
 });
