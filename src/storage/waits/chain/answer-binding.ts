@@ -58,7 +58,7 @@ export async function findStaleAnswer(saver: Saver, { record, head }: Claim): Pr
   const stored = await saver.get(threadId, "");
   if (hasDelivered(stored, runId)) return undefined;
   const earlier = (await readThreadRuns(saver, threadId)).filter(({ ticket }) => ticket < record.ticket);
-  const current = currentRunOf(earlier);
+  const current = currentRunOf(earlier, head);
   if (!current) return undefined;
   if (closesQuestions(current)) return cancelledError(current.spec);
   if (!chain.busyTicket && current.ticket === seen.ticket) return undefined;

@@ -6,6 +6,7 @@ import { zoneOf } from "../../../run/ids.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import type { RunSummary } from "../../../run/run-summary.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
+import type { ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { wakeInputOf } from "../wake-run-request.ts";
 
@@ -39,14 +40,19 @@ export async function readNextRun(saver: Saver, run: RunRecord): Promise<RunReco
 export async function readCurrentRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
   const last = await readLastAdmitted(saver, threadId);
   if (last && tookEffect(last)) return last;
-  return currentRunOf(await readThreadRuns(saver, threadId));
+  const runs = await readThreadRuns(saver, threadId);
+  return currentRunOf(runs, runs.some(endedBetweenAttempts) ? await saver.head(threadId) : undefined);
 }
 
-/** Like `readCurrentRun`, among the given runs of one thread. */
-export function currentRunOf(runs: readonly RunRecord[]): RunRecord | undefined {
+/** Like `readCurrentRun`, among the given runs of one thread. Without `head`, it skips runs that ended between attempts. */
+export function currentRunOf(runs: readonly RunRecord[], head?: ThreadHead): RunRecord | undefined {
+  const hasChanged = (run: RunRecord) =>
+    endedBetweenAttempts(run)
+      ? head?.runId === run.spec.runId && head.checkpointId !== run.state.base
+      : mayChangeThread(run);
   // A chain that new input replaced can still get a wake run, which then changes nothing.
   const changedAt = (chain: readonly RunRecord[]) =>
-    chain.findLast((run) => mayChangeThread(run) && (isTerminal(run.state.status) || !wakeInputOf(run.spec)?.cancel))
+    chain.findLast((run) => hasChanged(run) && (isTerminal(run.state.status) || !wakeInputOf(run.spec)?.cancel))
       ?.ticket ?? 0;
   const [current = []] = groupIntoChains(runs).sort((a, b) => changedAt(b) - changedAt(a));
   return changedAt(current) > 0 ? current.at(-1) : undefined;
@@ -66,6 +72,11 @@ function mayBeContinued({ state: { status } }: RunRecord): boolean {
 function tookEffect(run: RunRecord): boolean {
   const { status } = run.state;
   return run.spec.kind !== "update" && (status === "interrupted" || status === "succeeded") && mayChangeThread(run);
+}
+
+/** Such a run, as one that is cancelled after its worker has died, has no checkpoint in its outcome, but may have committed some. */
+function endedBetweenAttempts({ state: { status, base, outcome } }: RunRecord): boolean {
+  return (status === "failed" || status === "cancelled") && base !== undefined && !outcome?.checkpointId;
 }
 
 /** False for a run that ended before it started, and for input that was never applied. */
