@@ -66,7 +66,8 @@ export interface LocalRunnerOptions {
 export interface LocalChildListener extends ChildRunListener {
   /** Whether the run starts a child that has been cancelled or deleted since its parent asked for it. */
   isWithdrawn(spec: RunSpec): Promise<boolean>;
-  onRunStarted(spec: RunSpec): void;
+  /** `isNew` is false if the run was only joined. */
+  onRunStarted(spec: RunSpec, isNew: boolean): void;
   onRunEnded(spec: RunSpec, end: RunEnd | undefined): void;
 }
 
@@ -158,7 +159,7 @@ export class LocalRunner implements Runner {
         throw annotateAcceptedError(thrown, spec.runId);
       },
     );
-    return createHandle(spec.runId, this.#report(spec, end), buffer);
+    return createHandle(spec.runId, this.#report(admitted, end), buffer);
   }
 
   /** Waits for a run, and takes it over if its process has died. Only then are there any events. */
@@ -168,7 +169,7 @@ export class LocalRunner implements Runner {
     const nowMs = this.#options.ports.clock.monotonicMs();
     return createHandle(
       runId,
-      this.#report(admitted.record.spec, this.#runToCompletion(admitted, nowMs, { events }, buffer)),
+      this.#report(admitted, this.#runToCompletion(admitted, nowMs, { events }, buffer)),
       buffer,
     );
   }
@@ -178,9 +179,9 @@ export class LocalRunner implements Runner {
     await this.#enforcer.checkThread(threadId);
   }
 
-  #report(spec: RunSpec, ending: Promise<RunEnd>): Promise<RunEnd> {
+  #report({ record: { spec }, created }: Admitted, ending: Promise<RunEnd>): Promise<RunEnd> {
     const { children, plan } = this.#options;
-    children?.onRunStarted(spec);
+    children?.onRunStarted(spec, created);
     ending.then(
       // A live result includes untracked channels, so a parent must get the stored one.
       (end) => children?.onRunEnded(spec, spec.parent && plan.untracked ? undefined : end),

@@ -46,7 +46,7 @@ export class ChildGraphs {
       );
     // `checkCrashes` runs an unregistered copy of the root graph, with other nodes.
     if (plan.name === this.#root.name && plan.nodes !== this.#root.nodes && isRegistered(this.#root))
-      this.#warn(plan.name, "a child of that name runs the parent's own code");
+      this.#warnOfSharedName(plan.name, "a child of that name runs the parent's own code");
     const graph = { passed: plan, compileOffset: passed ? compileOffset : compileOffsetOf(plan, this.#root) };
     this.#graphs.set(key, graph);
     return graph.compileOffset;
@@ -76,10 +76,16 @@ export class ChildGraphs {
       ? findPassedPlan(graph, this.#root, known.compileOffset)
       : (this.#findAfterDeploy(graph) ?? findLatestPlan(name, this.#root));
     if (!found) {
+      // The supervisor keeps trying to recover such a child, so no caller may see the error.
+      if (version)
+        this.#warn(
+          `a child cannot continue until a graph named "${name}" is compiled in this process. Compile it at startup, outside any node.`,
+        );
       const text = `graph: no graph named "${name}" has been compiled in this process. Import its module, or pass the graph itself.`;
       throw new AgentmaticError("FailedPrecondition", text, { details: { field: "graph" } });
     }
-    if (found.isAmbiguous) this.#warn(name, "its child was chosen by the order in which they were compiled");
+    if (found.isAmbiguous)
+      this.#warnOfSharedName(name, "its child was chosen by the order in which they were compiled");
     return found.plan;
   }
 
@@ -89,8 +95,14 @@ export class ChildGraphs {
     return graph.version && offset !== undefined ? findPassedPlan(graph, this.#root, offset) : undefined;
   }
 
-  #warn(name: string, consequence: string): void {
-    const text = `graph "${this.#root.name}": several graphs are named "${name}" in this process, and ${consequence}. Give each one a name of its own, or compile it once and pass what varies as its input or context.`;
+  #warnOfSharedName(name: string, consequence: string): void {
+    this.#warn(
+      `several graphs are named "${name}" in this process, and ${consequence}. Give each one a name of its own, or compile it once and pass what varies as its input or context.`,
+    );
+  }
+
+  #warn(problem: string): void {
+    const text = `graph "${this.#root.name}": ${problem}`;
     if (!this.#warnings.has(text)) emitWarning(text);
     this.#warnings.add(text);
   }

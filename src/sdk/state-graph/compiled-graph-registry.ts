@@ -6,7 +6,6 @@
  * 0 for the first one after it, and so on. That is only evidence, since another process may compile them in another order.
  */
 import type { Plan } from "../../engine/graph/execution-plan.ts";
-import { emitWarning } from "../../util/optional-runtime-apis.ts";
 
 interface Compilation {
   readonly index: number;
@@ -14,23 +13,20 @@ interface Compilation {
   plan?: WeakRef<Plan>;
 }
 
-interface GraphsOfName {
-  latest: Plan;
-  hasWarned?: boolean;
-  /** In the order of compilation. An earlier graph stays available for as long as its parent holds it. */
-  readonly compiled: Compilation[];
-}
-
-const maxNames = 256;
+const maxRecentNames = 256;
 const maxGraphsPerName = 4_096;
-const byName: Map<string, GraphsOfName> = new Map();
+/** In the order of compilation. A graph stays available for as long as the application holds it. */
+const byName: Map<string, Compilation[]> = new Map();
+/** The latest graph of each recent name. Nothing else may hold one that is only called by name. */
+const recent: Map<string, Plan> = new Map();
+let sweepAtSize = 2 * maxRecentNames;
 /** How many graphs preceded each one. The key is `Plan.nodes`, which the copies of a graph share. */
 const compileIndexes: WeakMap<object, number> = new WeakMap();
 let compiledCount = 0;
 
 export function registerPlan(plan: Plan): void {
-  const graphs = byName.get(plan.name) ?? { latest: plan, compiled: [] };
-  const { compiled } = graphs;
+  const compiled = byName.get(plan.name) ?? [];
+  byName.set(plan.name, compiled);
   if (!isRegistered(plan)) {
     compileIndexes.set(plan.nodes, compiledCount);
     compiled.push({ index: compiledCount++, version: plan.version });
@@ -38,13 +34,21 @@ export function registerPlan(plan: Plan): void {
   }
   // An agent registers a copy of the graph that it has just compiled, and keeps only that copy.
   const last = compiled.at(-1);
-  if (last && last.index === compileIndexes.get(plan.nodes)) {
-    graphs.latest = plan;
-    if (typeof WeakRef === "function") last.plan = new WeakRef(plan);
-  }
-  byName.delete(plan.name);
-  byName.set(plan.name, graphs);
-  if (byName.size > maxNames) byName.delete(byName.keys().next().value!);
+  if (last && last.index !== compileIndexes.get(plan.nodes)) return;
+  if (last && typeof WeakRef === "function") last.plan = new WeakRef(plan);
+  recent.delete(plan.name);
+  recent.set(plan.name, plan);
+  if (recent.size > maxRecentNames) recent.delete(recent.keys().next().value!);
+  if (byName.size >= sweepAtSize) forgetCollectedNames();
+}
+
+function forgetCollectedNames(): void {
+  for (const [name, compiled] of byName) if (!recent.has(name) && !lastAvailable(compiled)) byName.delete(name);
+  sweepAtSize = 2 * byName.size;
+}
+
+function lastAvailable(compiled: readonly Compilation[]): Plan | undefined {
+  return compiled.findLast(({ plan }) => plan?.deref())?.plan?.deref();
 }
 
 export function isRegistered(plan: Plan): boolean {
@@ -66,9 +70,9 @@ export interface FoundPlan {
 
 /** Returns the graph for a call by name. If it was compiled after the root graph, it may be another parent's. */
 export function findLatestPlan(name: string, root: Plan): FoundPlan | undefined {
-  const graphs = name === "graph" ? undefined : byName.get(name);
-  if (!graphs) return undefined;
-  const { latest, compiled } = graphs;
+  const compiled = byName.get(name) ?? [];
+  const latest = recent.get(name) ?? lastAvailable(compiled);
+  if (!latest || name === "graph") return undefined;
   return { plan: latest, isAmbiguous: compiled.length > Math.max(1, countBefore(root, compiled)) };
 }
 
@@ -80,10 +84,7 @@ export function findPassedPlan(
 ): FoundPlan | undefined {
   const latest = findLatestPlan(name, root)?.plan;
   if (!latest) return undefined;
-  const fallback =
-    listCompilations({ name, version })
-      .findLast(({ plan }) => plan?.deref())
-      ?.plan?.deref() ?? latest;
+  const fallback = lastAvailable(listCompilations({ name, version })) ?? latest;
   const [children, roots] = [listCompilations(fallback), listCompilations(root)];
   let own: Compilation | undefined;
   // If each instance of the root graph has a child, the n-th gets the n-th. That still holds after a tenant has been added.
@@ -92,21 +93,11 @@ export function findPassedPlan(
   return { plan: own?.plan?.deref() ?? fallback, isAmbiguous: children.length > 1 };
 }
 
-/** Call this when an arbitrary instance of a graph continues a run, because the one that started it is not in this process. */
-export function warnIfCompiledRepeatedly({ name, version }: Plan): void {
-  const graphs = byName.get(name);
-  if (!graphs || graphs.hasWarned || listCompilations({ name, version }).length < 2) return;
-  graphs.hasWarned = true;
-  emitWarning(
-    `graph "${name}" has been compiled several times, and one instance is waking a run that it did not start. Give each one a name of its own, or compile it once and pass what varies as its input or context.`,
-  );
-}
-
 function countBefore(root: Plan, compiled: readonly Compilation[]): number {
   const rootIndex = compileIndexes.get(root.nodes) ?? compiledCount;
   return compiled.findLastIndex(({ index }) => index < rootIndex) + 1;
 }
 
 function listCompilations({ name, version }: Pick<Plan, "name" | "version">): Compilation[] {
-  return byName.get(name)?.compiled.filter((each) => each.version === version) ?? [];
+  return byName.get(name)?.filter((each) => each.version === version) ?? [];
 }

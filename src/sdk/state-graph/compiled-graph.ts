@@ -687,8 +687,7 @@ export class CompiledGraph<
       checkChildren: async (parent) => (await this.#children?.fire(parent)) ?? false,
       isStreamed: (threadId) => [...this.#streams].some((stream) => stream.threadId === threadId),
       isInvoked: (threadId) => [...this.#invocations].some((invocation) => invocation.threadId === threadId),
-      findOwner: (run) => this.#children?.findOwner(run),
-      onAdopted: () => this.#children?.onAdopted(),
+      owners: this.#children,
       checkThread: (threadId) => this.#saverForReading(threadId),
     });
     return this.#waits;

@@ -20,10 +20,10 @@ import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { ChildSupervisor } from "../../storage/waits/children/child-supervisor.ts";
 import { isChildAdmission, WithdrawalReader } from "../../storage/waits/children/late-admissions.ts";
+import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import { ChainOwners, type Ownership } from "./chain-owners.ts";
 import { ChildGraphs } from "./child-graphs.ts";
-import { warnIfCompiledRepeatedly } from "./compiled-graph-registry.ts";
-import { WaitingRunResumer } from "./waiting-run-resumer.ts";
+import { type RunOwners, WaitingRunResumer } from "./waiting-run-resumer.ts";
 
 export interface LocalChildHostOptions {
   readonly plan: Plan;
@@ -51,8 +51,10 @@ const maxLocalChildren = 256;
 const starters: ChainOwners<LocalChildHost> = new ChainOwners();
 /** The host that is supervising each chain's children. */
 const supervisors: ChainOwners<LocalChildHost> = new ChainOwners();
+/** The stores for which `onAdopted` has warned. */
+const warnedStores: WeakSet<Saver> = new WeakSet();
 
-export class LocalChildHost implements ChildHost, LocalChildListener {
+export class LocalChildHost implements ChildHost, LocalChildListener, RunOwners {
   readonly saver: Saver;
   readonly ports: Ports;
   readonly firesTimers = false;
@@ -64,6 +66,8 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   readonly #supervised: Ownership<LocalChildHost>;
   /** The graph of each child by its thread, for each supervised parent by its run ID. */
   readonly #childPlans: Map<string, Map<string, Plan>> = new Map();
+  /** The run IDs of the supervised parents that only a timer has brought here. */
+  readonly #adopted: Set<string> = new Set();
   readonly #executors: WeakMap<Plan, GraphExecutor> = new WeakMap();
   /** The runs that this process is executing or waiting to take over. */
   readonly #active: Set<string> = new Set();
@@ -74,7 +78,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     this.#options = options;
     this.#graphs = new ChildGraphs(options.plan);
     const { saver, ports, plan, region } = options;
-    const scope = { saver, clock: ports.clock, graph: graphRefOf(plan), region };
+    const scope = { saver, clock: ports.clock, name: plan.name, region };
     this.#started = starters.open(this, scope);
     this.#supervised = supervisors.open(this, scope);
     this.#withdrawals = new WithdrawalReader(this.saver, this.ports);
@@ -85,6 +89,8 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   }
 
   onSupervised(parent: ParentRef): void {
+    const previous = this.#supervised.find(parent) ?? this;
+    if (previous !== this && previous.#adopted.has(parent.runId)) previous.#supervisor.release(parent);
     this.#supervised.claim(parent);
     this.#childPlans.set(parent.runId, new Map());
   }
@@ -92,9 +98,11 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
   onReleased(parent: ParentRef): void {
     this.#supervised.release(parent);
     this.#childPlans.delete(parent.runId);
+    this.#adopted.delete(parent.runId);
   }
 
-  onLogRead({ state }: ChildLog): void {
+  onLogRead({ parent, state }: ChildLog): void {
+    if (this.#adopted.has(parent.runId) && !state.isSettled) this.onAdopted();
     for (const start of state.lastStartByGraph.values()) this.#graphs.onStored(start);
   }
 
@@ -107,9 +115,9 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     return (await this.#withdrawals.read(spec)) !== undefined;
   }
 
-  onRunStarted(spec: RunSpec): void {
+  onRunStarted(spec: RunSpec, isNew: boolean): void {
     this.#active.add(spec.runId);
-    if (!spec.parent) this.#started.claim(chainOf(spec));
+    if (isNew || !this.#started.find(chainOf(spec))) this.claim(spec);
   }
 
   onRunEnded(spec: RunSpec, end: RunEnd | undefined): void {
@@ -131,14 +139,20 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     return host && (await host.#options.openRoot?.())?.waits;
   }
 
+  claim(spec: RunSpec): void {
+    if (!spec.parent) this.#started.claim(chainOf(spec));
+  }
+
   onAdopted(): void {
-    warnIfCompiledRepeatedly(this.#options.plan);
+    if (this.#options.wakesAllVersions?.() || warnedStores.has(this.saver)) return;
+    warnedStores.add(this.saver);
+    emitWarning(
+      `graph "${this.#options.plan.name}" is continuing a run that another process or compiled graph started. If it is compiled for each user, compile it once instead, and pass what varies as its input or context. Otherwise call startTimers() at startup.`,
+    );
   }
 
   /** Fires the timer of a parent whose tree belongs to this graph. */
   async fire(parent: ParentRef): Promise<boolean> {
-    const owner = this.#supervised.find(parent) ?? this.#started.find(parent) ?? this;
-    if (owner !== this) return await owner.fire(parent);
     const run = await this.saver.getRun(parent.runId);
     let root = run;
     while (root?.spec.parent) root = await this.saver.getRun(root.spec.parent.runId);
@@ -147,6 +161,9 @@ export class LocalChildHost implements ChildHost, LocalChildListener {
     const grandparent = run && !this.#graphs.has(currentGraph(run)) && run.spec.parent;
     if (grandparent && (await this.isInRegion(grandparent.threadId)))
       this.onLogRead(await ChildLog.open(this.saver, grandparent, this.ports));
+    const owner = this.#supervised.find(parent) ?? this.#started.find(parent);
+    if (owner) return await owner.#supervisor.sync(parent, "all");
+    this.#adopted.add(parent.runId);
     return await this.#supervisor.sync(parent, "all");
   }
 

@@ -5,7 +5,7 @@ import type { Ports } from "../../ports.ts";
 import { endedAsHeld } from "../../run/classify-run-end.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
 import type { SignalReceipt } from "../../run/request/signal-request.ts";
-import { currentGraph, type RunRecord } from "../../run/run-record.ts";
+import { currentGraph, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";
 import { withStoreClock } from "../../run/store/store-clock.ts";
 import type { Timer } from "../../run/store/timer-documents.ts";
@@ -23,6 +23,14 @@ import { TimerScheduler, type TimerSchedulerOptions } from "../../storage/waits/
 import { buildWakeRequest, wakeInputOf } from "../../storage/waits/wake-run-request.ts";
 import { callerLeft, type InvokeConfig } from "./invoke-config.ts";
 
+/** Knows which instance of a graph is responsible for each run. See chain-owners.ts. */
+export interface RunOwners {
+  findOwner(run: RunRecord): Promise<WaitingRunResumer | undefined>;
+  claim(spec: RunSpec): void;
+  /** Called when only a timer has made this instance continue another's run. */
+  onAdopted(): void;
+}
+
 export interface WaitingRunResumerOptions extends Pick<TimerSchedulerOptions, "checkChildren"> {
   readonly graph: GraphRef;
   readonly saver: Saver;
@@ -34,10 +42,7 @@ export interface WaitingRunResumerOptions extends Pick<TimerSchedulerOptions, "c
   readonly isStreamed: (threadId: string) => boolean;
   /** Whether a call of `invoke` is open on the thread. */
   readonly isInvoked?: (threadId: string) => boolean;
-  /** Finds the instance of this graph that is responsible for a run. See chain-owners.ts. */
-  readonly findOwner?: (run: RunRecord) => Promise<WaitingRunResumer | undefined> | undefined;
-  /** Called when a graph that has not called `startTimers` wakes a run without a known owner. */
-  readonly onAdopted?: () => void;
+  readonly owners?: RunOwners | undefined;
   /** Whether this graph is the one to wake a child of its name. Default: as for any other run. */
   readonly ownsChild?: (run: RunRecord) => boolean;
   /** Throws `ResidencyViolation` if this process may not handle the thread. */
@@ -191,8 +196,13 @@ export class WaitingRunResumer {
       const { kind, run, status } = outcome;
       if (kind === "left" && !cancels(status)) return undefined;
       if (kind === "continued" && status.kind !== "woken") return await runner.join?.(outcome.next.spec.runId, events);
-      const request = this.#wakeRequest(run, status, cancels(status));
-      return await runner.start({ ...request, events, earlyUpdates: true }, signal, control);
+      // The follower may be only a viewer, with another instance of the graph.
+      const found = await this.#options.owners?.findOwner(run);
+      const owner = found && !found.#isStopped ? found : this;
+      const request = owner.#wakeRequest(run, status, cancels(status));
+      const handle = await owner.#options.runner.start({ ...request, events, earlyUpdates: true }, signal, control);
+      if (owner !== this) handle.end.then((end) => owner.onPaused(endInterrupts(end))).catch(() => undefined);
+      return handle;
     });
   }
 
@@ -235,7 +245,7 @@ export class WaitingRunResumer {
   }
 
   #fire(timer: Timer, anyVersion: boolean, { isOwnSignal = false }: { isOwnSignal?: boolean } = {}): Promise<boolean> {
-    const { graph, runner, isStreamed, ownsChild } = this.#options;
+    const { graph, runner, isStreamed, owners, ownsChild } = this.#options;
     const { runId, threadId, cancel } = timer;
     const serves = (run: RunRecord) => {
       const { name, version } = currentGraph(run);
@@ -258,15 +268,15 @@ export class WaitingRunResumer {
         return true;
       },
       execute: async (run, status) => {
-        const owner = await this.#options.findOwner?.(run);
-        if (!owner && !anyVersion && status.kind === "due") this.#options.onAdopted?.();
-        const request = this.#wakeRequest(run, status, cancel);
+        const owner = await owners?.findOwner(run);
         // Once the owner's caller has left, the instance that sends a signal takes the run over, as one that answers does.
         if (owner && owner !== this && (!(isOwnSignal || owner.#isStopped) || owner.#hasCaller(timer)))
-          await this.#leaveToOwner(owner, timer, request);
+          return await this.#leaveToOwner(owner, timer, owner.#wakeRequest(run, status, cancel));
+        if (isOwnSignal) owners?.claim(run.spec);
+        else if (owner !== this && !anyVersion && status.kind === "due" && !this.#hasCaller(timer)) owners?.onAdopted();
         // A follower starts the wake run itself, so that it receives the events.
-        else if (cancel || !(this.chain.isFollowed(runId) || isStreamed(threadId)))
-          await this.#startInBackground(runId, request);
+        if (cancel || !(this.chain.isFollowed(runId) || isStreamed(threadId)))
+          await this.#startInBackground(runId, this.#wakeRequest(run, status, cancel));
       },
     });
   }
@@ -278,7 +288,8 @@ export class WaitingRunResumer {
 
   /** Does not wait for the reader of a stream to catch up, since it may have dropped the stream. */
   async #leaveToOwner(owner: WaitingRunResumer, { runId, cancel }: Timer, request: BoundRequest): Promise<void> {
-    if (cancel || !owner.chain.isFollowed(runId)) await owner.#startInBackground(runId, request);
+    const isFollowed = owner.chain.isFollowed(runId) || this.chain.isFollowed(runId);
+    if (cancel || !isFollowed) await owner.#startInBackground(runId, request);
     owner.chain.notify(runId);
     // The wake run may wait again, by when this instance may have stopped polling.
     if (!owner.#scheduler && !owner.#isStopped) owner.onTimersSet();

@@ -50,6 +50,11 @@ export class ChildSupervisor {
     return this.#threads.get(threadId)?.has(runId) ?? false;
   }
 
+  /** Leaves a parent to another supervisor. */
+  release({ threadId, runId }: ParentRef): void {
+    this.#threads.get(threadId)?.get(runId)?.release();
+  }
+
   close(): void {
     this.#closed = true;
     for (const parents of this.#threads.values()) for (const parent of parents.values()) parent.release();
@@ -66,6 +71,8 @@ export class ChildSupervisor {
       },
       onReleased: () => {
         this.#blocked.delete(parent);
+        // A pass that was running at the release reports it again.
+        if (parents.get(runId) !== parent) return;
         this.#host.onReleased?.({ threadId, runId });
         if (parents.delete(runId) && parents.size === 0) this.#threads.delete(threadId);
       },

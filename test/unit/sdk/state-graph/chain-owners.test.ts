@@ -11,13 +11,13 @@ type Step = "sleep" | "timeout" | "child" | "detached" | "signal";
 function createApp(name: string, checkpointer = new MemorySaver(), seed = 1) {
   const ports = virtualPorts({ seed });
   const effects: string[] = [];
-  const compile = (user: string, steps: readonly (readonly [Step, number])[] = []) => {
+  const compile = (user: string, steps: readonly (readonly [Step, number])[] = [], version = "1") => {
     const record = (ctx: NodeRunContext, caller: string) => ctx.task("record", () => effects.push(`${caller}:${user}`));
     const child = entrypoint(`${name}-child`, async ([caller, ms]: [string, number], ctx) => {
       await ctx.sleep(ms);
       await record(ctx, caller);
     });
-    return entrypoint({ name, checkpointer, ports }, async (caller: string, ctx) => {
+    return entrypoint({ name, version, checkpointer, ports }, async (caller: string, ctx) => {
       for (const [step, ms] of steps) {
         if (step === "sleep") await ctx.sleep(ms);
         else if (step === "timeout") await ctx.waitForSignal("never", { timeoutMs: ms });
@@ -51,7 +51,7 @@ test.each(Array.from({ length: 16 }, (_, index) => index + 1))(
       if (call === "stream") for await (const _update of graph.stream(user, { threadId: user }));
       else await graph.invoke(user, { threadId: user, ...(call === "return" && { onWait: "return" }) });
     };
-    const background = compile("background");
+    const background = compile("background", [], pick("1", "2"));
     if (random() < 0.5) await ports.settle(background.startTimers());
     await ports.settle(Promise.all(["ada", "bo", "cy", "di"].map(serve)));
     await advance(200_000);
@@ -77,6 +77,16 @@ test("another instance takes over after stopTimers", async () => {
   await advance(120_000);
   await ports.settle(second!.stopTimers());
   expect(effects).toEqual(["ada:second"]);
+});
+
+test("an instance that only follows a run does not take it over", async () => {
+  const { ports, effects, compile, advance } = createApp("viewed");
+  const steps = Array(4).fill(["sleep", 10_000]);
+  const config = { threadId: "t", runId: "r" };
+  await ports.settle(compile("ada", steps).invoke("ada", { ...config, onWait: "return" }));
+  await ports.settle(compile("staff", steps).invoke("ada", config));
+  await advance(10_000);
+  expect(effects).toEqual(Array(4).fill("ada:ada"));
 });
 
 test("a dropped stream does not keep another instance from waking its run", async () => {
@@ -125,5 +135,5 @@ test("an instance warns if it wakes the run of another process", async () => {
   );
   await after.ports.settle(after.compile("bo", [["sleep", 120_000]]).invoke("bo", { threadId: "2" }));
   expect(after.effects).toHaveLength(2);
-  expect(String(warn.mock.calls)).toContain('graph "restarted" has been compiled several times');
+  expect(String(warn.mock.calls)).toContain('graph "restarted" is continuing a run');
 });

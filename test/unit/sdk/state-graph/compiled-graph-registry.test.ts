@@ -2,10 +2,12 @@
 /** A child that no parent has passed in this process is found by its name, as after a restart. */
 import process from "node:process";
 import { beforeEach, expect, test, vi } from "vitest";
-import { entrypoint, MemorySaver } from "../../../../src/mod.ts";
+import { entrypoint as firstEntrypoint, MemorySaver } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
-import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { virtualPorts as firstVirtualPorts } from "../../../../src/testing/mod.ts";
 import { generator } from "../../../support/seed.ts";
+
+let [entrypoint, virtualPorts] = [firstEntrypoint, firstVirtualPorts];
 
 type Ports = ReturnType<typeof virtualPorts>;
 type Graph = ReturnType<typeof entrypoint<string, unknown>>;
@@ -21,9 +23,15 @@ beforeEach(() => {
 
 const guessWarning = expect.stringContaining("chosen by the order");
 
-/** Compiles so many other graphs that the registry forgets the earlier ones. */
-function forgetGraphs(): void {
-  for (let index = 0; index < 256; index++) entrypoint(`other-${index}`, String);
+/** Loads the package again, with an empty registry. */
+async function restart(): Promise<void> {
+  vi.resetModules();
+  ({ entrypoint } = await import("../../../../src/mod.ts"));
+  ({ virtualPorts } = await import("../../../../src/testing/mod.ts"));
+}
+
+function compileManyOthers(): void {
+  for (let index = 0; index < 600; index++) entrypoint(`other-${index}`, String);
 }
 
 /** Starts an order in each shop, and lets a second process finish them. */
@@ -35,7 +43,7 @@ async function runWithRestart(createOrders: (ports: Ports, isRestart: boolean) =
     Promise.all(first.map(([shop, order]) => order.invoke(shop, { threadId: shop, onWait: "return" }))),
   );
   await before.settle(sleep(before.timers, 5_000));
-  forgetGraphs();
+  await restart();
   const after = virtualPorts({ seed: 2 });
   const orders = Object.values(createOrders(after, true));
   await after.settle(Promise.all(orders.map((order) => order.startTimers())));
@@ -165,12 +173,33 @@ test("a child keeps its version if a deploy adds another", async () => {
   expect({ bills, warnings }).toEqual({ bills: ["a billed by old"], warnings: [] });
 });
 
-test.each(["replaced", "forgotten"])("a sleeping child keeps its graph after its name is %s", async (name) => {
+test("a child is recovered among many other graphs", async () => {
+  const checkpointer = new MemorySaver();
+  const bills: string[] = [];
+  await runWithRestart((ports) => {
+    const bill = createBill("early-bill", "a", bills);
+    compileManyOthers();
+    return { a: entrypoint({ name: "early", checkpointer, ports }, (shop: string, ctx) => ctx.runChild(bill, shop)) };
+  });
+  expect({ bills, warnings }).toEqual({ bills: ["a billed by a"], warnings: [] });
+});
+
+test("a child that cannot be recovered is reported", async () => {
+  const checkpointer = new MemorySaver();
+  await runWithRestart((ports) => ({
+    a: entrypoint({ name: "inline", checkpointer, ports }, (shop: string, ctx) =>
+      ctx.startChild(createBill("inline-bill", shop, []), shop, { detached: true }),
+    ),
+  }));
+  expect(warnings).toEqual([expect.stringContaining('until a graph named "inline-bill" is compiled')]);
+});
+
+test.each(["replaced", "crowded"])("a sleeping child keeps its graph after its name is %s", async (name) => {
   const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
   const bills: string[] = [];
   createBill(name, "a", bills);
   const order = entrypoint({ name: "by-name", checkpointer, ports }, (shop: string, ctx) => ctx.runChild(name, shop));
-  ports.timers.after(sleepMs / 2, () => (name === "replaced" ? createBill(name, "b", bills) : forgetGraphs()));
+  ports.timers.after(sleepMs / 2, () => (name === "replaced" ? createBill(name, "b", bills) : compileManyOthers()));
   await ports.settle(order.invoke("a", { threadId: "a" }));
   expect({ bills, warnings }).toEqual({ bills: ["a billed by a"], warnings: [] });
 });
