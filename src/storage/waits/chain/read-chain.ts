@@ -44,12 +44,10 @@ export async function readCurrentRun(saver: Saver, threadId: string): Promise<Ru
   return currentRunOf(runs, runs.some(endedBetweenAttempts) ? await saver.head(threadId) : undefined);
 }
 
-/** Like `readCurrentRun`, among the given runs of one thread. Without `head`, it skips runs that ended between attempts. */
+/** Like `readCurrentRun`, among the given runs of one thread. Without `head`, it skips a last run that ended between attempts. */
 export function currentRunOf(runs: readonly RunRecord[], head?: ThreadHead): RunRecord | undefined {
   const hasChanged = (run: RunRecord) =>
-    endedBetweenAttempts(run)
-      ? head?.runId === run.spec.runId && head.checkpointId !== run.state.base
-      : mayChangeThread(run);
+    endedBetweenAttempts(run) ? hasCommitted(run, runs, head) : mayChangeThread(run);
   // A chain that new input replaced can still get a wake run, which then changes nothing.
   const changedAt = (chain: readonly RunRecord[]) =>
     chain.findLast((run) => hasChanged(run) && (isTerminal(run.state.status) || !wakeInputOf(run.spec)?.cancel))
@@ -74,9 +72,22 @@ function tookEffect(run: RunRecord): boolean {
   return run.spec.kind !== "update" && (status === "interrupted" || status === "succeeded") && mayChangeThread(run);
 }
 
-/** Such a run, as one that is cancelled after its worker has died, has no checkpoint in its outcome, but may have committed some. */
+/** True for a run that was cancelled or failed after its worker had died. Its outcome does not say whether it committed anything. */
 function endedBetweenAttempts({ state: { status, base, outcome } }: RunRecord): boolean {
   return (status === "failed" || status === "cancelled") && base !== undefined && !outcome?.checkpointId;
+}
+
+/** Compares the checkpoint that the run started from with the one that the next run started from, or else with the thread's head. */
+function hasCommitted({ spec, state, ticket }: RunRecord, runs: readonly RunRecord[], head?: ThreadHead): boolean {
+  const later = runs.filter((run) => run.ticket > ticket).sort((a, b) => a.ticket - b.ticket);
+  // After a gap in the tickets, a run that retention has deleted may have made the change.
+  const next = later.find((run, index) => startedFromHead(run) && run.ticket === ticket + index + 1);
+  if (next && spec.fromCheckpointId === undefined) return next.state.base !== state.base;
+  return head?.runId === spec.runId && head.checkpointId !== state.base;
+}
+
+function startedFromHead({ spec, state }: RunRecord): boolean {
+  return state.base !== undefined && spec.fromCheckpointId === undefined;
 }
 
 /** False for a run that ended before it started, and for input that was never applied. */
