@@ -17,7 +17,7 @@ const maxRecentNames = 256;
 const maxGraphsPerName = 4_096;
 /** In the order of compilation. A graph stays available for as long as the application holds it. */
 const byName: Map<string, Compilation[]> = new Map();
-/** The latest graph of each recent name. Nothing else may hold one that is only called by name. */
+/** The latest graph of each recent name. The application may keep no reference to a graph that it only calls by name. */
 const recent: Map<string, Plan> = new Map();
 let sweepAtSize = 2 * maxRecentNames;
 /** How many graphs preceded each one. The key is `Plan.nodes`, which the copies of a graph share. */

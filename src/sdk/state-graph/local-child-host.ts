@@ -66,7 +66,7 @@ export class LocalChildHost implements ChildHost, LocalChildListener, RunOwners 
   readonly #supervised: Ownership<LocalChildHost>;
   /** The graph of each child by its thread, for each supervised parent by its run ID. */
   readonly #childPlans: Map<string, Map<string, Plan>> = new Map();
-  /** The run IDs of the supervised parents that only a timer has brought here. */
+  /** The run IDs of the parents that this host supervises because it fired their timers, and not because it ran them. */
   readonly #adopted: Set<string> = new Set();
   readonly #executors: WeakMap<Plan, GraphExecutor> = new WeakMap();
   /** The runs that this process is executing or waiting to take over. */

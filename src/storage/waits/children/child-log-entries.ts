@@ -88,7 +88,7 @@ export interface StartEntry extends InheritedLimits {
   readonly atMs: number;
   readonly graph: string;
   readonly version?: string | undefined;
-  /** Without a cluster, tells the graph from others of its name. See compiled-graph-registry.ts. Absent before release 0.4. */
+  /** Without a cluster, distinguishes graphs that share a name. See compiled-graph-registry.ts. Absent before release 0.4. */
   readonly compileOffset?: number | undefined;
   readonly input: Payload;
   /** Holds the rarely used `ChildExtras`. */

@@ -1,7 +1,7 @@
 /** An application compiles a graph for each request, with that request's user in its closures. */
 import process from "node:process";
 import { expect, test, vi } from "vitest";
-import { entrypoint, MemorySaver, type NodeRunContext } from "../../../../src/mod.ts";
+import { Command, entrypoint, MemorySaver, type NodeRunContext } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { generator } from "../../../support/seed.ts";
@@ -69,6 +69,22 @@ test("a signal uses its sender's instance once the caller has left", async () =>
   expect(effects).toEqual(["ada:second"]);
 });
 
+test("a signal that arrives before invoke has begun to follow the wait uses the caller's instance", async () => {
+  const checkpointer = new MemorySaver();
+  const { ports, effects, compile } = createApp("early-signal", checkpointer);
+  const [caller, sender] = ["ada", "staff"].map((user) => compile(user, [["signal", 0]]));
+  const commit = checkpointer.commit.bind(checkpointer);
+  const spy = vi.spyOn(checkpointer, "commit").mockImplementation(async (...args) => {
+    const result = await commit(...args);
+    if ((await checkpointer.getRun("r"))?.state.status !== "interrupted") return result;
+    spy.mockRestore();
+    await sender!.signal("t", "go", 1);
+    return result;
+  });
+  await ports.settle(caller!.invoke("ada", { threadId: "t", runId: "r" }));
+  expect(effects).toEqual(["ada:ada"]);
+});
+
 test("another instance takes over after stopTimers", async () => {
   const { ports, effects, compile, advance } = createApp("reloaded");
   const [first, second] = ["first", "second"].map((user) => compile(user, [["sleep", 60_000]]));
@@ -124,6 +140,37 @@ test("runs that are left to their owner count towards the limit on background ru
   await ports.settle(poller!.stopTimers());
   expect(finished).toBe(300);
   expect(peak).toBeLessThan(200);
+});
+
+/** Returns a process whose parents run a child that asks, and then sleeps. */
+function createParents(checkpointer: MemorySaver, seed: number) {
+  const { ports, effects, advance } = createApp("unused", checkpointer, seed);
+  const compile = (user: string) => {
+    const child = entrypoint("asking-child", async (caller: string, ctx) => {
+      ctx.interrupt("Pay?");
+      for (const ms of [10_000, 20_000, 30_000]) {
+        await ctx.sleep(ms);
+        await ctx.task("record", () => effects.push(`${caller}:${user}`));
+      }
+    });
+    return entrypoint({ name: "asking-parent", checkpointer, ports }, (caller: string, ctx) =>
+      ctx.runChild(child, caller),
+    );
+  };
+  return { ports, effects, advance, compile };
+}
+
+test("the instance that answers a child takes it over from one that found its timer", async () => {
+  using _warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+  const checkpointer = new MemorySaver();
+  const [before, after] = [createParents(checkpointer, 1), createParents(checkpointer, 2)];
+  await before.ports.settle(before.compile("ada").invoke("ada", { threadId: "t" }));
+  const background = after.compile("background");
+  await after.ports.settle(background.startTimers());
+  await after.advance(60_000);
+  await after.ports.settle(after.compile("ada").invoke(new Command({ resume: true }), { threadId: "t" }));
+  await after.ports.settle(background.stopTimers());
+  expect(after.effects).toEqual(Array(3).fill("ada:ada"));
 });
 
 test("an instance warns if it wakes the run of another process", async () => {

@@ -4,6 +4,7 @@ import process from "node:process";
 import { beforeEach, expect, test, vi } from "vitest";
 import { entrypoint as firstEntrypoint, MemorySaver } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
+import { decodeTimer, timerPrefix } from "../../../../src/run/store/timer-documents.ts";
 import { virtualPorts as firstVirtualPorts } from "../../../../src/testing/mod.ts";
 import { generator } from "../../../support/seed.ts";
 
@@ -160,6 +161,44 @@ test("parents keep their children after a shop has been added", async () => {
     return Object.fromEntries(open.map((shop, index) => [shop, createOrder(shop, index)]));
   });
   expect(bills.sort()).toEqual(["a billed by a", "b billed by b"]);
+});
+
+test("a child of another version keeps sleeping without startTimers", async () => {
+  const checkpointer = new MemorySaver();
+  const bills: string[] = [];
+  for (const [version, lifetimeMs] of [
+    ["2", 5_000],
+    ["1", 5 * sleepMs],
+  ] as const) {
+    await restart();
+    const ports = virtualPorts({ seed: Number(version) });
+    const bill = createBill("rolling-bill", version, bills, version);
+    const order = entrypoint({ name: "rolling", checkpointer, ports }, (id: string, ctx) => ctx.runChild(bill, id));
+    await ports.settle(order.invoke(version, { threadId: version, onWait: "return" }));
+    await ports.settle(sleep(ports.timers, lifetimeMs));
+  }
+  expect(bills).toEqual(["1 billed by 1"]);
+});
+
+test("a nested parent gets its own graph if its timer fires before the root's", async () => {
+  const checkpointer = new MemorySaver();
+  const list = checkpointer.listDocuments.bind(checkpointer);
+  const shipments: string[] = [];
+  await runWithRestart((ports, isRestart) => {
+    if (isRestart)
+      vi.spyOn(checkpointer, "listDocuments").mockImplementation(async (query) =>
+        (await list(query)).filter((each) => !each.key.startsWith(timerPrefix) || decodeTimer(each).threadId !== "a"),
+      );
+    const bill = createBill("nested-bill", "a", []);
+    const [ship] = shops.map((shop) =>
+      entrypoint("nested-ship", async (customer: string, ctx) => {
+        await ctx.runChild(bill, customer);
+        shipments.push(shop);
+      }),
+    );
+    return { a: entrypoint({ name: "nested", checkpointer, ports }, (shop: string, ctx) => ctx.runChild(ship!, shop)) };
+  });
+  expect(shipments).toEqual(["a"]);
 });
 
 test("a child keeps its version if a deploy adds another", async () => {
