@@ -2,7 +2,7 @@
 # token and its permissions per line.
 variable "image" {
   type    = string
-  default = "agentmatic-worker:0.5.0"
+  default = "agentmatic-worker:0.6.0"
 }
 
 job "agentmatic-worker" {
