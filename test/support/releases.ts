@@ -10,6 +10,7 @@ const commits = {
   "0.2.0": "892e0b954fc8ab80d0e76b2cbf0ad5b72c06af40",
   "0.3.0": "81ba2af588d9334bf426cd1952039f71058a24ed",
   "0.4.0": "0deed194c36e8a8bb4b52c22dda42905e75d4956",
+  "0.5.0": "b830cb87109250b7b7e6e00869028b44fd538281",
 } as const;
 
 export type Release = keyof typeof commits;

@@ -80,4 +80,7 @@ export const knownDifferences: Record<Release, Record<string, readonly string[]>
   "0.4.0": {
     "mocks an internal module": ["integration/features/runner-import: retries a failed import"],
   },
+  "0.5.0": {
+    "mocks an internal module": ["integration/features/runner-import: retries a failed import"],
+  },
 };

@@ -54,6 +54,18 @@ const groups: Record<Release, Record<string, readonly string[]>> = {
     stores: ["integration/conformance/{durable-waits,set-region,thread-transfer}"],
     clusters: ["e2e/cluster/{cli,dead-letter,drain,graph-versions,residency,streams}"],
   },
+  "0.5.0": {
+    sample: [
+      "integration/features/{app,on-run-end,progress,run-handles}",
+      "unit/{engine/replay/named/{children,contract,deploys},sdk/functional/workflow}",
+    ],
+    features: ["integration/features/*"],
+    units: ["unit/*/**/*", "unit/{deprecated-aliases,option-validation,system-ports}"],
+    replay: ["simulation/{named,replay}/*", "integration/positional-replay/*"],
+    servers: ["integration/{langgraph,langgraph-api,rpc}/!(validation-*)", "e2e/serve/*"],
+    stores: ["integration/conformance/{durable-waits,set-region,thread-transfer}"],
+    clusters: ["e2e/cluster/{cli,dead-letter,drain,graph-versions,residency,streams}"],
+  },
 };
 const timeoutMs = isLong ? 3_600_000 : 600_000;
 
