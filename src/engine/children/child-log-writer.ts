@@ -241,6 +241,13 @@ export class ChildLogWriter {
     return cancelled === "cascade" || (isRetry && hasFailedParent === true);
   }
 
+  /** A retry continues every halted child, although only the first of them has ended the parent. */
+  wasHaltedBeforeRetry({ end }: Child): boolean {
+    const { spec } = this.#options;
+    const isRetry = spec?.chain?.link === "retry" || spec?.chain?.link === "continue";
+    return isRetry && end?.haltedAtMs !== undefined && end.haltedAtMs <= spec.createdAtMs;
+  }
+
   async retry(scope: RunScope, log: ChildLog, child: Child, options: UsageOptions): Promise<void> {
     await this.append(log, [
       { type: "retry", ...currentTry(child), ...(await this.storeInherited(scope, log, child, options)) },

@@ -48,7 +48,7 @@ import { checkReplayMode } from "../replay/check-replay-mode.ts";
 import { loadReplay, usesPositionalReplay } from "../replay/load-positional-replay.ts";
 import { blankSnapshot } from "../state/in-memory-snapshot.ts";
 import { SubgraphRunner } from "../subgraphs/subgraph-runner.ts";
-import { toRunError } from "../tasks/control-flow-exceptions.ts";
+import { isHaltingRefusal, toRunError } from "../tasks/control-flow-exceptions.ts";
 import { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import { type CancellationScope, runEndedError } from "./cancellation-scope.ts";
 import { type AmbientRunOptions, enterAmbientRun } from "./enter-ambient-run.ts";
@@ -379,7 +379,8 @@ class RunAttempt {
   async #finish(status: "failed" | "cancelled", thrown: AgentmaticError): Promise<RunEnd> {
     let error = addCorrelationId(thrown, this.#scope.correlationId);
     try {
-      if (this.#options.plan.cleanup) error = (await this.#runtime.cleanUp?.(status, error)) ?? error;
+      if (this.#options.plan.cleanup && !isHaltingRefusal(error))
+        error = (await this.#runtime.cleanUp?.(status, error)) ?? error;
       await this.#runtime.abort(status, error);
     } catch (finishError) {
       if (finishError instanceof InfrastructureError && isRecoverable(finishError)) throw finishError;

@@ -1,5 +1,7 @@
 /** Handles the values that the engine throws through a node to redirect it, which are not failures of the node. */
+
 import { AgentmaticError } from "../../errors.ts";
+import { isHaltingError } from "../../run/errors/halting-refusals.ts";
 import { unwrapBlockedRequest } from "../../run/residency/outbound/check-request.ts";
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { Command, CommandFields } from "../graph/command.ts";
@@ -27,7 +29,13 @@ export function isControlFlowException(thrown: unknown): boolean {
   );
 }
 
+/** Whether a refusal also keeps parents, error handlers and cleanup from acting. See `halting-refusals.ts`. */
+export function isHaltingRefusal(thrown: unknown): boolean {
+  return AgentmaticError.is(thrown) && isHaltingError(thrown);
+}
+
 export function isReplayRefusal(thrown: unknown): boolean {
+  if (isHaltingRefusal(thrown)) return true;
   return AgentmaticError.is(thrown, "FailedPrecondition") && String(thrown.details.reason).startsWith("replay-");
 }
 

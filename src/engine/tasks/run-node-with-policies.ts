@@ -13,7 +13,7 @@ import type { Plan, PlanNode } from "../graph/execution-plan.ts";
 import { toNodeErrorInfo } from "../policy/node-error-info.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import { applyPolicies, type TaskPolicies } from "./apply-policies.ts";
-import { isControlFlowException } from "./control-flow-exceptions.ts";
+import { isControlFlowException, isHaltingRefusal } from "./control-flow-exceptions.ts";
 import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "./node-cache.ts";
 import type { Task } from "./plan-superstep-tasks.ts";
 import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "./run-task.ts";
@@ -70,7 +70,8 @@ export async function runNodeWithPolicies(task: Task, options: NodeRunOptions): 
   } catch (caught) {
     const thrown = wrapPolicyError(plan, node.name, caught);
     if (lastAttempt && !isControlFlowException(thrown)) await lastAttempt.abandon();
-    if (!node.onError || isControlFlowException(thrown) || scope.cancellation.stopped) throw thrown;
+    if (!node.onError || isControlFlowException(thrown) || isHaltingRefusal(thrown) || scope.cancellation.stopped)
+      throw thrown;
     const failure = { error: errorValue(AgentmaticError.from(thrown)), attempts };
     // Store the final failure, so that recovery from a crash runs the error handler instead of the node.
     if (scope.journal.persists)

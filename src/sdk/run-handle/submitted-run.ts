@@ -67,7 +67,7 @@ export interface SubmittedRun<Output = unknown, Progress = unknown> {
   answer(interruptId: string, value: unknown): Promise<void>;
   /** Sends a signal for `ctx.waitForSignal(name)`, and resolves once it is stored. */
   signal(name: string, payload?: unknown, options?: Pick<SignalOptions, "idempotencyKey">): Promise<SignalReceipt>;
-  /** Requests cancellation, also during a wait. Does nothing if the run has ended. */
+  /** Requests cancellation, also during a wait. Does nothing if the run has ended, unless a refusal has left its cleanup to do. */
   cancel(): Promise<void>;
 }
 

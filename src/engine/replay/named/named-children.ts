@@ -258,7 +258,9 @@ export class NamedChildren implements ChildOperations, AwaitedChildren, WaitingT
     const { scope } = this.#attempt.options;
     const isOwnChild = log.parent.runId === (scope.submittedRunId ?? scope.runId);
     const hasFailedFunction = isOwnChild && child.uncaughtTicket !== undefined && child.cancelled !== "call";
-    if (hasFailedFunction || this.#writer.needsRetry(log, child)) await this.#writer.retry(scope, log, child, options);
+    const wasHalted = isOwnChild && this.#writer.wasHaltedBeforeRetry(child);
+    if (hasFailedFunction || wasHalted || this.#writer.needsRetry(log, child))
+      await this.#writer.retry(scope, log, child, options);
     return found;
   }
 

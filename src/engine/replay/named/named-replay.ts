@@ -14,7 +14,7 @@ import type { Plan } from "../../graph/execution-plan.ts";
 import { GraphInterrupt, type Interrupt, isGraphInterrupt, namedAsyncContext } from "../../graph/nodes/node-context.ts";
 import { InvalidResumeValue } from "../../interrupts/resume-validation.ts";
 import type { CallIdentity, Outcome, Replay } from "../../tasks/call-types.ts";
-import { isControlFlowException, isReplayRefusal } from "../../tasks/control-flow-exceptions.ts";
+import { isControlFlowException, isHaltingRefusal, isReplayRefusal } from "../../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { tagCallError, tagSubgraphError } from "../../tasks/wrap-node-errors.ts";
 import { ObservedPromise } from "../observed-promise.ts";
@@ -290,6 +290,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
       if (request.kind !== "task") await save({ value: omitUntracked(request, value) });
       return { value };
     } catch (thrown) {
+      if (isHaltingRefusal(thrown)) await call.child?.onRetry(call);
       if (!isFailure(thrown)) throw thrown;
       await save({ thrown }, readCallUsage(this.#attempt, slot));
       return { thrown };
@@ -405,7 +406,9 @@ export class NamedReplay implements Replay<TaskAttempt> {
     if (first instanceof InvalidResumeValue && thrown instanceof InvalidResumeValue) thrown.mergeInto(first.ids);
     // A pause must not hide an invalid answer or a refusal in a call that was still running.
     const replacesPause = isGraphInterrupt(first) && (thrown instanceof InvalidResumeValue || isRefusal(thrown));
-    if (this.#ending && (this.#phase !== "running" || !replacesPause)) return;
+    // Nor may a failure hide a halting refusal, since cleanup would then act on work that has been done.
+    const replacesFailure = first !== undefined && isFailure(first) && isHaltingRefusal(thrown);
+    if (this.#ending && (this.#phase !== "running" || !(replacesPause || replacesFailure))) return;
     this.#ending = ending;
     this.#releaseHeldCalls();
     this.#children?.setResident(false);
@@ -532,8 +535,9 @@ function isFailure(thrown: unknown): boolean {
   return !isControlFlowException(thrown) && !isRefusal(thrown);
 }
 
-/** The refusal of a child run is an ordinary failure for its parent. */
+/** The refusal of a child run is an ordinary failure for its parent, unless other code can continue the child. */
 function isRefusal(thrown: unknown): boolean {
+  if (isHaltingRefusal(thrown)) return true;
   return isReplayRefusal(thrown) && (thrown as AgentmaticError).details.childRunId === undefined;
 }
 

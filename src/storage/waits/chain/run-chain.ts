@@ -7,6 +7,7 @@ import { AgentmaticError } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
 import type { RunView, RunWait } from "../../../run/api/runs-api.ts";
 import { isResumedByCaller, submittedRunId, wakeRunId } from "../../../run/chain-links.ts";
+import { isHaltingError } from "../../../run/errors/halting-refusals.ts";
 import { isInfrastructureError } from "../../../run/errors/transient-store-errors.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
@@ -168,7 +169,10 @@ export class RunChain {
       if (live) {
         cancelled.add(live.spec.runId);
         await cancelRun(live.spec.runId);
-      } else if (!closed.has(latest.spec.runId) && (await this.#isOpen(latest, runId))) {
+      } else if (
+        !closed.has(latest.spec.runId) &&
+        ((await this.#isOpen(latest, runId)) || (await this.#isHalted(latest)))
+      ) {
         closed.add(latest.spec.runId);
         await this.#close(latest);
       } else return latest;
@@ -204,7 +208,18 @@ export class RunChain {
       if (!isStoppedAnswer || state.status === "succeeded" || spec.runId === cancelledId) return false;
       if ((await saver.head(spec.threadId))?.runId === spec.runId) return false;
     }
-    const runs = await readThreadRuns(saver, spec.threadId);
+    return await this.#isCurrentWork(latest);
+  }
+
+  /** Whether a refusal has ended the work without its cleanup. */
+  async #isHalted(latest: RunRecord): Promise<boolean> {
+    const { status, outcome } = latest.state;
+    return status === "failed" && isHaltingError(outcome?.error) && (await this.#isCurrentWork(latest));
+  }
+
+  async #isCurrentWork(latest: RunRecord): Promise<boolean> {
+    const { spec } = latest;
+    const runs = await readThreadRuns(this.#options.saver, spec.threadId);
     const current = currentRunOf(runs.filter((run) => run.ticket <= latest.ticket || isTerminal(run.state.status)));
     return current !== undefined && submittedRunId(current.spec) === submittedRunId(spec);
   }

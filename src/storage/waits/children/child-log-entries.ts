@@ -133,6 +133,8 @@ export interface EndEntry extends ChildTry {
   readonly residency?: ResidencyRule | undefined;
   /** Set if it ran out of its parent's time. The parent has then failed without receiving this error. */
   readonly timedOutWithParent?: true;
+  /** Set if it ended with a halting refusal. */
+  readonly haltedAtMs?: number;
 }
 
 export interface ChildUsage {

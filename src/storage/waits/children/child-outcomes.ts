@@ -1,6 +1,7 @@
 /** Turns a child's result or questions into log entries, so that the parent never has to read the child's thread. */
 
 import { AgentmaticError, type ErrorValue, errorValue } from "../../../errors.ts";
+import { isHaltingError } from "../../../run/errors/halting-refusals.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import type { ResidencyRule, RunRecord } from "../../../run/run-record.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
@@ -70,6 +71,7 @@ async function buildUnsuccessfulEntry(
   return {
     ...(await buildFailureEntry(log, child, error, residency)),
     ...(timedOutWithParent && { timedOutWithParent }),
+    ...(isHaltingError(error) && { haltedAtMs: host.ports.clock.wallMs() }),
     status: end.status === "cancelled" ? end.status : "failed",
   };
 }

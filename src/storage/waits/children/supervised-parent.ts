@@ -2,6 +2,7 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import { canRetry } from "../../../run/classify-run-end.ts";
+import { isHaltingError } from "../../../run/errors/halting-refusals.ts";
 import type { ParentRef } from "../../../run/run-record.ts";
 import type { SpecSummary } from "../../../run/run-summary.ts";
 import { deleteIfUnchanged } from "../../../run/store/document-scans-and-updates.ts";
@@ -130,6 +131,7 @@ export class SupervisedParent {
     if (checksAll) reconciler.forgetChecks();
     if (checksAll && active) await this.#host.recover(active);
     if (checksParent && !log.state.isSettled) await this.#cascade(log);
+    if (checksParent && log.state.counts.failed > 0) await this.#cancelHaltedChildren(log);
 
     const ended = this.#ended;
     this.#ended = new Map();
@@ -177,13 +179,25 @@ export class SupervisedParent {
     const first = candidates.length > 0 && (await saver.getRun(this.#parent.runId));
     if (!first) return;
     const { status, outcome } = (await readLatestRun(saver, first)).state;
-    if (!canRetry(status)) return;
+    if (!canRetry(status) || isHaltingError(outcome?.error)) return;
     const stoppedAt = candidates.some(({ start }) => start.detached)
       ? await saver.get(this.#parent.threadId, "", outcome?.checkpointId || undefined)
       : undefined;
     const attached = candidates.filter(({ start }) => !start.detached || isHandleLost(start, stoppedAt));
     if (attached.length > 0)
       await log.append(attached.map((child) => ({ type: "cancel", ...currentTry(child), cause: "cascade" })));
+  }
+
+  /** A halted child has ended without its cleanup, which is due once its parent is cancelled. */
+  async #cancelHaltedChildren(log: ChildLog): Promise<void> {
+    const { saver } = this.#host;
+    const halted = log.state.children.filter(({ start, end }) => !start.detached && end?.haltedAtMs !== undefined);
+    const first = halted.length > 0 && (await saver.getRun(this.#parent.runId));
+    if (!first || (await readLatestRun(saver, first)).state.status !== "cancelled") return;
+    for (const child of halted) {
+      const run = await saver.getRun(log.idOf(child));
+      if (run) await this.#host.cancel(run);
+    }
   }
 
   /** Returns when to look again, or undefined if the thread is not waiting for these children. */

@@ -1,0 +1,18 @@
+/**
+ * A halting refusal says that this code cannot continue the work, but that other code can. It ends the function, its callers and their
+ * parent runs, and no `catch`, retry policy, error handler or cleanup handler acts on it. The failed run keeps its work and its children,
+ * until a retry continues them or a cancellation ends them.
+ */
+import type { ErrorValue } from "../../errors.ts";
+
+const haltingReasons: ReadonlySet<unknown> = new Set([
+  "replay-result-lost",
+  "replay-id-added",
+  "replay-calls-swapped",
+  "replay-mode-changed",
+]);
+
+/** Takes an error, or the stored error of a run. */
+export function isHaltingError(error: Pick<ErrorValue, "details"> | undefined): boolean {
+  return haltingReasons.has(error?.details?.reason);
+}
