@@ -20,8 +20,11 @@ import { refusal } from "./named/problems.ts";
 
 type Mode = "named" | "positional";
 
-/** The slot of the record that says that a tool's result could not be converted, in both modes. */
-const sharedSlot = "-1";
+/**
+ * The slots that a node of either mode can have: that of a tool's result which could not be converted, and those in which a positional
+ * subgraph keeps the hashes of its data and the order of its calls.
+ */
+const sharedSlots = /^(?:-1$|data-|calls-)/;
 
 /** Implements `RunScope.checkReplayMode`. It reads the store only if the checkpoint was written in the other mode. */
 export function checkReplayMode(scope: RunScope, loaded: LoadedGraph): Promise<void> | undefined {
@@ -72,7 +75,7 @@ function* listModesOfWrites(writes: readonly TaskWrites[], tasks: readonly Task[
     if (ids.has(taskId) && (kind === "interrupt" || kind === "resume")) yield* listModesOfQuestions(write);
     for (let end = taskId.indexOf("/"); end >= 0; end = taskId.indexOf("/", end + 1)) {
       const slot = taskId.slice(end + 1);
-      if (ids.has(taskId.slice(0, end)) && slot !== sharedSlot) yield modeOfSlot(slot);
+      if (ids.has(taskId.slice(0, end)) && !sharedSlots.test(slot)) yield modeOfSlot(slot);
     }
   }
 }

@@ -22,7 +22,7 @@ interface PartArgs {
  * Runs rounds of three supersteps: `begin`, `width` parallel tasks of different lengths, and `join`. Each execution
  * records itself in the state, and each parallel task adds a unique number to `sum`.
  */
-export const relay = new StateGraph({
+const relayBuilder = new StateGraph({
   rounds: Annotation<number>(),
   width: Annotation<number>(),
   /** The approximate duration of a step, in milliseconds. */
@@ -53,8 +53,15 @@ export const relay = new StateGraph({
     Array.from({ length: width }, (_, index) => new Send("part", { round, index, ms, trail: marks })),
   )
   .addEdge("part", "join")
-  .addConditionalEdges("join", (state) => (state.round < state.rounds ? "begin" : END))
-  .compile({ name: "relay", maxSteps: 10_000 });
+  .addConditionalEdges("join", (state) => (state.round < state.rounds ? "begin" : END));
+
+export const relay = relayBuilder.compile({ name: "relay", replay: "named", maxSteps: 10_000 });
+export const positionalRelay = relayBuilder.compile({ name: "positional-relay", maxSteps: 10_000 });
+
+/** Gives positional replay to every fifth thread of a numbered series. */
+export function relayFor(threadId: string): typeof relay {
+  return /[49]$/.test(threadId) ? positionalRelay : relay;
+}
 
 function partOf(round: number, index: number): number {
   return round * 1000 + index;
@@ -95,7 +102,7 @@ export const gated = new StateGraph({
   .addEdge("before", "long")
   .addEdge("long", "after")
   .addEdge("after", END)
-  .compile({ name: "gated" });
+  .compile({ name: "gated", replay: "named" });
 
 const leaked: Uint8Array[] = [];
 
@@ -111,7 +118,7 @@ export const leak = new StateGraph({
   })
   .addEdge(START, "keep")
   .addEdge("keep", END)
-  .compile({ name: "leak" });
+  .compile({ name: "leak", replay: "named" });
 
 /** The first step succeeds. The second kills its process on every attempt, until the file `cure` exists. */
 export const poison = new StateGraph({
@@ -129,7 +136,7 @@ export const poison = new StateGraph({
   .addEdge(START, "good")
   .addEdge("good", "deadly")
   .addEdge("deadly", END)
-  .compile({ name: "poison" });
+  .compile({ name: "poison", replay: "named" });
 
 /** Blocks the worker's event loop for `ms` milliseconds in each of the first `attempts` attempts. */
 export const hog = new StateGraph({
@@ -148,4 +155,4 @@ export const hog = new StateGraph({
   })
   .addEdge(START, "hold")
   .addEdge("hold", END)
-  .compile({ name: "hog" });
+  .compile({ name: "hog", replay: "named" });

@@ -59,7 +59,7 @@ describe.concurrent("partitions and clocks", () => {
         .addNode("ask", ({ ms }, ctx) => ({ answer: ctx.interrupt("ok?", { timeoutMs: ms, onTimeout: "expired" }) }))
         .addEdge(START, "ask");
       const [slow, fast] = [-hourMs, hourMs].map((ms) =>
-        builder.compile({ name: "g", checkpointer, ports: skewed(ms) }),
+        builder.compile({ name: "g", replay: "named", checkpointer, ports: skewed(ms) }),
       );
       await slow!.invoke({ ms: hourMs / 12 }, { threadId: "long" });
       await slow!.invoke({ ms: 500 }, { threadId: "short" });

@@ -5,7 +5,7 @@ import type { Durability } from "../../../src/mod.ts";
 import { checkCrashes, type Question, virtualPorts } from "../../../src/testing/mod.ts";
 import { isLong, replayable } from "../../support/seed.ts";
 import { EffectTracker } from "./effect-tracker.ts";
-import { build, type GraphDescription, graphArb } from "./random-graphs.ts";
+import { build, type GraphDescription, graphArb, type NodeDescription } from "./random-graphs.ts";
 
 /** Derives each resume value from its interrupt's value. Multiple interrupts are resumed by ID. */
 function resumeValueFor(interrupts: readonly Question[]): unknown {
@@ -59,3 +59,19 @@ test.each<[Durability, number]>([
     });
   },
 );
+
+test("a named node recovers from a crash inside a positional subgraph", async () => {
+  const graphOf = (node: Pick<NodeDescription, "kind" | "subgraph">, isPositional: boolean): GraphDescription => ({
+    nodes: [{ ...node, times: 1, isAsync: false, defer: false }],
+    parents: [-1],
+    conditional: [false],
+    join: null,
+    roundUntil: 0,
+    stopsBefore: null,
+    isPositional,
+  });
+  for (const kind of ["plain", "calls"] as const) {
+    const subgraph = graphOf({ kind, subgraph: null }, true);
+    expect((await check(graphOf({ kind: "invokes", subgraph }, false), "sync")).status).toBe("succeeded");
+  }
+});

@@ -11,7 +11,7 @@ interface Execution {
 export interface Effects {
   /** The distinct effects, after deduplication by idempotency key. */
   readonly keys: readonly string[];
-  /** Tasks whose idempotency key changed when they ran again. */
+  /** Effects whose idempotency key changed when they ran again. */
   readonly unstableKeys: readonly string[];
   /** Work that ran again although it was not in flight at the crash. */
   readonly ranAgain: readonly string[];
@@ -37,15 +37,17 @@ export class EffectTracker {
     const { ns, checkpointId, idempotencyKey, retryAttempt, step } = ctx;
     const task = taskOf(ctx);
     this.#keys.add(`${idempotencyKey} ${what}`);
-    if ((this.#keyOf.get(task) ?? idempotencyKey) !== idempotencyKey) this.#unstableKeys.add(task);
-    this.#keyOf.set(task, idempotencyKey);
-    const id = `${task} ${what}, attempt ${retryAttempt}`;
+    // Under named replay, a node's `ctx` has the key of the durable call that reads it.
+    const effect = `${task} ${what}`;
+    if ((this.#keyOf.get(effect) ?? idempotencyKey) !== idempotencyKey) this.#unstableKeys.add(effect);
+    this.#keyOf.set(effect, idempotencyKey);
+    const id = `${effect}, attempt ${retryAttempt}`;
     const seen = this.#executions.get(id) ?? { ns, checkpointId, id, count: 0 };
     seen.count++;
     this.#executions.set(id, seen);
     const latest = this.#steps.get(ns) ?? step;
     if (step < latest) this.#ranAgain.add(`${id}: step ${step} after ${latest}`);
-    if (this.#stored.has(`${task} ${what}`)) this.#ranAgain.add(`${id}: ran again after it was stored`);
+    if (this.#stored.has(effect)) this.#ranAgain.add(`${id}: ran again after it was stored`);
     this.#steps.set(ns, Math.max(step, latest));
     this.#ends.get(superstepOf(ctx))?.delete(task);
   }
