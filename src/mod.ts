@@ -119,6 +119,7 @@ export { RunControl } from "./run/lifecycle/graceful-stop-control.ts";
 export type { ChainLimits } from "./run/request/chain-limits.ts";
 export type { Durability } from "./run/request/run-settings.ts";
 export type { SignalOptions, SignalReceipt } from "./run/request/signal-request.ts";
+export type { StartOptions } from "./run/request/start-time.ts";
 export { outsideRun } from "./run/residency/ambient-run.ts";
 export { configureOutbound } from "./run/residency/outbound/outbound-guard.ts";
 export type { OutboundOptions } from "./run/residency/outbound/outbound-settings.ts";

@@ -1,7 +1,9 @@
 /** Command-line options that parse and validate their value: addresses, integers, durations, times and sizes. */
+
 import { InvalidArgumentError, Option } from "commander";
 import { splitList } from "../../adapters/host/config/environment.ts";
 import { parseAddress } from "../../adapters/host/network/address.ts";
+import { parseTime } from "./parse-time.ts";
 
 export const maxConnections = 1_000_000;
 export const maxMs: number = 24 * 60 * 60 * 1000;
@@ -47,8 +49,9 @@ export function durationOption(flags: string, description: string): Option {
 export function timeOption(flags: string, description: string): Option {
   return new Option(flags, description).argParser((text: string) => {
     const agoMs = parseDuration(text);
-    const atMs = agoMs === undefined ? Date.parse(text) : Date.now() - agoMs;
-    // `Date.parse` reads "45" as 2045 and "90" as 1990, so an age without its unit would select everything or nothing.
+    const dateMs = /^(\d+|\d{4}-\d\d)$/.test(text) ? Date.parse(text) : (parseTime(text) ?? Number.NaN);
+    const atMs = agoMs === undefined ? dateMs : Date.now() - agoMs;
+    // An age without its unit, such as 3650, would be taken for a year and select everything or nothing.
     const isPastYear = /^\d{4}$/.test(text) && atMs >= 0 && atMs <= Date.now();
     const lacksUnit = Number(text) > 0 && !isPastYear;
     if (Number.isNaN(atMs) || lacksUnit)

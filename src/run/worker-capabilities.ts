@@ -28,6 +28,7 @@ export type Capability =
   | "child-runs"
   | "cleanup"
   | "context-schema"
+  | "delayed-start"
   | "event-replay"
   | "kept-messages"
   | "named-replay"
@@ -51,6 +52,8 @@ const definitions: Record<Capability, CapabilityDefinition> = {
   cleanup: { isNeededBy: (spec) => spec.cleanup === true },
   /** An older worker would pass a URL client's context to the nodes unchecked. */
   "context-schema": { isNeededBy: (_spec, settings) => settings.parseContextOf !== undefined },
+  /** An older worker would start a delayed run at once. */
+  "delayed-start": { isNeededBy: (_spec, settings) => settings.start !== undefined },
   /** Answers `replay` frames. Without it, a subscriber that missed provisional events gets a `gap`. */
   "event-replay": {},
   /** Adds the messages of chat turns that were stopped before they started. */

@@ -70,7 +70,7 @@ export function formatQuestions(result: RunResult): string | undefined {
 }
 
 function isWait(value: unknown): boolean {
-  return isObject(value) && ["sleep", "signal", "children"].includes(value.type as string);
+  return isObject(value) && ["start", "sleep", "signal", "children"].includes(value.type as string);
 }
 
 function formatResult({ run, output, interrupts }: RunResult, maxInterruptChars?: number): string {

@@ -9,7 +9,8 @@ import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import { type ListTasksRequest, maxTasksPerPage, type TasksPage } from "../../../src/run/api/run-tasks-api.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/run-record.ts";
-import { integerOption } from "../../settings/option-parsers.ts";
+import { durationOption, integerOption } from "../../settings/option-parsers.ts";
+import { requireTime } from "../../settings/parse-time.ts";
 import { formatTable, type Output } from "../output.ts";
 import { type ContextFlags, parseContextFlags } from "./context-flags.ts";
 import { formatFrame, formatQuestions, formatRun, formatRunRow } from "./format-run.ts";
@@ -39,11 +40,13 @@ export function addRuns(program: Command): void {
     .option("--context <json>", "values that nodes read as ctx.context")
     .option("--user <name>", "the person that the run acts for")
     .option("--webhook <url>", "URL to notify when the run pauses or ends")
+    .option("--start-at <time>", "start at this time, such as 2027-01-31T07:00:00Z")
+    .addOption(durationOption("--delay <duration>", "start after this time, such as 30m").conflicts("startAt"))
     .option("--wait", "stream events until the run ends")
     .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
     .action(async (graph: string, options: SubmitOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
-        const { input, thread, run, webhook } = options;
+        const { input, thread, run, webhook, startAt, delay } = options;
         const view = await client.submit({
           graph,
           input: parseJson("--input", input),
@@ -52,6 +55,8 @@ export function addRuns(program: Command): void {
           ...(options.metadata === undefined ? {} : { metadata: parseMetadata(options.metadata) }),
           ...parseContextFlags(options),
           ...(webhook === undefined ? {} : { webhook }),
+          ...(startAt === undefined ? {} : { startAt: new Date(requireTime("--start-at", startAt)) }),
+          ...(delay === undefined ? {} : { delayMs: delay }),
           ...(options.wait && { events }),
         });
         if (options.wait) await watch(client, output, view.runId, options);
@@ -170,6 +175,8 @@ interface SubmitOptions extends WatchOptions, ContextFlags {
   readonly run?: string;
   readonly metadata?: string;
   readonly webhook?: string;
+  readonly startAt?: string;
+  readonly delay?: number;
 }
 
 interface ListOptions {

@@ -1,8 +1,8 @@
 /** `agentmatic schedules …`: manages scheduled runs. */
 import { type Command, Option } from "commander";
-import { invalid } from "../../../src/errors.ts";
 import type { ScheduleView } from "../../../src/run/api/runs-api.ts";
 import { setSchedulePaused } from "../../../src/run/api/set-schedule-paused.ts";
+import { requireTime } from "../../settings/parse-time.ts";
 import { formatTable } from "../output.ts";
 import { type ContextFlags, parseContextFlags } from "./context-flags.ts";
 import { parseJson } from "./json-arguments.ts";
@@ -36,7 +36,7 @@ export function addSchedules(program: Command): void {
     .command("put <id> <graph>")
     .description("create or update a schedule")
     .option("--cron <pattern>", "cron expression, such as '0 7 * * 1-5'")
-    .option("--zone <name>", "time zone for --cron, such as Europe/Berlin (default: UTC)")
+    .option("--zone <name>", "time zone of --cron or --at, such as Europe/Berlin (default: UTC for --cron)")
     .option("--at <time>", "run once at this time, such as 2027-01-31T07:00:00Z")
     .addOption(
       new Option("--overlap <policy>", "skip a tick while the previous run is unfinished (default: allow)").choices([
@@ -50,9 +50,7 @@ export function addSchedules(program: Command): void {
     .option("--user <name>", "the person that the runs act for")
     .action(async (scheduleId: string, graph: string, options: PutOptions, command: Command) => {
       const { cron, at, zone, overlap, thread, input } = options;
-      const atMs = at === undefined ? undefined : Date.parse(at);
-      if (Number.isNaN(atMs))
-        throw invalid("--at", `${at} is not a valid time; use a format such as 2027-01-31T07:00:00Z`);
+      const atMs = at === undefined ? undefined : requireTime("--at", at, zone);
       const run = {
         graph,
         input: parseJson("--input", input),

@@ -93,10 +93,10 @@ function InterruptCard({ interrupt, resume }: { interrupt: Interrupt; resume: Re
               <TextField label="Reason, for the model" name="reason" />
             </ActionDialog>
           </div>
-        ) : isObject(value) && value.type === "sleep" ? (
+        ) : isObject(value) && (value.type === "sleep" || value.type === "start") ? (
           <div className="row">
             <button type="button" className="primary" disabled={isPending} onClick={() => mutate(() => true)}>
-              Wake now
+              {value.type === "start" ? "Start now" : "Wake now"}
             </button>
           </div>
         ) : (
@@ -137,6 +137,7 @@ export function isChildWait(interrupt: Interrupt): boolean {
 function titleOf(value: JsonValue): string {
   const type = isObject(value) && value.type;
   if (type === "sleep") return "Sleeping";
+  if (type === "start") return "Waiting for its start time";
   return type === "signal" ? "Waiting for a signal: an answer becomes its payload" : "Waiting for an answer";
 }
 

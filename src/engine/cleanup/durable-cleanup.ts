@@ -12,6 +12,7 @@ import type { RunScope } from "../execution/run-scope-types.ts";
 import { cleanupNode, nodePath, type Plan } from "../graph/execution-plan.ts";
 import { applySuperstep } from "../state/apply-superstep.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
+import { awaitsStart } from "../waits/delayed-start.ts";
 import type { CleanupCall } from "./call-cleanup-handler.ts";
 import { callCleanupHandler } from "./call-cleanup-handler.ts";
 
@@ -49,6 +50,12 @@ export class DurableCleanup {
     return this.#run(head, { id: this.#scope.runId, status, error });
   }
 
+  /** Like `afterAbort`, for work that has executed nothing. The record keeps the next input from calling the handler. */
+  async skip(head: StoredCheckpoint, status: CleanupCall["status"], error: AgentmaticError): Promise<AgentmaticError> {
+    await this.#save(head, { id: this.#scope.runId, status, error: errorValue(error), finished: true });
+    return error;
+  }
+
   /** Cleans up the paused or dead-lettered work that this run's input replaces. */
   async beforeInput(head: StoredCheckpoint): Promise<void> {
     const { runId } = this.#scope;
@@ -63,7 +70,7 @@ export class DurableCleanup {
 
   async #run(head: StoredCheckpoint, cause: Pick<CleanupCall, "id" | "status" | "error">): Promise<AgentmaticError> {
     const started = readRecord(head);
-    const snapshot = started?.finished ? undefined : this.#unfinishedState(head);
+    const snapshot = started?.finished || awaitsStart(head) ? undefined : this.#unfinishedState(head);
     if (!snapshot) return cause.error;
     const record = started ?? { ...cause, error: errorValue(cause.error), finished: false };
     // This fenced write also stops a former owner before it calls the handler.

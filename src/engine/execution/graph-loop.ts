@@ -16,6 +16,7 @@ import type { CommitParts, JournalEntry } from "../persistence/checkpoint-journa
 import { collectWrittenObjects } from "../persistence/collect-written-objects.ts";
 import { readPendingCommands } from "../persistence/pending-commands.ts";
 import {
+  buildInterruptWrite,
   completedWritesByTask,
   dropOutdatedWrites,
   mergePendingWrites,
@@ -314,6 +315,13 @@ export class GraphLoop implements Waiter {
       stopTimer?.();
       if (loopResult) return loopResult;
     }
+  }
+
+  /** Pauses at a wait that no task has raised, before the scheduled tasks. */
+  pauseAt(wait: Interrupt): Promise<LoopResult> {
+    const { checkpointId } = this.#snapshot;
+    const location = { ns: this.#ns, checkpointId, taskId: `${checkpointId}|${wait.node}`, path: "" };
+    return this.#stop("interrupted", [wait], [buildInterruptWrite(location, [wait])]);
   }
 
   #checkStepLimits(tasks: readonly Task[]): void {

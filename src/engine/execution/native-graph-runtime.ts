@@ -41,6 +41,7 @@ import { commandToInput, prepareCommandWrites } from "../state/prepare-input-com
 import { selectOutput } from "../state/select-graph-output.ts";
 import { parseStateUpdate } from "../state/state-update-request.ts";
 import { inputToUpdates, validateInput } from "../state/validate-updates.ts";
+import { findStartWait } from "../waits/delayed-start.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import { checkNoHeldRuns, holdIfWaiting, readHeldRuns } from "../waits/hold-input.ts";
 import { runEndedError } from "./cancellation-scope.ts";
@@ -97,7 +98,9 @@ export class NativeRuntime implements GraphRuntime {
     if (chat || steering) this.#inbox = new SteeringInbox(this.#context);
     const early = await this.#begin();
     this.#hasBegun = true;
-    const result = early ?? (await this.#loop.run(steering ? this.#inbox : undefined));
+    const wait = findStartWait(this.#scope, this.#context.claim.record.spec, this.snapshot.checkpointId);
+    const result =
+      early ?? (await (wait ? this.#loop.pauseAt(wait) : this.#loop.run(steering ? this.#inbox : undefined)));
     await this.#waits.deleteUnusedTimer();
     return result;
   }
@@ -110,6 +113,9 @@ export class NativeRuntime implements GraphRuntime {
     await journal.flush();
     const head = await journal.load("");
     if (!this.#cleanup || !head || !(await this.#endsWork(head, error, wasStopped))) return error;
+    // A crash can leave a delayed run between the commit of its input and its pause.
+    if (findStartWait(this.#scope, this.#context.claim.record.spec, head.checkpoint.checkpointId))
+      return await this.#cleanup.skip(head, status, error);
     return await this.#cleanup.afterAbort(withWrites(head, this.#loop.unsavedWrites), status, error);
   }
 

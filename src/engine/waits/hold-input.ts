@@ -14,6 +14,7 @@ import { blocksInput, pendingWaits, type WaitInterrupt } from "../../storage/wai
 import { readBlockingWait } from "../../storage/waits/read-wait-status.ts";
 import { asInfrastructureCall } from "../execution/infrastructure-error.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
+import { START } from "../graph/execution-plan.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
 
 /**
@@ -84,13 +85,16 @@ export function readHeldRuns(saver: Saver, { threadId, ports }: RunScope): Promi
 /** Throws `ThreadBusy` for new input that may not be held, if a held run is waiting for its turn. */
 export async function checkNoHeldRuns(saver: Saver, scope: RunScope, listed?: readonly HeldRun[]): Promise<void> {
   const [next] = listed ?? (await readHeldRuns(saver, scope));
-  if (!next) return;
-  const text = `Thread ${scope.threadId} is busy: run ${baseRunId(next.runId)} is next in its queue. Submit input with whenBusy: "hold" to queue behind it.`;
-  throw new AgentmaticError("ThreadBusy", text);
+  if (next) throw heldRunsError(scope.threadId, next);
+}
+
+export function heldRunsError(threadId: string, next: HeldRun): AgentmaticError {
+  const text = `Thread ${threadId} is busy: run ${baseRunId(next.runId)} is next in its queue. Submit input with whenBusy: "hold" to queue behind it.`;
+  return new AgentmaticError("ThreadBusy", text);
 }
 
 /** New input replaces a child's unanswered question like any other, unless it is for staff or the thread has another wait. */
-function asksOnlyForChildren(head: StoredCheckpoint): boolean {
+export function asksOnlyForChildren(head: StoredCheckpoint): boolean {
   const questions = pendingInterrupts(head).filter(({ id }) => isChildQuestion(id));
   const waits = pendingWaits(head).filter(blocksInput);
   return (
@@ -111,9 +115,10 @@ async function discardChildQuestions(
   return !waiting || (await childRuns.discardQuestions(submittedRunId(waiting.spec), awaited));
 }
 
-function waitingError({ kind, threadId }: RunSpec, blocking: WaitInterrupt): AgentmaticError {
+export function waitingError({ kind, threadId }: RunSpec, blocking: WaitInterrupt): AgentmaticError {
   const { node, owner, wait } = blocking;
-  const reason = isStaffApproval(blocking) ? "for a staff approval that this run would discard" : `in node "${node}"`;
+  const place = node === START ? "for a delayed run to start" : `in node "${node}"`;
+  const reason = isStaffApproval(blocking) ? "for a staff approval that this run would discard" : place;
   const fix = kind === "update" ? "invoke it with new Command({ update })" : 'pass whenBusy: "hold" or "interrupt"';
   const text = `Thread ${threadId} is waiting ${reason}. Cancel run ${owner}, or ${fix}.`;
   return new AgentmaticError("ThreadBusy", text, { details: { waiting: wait.kind } });

@@ -21,7 +21,7 @@ const newRun = [
   ...runOptionNames,
   ...delivery,
 ];
-const submit = [...newRun, "input", "checkpointId", "encoded", "subject"];
+const submit = [...newRun, "input", "checkpointId", "encoded", "subject", "startAt", "delayMs"];
 const observe = ["runId", "follow", "onDisconnect", "encoded", "after", "awaited", ...delivery];
 
 /** The other operations often get an earlier response as their request. */
@@ -47,6 +47,10 @@ const hints: ReadonlyMap<string, string> = new Map([
     answer: "resume()",
     input: "submit()",
     checkpointId: "submit()",
+    start: "startAt or delayMs in submit()",
+    startAt: "submit()",
+    delayMs: "submit()",
+    delay: "delayMs",
     deadline: "timeout",
     timeout: "an AbortSignal to limit the call",
     timeoutMs: "timeout",

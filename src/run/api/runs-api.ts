@@ -2,12 +2,14 @@
  * The API that clients use to manage runs on a cluster. `RunsService` and the RPC client implement it, and `rpc` and
  * `http` serve it. Values are JSON unless marked as encoded.
  */
+
 import type { ErrorValue } from "../../errors.ts";
 import type { DeliveryOptions } from "../events/delivery-options.ts";
 import type { EventKind } from "../events/run-event.ts";
 import type { Json, JsonObject } from "../request/json-types.ts";
 import type { CallerContext } from "../request/normalize-run-context.ts";
 import type { RunSettings } from "../request/run-settings.ts";
+import type { StartOptions } from "../request/start-time.ts";
 import type { Priority, ResidencyRule, RunKind, RunStatus } from "../run-record.ts";
 import type { WhenBusy } from "../runner-interface.ts";
 import type { RunContext, RunEnd, WorkerInfo } from "../worker-protocol-types.ts";
@@ -79,7 +81,7 @@ export interface EncodedRun {
   readonly settings?: Uint8Array;
 }
 
-export interface SubmitRequest extends NewRunOptions {
+export interface SubmitRequest extends NewRunOptions, Readonly<StartOptions> {
   /** The name of the graph to run. */
   readonly graph: string;
   /** Default: a new thread with the same ID as the run. */

@@ -72,6 +72,7 @@ export const runSettings = {
   chat: ["always", "none"],
   chatDetails: ["always", "none"],
   parseContextOf: ["always", "none"],
+  start: ["after-pause", "none"],
 } as const;
 
 /** Fails to compile if an option has no row, or if a row is incomplete. */

@@ -1,7 +1,9 @@
 /** Per-run settings. They are stored in the run record, so every attempt uses the same ones. */
+
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { type ChainLimits, checkChainLimits, checkRunBudget } from "./chain-limits.ts";
 import { checkCount, checkObject, checkOneOf, isObject } from "./field-validators.ts";
+import { checkStartTime, type StartTime } from "./start-time.ts";
 
 /**
  * When a superstep is persisted. `sync`: before the next one starts, so a crash never repeats it. `async`: while the
@@ -36,6 +38,8 @@ export interface RunSettings {
   readonly chatDetails?: { readonly toolResults?: boolean; readonly steps?: boolean };
   /** @internal Names the graph whose context schema the worker applies, because the caller did not have it. */
   readonly parseContextOf?: string;
+  /** @internal When the first node may start. Callers pass `startAt` or `delayMs`. */
+  readonly start?: StartTime;
 }
 
 export interface ResumeSettings extends RunSettings {
@@ -73,6 +77,7 @@ export function checkSettings(settings: RunSettings): void {
     if (typeof (settings[field] ?? false) !== "boolean") throw invalid(field, "must be true or false");
   if (budget !== undefined) checkRunBudget("budget", budget);
   if (settings.chainLimits !== undefined) checkChainLimits(settings.chainLimits);
+  if (settings.start !== undefined) checkStartTime(settings.start);
 }
 
 /** Throws `DataLoss` if the stored value is not an object. */

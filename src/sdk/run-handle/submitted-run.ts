@@ -65,7 +65,11 @@ export interface SubmittedRun<Output = unknown, Progress = unknown> {
    * seconds. A later rejection shows only as the interrupt's `rejection`.
    */
   answer(interruptId: string, value: unknown): Promise<void>;
-  /** Sends a signal for `ctx.waitForSignal(name)`, and resolves once it is stored. */
+  /**
+   * Sends a signal for `ctx.waitForSignal(name)`, and resolves once it is stored.
+   *
+   * @throws `FailedPrecondition` if the run has ended, unless it has consumed a signal with this `idempotencyKey`.
+   */
   signal(name: string, payload?: unknown, options?: Pick<SignalOptions, "idempotencyKey">): Promise<SignalReceipt>;
   /** Requests cancellation, also during a wait. Does nothing if the run has ended, unless a refusal has left its cleanup to do. */
   cancel(): Promise<void>;

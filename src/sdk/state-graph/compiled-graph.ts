@@ -27,6 +27,7 @@ import { checkCount, checkObject } from "../../run/request/field-validators.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
 import type { SignalOptions, SignalReceipt } from "../../run/request/signal-request.ts";
+import { parseStartTime } from "../../run/request/start-time.ts";
 import { ambientRun, withoutAmbientRun } from "../../run/residency/ambient-run.ts";
 import { checkStoreRegion } from "../../run/residency/enforcement-points.ts";
 import {
@@ -55,12 +56,13 @@ import {
   callerLeft,
   type HistoryOptions,
   type InvokeConfig,
-  keepsProgress,
   parseCheckpointRef,
   parseHistoryCursor,
   parseRootCheckpointRef,
   requireThreadId,
   type SubmitOptions,
+  type SubmittedConfig,
+  submission,
   type ThreadConfig,
 } from "./invoke-config.ts";
 import {
@@ -287,7 +289,7 @@ export class CompiledGraph<
    * Starts a run in the background, and resolves with its handle once it is stored.
    *
    * @throws `InvalidArgument` for invalid input or options, or without a store; `AlreadyExists` if `runId` was used with a
-   * different input or owner; `ResourceExhausted` if the queue is full.
+   * different input or owner; `ThreadBusy` if the thread cannot accept another run; `ResourceExhausted` if the queue is full.
    * @example
    * ```ts
    * const run = await app.graphs.invoice.submit({ file }, { user });
@@ -299,13 +301,15 @@ export class CompiledGraph<
     options: SubmitOptions & { context?: Context } = {},
   ): Promise<SubmittedRun<Output, Progress>> {
     checkSubmission(options, input === null || isCommand(input));
+    const { startAt: _startAt, delayMs: _delayMs, ...invokeOptions } = options;
+    const start = parseStartTime(options);
     if (!this.#hasCheckpointer) await this.#requireSaver();
     const parent = await ambientRun()?.resolveOwner();
     const owner = toHandleOwner(parent ? inheritOwner(parent, options, options.threadId) : options);
     const { tenant = "" } = owner;
     // A tenant's prefix lets its credentials address the run.
     const { threadId, runId = newRunId(this.#ports.ids, threadId ?? `${tenant}/`, tenant) } = options;
-    const config = { ...options, threadId: threadId ?? runId, runId, [keepsProgress]: true };
+    const config = { ...invokeOptions, threadId: threadId ?? runId, runId, [submission]: { start } };
     await this.start(input, config, [], { output: false });
     if (options.runId !== undefined)
       await (await loadStoredRuns()).checkSubmitter(await this.#requireSaver(), runId, owner);
@@ -406,7 +410,9 @@ export class CompiledGraph<
     const checked = parsed instanceof Promise ? await parsed : parsed;
     const { tools } = this.plan;
     // The tool manifest is stored with the run, so that it still applies if the run moves to another release.
-    const stored = tools ? { ...checked, tools } : checked;
+    const withTools = tools ? { ...checked, tools } : checked;
+    const start = (config as SubmittedConfig)[submission]?.start;
+    const stored = start ? { ...withTools, start } : withTools;
     const settings = encodeSettings(conversation ? { ...stored, ...conversation } : stored);
     const built = this.#buildRequest(encodeInput(this.plan, input, !this.#cluster), config, events);
     const { earlyUpdates, packedTokens } = delivery ?? {};
@@ -585,13 +591,17 @@ export class CompiledGraph<
     return checkpointConfig(request.threadId, "", checkpointId ?? "");
   }
 
-  async #startRun(request: BoundRequest, { signal, control }: InvokeConfig = {}): Promise<RunHandle> {
+  async #startRun(request: BoundRequest, config: SubmittedConfig = {}): Promise<RunHandle> {
+    const { signal, control } = config;
     const parent = ambientRun();
     const owned = parent ? withInheritedOwner(await parent.resolveOwner(), request) : request;
     // The runner's connections and timers serve later runs too.
     return await withoutAmbientRun(async () => {
       const runner = this.#runner ?? (await this.#openRunner());
       if (this.#cluster && this.#ports.clock.monotonicMs() >= this.#nextAgentCheckMs) void this.#checkAgents();
+      // A run that gives the thread its ID is the thread's first.
+      if (submission in config && owned.threadId !== owned.runId)
+        await (await loadStoredRuns()).refuseWaitingThread(this, owned);
       return outsideNode(() => runner.start(owned, signal, control));
     });
   }
@@ -647,7 +657,8 @@ export class CompiledGraph<
     const maxSteps = config.maxSteps ?? config.recursionLimit ?? (inheritsLimit ? undefined : plan.maxSteps);
     if (maxSteps !== undefined) request.maxSteps = maxSteps;
     if (encoded.whole) request.whole = encoded.whole;
-    if (keepsProgress in config) request.streams = ["custom"];
+    // Its workers always emit `custom` events, so that a watcher who joins later gets the unstored progress.
+    if (submission in config) request.streams = ["custom"];
     if (config.runId !== undefined) request.runId = config.runId;
     if (checkpointId !== undefined) request.fromCheckpointId = checkpointId;
     if (config.maxAttempts !== undefined) request.maxAttempts = config.maxAttempts;

@@ -8,11 +8,13 @@ import { deriveRunId } from "../../run/derive-run-id.ts";
 import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import { type Owned, ownerOf, tenantOf } from "../../run/owner.ts";
 import { hashJson } from "../../run/request/metadata.ts";
+import type { SignalReceipt } from "../../run/request/signal-request.ts";
 import { isTerminal, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import { needsAnswer, pendingInterrupts, readInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { runNotFound } from "../../storage/checkpoint/store-errors.ts";
 import { readThreadRuns } from "../../storage/waits/chain/read-chain.ts";
+import { SignalInbox } from "../../storage/waits/signal-inbox.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 import type { RunCall } from "../run-handle/open-run.ts";
 import { hasEnded } from "../run-handle/submitted-run.ts";
@@ -38,13 +40,8 @@ export async function* executeRunCall(graph: StoredGraph, call: RunCall): AsyncG
       return yield* watchRun(graph, run.spec, { onlyEnd: args.onlyEnd === true, signal: call.signal });
     case "answerRun":
       return await answerRun(graph, thread, run, call);
-    case "signalRun": {
-      // On a shared thread, the signal would otherwise reach a later run.
-      if (threadId !== config.runId && hasEnded((await readRunStanding(saver, run)).status))
-        throw new AgentmaticError("FailedPrecondition", "The run has ended, and cannot receive a signal.");
-      const options = { ...ownerOf(config), idempotencyKey: args.idempotencyKey as string | undefined };
-      return yield await graph.signal(threadId, args.name as string, args.payload, options);
-    }
+    case "signalRun":
+      return yield await signalRun(graph, thread, run, call);
     case "cancelRun":
       return void (await thread.waits.chain.cancel(run));
   }
@@ -80,6 +77,22 @@ function belongsTo(spec: RunSpec, owner: Owned): boolean {
   const { user, tenant, caller } = owner;
   if (user === undefined && tenant === undefined) return caller === undefined || caller === spec.caller;
   return tenantOf(spec) === tenantOf(owner) && (user === undefined || user === spec.user);
+}
+
+async function signalRun(
+  graph: StoredGraph,
+  { saver, ports }: StoredThread,
+  run: RunRecord,
+  { config, args }: RunCall,
+): Promise<SignalReceipt> {
+  const { threadId } = run.spec;
+  const { name, payload, idempotencyKey } = args as { name: string; payload: unknown; idempotencyKey?: string };
+  if (!hasEnded((await readRunStanding(saver, run)).status))
+    return await graph.signal(threadId, name, payload, { ...ownerOf(config), idempotencyKey });
+  // A sender may repeat the very signal that has ended the run.
+  if (idempotencyKey && (await new SignalInbox(saver, threadId, ports).wasConsumed(name, idempotencyKey)))
+    return { duplicate: true };
+  throw new AgentmaticError("FailedPrecondition", "The run has ended, and cannot receive a signal.");
 }
 
 async function answerRun(

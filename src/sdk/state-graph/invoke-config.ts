@@ -1,9 +1,11 @@
 /** The options of one `invoke` or `stream` call. LangGraph.js option names are accepted as aliases. */
+
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import type { ChainLimits } from "../../run/request/chain-limits.ts";
 import { checkObject, isObject } from "../../run/request/field-validators.ts";
 import type { Durability } from "../../run/request/run-settings.ts";
+import type { StartOptions, StartTime } from "../../run/request/start-time.ts";
 import type { Residency } from "../../run/residency/rule.ts";
 import type { Priority } from "../../run/run-record.ts";
 import type { WhenBusy } from "../../run/runner-interface.ts";
@@ -96,7 +98,7 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
 }
 
 /** Options for `submit`. Without a `threadId`, the run gets a thread of its own. A `runId` makes the call idempotent. */
-export interface SubmitOptions extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number]> {}
+export interface SubmitOptions extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number]>, StartOptions {}
 
 /** Marks a signal in a call's options that ends its following of a durable wait, without cancelling the work. */
 export const callerLeft: unique symbol = Symbol("callerLeft");
@@ -104,8 +106,12 @@ export const callerLeft: unique symbol = Symbol("callerLeft");
 /** Holds the name of the credentials that a server has authenticated. A symbol, so that no caller can send it as an option. */
 export const callerSubject: unique symbol = Symbol("callerSubject");
 
-/** Marks a run whose workers always emit `custom` events, so that a watcher who joins later gets its unstored progress. */
-export const keepsProgress: unique symbol = Symbol("keepsProgress");
+/** Marks the options of a run that `submit` starts, and holds those that `invoke` does not have. */
+export const submission: unique symbol = Symbol("submission");
+
+export interface SubmittedConfig extends InvokeConfig {
+  readonly [submission]?: { readonly start: StartTime | undefined };
+}
 
 export interface WithSubject {
   readonly [callerSubject]?: string | undefined;

@@ -7,5 +7,6 @@ export { openEphemeralChildren } from "./ephemeral-children.ts";
 export { checkSubmitter, executeRunCall } from "./execute-run-call.ts";
 export { LocalChildHost } from "./local-child-host.ts";
 export { readStateSnapshot, toHistorySnapshot } from "./read-state-snapshot.ts";
+export { refuseWaitingThread } from "./refuse-waiting-thread.ts";
 export { WaitingRunResumer } from "./waiting-run-resumer.ts";
 export { warnAboutIgnoredSettings } from "./warn-about-ignored-settings.ts";

@@ -34,6 +34,8 @@ export const submitFields: readonly (keyof SubmitRequest)[] = [
   "threadId",
   "input",
   "checkpointId",
+  "startAt",
+  "delayMs",
   ...optionFields,
 ];
 

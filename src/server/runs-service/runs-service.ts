@@ -56,6 +56,7 @@ import { checkValueCount } from "../../run/request/input-limits.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
 import { pickRunOptions } from "../../run/request/run-options.ts";
 import { checkSettings } from "../../run/request/run-settings.ts";
+import { parseStartTime } from "../../run/request/start-time.ts";
 import { BackgroundReader } from "../../run/residency/background-reader.ts";
 import { redactSchedules } from "../../run/residency/cross-zone/redact-schedules.ts";
 import { redactRun } from "../../run/residency/cross-zone/redacted-runs-api.ts";
@@ -241,7 +242,10 @@ export class RunsService implements RunsApi {
     const runId = request.runId ?? (request.threadId === undefined ? newRunId(ids) : undefined);
     const { threadId = runId!, checkpointId, input = {}, encoded, subject } = request;
     if (encoded) validateEncodedRun(encoded);
-    return await this.#start({ ...request, ...(runId === undefined ? {} : { runId }) }, undefined, {
+    const start = parseStartTime(request);
+    if (start && encoded) throw invalid("encoded", "cannot be combined with startAt or delayMs");
+    const delayed = start && { settings: { ...request.settings, start } };
+    return await this.#start({ ...request, ...delayed, ...(runId === undefined ? {} : { runId }) }, undefined, {
       threadId,
       ...(encoded ?? { kind: "input", input: encodeValue(input, "input") }),
       ...(checkpointId === undefined ? {} : { fromCheckpointId: checkpointId }),

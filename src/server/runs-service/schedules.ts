@@ -13,6 +13,7 @@ import { checkRunOptions } from "../../run/request/build-run-spec.ts";
 import { checkContext, checkCount, checkOneOf } from "../../run/request/field-validators.ts";
 import { normalizeScheduledRun, scheduledRunId } from "../../run/request/normalize-scheduled-run.ts";
 import { checkSettings } from "../../run/request/run-settings.ts";
+import { parseStartTime } from "../../run/request/start-time.ts";
 import type { BackgroundReader } from "../../run/residency/background-reader.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import { whenBusyNames } from "../../run/runner-interface.ts";
@@ -303,6 +304,7 @@ function checkScheduledRun(run: ScheduleRequest["run"]): void {
     validateEncodedRun(run.encoded);
   }
   checkRunOptions(run);
+  parseStartTime(run);
   checkOneOf("whenBusy", run.whenBusy, whenBusyNames);
   if (run.version !== undefined) checkId("version", run.version);
   if (run.checkpointId !== undefined) checkId("checkpointId", run.checkpointId);

@@ -70,8 +70,7 @@ export class SignalInbox {
     if (idempotencyKey !== undefined) checkIdempotencyKey(idempotencyKey);
     const nonce = this.#ports.ids.next();
     // A signal without a key gets one, because a store may report a conflict for a write that it applied and retried.
-    const key = hashText(`${name}\n${idempotencyKey ?? nonce}`);
-    const receipt = key.slice(0, 16);
+    const { key, receipt } = hashSignalKey(name, idempotencyKey ?? nonce);
     const signal = {
       id: `${receipt}~${hashText(nonce).slice(0, 12)}`,
       name,
@@ -93,6 +92,14 @@ export class SignalInbox {
       return { ...inbox, signals, keys: [...inbox.keys, key].slice(-maxRememberedKeys), lastSentAtMs: signal.sentAtMs };
     });
     return isNew;
+  }
+
+  /** Whether a wait has taken the signal with this idempotency key. */
+  async wasConsumed(name: string, idempotencyKey: string): Promise<boolean> {
+    const { key, receipt } = hashSignalKey(name, idempotencyKey);
+    const { keys, signals } = await this.read();
+    const isPending = signals.some(({ id, isDelivered }) => id.startsWith(receipt) && !isDelivered);
+    return (keys.includes(key) || keys.includes(receipt)) && !isPending;
   }
 
   /** Adds an imported thread's signals ahead of those already here. Throws `ResourceExhausted` if they do not fit. */
@@ -200,6 +207,11 @@ export function hasConsumed(inbox: Inbox | undefined, waitId: string): boolean {
  */
 export function receiptOf(signalId: string): string {
   return signalId.split("~")[0]!;
+}
+
+function hashSignalKey(name: string, idempotencyKey: string): { readonly key: string; readonly receipt: string } {
+  const key = hashText(`${name}\n${idempotencyKey}`);
+  return { key, receipt: key.slice(0, 16) };
 }
 
 function hashText(text: string): string {

@@ -79,6 +79,8 @@ export async function decodeRunSettings(run: RuntimeContext): Promise<HostedSett
   const { runId, threadId, settings } = run.scope;
   if (settings.chainLimits?.maxSteps !== undefined || settings.chainLimits?.budget)
     throw invalid("chainLimits", "supports only timeoutMs for a LangGraph.js graph; remove maxSteps and budget");
+  if (settings.start)
+    throw invalid("startAt", "a LangGraph.js graph cannot be delayed; use a schedule with atMs instead");
   const read = await readHostedSettings(settings, run.claim.record.spec.maxSteps);
   const configurable = {
     run_id: runId,

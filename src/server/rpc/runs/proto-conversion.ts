@@ -1,4 +1,5 @@
 /** Converts `RunsApi` values to and from protobuf messages. On the wire, "" and 0 mean that a field is absent. */
+
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { type Timestamp, timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import type {
@@ -25,6 +26,7 @@ import { checkOneOf } from "../../../run/request/field-validators.ts";
 import { type CallerContext, normalizeRunContext } from "../../../run/request/normalize-run-context.ts";
 import { normalizeScheduledRun } from "../../../run/request/normalize-scheduled-run.ts";
 import type { Durability, RunSettings } from "../../../run/request/run-settings.ts";
+import { parseStartTime } from "../../../run/request/start-time.ts";
 import type { HandoffReason, Priority, RunAnswer } from "../../../run/run-record.ts";
 import {
   contextFromWire,
@@ -313,6 +315,7 @@ export function deliveryFromWire({ omitOutput, mergeTokens }: Partial<WireDelive
 
 export function submissionToWire(request: SubmitRequest): wire.SubmitRequest {
   const { graph, threadId = "", input, checkpointId = "", encoded } = request;
+  const start = parseStartTime(request);
   return create(wire.SubmitRequestSchema, {
     graph,
     threadId,
@@ -320,11 +323,12 @@ export function submissionToWire(request: SubmitRequest): wire.SubmitRequest {
     options: optionsToWire(request),
     ...(input === undefined ? {} : { input: jsonToWire("input", input) }),
     ...(encoded ? { encoded: { ...encoded, kind: runKindToWire(encoded.kind) } } : {}),
+    ...(start && ("atMs" in start ? { startAt: timestampFromMs(start.atMs) } : { delayMs: BigInt(start.delayMs) })),
   });
 }
 
 export function submissionFromWire(message: wire.SubmitRequest): SubmitRequest {
-  const { graph, threadId, input, checkpointId, options, encoded } = message;
+  const { graph, threadId, input, checkpointId, options, encoded, startAt, delayMs } = message;
   return {
     graph,
     ...optionalString("threadId", threadId),
@@ -332,6 +336,8 @@ export function submissionFromWire(message: wire.SubmitRequest): SubmitRequest {
     ...optionalString("checkpointId", checkpointId),
     ...optionsFromWire(options),
     ...(encoded ? { encoded: encodedFromWire(encoded) } : {}),
+    ...(startAt && { startAt: new Date(timestampMs(startAt)) }),
+    ...optionalNumber("delayMs", toSafeInteger("delay_ms", delayMs)),
   };
 }
 

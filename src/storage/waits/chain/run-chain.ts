@@ -268,6 +268,6 @@ function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
   }[kind];
   const until = untilMs === undefined ? "" : ` until ${new Date(untilMs).toISOString()}`;
   const others = waits.length > 1 ? ` (first of ${waits.length} waits)` : "";
-  const message = `Node "${node}" ${activity}${until}${others}.`;
+  const message = node === "__start__" ? `The run is delayed${until}.` : `Node "${node}" ${activity}${until}${others}.`;
   return { reason: kind, message, ...(untilMs === undefined ? {} : { untilMs }) };
 }

@@ -1,0 +1,32 @@
+/**
+ * A delayed run commits its input and then sleeps before its first node. It thus has a handle at once, and can be signalled,
+ * cancelled or replaced like any waiting run.
+ */
+import type { RunSpec } from "../../run/run-record.ts";
+import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import { pendingWaits } from "../../storage/waits/pending-waits.ts";
+import type { RunScope } from "../execution/run-scope-types.ts";
+import { START } from "../graph/execution-plan.ts";
+import type { Interrupt } from "../graph/nodes/node-context.ts";
+
+/** Returns the wait at which the run must pause instead of executing the tasks of this checkpoint, if any. */
+export function findStartWait(scope: RunScope, spec: RunSpec, checkpointId: string): Interrupt | undefined {
+  if (spec.kind === "input" && !scope.settings.start) return undefined;
+  const id = `${checkpointId}|${START}!0`;
+  // Later runs of the chain ignore the setting, because an operator may have ended the wait early.
+  const untilMs = spec.kind === "input" ? findFutureStartMs(scope, spec) : scope.waits?.find(id)?.wait.untilMs;
+  if (untilMs === undefined || scope.resumeValues.has(id)) return undefined;
+  return { id, node: START, value: { type: "start", untilMs }, wait: { kind: "sleep", untilMs } };
+}
+
+/** Whether the thread's work is a delayed run that has executed nothing yet. */
+export function awaitsStart(head: StoredCheckpoint): boolean {
+  return pendingWaits(head).some(({ node }) => node === START);
+}
+
+function findFutureStartMs({ settings, ports }: RunScope, { chain, createdAtMs }: RunSpec): number | undefined {
+  const start = settings.start!;
+  // A run that was held behind another gets its input in a wake run, which must not start the delay again.
+  const startMs = "atMs" in start ? start.atMs : (chain?.startedAtMs ?? createdAtMs) + start.delayMs;
+  return startMs > ports.clock.wallMs() ? startMs : undefined;
+}

@@ -1,0 +1,36 @@
+/** Apps on one memory store and one virtual clock, for the tests of a job's options. */
+import { onTestFinished } from "vitest";
+import { type App, type AppOptions, createApp } from "../../../adapters/app/mod.ts";
+import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
+
+export interface Deployment {
+  readonly ports: ReturnType<typeof virtualPorts>;
+  /** The messages of all warnings and errors that the apps have logged. */
+  readonly warnings: string[];
+  /** Opens the store as another process would. */
+  openStore(): MemorySaver;
+  /** Starts a replica, which closes with the test. */
+  start<Graphs extends object>(graphs: Graphs, options?: Partial<AppOptions<Graphs>>): Promise<App<Graphs>>;
+}
+
+export function createDeployment(): Deployment {
+  const [store, ports, warnings] = [new MemoryStore(), virtualPorts(), [] as string[]];
+  const openStore = () => new MemorySaver({ store });
+  const logger = {
+    log(level: string, message: string) {
+      if (level === "warn" || level === "error") warnings.push(message);
+    },
+  };
+  return {
+    ports,
+    warnings,
+    openStore,
+    async start(graphs, options) {
+      const app = createApp({ name: crypto.randomUUID(), graphs, store: openStore(), ports, logger, ...options });
+      onTestFinished(() => app.close({ drainMs: 0 }));
+      await app.start();
+      return app;
+    },
+  };
+}
