@@ -34,7 +34,7 @@ export {
 } from "./engine/graph/nodes/child-runs.ts";
 export type { TaskOptions } from "./engine/graph/nodes/durable-task-options.ts";
 export type { EntrypointFinal } from "./engine/graph/nodes/entrypoint-result.ts";
-export type { NodeRunContext, ProgressContext } from "./engine/graph/nodes/function-types.ts";
+export type { NodeRunContext, PatchContext, ProgressContext } from "./engine/graph/nodes/function-types.ts";
 export {
   type Budget,
   type CallIdOptions,

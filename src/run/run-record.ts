@@ -158,7 +158,12 @@ export interface AttemptRecord {
   readonly atMs: number;
   /** The graph version of the next attempt. Present from the run's first move on, so that trimming the history keeps it. */
   readonly nextVersion?: string;
+  /** What the code of the next attempt must have, because of the run's patches. Later entries repeat it. */
+  readonly needs?: readonly PatchNeed[];
 }
+
+/** `patch:GRAPH:ID` asks for code that lists the patch, and `!retired-patch:GRAPH:ID` for code that has not retired it. */
+export type PatchNeed = `${"patch" | "!retired-patch"}:${string}`;
 
 /** How many past attempts a record keeps; older ones are dropped. */
 export const historyMax = 32;

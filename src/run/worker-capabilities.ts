@@ -7,7 +7,7 @@ import { callOptionsKey } from "./call-options.ts";
 import { withoutZone } from "./ids.ts";
 import { tenantOf } from "./owner.ts";
 import type { RunSettings } from "./request/run-settings.ts";
-import type { RunSpec } from "./run-record.ts";
+import type { PatchNeed, RunSpec } from "./run-record.ts";
 import type { WorkerInfo } from "./worker-protocol-types.ts";
 
 interface CapabilityDefinition {
@@ -96,6 +96,7 @@ export function requiredCapabilities(spec: RunSpec, settings: RunSettings): read
   return workerCapabilities.filter((name) => definitions[name].isNeededBy?.(spec, settings));
 }
 
-export function hasCapability({ capabilities }: WorkerInfo, name: Capability): boolean {
-  return capabilities?.includes(name) ?? false;
+/** A need that starts with `!` is met by a worker that lacks the capability. */
+export function hasCapability({ capabilities = [] }: WorkerInfo, name: Capability | PatchNeed): boolean {
+  return name.startsWith("!") ? !capabilities.includes(name.slice(1)) : capabilities.includes(name);
 }

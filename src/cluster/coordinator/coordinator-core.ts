@@ -11,7 +11,8 @@ import { annotateAcceptedError } from "../../run/errors/idempotent-retry-advice.
 import { shutdownError } from "../../run/errors/shutdown-error.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
 import { cancelOnAbort } from "../../run/lifecycle/cancel-on-abort.ts";
-import { end as endState, requestCancel } from "../../run/lifecycle/state-transitions.ts";
+import { end as endState, handOff, requestCancel } from "../../run/lifecycle/state-transitions.ts";
+import { waitsForCode } from "../../run/patch-needs.ts";
 import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import { checkContext, checkMs } from "../../run/request/field-validators.ts";
 import { createRegionChecker } from "../../run/residency/enforcement-points.ts";
@@ -453,13 +454,22 @@ export class CoordinatorCore implements Runner {
     let record = await cancel((current) => !hasBegunWork(current));
     if (record.state.status === "queued" && hasBegunWork(record)) {
       if (!(await needsCleanup(this.saver, record))) record = await cancel(() => true);
-      else if (!tracked && this.#starting && record.state.coordinator === anyone)
+      else if (waitsForCode(record) && tracked?.phase !== "queued") record = await this.#release(runId);
+      if (!tracked && this.#starting && record.state.status === "queued" && record.state.coordinator === anyone)
         await this.#dispatcher.adoptRuns([runId]);
     }
     if (endsRun && record.state.coordinator === anyone) for (const listener of this.#cancelListeners) listener(runId);
     if (!tracked) return;
     if (isTerminal(record.state.status)) await this.#dispatcher.reconciler.completeFromRecord(tracked, record);
+    else if (waitsForCode(record) && tracked.phase === "queued") this.#dispatcher.requeue(record);
     else tracked.link?.cancel(runId);
+  }
+
+  /** Takes a queued run from its coordinator, which waits for code with the run's patch and would not notice a cancellation. */
+  #release(runId: string): Promise<RunRecord> {
+    return this.#dispatcher.reconciler.changeRecord(runId, (current) =>
+      current.state.status === "queued" ? handOff(current, anyone, "drained", this.ports.clock.wallMs()) : undefined,
+    );
   }
 
   /** Moves a queued run to another version of its graph: see `RunsApi.move`. */

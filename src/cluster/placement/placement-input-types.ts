@@ -1,4 +1,5 @@
 /** The inputs to placement: plain snapshots of workers and runs. */
+import type { PatchNeed } from "../../run/run-record.ts";
 import type { Capability } from "../../run/worker-capabilities.ts";
 import type { WorkerInfo } from "../../run/worker-protocol-types.ts";
 
@@ -26,7 +27,7 @@ export interface Placeable {
   readonly graph: { readonly name: string; readonly version: string };
   readonly regions?: readonly string[];
   /** The capabilities that the worker must have. */
-  readonly capabilities?: readonly Capability[];
+  readonly capabilities?: readonly (Capability | PatchNeed)[];
   /** The ID of the worker whose private memory store holds the thread, if any. */
   readonly pinned?: string;
   /** Workers that rejected this attempt. They are chosen only if no other is available. */

@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
+import { explainPatchNeed, isPatchNeed } from "../../run/patch-needs.ts";
 import { describePinnedRegions, fitsPinnedRegions } from "../../run/residency/pinned-admission.ts";
 import { allowsRegion, formatRegions } from "../../run/residency/rule.ts";
 import { hasCapability } from "../../run/worker-capabilities.ts";
@@ -79,8 +80,10 @@ const capability: Filter = {
   name: "capability",
   permanent: true,
   passes: ({ info }, { capabilities }) => capabilities?.every((name) => hasCapability(info, name)) ?? true,
-  explain: (workers, { capabilities = [] }) => {
+  explain: (workers, { graph, capabilities = [] }) => {
     const missing = capabilities.filter((name) => workers.some(({ info }) => !hasCapability(info, name)));
+    const patchNeed = missing.find(isPatchNeed);
+    if (patchNeed) return explainPatchNeed(graph.name, patchNeed);
     return `it needs capabilities that the workers of its graph lack (${missing.join(", ")}): upgrade agentmatic on them`;
   },
 };

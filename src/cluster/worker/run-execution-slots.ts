@@ -6,6 +6,7 @@ import type { Plan } from "../../engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
 import { graphRefOf, servesVersion, withFingerprint } from "../../run/graph-version.ts";
+import { listPatchCapabilities } from "../../run/patch-needs.ts";
 import { createRegionChecker, type RegionChecker } from "../../run/residency/enforcement-points.ts";
 import { ResidencyEnforcer } from "../../run/residency/residency-enforcer.ts";
 import { Zones } from "../../run/residency/zones.ts";
@@ -169,7 +170,8 @@ export class RunExecutionSlots {
     const { id: workerId, slots, heartbeatMs, served } = this;
     const store = this.#store;
     const limit = this.#tuner ? { slots, autoSlots: true } : { slots };
-    const release = { packageVersion, capabilities: workerCapabilities };
+    const patches = [...this.plans.values()].flatMap(listPatchCapabilities);
+    const release = { packageVersion, capabilities: [...workerCapabilities, ...patches] };
     return {
       workerId,
       name,

@@ -1,6 +1,6 @@
 /** What is stored with a durable call, so that a replay can recognize it. */
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
-import type { CallHistory } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { CallHistory, SleepMark } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { TaskReport } from "../../storage/checkpoint/stored-task-reports.ts";
 import { hash } from "../../util/string-hash.ts";
 
@@ -13,6 +13,8 @@ export interface NamedCallFields extends Pick<CallHistory, "argumentHash"> {
   readonly seq?: number;
   /** For a call without an `id`, how many calls of its name had been made with one. */
   readonly idsBefore?: number;
+  /** Set for a sleep without an `id`, from release 0.6 on. */
+  readonly sleep?: SleepMark | undefined;
   /** Set for a failure that another call has followed. No retry runs such a call again. */
   readonly isFinal?: boolean | undefined;
   /** For a failure inside a tool call, the model usage of the agents that the failed call ran. */

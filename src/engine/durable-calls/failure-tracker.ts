@@ -102,6 +102,16 @@ export class FailureTracker {
     return [...this.#allCaught().keys()].flatMap((key) => this.findCaught(key.slice(0, -caughtSuffix.length)) ?? []);
   }
 
+  /** Returns the caught failures of a task's own calls, by slot. */
+  listCaughtInside(taskId: string): [slot: string, failure: CallFailure][] {
+    const ids = [...this.#allCaught().keys()].filter((key) => key.startsWith(`${taskId}/`));
+    return ids.flatMap((key) => {
+      const slot = key.slice(taskId.length + 1, -caughtSuffix.length);
+      const failure = !slot.includes("/") && this.findCaught(`${taskId}/${slot}`);
+      return failure ? [[slot, failure] as const] : [];
+    });
+  }
+
   /** Records a caught failure, or retracts it if `failure` is undefined. Returns the write that persists the change. */
   recordCaught(location: WriteLocation, failure: CallFailure | undefined): TaskWrites {
     const taskId = location.taskId + caughtSuffix;

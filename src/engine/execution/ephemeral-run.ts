@@ -106,6 +106,7 @@ export async function runEphemeral(options: EphemeralRunOptions): Promise<Epheme
     ticket: 0,
     maxSteps: options.maxSteps,
     maxStepsPlan: plan,
+    patches: plan.patches,
     ...(plan.replay === "strict" && { isStrict: true, openReplay: await loadReplay() }),
     ...(usesPositionalReplay(plan) && { loadReplay }),
     ports,

@@ -7,6 +7,7 @@ import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
 import { ownerOf } from "../../run/owner.ts";
+import { findPatchNeed } from "../../run/patch-needs.ts";
 import { chainExpiryMs } from "../../run/request/chain-limits.ts";
 import { type RunSettings, readSettings } from "../../run/request/run-settings.ts";
 import {
@@ -74,6 +75,8 @@ export interface RunAttemptOptions extends AmbientRunOptions {
   /** Absent if the number of concurrent runs is not limited. */
   readonly slot?: RunSlot | undefined;
   readonly onStrictProblem?: RunScope["onStrictProblem"];
+  /** Whether a run that needs other code because of a patch can wait for another worker. Otherwise it fails. */
+  readonly canWaitForCode?: boolean;
   readonly claim: Claim;
   readonly lease: HeldLease;
   readonly ports: Ports;
@@ -188,6 +191,7 @@ class RunAttempt {
       graphMemoryScope: plan.memoryScope,
       maxSteps: maxSteps || plan.maxSteps,
       maxStepsPlan: plan,
+      patches: plan.patches,
       ports,
       cancellation: this.#cancellation,
       journal: this.#journal,
@@ -371,6 +375,10 @@ class RunAttempt {
       return await this.#finish("failed", cause.error);
     }
     const error = toRunError(this.#options.plan, cause);
+    if (this.#options.canWaitForCode && findPatchNeed(this.#options.plan.name, error)) {
+      await this.#journal.flush();
+      return await this.#handOff(error);
+    }
     // A node can fail with `Cancelled` although the run was not cancelled, for example if it aborted a subgraph.
     const isCancelled = this.#cancellation.stopped && AgentmaticError.is(error, "Cancelled");
     return await this.#finish(isCancelled ? "cancelled" : "failed", error);

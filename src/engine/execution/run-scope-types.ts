@@ -42,6 +42,8 @@ export interface RunScope extends ScopedRun {
   readonly maxSteps: number;
   /** The graph that `maxSteps` was set for. It overrides that graph's compiled limit. */
   readonly maxStepsPlan: Plan;
+  /** The patch lists of the root graph, which also cover its subgraphs. */
+  readonly patches?: Plan["patches"] | undefined;
   readonly ports: Ports;
   readonly cancellation: CancellationScope;
   readonly journal: Journal;

@@ -23,6 +23,7 @@ import {
   readResultWrite,
 } from "../persistence/pending-writes.ts";
 import { interruptSerializationError } from "../persistence/serialization-errors.ts";
+import { checkTakenPatches } from "../replay/named/patches.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { CompletedTask } from "../state/retract-rejected-writes.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
@@ -109,7 +110,8 @@ export class Superstep implements DurableCalls {
 
   /** Runs the tasks that have no stored result. Rejects with the first error, without cancelling the other tasks. */
   async run(): Promise<void> {
-    const { tasks } = this.#options;
+    const { tasks, scope, pendingWrites } = this.#options;
+    if (pendingWrites.length > 0) checkTakenPatches(scope.patches, pendingWrites);
     const remaining = this.#done.size === 0 ? tasks : tasks.filter((task) => !this.#restore(task));
     this.#running = remaining.length;
     this.#reportedCount = this.#outcomes.length;
@@ -124,7 +126,7 @@ export class Superstep implements DurableCalls {
       if (this.#runningTasks) this.#runningTasks.isClosed = true;
     }
     // Early updates refer to this order, which unlike the order of completion is the same in every attempt.
-    if (tasks.length > 1 && this.#options.scope.journal.durable)
+    if (tasks.length > 1 && scope.journal.durable)
       this.#outcomes.sort((a, b) => this.#positionOf(a) - this.#positionOf(b));
   }
 

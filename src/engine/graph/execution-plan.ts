@@ -194,6 +194,8 @@ export interface Plan {
   readonly migrate?: Migrate;
   readonly cleanup?: CleanupHandler;
   readonly versionSalt?: string;
+  /** The IDs that `ctx.patched` may use. They are not part of the version. */
+  readonly patches?: ReadonlyMap<string, PatchState>;
   /** Set if another engine executes the graph. See `HostedPlan`. */
   readonly hosted?: true;
   /** @internal Lists a hosted graph's subgraphs for drawing. `path` names the enclosing nodes, each followed by `|`. */
@@ -224,3 +226,5 @@ export type Target = string | Send;
 
 /** The node name under which a cleanup handler runs. */
 export const cleanupNode = "__cleanup__";
+
+export type PatchState = "active" | "retired";

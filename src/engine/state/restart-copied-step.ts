@@ -7,6 +7,7 @@ import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/save
 import type { Child } from "../../storage/waits/children/child-log-state.ts";
 import { errorHandlerTaskId } from "../durable-calls/failure-tracker.ts";
 import { moveTaskId } from "../interrupts/resume-writes.ts";
+import { isPatchRecord } from "../replay/named/patches.ts";
 import { callNamespace, threadNamespace } from "../subgraphs/namespaces.ts";
 import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import { incompleteCopyPath } from "./incomplete-copy.ts";
@@ -66,7 +67,7 @@ function hasAdvancedSubgraphs({ root, subgraphs }: SourceStep, { node, index }: 
 /** Leaves out what a replay stores about its calls: their signatures, the ends of its waits, and the numbered segments of its lists. */
 function isResult(write: TaskWrites): boolean {
   const name = write.path.slice(write.path.lastIndexOf("/") + 1);
-  const isSignature = name === "tasks" || name === "subgraphs" || name === "waits";
+  const isSignature = name === "tasks" || name === "subgraphs" || name === "waits" || isPatchRecord(write);
   const isListSegment = write.taskId.replace(/\d+$/, "").endsWith(`${name}-`);
   return isDone(write) && !isSignature && !isListSegment;
 }

@@ -23,7 +23,7 @@ import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import type { ChildRunContext } from "../graph/nodes/child-runs.ts";
 import { parseTaskOptions } from "../graph/nodes/durable-task-options.ts";
-import type { ProgressContext } from "../graph/nodes/function-types.ts";
+import type { PatchContext, ProgressContext } from "../graph/nodes/function-types.ts";
 import {
   type Budget,
   type CallIdOptions,
@@ -35,7 +35,8 @@ import {
 import type { RacingContext } from "../graph/nodes/race-waits.ts";
 import type { TimeoutScope } from "../policy/timeout.ts";
 import { callChild } from "../replay/named/call-child.ts";
-import { NamedReplay } from "../replay/named/named-replay.ts";
+import { NamedReplay, namedReplayOf } from "../replay/named/named-replay.ts";
+import { readPatchState } from "../replay/named/patches.ts";
 import { describeRace, raceDurably } from "../waits/durable-race.ts";
 import { sleepDurably } from "../waits/durable-sleep.ts";
 import { waitForSignalDurably } from "../waits/wait-for-signal.ts";
@@ -55,7 +56,7 @@ function createNamedReplay(attempt: TaskAttempt): NamedReplay {
 }
 
 /** Members are getters, so that `graph.invoke(input, { ...ctx })` does not receive them as options. */
-export class TaskContext implements NodeContext, ChildRunContext, ProgressContext {
+export class TaskContext implements NodeContext, ChildRunContext, ProgressContext, PatchContext {
   readonly #attempt: TaskAttempt;
   readonly #options: TaskAttemptOptions;
   #store: NodeContext["store"] | undefined;
@@ -183,6 +184,13 @@ export class TaskContext implements NodeContext, ChildRunContext, ProgressContex
   }
   get progress(): ProgressContext["progress"] {
     return (value) => this.#reportProgress(copyProgressValue(value));
+  }
+  get patched(): PatchContext["patched"] {
+    return (id) => {
+      const { caller } = this.#attempt;
+      const state = readPatchState(caller, id);
+      return namedReplayOf(caller).patched(id, state);
+    };
   }
   get writer(): NodeContext["stream"] {
     return this.stream;

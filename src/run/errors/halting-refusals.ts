@@ -10,6 +10,10 @@ const haltingReasons: ReadonlySet<unknown> = new Set([
   "replay-id-added",
   "replay-calls-swapped",
   "replay-mode-changed",
+  "replay-race-changed",
+  "replay-sleep-shifted",
+  "replay-patch-unknown",
+  "replay-patch-retired",
 ]);
 
 /** Takes an error, or the stored error of a run. */

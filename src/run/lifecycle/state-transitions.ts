@@ -10,6 +10,7 @@ import {
   historyMax,
   isTerminal,
   movedVersion,
+  type PatchNeed,
   type RunOutcome,
   type RunRecord,
   type RunState,
@@ -61,7 +62,13 @@ const failureReasons: ReadonlySet<HandoffReason> = new Set(["lost", "silent", "r
  * Queues the run's next attempt. Only an attempt that claimed the thread and failed without progress counts towards
  * `maxAttempts` (P14).
  */
-export function handOff(record: RunRecord, coordinator: string, reason: HandoffReason, atMs: number): RunState {
+export function handOff(
+  record: RunRecord,
+  coordinator: string,
+  reason: HandoffReason,
+  atMs: number,
+  need?: PatchNeed,
+): RunState {
   const { state } = record;
   assertNotTerminal(record, "handed off");
   const progressed = state.claimSeq === null || record.headSeq > state.claimSeq;
@@ -71,12 +78,15 @@ export function handOff(record: RunRecord, coordinator: string, reason: HandoffR
   const poison = lost && claimed && !progressed ? state.poison + 1 : progressed ? 0 : state.poison;
   const worker = (claimed && state.owner) || "";
   const nextVersion = movedVersion(state);
+  const needs = new Set(state.history.at(-1)?.needs);
+  if (need) needs.add(need);
   const entry: AttemptRecord = {
     attempt: state.attempt,
     worker,
     reason,
     atMs,
     ...(nextVersion ? { nextVersion } : {}),
+    ...(needs.size > 0 ? { needs: [...needs] } : {}),
   };
   return {
     ...state,

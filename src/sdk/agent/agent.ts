@@ -1,6 +1,7 @@
 /** The high-level `Agent` class and its builder, which wrap `createReactAgent`. */
 
 import { parseMemoryScope } from "../../engine/graph/compiler/parse-memory-scope.ts";
+import { parsePatches } from "../../engine/graph/compiler/parse-patches.ts";
 import { parseReplayOption } from "../../engine/graph/compiler/parse-replay-option.ts";
 import type { CleanupHandler, Migrate } from "../../engine/graph/execution-plan.ts";
 import type { ContextWith, Settings } from "../../engine/graph/nodes/function-types.ts";
@@ -447,6 +448,20 @@ export class AgentBuilder<Output = undefined, Context = Settings, ContextInput =
   versionSalt(salt: string): this {
     if (typeof salt !== "string") throw invalid("versionSalt", "must be a string");
     this.#options.versionSalt = salt;
+    return this;
+  }
+
+  /** Lists the IDs that the tools may pass to `ctx.patched`. It needs `replay("named")`. */
+  patches(ids: readonly string[]): this {
+    parsePatches({ ...this.#options, patches: ids });
+    this.#options.patches = ids;
+    return this;
+  }
+
+  /** Lists the patches whose old branch has been deleted. Keep their `ctx.patched` calls until you delete the ID. */
+  retiredPatches(ids: readonly string[]): this {
+    parsePatches({ ...this.#options, retiredPatches: ids });
+    this.#options.retiredPatches = ids;
     return this;
   }
 

@@ -5,6 +5,7 @@
 import type { CompileOptions, Draft } from "../../engine/graph/compiler/graph-draft.ts";
 import { computeGraphVersion } from "../../engine/graph/compiler/graph-version.ts";
 import { parseMemoryScope } from "../../engine/graph/compiler/parse-memory-scope.ts";
+import { parsePatches } from "../../engine/graph/compiler/parse-patches.ts";
 import { parseReplayOption } from "../../engine/graph/compiler/parse-replay-option.ts";
 import { parseResidencyOption } from "../../engine/graph/compiler/parse-residency-option.ts";
 import {
@@ -20,7 +21,7 @@ import {
   START,
 } from "../../engine/graph/execution-plan.ts";
 import { finalWrites } from "../../engine/graph/nodes/entrypoint-result.ts";
-import type { NodeRunContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
+import type { NodeRunContext, PatchContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
 import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import { draftNode, type NodeOptions } from "../../engine/graph/nodes/node-options.ts";
 import { ephemeral } from "../../engine/graph/state/specialized-channels.ts";
@@ -29,7 +30,7 @@ import { invalid } from "../../errors.ts";
 
 export interface FunctionalOptions
   extends Pick<NodeOptions, "retryPolicy" | "timeout" | "cachePolicy" | "circuitBreaker" | "sharedLimit" | "metadata">,
-    Pick<CompileOptions, "memoryScope" | "replay" | "residency"> {
+    Pick<CompileOptions, "memoryScope" | "patches" | "replay" | "residency" | "retiredPatches"> {
   /** The name of the graph and of its only node, as used by workers, run records and spans. */
   name: string;
   /**
@@ -45,11 +46,12 @@ export interface FunctionalOptions
   cleanup?: CleanupHandler;
 }
 
-export type EntrypointFunction = (input: never, context: NodeRunContext & ProgressContext) => unknown;
+export type EntrypointFunction = (input: never, context: NodeRunContext & ProgressContext & PatchContext) => unknown;
 
 /** Throws `InvalidArgument` or `InvalidGraph` if an option is invalid. */
 export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointFunction): Plan {
-  const { name, version, versionSalt = "", cache, cleanup, replay, residency, memoryScope, ...policies } = options;
+  const { name, version, versionSalt = "", cache, cleanup, replay, residency, memoryScope, ...others } = options;
+  const { patches: _patches, retiredPatches: _retiredPatches, ...policies } = others;
   if (typeof name !== "string" || name === "") throw invalid("name", "must be a non-empty string");
   if (version !== undefined && (typeof version !== "string" || version === "")) {
     throw invalid("version", "must be a non-empty string");
@@ -60,7 +62,7 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
   if (cleanup !== undefined && typeof cleanup !== "function") throw invalid("cleanup", "must be a function");
   checkFunction("entrypoint", name, run);
   const perform = async (state: Readonly<Record<string, unknown>>, context: NodeContext) =>
-    finalWrites(await run(state[START] as never, context as NodeRunContext & ProgressContext));
+    finalWrites(await run(state[START] as never, context as NodeRunContext & ProgressContext & PatchContext));
   // A replay reads the source of `wrapped` to notice that a deploy has changed the function.
   const node = draftNode(name, Object.assign(perform, { wrapped: run }), policies);
   const draft: Draft = {
@@ -107,6 +109,7 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
     output: [END],
     functional: true,
     ...replayOption,
+    ...parsePatches(options),
     ...(versionSalt ? { versionSalt } : {}),
     ...parseResidencyOption(residency),
     ...(cleanup ? { cleanup } : {}),

@@ -2,7 +2,7 @@
 
 import type { Command } from "../../engine/graph/command.ts";
 import type { EntrypointFinal } from "../../engine/graph/nodes/entrypoint-result.ts";
-import type { NodeRunContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
+import type { NodeRunContext, PatchContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
 import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import type { ChannelSpec } from "../../engine/graph/state/channels.ts";
 import { invalid } from "../../errors.ts";
@@ -78,7 +78,7 @@ export interface Workflow<Input, Output> extends EntrypointGraph<Input, Output> 
 export interface Entrypoint {
   <Input, Returned>(
     nameOrOptions: string | EntrypointOptions,
-    run: (input: Input, context: NodeRunContext & ProgressContext) => Returned | Promise<Returned>,
+    run: (input: Input, context: NodeRunContext & ProgressContext & PatchContext) => Returned | Promise<Returned>,
   ): Workflow<Input, ValueOf<Returned>>;
   /** Returns `value` to the caller and saves `save` as `ctx.previous` for the thread's next run. */
   final<Value = undefined, Save = undefined>(result: { value?: Value; save?: Save }): EntrypointFinal<Value, Save>;
@@ -86,7 +86,7 @@ export interface Entrypoint {
 
 function createEntrypoint<Input, Returned>(
   nameOrOptions: string | EntrypointOptions,
-  run: (input: Input, context: NodeRunContext & ProgressContext) => Returned | Promise<Returned>,
+  run: (input: Input, context: NodeRunContext & ProgressContext & PatchContext) => Returned | Promise<Returned>,
 ): Workflow<Input, ValueOf<Returned>> {
   const options = typeof nameOrOptions === "string" ? { name: nameOrOptions } : nameOrOptions;
   if (typeof options !== "object" || options === null)

@@ -1,4 +1,4 @@
-import type { NodeRunContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
+import type { NodeRunContext, PatchContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
 import { invalid } from "../../errors.ts";
 import { type EntrypointOptions, entrypoint, type ValueOf, type Workflow } from "./entrypoint.ts";
 import { checkFunction } from "./entrypoint-plan.ts";
@@ -22,7 +22,7 @@ export interface WorkflowOptions extends Omit<EntrypointOptions, "replay"> {}
  */
 export function workflow<Input, Returned>(
   nameOrOptions: string | WorkflowOptions,
-  run: (input: Input, context: NodeRunContext & ProgressContext) => Returned | Promise<Returned>,
+  run: (input: Input, context: NodeRunContext & ProgressContext & PatchContext) => Returned | Promise<Returned>,
 ): Workflow<Input, ValueOf<Returned>> {
   const options = typeof nameOrOptions === "string" ? { name: nameOrOptions } : nameOrOptions;
   if (typeof options !== "object" || options === null)

@@ -48,6 +48,8 @@ export const compileOptionNames: OptionNames<StateGraphCompileOptions> = {
   name: true,
   version: true,
   versionSalt: true,
+  patches: true,
+  retiredPatches: true,
   interruptBefore: true,
   interruptAfter: true,
   interruptBeforeWhen: true,

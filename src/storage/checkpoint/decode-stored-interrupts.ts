@@ -55,10 +55,17 @@ export interface CallHistory {
   readonly subgraphs?: readonly [failureCount: number, keys: number, outputs: number];
 }
 
+/** A hash of a sleep's time, and the slot of the call whose outcome the function had got last. */
+export type SleepMark = readonly [time: string, after: string];
+
 /** Lets a replay recognize an interrupt. Releases before 0.4 stored none. */
 export interface QuestionSignature extends CallHistory {
   /** Under named replay, the slots of the calls that led to the interrupt, each with its `idsBefore`, by the caller's task ID. */
   readonly namedCalls?: Readonly<Record<string, Readonly<Record<string, number>>>>;
+  /** Set for a named sleep without an `id`, from release 0.6 on. */
+  readonly sleep?: SleepMark | undefined;
+  /** Set if the interrupt has stayed open although the last execution did not reach it. */
+  readonly isLeftOver?: boolean;
   /** A hash of the question's value. Absent for waits. */
   readonly hash?: string;
   /** The result that the task was reacting to when it asked. */

@@ -143,7 +143,7 @@ export class Dispatcher {
       planner: this.planner,
       queued: () => this.#runs.queued(() => true),
       placeable: (run) => this.placer.placeable(run),
-      requeue: (record) => this.#requeue(record),
+      requeue: (record) => this.requeue(record),
       reread: (tracked) => this.#reread(tracked),
     });
     this.#depthReporters = new PerZoneInstances(saver, (zoneSaver, containsRun, zone) => {
@@ -392,7 +392,7 @@ export class Dispatcher {
   }
 
   /** Places a run again after its record changed. A tracked run that is not queued rereads its record anyway. */
-  #requeue(record: RunRecord): void {
+  requeue(record: RunRecord): void {
     const tracked = this.#runs.get(record.spec.runId);
     if (tracked) this.#reread(tracked);
     else this.#takeOver(record);

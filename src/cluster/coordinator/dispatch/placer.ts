@@ -5,6 +5,7 @@ import type { RunWait } from "../../../run/api/runs-api.ts";
 import { isInfrastructureError } from "../../../run/errors/transient-store-errors.ts";
 import { retryModeOf } from "../../../run/lifecycle/crash-retry-isolation.ts";
 import { listRunsToCancel } from "../../../run/lifecycle/multitask-strategies.ts";
+import { listPatchNeeds } from "../../../run/patch-needs.ts";
 import { checkWireLimits } from "../../../run/request/build-run-spec.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../../run/run-record.ts";
 import type { StartableRuns } from "../../../run/store/queue-depth-reports.ts";
@@ -158,7 +159,8 @@ export class Placer {
     const { runId, threadId, residency } = spec;
     const graph = state ? currentGraph({ spec, state }) : spec.graph;
     const pinned = this.#options.memoryAffinity.workerOf(threadId);
-    const capabilities = isTracked ? run.capabilities : requiredCapabilities(run.spec, settingsOf(run.spec));
+    const required = isTracked ? run.capabilities : requiredCapabilities(run.spec, settingsOf(run.spec));
+    const capabilities = state?.history.length ? [...required, ...listPatchNeeds(state)] : required;
     return {
       runId,
       threadId,

@@ -9,11 +9,12 @@ import { LeaseKeeper } from "../../../engine/persistence/lease-keeper.ts";
 import { AgentmaticError, type ErrorValue, errorValue } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
 import { handOff } from "../../../run/lifecycle/state-transitions.ts";
+import { findPatchNeed } from "../../../run/patch-needs.ts";
 import { buildRunSpec } from "../../../run/request/build-run-spec.ts";
 import { checkPinnedRegions } from "../../../run/residency/pinned-admission.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
 import { Zones } from "../../../run/residency/zones.ts";
-import { isTerminal, logNames, type ResidencyRule, type RunState } from "../../../run/run-record.ts";
+import { isTerminal, logNames, type PatchNeed, type ResidencyRule, type RunState } from "../../../run/run-record.ts";
 import { metricNames } from "../../../run/telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../../../run/telemetry/metrics/metrics-interface.ts";
 import { noSpans } from "../../../run/telemetry/tracing/tracing-interface.ts";
@@ -142,7 +143,8 @@ export class AttemptExecutor {
       const end = await this.#runGraph(dispatch, publisher, startMs, claimed);
       if (end.status === "failed" && end.error) logRunFailure(ports.logger, spec, residency, end.error);
       if (end.error?.code === "FencedOut") this.#metrics.add(metricNames.fencedOut, 1);
-      if (end.status === "queued" && this.#worker.draining) await this.#handOff(dispatch);
+      const need = findPatchNeed(plan.name, end.error);
+      if (end.status === "queued" && (need || this.#worker.draining)) await this.#handOff(dispatch, need);
       return end;
     } catch (thrown) {
       return stoppedFrame(dispatch, AgentmaticError.from(thrown));
@@ -171,6 +173,7 @@ export class AttemptExecutor {
       // A memory store needs no cache.
       saver: saver.shared ? this.#checkpointCache.wrap(audited, claim) : audited,
       documents: saver,
+      canWaitForCode: claim.record.state.coordinator !== null,
       claim,
       lease,
       ports,
@@ -226,17 +229,18 @@ export class AttemptExecutor {
   }
 
   /** Queues the run's next attempt, for its coordinator to place. */
-  async #handOff({ runId, context }: Dispatch): Promise<void> {
+  async #handOff({ runId, context }: Dispatch, need?: PatchNeed): Promise<void> {
+    const reason = need ? "refused" : "drained";
     try {
       const record = await this.#worker.saver.getRun(runId);
       if (!record || isTerminal(record.state.status) || record.state.owner !== this.#worker.id) return;
       if (record.state.status !== "running") return;
       const coordinator = record.state.coordinator ?? "";
       await this.#worker.saver.updateRun(runId, {
-        ...handOff(record, coordinator, "drained", this.#worker.ports.clock.wallMs()),
+        ...handOff(record, coordinator, reason, this.#worker.ports.clock.wallMs(), need),
         coordinator: record.state.coordinator,
       });
-      this.#metrics.add(metricNames.handoffs, 1, { reason: "drained" });
+      this.#metrics.add(metricNames.handoffs, 1, { reason });
     } catch (thrown) {
       const error = AgentmaticError.from(thrown);
       this.#worker.ports.logger.log("warn", "Failed to hand off a run; it will be recovered when its lease expires", {

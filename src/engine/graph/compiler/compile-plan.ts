@@ -19,6 +19,7 @@ import { type Adjacency, buildAdjacency } from "./adjacency.ts";
 import { type CompileOptions, type Draft, graphError, type NodeDraft, type PolicyDraft } from "./graph-draft.ts";
 import { computeGraphVersion } from "./graph-version.ts";
 import { parseMemoryScope } from "./parse-memory-scope.ts";
+import { parsePatches } from "./parse-patches.ts";
 import { parseReplayOption } from "./parse-replay-option.ts";
 import { parseResidencyOption } from "./parse-residency-option.ts";
 import { createToolManifest } from "./tool-manifest.ts";
@@ -70,6 +71,7 @@ export function compilePlan(drafted: Draft, options: CompileOptions): Plan {
     ...(contextSchema ? { contextSchema } : {}),
     ...(options.cleanup ? { cleanup: options.cleanup } : {}),
     ...parseReplayOption(options.replay),
+    ...parsePatches(options),
     ...(migrate ? { migrate } : {}),
     ...(options.versionSalt ? { versionSalt: options.versionSalt } : {}),
     ...(cache ? { cache } : {}),

@@ -26,6 +26,10 @@ export interface CompileOptions {
   version?: string;
   /** Extra input for the version hash. Change it when behavior changes but the structure does not. */
   versionSalt?: string;
+  /** The IDs that `ctx.patched` may use, also in subgraphs. Code that lacks an ID leaves alone the runs that have taken that patch. */
+  patches?: readonly string[];
+  /** The IDs of the patches whose old branch has been deleted. Keep their `ctx.patched` calls until you delete the ID. */
+  retiredPatches?: readonly string[];
   /** The nodes to pause before, or "*" for all nodes. */
   interruptBefore?: readonly string[] | "*";
   /** The nodes to pause after, or "*" for all nodes. */

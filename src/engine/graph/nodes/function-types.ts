@@ -30,6 +30,21 @@ export interface ProgressContext {
   progress(value: unknown): void;
 }
 
+/** The part of a node's or tool's context that guards a change of code. Like `ProgressContext`, it is separate so that mocks compile. */
+export interface PatchContext {
+  /**
+   * Returns false if the run had already passed this point when a deploy added the call, and otherwise true. Every replay gets the
+   * same result. In a loop, it is false for the past rounds and true from then on.
+   *
+   * @throws `InvalidArgument` under positional replay, or unless the run's outermost graph lists `id` in `patches` or `retiredPatches`.
+   * @example
+   * ```ts
+   * if (ctx.patched("receipts")) await ctx.task("receipt", () => sendReceipt(order));
+   * ```
+   */
+  patched(id: string): boolean;
+}
+
 export type NodeResult<Update> =
   | Update
   | Command<Update>

@@ -11,7 +11,15 @@ import { graphError, type NodeDraft, nodeDefinitionError, type PolicyDraft } fro
 import { END, type ErrorHandler, type NodeFunction, type Plan, START } from "../execution-plan.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../state/channels.ts";
 import { type PartInit, parseStateSubset } from "../state/parse-state-definition.ts";
-import type { ContextWith, NodeResult, NodeRunContext, PathCall, ProgressContext, Settings } from "./function-types.ts";
+import type {
+  ContextWith,
+  NodeResult,
+  NodeRunContext,
+  PatchContext,
+  PathCall,
+  ProgressContext,
+  Settings,
+} from "./function-types.ts";
 import type { Nestable } from "./node-context.ts";
 
 /** The values that a node may return. */
@@ -26,7 +34,7 @@ export type Node<S extends ChannelSpec, Input = StateOf<S>, Context = Settings> 
 /** What `addNode` accepts: a `Node`, or a function that also reports progress. */
 export type NodeWithProgress<S extends ChannelSpec, Input, Context> = (
   state: Input,
-  context: NodeRunContext<Context> & ProgressContext,
+  context: NodeRunContext<Context> & ProgressContext & PatchContext,
 ) => NodeReturn<S> | Promise<NodeReturn<S>>;
 
 /** The routing function of a conditional edge. */

@@ -38,6 +38,15 @@ export class CallLog {
     return this.#unclaimed.values();
   }
 
+  get unclaimedBySlot(): ReadonlyMap<string, StoredCall> {
+    return this.#unclaimed;
+  }
+
+  /** Returns the stored failures of the function's calls, by slot. */
+  listFailures(): [slot: string, failure: CallFailure][] {
+    return this.#failures.listCaughtInside(this.#attempt.taskId);
+  }
+
   nextSeq(): number {
     const seq = lastSeqs.get(this.#failures)! + 1;
     lastSeqs.set(this.#failures, seq);
@@ -50,6 +59,12 @@ export class CallLog {
     if (failure) return { ...failure, outcome: { thrown: failure.thrown } };
     const stored = this.#unclaimed.get(slot) ?? this.#attempt.options.calls.stored(this.#idOf(slot));
     return stored && { ...stored, outcome: { value: stored.result } };
+  }
+
+  /** Returns undefined unless the call has succeeded. */
+  findResult(slot: string): unknown {
+    const outcome = this.find(slot)?.outcome;
+    return outcome && "value" in outcome ? outcome.value : undefined;
   }
 
   /** Like `find`, for the call itself. */
@@ -66,12 +81,12 @@ export class CallLog {
     return id.startsWith(prefix) && this.#executed.has(id.slice(prefix.length));
   }
 
-  /** Stores an outcome other than a task's result, which the task stores itself. */
-  async save(slot: string, { outcome, name, ...fields }: CallRecord, isWait: boolean): Promise<void> {
+  /** Stores an outcome other than a task's result, which the task stores itself. `path` ends the path of its write. */
+  async save(slot: string, { outcome, name, ...fields }: CallRecord, path: string): Promise<void> {
     if ("thrown" in outcome) return await this.#saveFailure(slot, { ...fields, name, thrown: outcome.thrown });
     const { calls, task } = this.#attempt.options;
     const signature = { ...fields, result: outcome.value };
-    await calls.saveSignatures(`${task.path}/${isWait ? "waits" : slot}`, [{ id: this.#idOf(slot), name, signature }]);
+    await calls.saveSignatures(`${task.path}/${path}`, [{ id: this.#idOf(slot), name, signature }]);
   }
 
   /** Keeps a failure from being forgotten, also by a later execution. */

@@ -2,14 +2,16 @@
 import type { AgentmaticError } from "../../../errors.ts";
 import { canonicalJson } from "../../../run/request/metadata.ts";
 import { stringifyTagged } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { hashArguments } from "../../durable-calls/call-signature.ts";
+import type { SleepMark } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import { hashArguments, type NamedCallFields } from "../../durable-calls/call-signature.ts";
 import type { CallRequest } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { ObservedPromise } from "../observed-promise.ts";
 import type { CallLog } from "./call-log.ts";
 import { formatSlot, hashName } from "./named-slot.ts";
 import type { NamedCall, PausedCalls } from "./paused-calls.ts";
-import { describeCall, exampleWithId, refusal, warnOnce } from "./problems.ts";
+import { describeCall, exampleWithId, patchOrRollBack, refusal, warnOnce } from "./problems.ts";
+import { isSameMark, SleepShifts } from "./sleep-shifts.ts";
 
 export interface NamedRequest extends CallRequest<TaskAttempt> {
   /** What the call is named after, if that is not its kind and name. */
@@ -35,10 +37,13 @@ export interface Claim extends NamedCall {
 export class CallNames {
   /** The slots of the calls that this attempt has made. */
   readonly reached: Set<string> = new Set();
+  /** The slot of the call whose outcome the function has got last. */
+  lastOutcomeSlot = "";
   readonly #attempt: TaskAttempt;
   readonly #log: CallLog;
   readonly #paused: PausedCalls;
   readonly #series: Map<string, Series> = new Map();
+  #sleepShifts: SleepShifts | undefined;
 
   constructor(attempt: TaskAttempt, log: CallLog, paused: PausedCalls) {
     this.#attempt = attempt;
@@ -64,10 +69,11 @@ export class CallNames {
     const slot = formatSlot(hash);
     if (this.reached.has(slot))
       return refusal("replay-duplicate-id", `${describeCall(request)} was already called with this id. Use a new id.`);
-    // A sleep has no name but its id, so a deploy must be free to insert one.
-    const numbered = isSleep(request) ? undefined : this.#findEarlier(nextSlot(series));
-    if (numbered && series.idCount >= (numbered.idsBefore ?? 0) && !this.#findEarlier(slot)) {
-      const text = `${describeCall(request)} was made without an id on this thread, and would run again with one. Finish the thread with the earlier code.`;
+    const numbered = this.#findEarlier(nextSlot(series));
+    // A sleep has no name but its id, so a deploy must be free to insert one with another time or place.
+    const isSameCall = numbered && (!isSleep(request) || isSameMark(numbered.sleep, this.#markOf(request)));
+    if (isSameCall && series.idCount >= (numbered.idsBefore ?? 0) && !this.#findEarlier(slot)) {
+      const text = `${describeCall(request)} was made without an id on this thread, and would run again with one. ${patchOrRollBack}`;
       return refusal("replay-id-added", text);
     }
     series.idCount++;
@@ -84,7 +90,13 @@ export class CallNames {
       const text = `${describeCall(request)} is called in another order than before, so an earlier call has got its result. Give each an id: ${exampleWithId(request)}.`;
       return refusal("replay-calls-swapped", text);
     }
-    const fields = { ...(argumentHash && { argumentHash }), ...(series.idCount > 0 && { idsBefore: series.idCount }) };
+    const sleep = isSleep(request) ? this.#checkSleep(request, series, slot) : undefined;
+    if (sleep instanceof Error) return sleep;
+    const fields = {
+      ...(argumentHash && { argumentHash }),
+      ...(series.idCount > 0 && { idsBefore: series.idCount }),
+      ...(sleep && { sleep }),
+    };
     const mayOverlap = isSleep(request) || (request.kind === "wait" && request.name === "cancelChild");
     return { slot, fields, ...(!mayOverlap && { awaited: series.awaited }) };
   }
@@ -100,7 +112,20 @@ export class CallNames {
     return false;
   }
 
-  #findEarlier(slot: string): { readonly idsBefore?: number | undefined } | undefined {
+  /** Returns the mark to store. A sleep keeps its first one, so that every replay finds the same shift. */
+  #checkSleep(request: NamedRequest, { hash }: Series, slot: string): SleepMark | AgentmaticError | undefined {
+    const [mark, record] = [this.#markOf(request), this.#findEarlier(slot)];
+    this.#sleepShifts ??= new SleepShifts((number) => this.#findEarlier(formatSlot(hash!, number)));
+    if (!this.#sleepShifts.isMisplaced(mark, record)) return record ? record.sleep : mark;
+    const text = `A sleep without an id was added or removed, so another would ${record ? "be skipped" : "start again"}. ${patchOrRollBack}`;
+    return refusal("replay-sleep-shifted", text);
+  }
+
+  #markOf({ args }: NamedRequest): SleepMark {
+    return [hashArguments(args), this.lastOutcomeSlot];
+  }
+
+  #findEarlier(slot: string): Pick<NamedCallFields, "idsBefore" | "sleep"> | undefined {
     return this.#log.find(slot) ?? this.#paused.find(slot);
   }
 }

@@ -11,6 +11,8 @@ export interface Call extends Claim, HeapEntry {
   /** Present for a call that starts, signals, cancels or awaits a child. */
   readonly child?: ChildHooks | undefined;
   isAwaited?: boolean;
+  /** Set if an earlier execution has stored the outcome. */
+  isReplayed?: boolean;
   /** The function's own tasks that wait for this call, and so cannot end while it is paused. */
   awaitingTasks?: Set<TaskAttempt>;
   /** See `NamedCallFields.isFinal`. */

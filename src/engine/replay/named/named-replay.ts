@@ -10,7 +10,7 @@ import { allowUnhandled } from "../../../util/allowed-rejections.ts";
 import { IndexedHeap } from "../../../util/indexed-heap.ts";
 import { originalError, replaceByStoredForm } from "../../durable-calls/stored-error.ts";
 import { attemptEndedError } from "../../execution/cancellation-scope.ts";
-import type { Plan } from "../../graph/execution-plan.ts";
+import type { PatchState, Plan } from "../../graph/execution-plan.ts";
 import { GraphInterrupt, type Interrupt, isGraphInterrupt, namedAsyncContext } from "../../graph/nodes/node-context.ts";
 import { InvalidResumeValue } from "../../interrupts/resume-validation.ts";
 import type { CallIdentity, Outcome, Replay } from "../../tasks/call-types.ts";
@@ -22,12 +22,15 @@ import { afterTurn } from "./after-turn.ts";
 import { type Call, type ChildHooks, isNeeded } from "./call.ts";
 import { CallLog, type CallRecord } from "./call-log.ts";
 import { CallNames, type Claim, isSleep, type NamedRequest } from "./call-names.ts";
+import { findChangedRace } from "./changed-race.ts";
 import { ChildWaitTimeout } from "./child-wait-timeout.ts";
 import { readCallUsage, restoreCallUsage } from "./failure-usage.ts";
 import { handOff, mustHandOff } from "./hand-off.ts";
+import { Patches, retiredPatchError } from "./patches.ts";
 import { attributeInterrupt, PausedCalls } from "./paused-calls.ts";
 import { refusal } from "./problems.ts";
 import { ReplayChecks } from "./replay-checks.ts";
+import { ReplayPosition } from "./replay-position.ts";
 import { RetryableFailures } from "./retryable-failures.ts";
 import { setSleepTimer } from "./sleep-timer.ts";
 
@@ -54,6 +57,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
   readonly #log: CallLog;
   readonly #earlierPauses: PausedCalls;
   readonly #names: CallNames;
+  readonly #position: ReplayPosition;
   readonly #failures: RetryableFailures;
   readonly #checks: ReplayChecks;
   readonly #running: Set<Call> = new Set();
@@ -67,6 +71,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
    * limiter's next job must not take the number that the failed branch needs in a retry.
    */
   #held: Map<Call, () => void> | undefined;
+  #patches: Patches | undefined;
   #children: AwaitedChildren | undefined;
   #childWaitTimeout: ChildWaitTimeout | undefined;
   /** The writes that must be stored before the attempt ends. */
@@ -82,6 +87,8 @@ export class NamedReplay implements Replay<TaskAttempt> {
   /** The slot of the latest task or subgraph whose result the function has got. */
   #lastResultSlot: string | undefined;
   #isHandingOff = false;
+  /** Set if every branch was blocked when the function paused, so that the pause has kept it from no call. */
+  #hasPausedIdle = false;
   #isTurnScheduled = false;
   #refusedCount = 0;
 
@@ -90,6 +97,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
     this.#log = new CallLog(attempt);
     this.#earlierPauses = new PausedCalls(attempt);
     this.#names = new CallNames(attempt, this.#log, this.#earlierPauses);
+    this.#position = new ReplayPosition(this.#log, this.#earlierPauses, this.#names.reached);
     this.#failures = new RetryableFailures(this.#log);
     this.#checks = new ReplayChecks(attempt);
     attempt.timeout?.signal.addEventListener("abort", () => this.#onTimeout(), { once: true });
@@ -119,12 +127,26 @@ export class NamedReplay implements Replay<TaskAttempt> {
     if (!claim) throw this.#errorForClosed();
     this.#onCallMade();
     try {
-      return start({ owner: this.#attempt, slot: claim.slot });
+      const answer = start({ owner: this.#attempt, slot: claim.slot });
+      this.#onOutcome(claim);
+      return answer;
     } catch (thrown) {
       if (!isControlFlowException(thrown)) throw thrown;
       this.#close({ thrown: isGraphInterrupt(thrown) ? new GraphInterrupt(this.#attribute(claim, thrown)) : thrown });
       throw this.#errorForClosed();
     }
+  }
+
+  /** Implements `ctx.patched`. */
+  patched(id: string, state: PatchState): boolean {
+    if (this.#ending) throw this.#errorForClosed();
+    this.#patches ??= new Patches(this.#log, this.#position);
+    const { saving } = this.#patches;
+    const isPatched = this.#patches.decide(id, state);
+    if (this.#patches.saving !== saving) this.#storeBeforeEnd(this.#patches.saving);
+    if (isPatched || state === "active") return isPatched;
+    this.#close({ thrown: retiredPatchError(id) });
+    throw this.#errorForClosed();
   }
 
   /** A node's edges continue on the attempt of the node. */
@@ -248,10 +270,15 @@ export class NamedReplay implements Replay<TaskAttempt> {
     if (this.#failures.onCall()) this.#scheduleTurn();
   }
 
+  #onOutcome(call: Claim | Call): void {
+    this.#names.lastOutcomeSlot = call.slot;
+    this.#position.onOutcome(call);
+  }
+
   #replay(call: Call, { seq, outcome, isFinal, usage }: CallRecord, run: () => Promise<unknown>): void {
     const { kind, name } = call.request;
     this.#onCallMade();
-    this.#queue.push(Object.assign(call, { seq, isFinal }));
+    this.#queue.push(Object.assign(call, { seq, isFinal, isReplayed: true }));
     if (usage) restoreCallUsage(this.#attempt, usage);
     if ("thrown" in outcome && kind === "task") tagCallError(outcome.thrown, name);
     else if ("thrown" in outcome && (kind === "subgraph" || call.child)) tagSubgraphError(outcome.thrown);
@@ -283,9 +310,10 @@ export class NamedReplay implements Replay<TaskAttempt> {
     const save = (outcome: Outcome, usage?: unknown) => {
       if (this.#isStopped) throw this.#stopReason;
       const record = { ...fields, name: request.name, seq: this.#takeSeq(call), outcome, ...(usage ? { usage } : {}) };
-      return this.#log.save(slot, record, request.kind === "wait" && !call.child);
+      return this.#log.save(slot, record, request.kind === "wait" && !call.child ? "waits" : slot);
     };
     try {
+      if (this.#patches?.saving) await this.#patches.saving;
       const value = await run();
       if (request.kind !== "task") await save({ value: omitUntracked(request, value) });
       return { value };
@@ -353,6 +381,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
       const awaited = [...this.#paused].flatMap(([call, interrupts]) =>
         isNeeded(call) && this.#canPause(call) ? interrupts : [],
       );
+      this.#hasPausedIdle = this.#isIdle;
       this.#close({ thrown: new GraphInterrupt(awaited) });
     }
   }
@@ -386,6 +415,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
     this.#queue.remove(call);
     this.#awaitedByTasks.delete(call);
     call.awaited?.delete(call.promise);
+    this.#onOutcome(call);
     if (this.#queue.size + this.#paused.size > 0 || this.#childWaitTimeout || this.#ending || "thrown" in outcome)
       this.#scheduleTurn();
     if ("thrown" in outcome) this.#failures.add(call);
@@ -473,16 +503,26 @@ export class NamedReplay implements Replay<TaskAttempt> {
   }
 
   async #finalOutcome(ending: Outcome): Promise<Outcome> {
+    const changedRace = this.#findChangedRace();
+    if (changedRace) this.#ending = { thrown: changedRace };
     const thrown = this.#thrown;
     const isPause = isGraphInterrupt(thrown) && !this.#isHandingOff;
     const forChildren = await this.#children?.release(isPause ? this.#waitingForChild : new Set());
     const held = [...this.#paused.values()].flat();
     this.#waitingForChild.clear();
     await this.#saving;
+    if (changedRace) return { thrown };
     if (this.#isHandingOff) return { thrown: await handOff(this.#attempt) };
     if (isPause) return { thrown: this.#mergeInterrupts([...thrown.interrupts, ...held, ...(forChildren ?? [])]) };
     if ("thrown" in ending && !isControlFlowException(thrown) && !this.#isStopped) await this.#failures.forget(thrown);
     return ending;
+  }
+
+  #findChangedRace(): AgentmaticError | undefined {
+    if (!this.#hasPausedIdle || !isGraphInterrupt(this.#thrown)) return undefined;
+    const isNewWait = ({ request, slot }: Call) => request.kind === "wait" && !this.#earlierPauses.find(slot);
+    const newWaits = [...this.#paused].filter(([call]) => isNewWait(call));
+    return findChangedRace(this.#attempt, this.#log, newWaits, new Set(this.#position.listAhead()));
   }
 
   #mergeInterrupts(raised: readonly Interrupt[]): GraphInterrupt {

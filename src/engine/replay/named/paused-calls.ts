@@ -10,17 +10,19 @@ export interface NamedCall {
   readonly fields: NamedCallFields;
 }
 
-interface PausedCall extends Pick<NamedCallFields, "idsBefore"> {
+interface PausedCall extends Pick<NamedCallFields, "idsBefore" | "sleep"> {
   readonly interruptIds: string[];
 }
 
 type Questions = ReadonlyMap<string, StoredQuestion>;
-type PausedByTask = Map<string, Map<string, PausedCall>>;
+type PausedByTask = Map<string, { readonly bySlot: Map<string, PausedCall>; last?: Set<string> }>;
 
 /** A run has read all its stored interrupts before its first task starts. */
 const indexes: WeakMap<Questions, PausedByTask> = new WeakMap();
 
 export class PausedCalls {
+  /** The slots of the calls at which the function paused last. Undefined if it has not paused. */
+  readonly lastPause: ReadonlySet<string> | undefined;
   readonly #attempt: TaskAttempt;
   readonly #bySlot: ReadonlyMap<string, PausedCall> | undefined;
 
@@ -29,7 +31,9 @@ export class PausedCalls {
     this.#attempt = attempt;
     if (!questions?.size) return;
     if (!indexes.has(questions)) indexes.set(questions, indexByTask(questions));
-    this.#bySlot = indexes.get(questions)!.get(attempt.taskId);
+    const pauses = indexes.get(questions)!.get(attempt.taskId);
+    this.#bySlot = pauses?.bySlot;
+    this.lastPause = pauses?.last;
   }
 
   find(slot: string): PausedCall | undefined {
@@ -43,7 +47,8 @@ export class PausedCalls {
       const { open } = questions!.get(id)!;
       const wait = waits?.find(id)?.wait;
       // An old wait for children would wake the run for ever once one of them has ended.
-      return open && wait?.kind !== "child" ? [{ ...open, ...(wait && { wait }) }] : [];
+      if (!open || wait?.kind === "child") return [];
+      return [{ ...open, signature: { ...open.signature, isLeftOver: true }, ...(wait && { wait }) }];
     });
     const groupOf = ({ id, wait }: Interrupt) => wait?.race ?? id;
     const ended = new Set(unreached.filter(({ id }) => resumeValues.has(id)).map(groupOf));
@@ -65,18 +70,24 @@ export class PausedCalls {
 export function attributeInterrupt({ taskId }: TaskAttempt, calls: readonly NamedCall[], raised: Interrupt): Interrupt {
   const own = Object.fromEntries(calls.map(({ slot, fields }) => [slot, fields.idsBefore ?? 0]));
   const inner: QuestionSignature = raised.signature ?? {};
-  const signature: QuestionSignature = { ...inner, namedCalls: { ...inner.namedCalls, [taskId]: own } };
+  const sleep = calls[0]?.fields.sleep;
+  const namedCalls = { ...inner.namedCalls, [taskId]: own };
+  const signature: QuestionSignature = { ...inner, ...(sleep && { sleep }), namedCalls };
   return { ...raised, signature };
 }
 
 function indexByTask(questions: Questions): PausedByTask {
   const byTask: PausedByTask = new Map();
-  for (const [id, { signature }] of questions)
+  for (const [id, { signature, open }] of questions)
     for (const [taskId, calls] of Object.entries(signature?.namedCalls ?? {})) {
-      const bySlot = byTask.get(taskId) ?? new Map<string, PausedCall>();
-      byTask.set(taskId, bySlot);
+      const pauses = byTask.get(taskId) ?? { bySlot: new Map<string, PausedCall>() };
+      const { bySlot } = pauses;
+      const isLastPause = open && !signature!.isLeftOver;
+      byTask.set(taskId, pauses);
+      if (isLastPause) pauses.last ??= new Set();
       for (const [slot, idsBefore] of Object.entries(calls)) {
-        if (!bySlot.has(slot)) bySlot.set(slot, { idsBefore, interruptIds: [] });
+        if (!bySlot.has(slot)) bySlot.set(slot, { idsBefore, sleep: signature!.sleep, interruptIds: [] });
+        if (isLastPause) pauses.last!.add(slot);
         bySlot.get(slot)!.interruptIds.push(id);
       }
     }

@@ -10,6 +10,10 @@ export type RefusalReason =
   | "replay-duplicate-id"
   | "replay-id-added"
   | "replay-calls-swapped"
+  | "replay-race-changed"
+  | "replay-sleep-shifted"
+  | "replay-patch-unknown"
+  | "replay-patch-retired"
   | "replay-mode-changed"
   | "replay-no-async-context";
 
@@ -24,6 +28,10 @@ export type WarningReason =
 
 type CallName = Pick<CallRequest<unknown>, "kind" | "name" | "args">;
 
+/** Ends the message of a refusal that a deploy has caused. */
+export const patchOrRollBack: string =
+  "Nothing is lost: put the change behind ctx.patched() or roll back, and then retry the run.";
+
 /** What each node has been warned about in this process. */
 const warnedByNode: WeakMap<object, Set<WarningReason>> = new WeakMap();
 
@@ -32,9 +40,11 @@ function manualSection(reason: RefusalReason | WarningReason): string {
 }
 
 /** Returns an error that ends the function whatever it catches, and that no policy retries. */
-export function refusal(reason: RefusalReason, text: string): AgentmaticError {
+export function refusal(reason: RefusalReason, text: string, details?: { patch: string }): AgentmaticError {
   const manual = manualSection(reason);
-  const error = new AgentmaticError("FailedPrecondition", `${text} See ${manual}`, { details: { reason, manual } });
+  const error = new AgentmaticError("FailedPrecondition", `${text} See ${manual}`, {
+    details: { reason, manual, ...details },
+  });
   tagSubgraphError(error);
   return error;
 }

@@ -165,6 +165,9 @@ export class ToolCallContext implements ToolRunContext {
   get progress(): TaskContext["progress"] {
     return (this.#node as TaskContext).progress;
   }
+  get patched(): TaskContext["patched"] {
+    return (this.#node as TaskContext).patched;
+  }
   get heartbeat(): () => void {
     return this.#node.heartbeat;
   }

@@ -39,6 +39,8 @@ const graphOptionNames = {
   memoryScope: true,
   version: true,
   versionSalt: true,
+  patches: true,
+  retiredPatches: true,
   cleanup: true,
   replay: true,
   ports: true,

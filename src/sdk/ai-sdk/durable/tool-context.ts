@@ -1,4 +1,4 @@
-import type { ProgressContext } from "../../../engine/graph/nodes/function-types.ts";
+import type { PatchContext, ProgressContext } from "../../../engine/graph/nodes/function-types.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import type { AgentToolContext } from "../../agent/tools/tool.ts";
 
@@ -17,10 +17,10 @@ export const toolContextKey: unique symbol = Symbol.for("agentmatic.toolContext"
  */
 export function toolContext(options: {
   readonly toolCallId: string;
-}): Omit<AgentToolContext, "messages"> & ProgressContext {
-  const context = (options as { readonly [toolContextKey]?: AgentToolContext & ProgressContext } | undefined)?.[
-    toolContextKey
-  ];
+}): Omit<AgentToolContext, "messages"> & ProgressContext & PatchContext {
+  const context = (
+    options as { readonly [toolContextKey]?: AgentToolContext & ProgressContext & PatchContext } | undefined
+  )?.[toolContextKey];
   if (context) return context;
   const text =
     "toolContext: needs the second argument of a tool's execute, in an agent that durable() or durableCall() runs";

@@ -1,4 +1,4 @@
-import type { NodeRunContext, ProgressContext } from "../../../engine/graph/nodes/function-types.ts";
+import type { NodeRunContext, PatchContext, ProgressContext } from "../../../engine/graph/nodes/function-types.ts";
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { checkObject } from "../../../run/request/field-validators.ts";
 import { checkFunction } from "../../functional/entrypoint-plan.ts";
@@ -30,6 +30,8 @@ const optionNames: OptionNames<DurableTurnOptions> = {
   memoryScope: true,
   version: true,
   versionSalt: true,
+  patches: true,
+  retiredPatches: true,
   cleanup: true,
   replay: true,
   ports: true,
@@ -52,7 +54,7 @@ const optionNames: OptionNames<DurableTurnOptions> = {
  */
 export function durableTurn<Input, Result>(
   options: DurableTurnOptions<NoInfer<Input>>,
-  body: (input: Input, context: NodeRunContext & ProgressContext) => Result,
+  body: (input: Input, context: NodeRunContext & ProgressContext & PatchContext) => Result,
 ): DurableTurn<Input, Awaited<Result>> {
   checkObject("options", options);
   checkNames("", options, optionNames);
