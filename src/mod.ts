@@ -35,6 +35,7 @@ export {
 export type { TaskOptions } from "./engine/graph/nodes/durable-task-options.ts";
 export type { EntrypointFinal } from "./engine/graph/nodes/entrypoint-result.ts";
 export type { NodeRunContext, PatchContext, ProgressContext } from "./engine/graph/nodes/function-types.ts";
+export type { RoundContext } from "./engine/graph/nodes/next-round.ts";
 export {
   type Budget,
   type CallIdOptions,
@@ -202,6 +203,7 @@ export {
   entrypoint,
   type Workflow,
 } from "./sdk/functional/entrypoint.ts";
+export type { WorkflowContext } from "./sdk/functional/entrypoint-plan.ts";
 export { getConfig, getPreviousState, task } from "./sdk/functional/task.ts";
 export { type WorkflowOptions, workflow } from "./sdk/functional/workflow.ts";
 export type {

@@ -21,9 +21,8 @@ export interface SettleOptions {
 }
 
 const dayMs = 86_400_000;
-const maxDelayMs = 2 ** 31;
 const startMonotonicMs = 1_000;
-const startWallMs = 1_700_000_000_000;
+const defaultStartWallMs = 1_700_000_001_000;
 /** How many event-loop turns (about 1 ms each) `settle` waits for real I/O when no virtual timer is pending. */
 const maxIdlePolls = 500;
 
@@ -35,18 +34,26 @@ export class VirtualClock implements Clock, Timers {
   #nowMs = startMonotonicMs;
   #timersCreated = 0;
   readonly #timers: Set<Timer> = new Set();
+  readonly #startWallMs: number;
+
+  /** @throws `InvalidArgument` if `startAt` is not a time. */
+  constructor(startAt: Date | number | string = defaultStartWallMs) {
+    this.#startWallMs = new Date(startAt).getTime();
+    if (Number.isNaN(this.#startWallMs))
+      throw invalid("startAt", 'must be a Date, epoch milliseconds, or an ISO time such as "2030-03-04T09:00:00Z"');
+  }
 
   monotonicMs(): number {
     return this.#nowMs;
   }
 
   wallMs(): number {
-    return startWallMs + this.#nowMs;
+    return this.#startWallMs + (this.#nowMs - startMonotonicMs);
   }
 
   after(delayMs: number, run: () => void): () => void {
-    if (!(delayMs >= 0 && delayMs < maxDelayMs))
-      throw invalid("delayMs", `must be at least 0 and below ${maxDelayMs}, got ${delayMs}`);
+    if (!(delayMs >= 0 && Number.isFinite(delayMs)))
+      throw invalid("delayMs", `must be a finite number of at least 0, got ${delayMs}`);
     const timer: Timer = { atMs: this.#nowMs + delayMs, run };
     this.#timersCreated++;
     this.#timers.add(timer);
@@ -142,6 +149,8 @@ export interface VirtualPortsOptions {
   readonly seed?: number;
   /** Replaces the seeded random numbers. It must return values in [0, 1). */
   readonly random?: () => number;
+  /** The clock's first reading, as a `Date`, epoch milliseconds or an ISO time. Default: a moment on 14 November 2023. */
+  readonly startAt?: Date | number | string;
 }
 
 /**
@@ -151,8 +160,12 @@ export interface VirtualPortsOptions {
  * const ports = virtualPorts({ seed: 7 });
  * const result = await ports.settle(builder.compile({ ports }).invoke(input));
  */
-export function virtualPorts({ seed = 1, random = seededRandom(seed) }: VirtualPortsOptions = {}): VirtualPorts {
-  const clock = new VirtualClock();
+export function virtualPorts({
+  seed = 1,
+  random = seededRandom(seed),
+  startAt,
+}: VirtualPortsOptions = {}): VirtualPorts {
+  const clock = new VirtualClock(startAt);
   const lines: LogLine[] = [];
   const idRandom = seededRandom(seed ^ 0x5bd1e995);
   return {

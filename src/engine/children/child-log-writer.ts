@@ -398,7 +398,7 @@ export class ChildLogWriter {
     if (this.#depth > maxChildDepth)
       throw exceeded(
         "child-depth",
-        `child runs nest to a depth of at most ${maxChildDepth}. Check for endless recursion.`,
+        `child runs nest to a depth of at most ${maxChildDepth}. Check for endless recursion. To repeat a workflow, return ctx.continueAsNew(input) instead of starting it as its own child.`,
       );
     this.#earlierCount ??= log.state.children.length;
     if (!this.#started.has(key) && this.#earlierCount + this.#started.size >= maxChildren)

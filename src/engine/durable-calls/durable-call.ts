@@ -200,7 +200,7 @@ class DurableCall {
     if (this.#parent.countTask() > maxCallsPerTask) {
       throw new AgentmaticError(
         "ResourceExhausted",
-        `task "${name}": exceeded the limit of ${maxCallsPerTask} durable calls per node; split the work across nodes or runs`,
+        `task "${name}": exceeded the limit of ${maxCallsPerTask} durable calls per node; split the work across nodes or child runs, or into rounds with ctx.continueAsNew`,
       );
     }
     const stored = this.#findStoredResult();

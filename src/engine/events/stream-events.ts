@@ -106,9 +106,9 @@ export function visibleInput({ plan }: TaskLocation, input: unknown): unknown {
   return plan.functional ? (input as Readonly<Record<string, unknown>>)[START] : input;
 }
 
-/** Returns a task's result as users see it, without the value that an entrypoint saves for the next run. */
+/** Returns a task's result as users see it, without what an entrypoint saves for its next run or round. */
 export function visibleResult(updates: Writes): unknown {
-  return formatTaskResult(updates.filter(([name]) => name !== PREVIOUS));
+  return formatTaskResult(updates.filter(([name]) => name !== PREVIOUS && name !== START));
 }
 
 /**

@@ -326,7 +326,9 @@ export class GraphLoop implements Waiter {
 
   #checkStepLimits(tasks: readonly Task[]): void {
     const taken = this.#stepsTaken;
-    if (taken >= effectiveMaxSteps(this.#plan, this.#scope)) throw stepLimitError(this.#plan, taken, tasks);
+    // A workflow's further supersteps are the rounds of `continueAsNew`, which only `chainLimits` bounds.
+    if (!this.#plan.functional && taken >= effectiveMaxSteps(this.#plan, this.#scope))
+      throw stepLimitError(this.#plan, taken, tasks);
     const chainLimit = this.#scope.settings.chainLimits?.maxSteps;
     const total = (this.#stepsTakenBefore ?? 0) + taken;
     if (chainLimit !== undefined && total >= chainLimit) throw chainStepLimitError(this.#plan, total);
@@ -405,8 +407,14 @@ export class GraphLoop implements Waiter {
     this.#fresh = true;
     this.#scope.parentTask?.progress();
     if (this.isRoot) this.#scope.streamedText?.clear();
-    emitCommitEvents(this.#scope, this.#plan, this.#ns, seq, { source, parentId, snapshot, outcomes });
+    const summary = { source, parentId, snapshot, outcomes: this.#reportable(outcomes, snapshot) };
+    emitCommitEvents(this.#scope, this.#plan, this.#ns, seq, summary);
     return loopResult;
+  }
+
+  /** A round that ends with `continueAsNew` has no result. What it writes is the next round's input, which no stream may show. */
+  #reportable(outcomes: readonly TaskOutcome[], { next }: Snapshot): readonly TaskOutcome[] {
+    return this.#plan.functional && next.length > 0 ? [] : outcomes;
   }
 
   /** Builds a superstep's journal entry. If the root graph stops here, the same commit also finishes the run. */
@@ -476,7 +484,7 @@ export class GraphLoop implements Waiter {
       asNode,
       taken,
       takenBefore: this.#stepsTakenBefore,
-      updates: toStoredUpdates(this.#plan, snapshot.values, outcomes),
+      updates: toStoredUpdates(this.#plan, snapshot.values, this.#reportable(outcomes, snapshot)),
       caller: this.#invocation,
       receipts: this.isRoot ? this.#scope.journal.receipts?.current : undefined,
       atMs: this.#scope.ports.clock.wallMs(),

@@ -273,10 +273,11 @@ export class Superstep implements DurableCalls {
       this.#saving = this.#unsaved;
       this.#unsaved = [];
       const savedCount = this.#outcomes.length;
-      const { journal } = this.#options.scope;
+      const { journal, cancellation } = this.#options.scope;
       await journal.save(this.#saving);
       this.#saving = [];
       if (journal.durable && this.#isCommitDeferred) this.#reportOutcomes(savedCount);
+      if (this.#running > 0 && !this.#failing && !cancellation.stopped) await journal.recordProgress?.();
     }
     this.#saved = undefined;
   }

@@ -108,6 +108,12 @@ export class StoreJournal implements Journal {
     return this.enqueueCommit(entry.build, entry.ns);
   }
 
+  /** Any commit resets the crash count, so an empty one does. A first attempt has no count, and pays nothing. */
+  recordProgress(): Promise<unknown> | undefined {
+    const isNeeded = this.durable && this.options.claim.record.state.attempt > 1 && this.#commitCount === 0;
+    return isNeeded && !this.#tail ? this.enqueueCommit(() => ({})) : undefined;
+  }
+
   finish(entry: JournalEntry): Promise<number> {
     return this.enqueueCommit(entry.build);
   }

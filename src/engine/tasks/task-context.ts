@@ -24,6 +24,7 @@ import type { Plan } from "../graph/execution-plan.ts";
 import type { ChildRunContext } from "../graph/nodes/child-runs.ts";
 import { parseTaskOptions } from "../graph/nodes/durable-task-options.ts";
 import type { PatchContext, ProgressContext } from "../graph/nodes/function-types.ts";
+import { type RoundContext, requestNextRound } from "../graph/nodes/next-round.ts";
 import {
   type Budget,
   type CallIdOptions,
@@ -190,6 +191,14 @@ export class TaskContext implements NodeContext, ChildRunContext, ProgressContex
       const { caller } = this.#attempt;
       const state = readPatchState(caller, id);
       return namedReplayOf(caller).patched(id, state);
+    };
+  }
+  get continueAsNew(): RoundContext["continueAsNew"] {
+    return (input) => {
+      const { caller } = this.#attempt;
+      const { within, location } = caller.options;
+      requestNextRound(this, input, caller.isNamed && location.plan.functional === true && !within);
+      return Promise.resolve() as Promise<never>;
     };
   }
   get writer(): NodeContext["stream"] {

@@ -22,6 +22,7 @@ import {
 } from "../../engine/graph/execution-plan.ts";
 import { finalWrites } from "../../engine/graph/nodes/entrypoint-result.ts";
 import type { NodeRunContext, PatchContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
+import { type RoundContext, toNextRound } from "../../engine/graph/nodes/next-round.ts";
 import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import { draftNode, type NodeOptions } from "../../engine/graph/nodes/node-options.ts";
 import { ephemeral } from "../../engine/graph/state/specialized-channels.ts";
@@ -46,7 +47,10 @@ export interface FunctionalOptions
   cleanup?: CleanupHandler;
 }
 
-export type EntrypointFunction = (input: never, context: NodeRunContext & ProgressContext & PatchContext) => unknown;
+/** What the engine passes to the function of a workflow. */
+export type WorkflowContext<Input = unknown> = NodeRunContext & ProgressContext & PatchContext & RoundContext<Input>;
+
+export type EntrypointFunction = (input: never, context: WorkflowContext<never>) => unknown;
 
 /** Throws `InvalidArgument` or `InvalidGraph` if an option is invalid. */
 export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointFunction): Plan {
@@ -61,8 +65,10 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
     throw invalid("cache", "must be a cache, such as new InMemoryCache()");
   if (cleanup !== undefined && typeof cleanup !== "function") throw invalid("cleanup", "must be a function");
   checkFunction("entrypoint", name, run);
-  const perform = async (state: Readonly<Record<string, unknown>>, context: NodeContext) =>
-    finalWrites(await run(state[START] as never, context as NodeRunContext & ProgressContext & PatchContext));
+  const perform = async (state: Readonly<Record<string, unknown>>, context: NodeContext) => {
+    const returned = await run(state[START] as never, context as WorkflowContext<never>);
+    return toNextRound(context, name, returned) ?? finalWrites(returned);
+  };
   // A replay reads the source of `wrapped` to notice that a deploy has changed the function.
   const node = draftNode(name, Object.assign(perform, { wrapped: run }), policies);
   const draft: Draft = {

@@ -1,7 +1,6 @@
-import type { NodeRunContext, PatchContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
 import { invalid } from "../../errors.ts";
 import { type EntrypointOptions, entrypoint, type ValueOf, type Workflow } from "./entrypoint.ts";
-import { checkFunction } from "./entrypoint-plan.ts";
+import { checkFunction, type WorkflowContext } from "./entrypoint-plan.ts";
 
 /** Options for `workflow`. */
 export interface WorkflowOptions extends Omit<EntrypointOptions, "replay"> {}
@@ -22,7 +21,7 @@ export interface WorkflowOptions extends Omit<EntrypointOptions, "replay"> {}
  */
 export function workflow<Input, Returned>(
   nameOrOptions: string | WorkflowOptions,
-  run: (input: Input, context: NodeRunContext & ProgressContext & PatchContext) => Returned | Promise<Returned>,
+  run: (input: Input, context: WorkflowContext<NoInfer<Input>>) => Returned | Promise<Returned>,
 ): Workflow<Input, ValueOf<Returned>> {
   const options = typeof nameOrOptions === "string" ? { name: nameOrOptions } : nameOrOptions;
   if (typeof options !== "object" || options === null)
@@ -30,5 +29,8 @@ export function workflow<Input, Returned>(
   if (((options as EntrypointOptions).replay ?? "named") !== "named")
     throw invalid("replay", "is always named in a workflow; use entrypoint() for another mode");
   checkFunction("workflow", options.name, run);
-  return entrypoint({ ...options, replay: "named" }, run);
+  return entrypoint(
+    { ...options, replay: "named" },
+    run as (input: Input, context: object) => Returned | Promise<Returned>,
+  );
 }

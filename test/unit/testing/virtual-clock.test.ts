@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
-import { Annotation, START, StateGraph, sleep } from "../../../src/mod.ts";
+import { createApp } from "../../../adapters/app/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph, sleep, workflow } from "../../../src/mod.ts";
 import { VirtualClock, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
@@ -67,6 +68,28 @@ describe("a virtual clock", () => {
 });
 
 describe("virtual ports", () => {
+  test.each([new Date("2030-03-04T09:00:00Z"), "2030-03-04T10:00:00+01:00", Date.UTC(2030, 2, 4, 9)])(
+    "start at %s",
+    (startAt) =>
+      expect(new Date(virtualPorts({ startAt }).clock.wallMs()).toISOString()).toBe("2030-03-04T09:00:00.000Z"),
+  );
+
+  test("refuse a start that is not a time", () => {
+    expect(() => virtualPorts({ startAt: "next week" })).toThrow(invalidField("startAt"));
+  });
+
+  test("let an app sleep until a date that is months away", async () => {
+    const ports = virtualPorts({ startAt: "2030-01-01T00:00:00Z" });
+    const trial = workflow("trial", async (_: string, ctx) => {
+      await ctx.sleep(new Date("2030-03-04T00:00:00Z"), { id: "trial" });
+      return new Date(ports.clock.wallMs()).toISOString().slice(0, 10);
+    });
+    const app = createApp({ graphs: { trial }, store: new MemorySaver(), ports });
+    await app.start();
+    const result = ports.settle(app.graphs.trial.invoke("ada", { threadId: "t" }), { limitMs: 90 * 86_400_000 });
+    expect(await result.finally(() => app.close())).toBe("2030-03-04");
+  });
+
   test("are deterministic for a seed", () => {
     const drawn = (seed: number) => {
       const { random, ids } = virtualPorts({ seed });

@@ -11,6 +11,7 @@ import type {
   Commit,
   Saver,
   StoredCheckpoint,
+  TaskWrites,
   TaskWritesRequest,
   WriteResult,
 } from "../../../storage/checkpoint/saver.ts";
@@ -106,6 +107,9 @@ class CheckpointTracker {
   readonly #claim: Claim;
   readonly #maxBytes: number;
   #stored: StoredCheckpoint | undefined;
+  /** Pending writes that are not merged into `#stored` yet. Merging sorts all writes, so it waits for the run's last commit. */
+  #addedWrites: TaskWrites[] = [];
+  #addedBytes = 0;
   #currentId: string | null;
   #wrote = false;
   /** Writes that the store has not confirmed, which may or may not have been applied. */
@@ -137,7 +141,7 @@ class CheckpointTracker {
     batch.forEach((request, index) => {
       if (!results[index]?.ok) return;
       this.#unconfirmedWrites.delete(request);
-      if (this.#isOwn(request)) this.#stored &&= withWrites(this.#stored, request.writes);
+      if (this.#isOwn(request)) this.#addWrites(request.writes);
     });
     return results;
   }
@@ -158,12 +162,29 @@ class CheckpointTracker {
 
   #onCommitted(commit: Commit): void {
     const { checkpoint, finish, commitId } = commit;
-    const stored = applyCommitToCheckpoint(this.#stored, commit);
+    if (checkpoint?.ns === "") {
+      this.#track(applyCommitToCheckpoint(this.#stored, commit));
+      this.#currentId = checkpoint.checkpointId;
+    } else this.#addWrites(commit.writes ?? []);
+    if (!finish) return;
+    if (this.#stored && checkpoint?.ns !== "") this.#track(withWrites(this.#stored, this.#addedWrites));
+    if (this.#unconfirmedWrites.size === 0 && this.#stored?.checkpoint.checkpointId === this.#currentId)
+      this.onEnd(commitId, this.#stored);
+  }
+
+  #addWrites(writes: readonly TaskWrites[]): void {
+    for (const write of writes) {
+      if (write.ns !== "" || write.checkpointId !== this.#stored?.checkpoint.checkpointId) continue;
+      this.#addedWrites.push(write);
+      this.#addedBytes += write.data.length;
+    }
+    if (this.#addedBytes > this.#maxBytes) this.#track(undefined);
+  }
+
+  #track(stored: StoredCheckpoint | undefined): void {
     this.#stored = stored && bytesOf(stored) <= this.#maxBytes ? stored : undefined;
-    if (checkpoint?.ns === "") this.#currentId = checkpoint.checkpointId;
-    if (!finish || this.#unconfirmedWrites.size > 0 || this.#stored?.checkpoint.checkpointId !== this.#currentId)
-      return;
-    this.onEnd(commitId, this.#stored);
+    this.#addedWrites = [];
+    this.#addedBytes = 0;
   }
 }
 

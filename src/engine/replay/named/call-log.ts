@@ -20,6 +20,8 @@ export class CallLog {
   readonly #unclaimed: Map<string, StoredCall> = new Map();
   /** The slots for which this attempt has found no outcome. */
   readonly #executed: Set<string> = new Set();
+  /** The slot of the latest among those results. */
+  readonly #newestSlot: string | undefined;
 
   constructor(attempt: TaskAttempt) {
     const { calls } = attempt.options;
@@ -27,6 +29,8 @@ export class CallLog {
     this.#failures = calls.failureTracker;
     for (const id of calls.storedInside(attempt.taskId))
       this.#unclaimed.set(id.slice(attempt.taskId.length + 1), calls.stored(id)!);
+    let newestSeq = 0;
+    for (const [slot, { seq = 0 }] of this.#unclaimed) if (seq > newestSeq) [this.#newestSlot, newestSeq] = [slot, seq];
     let last = lastSeqs.get(this.#failures);
     const stored = [...this.#unclaimed.values(), ...(last === undefined ? this.#failures.listCaught() : [])];
     for (const { seq = 0 } of stored) last = Math.max(last ?? 0, seq);
@@ -45,6 +49,11 @@ export class CallLog {
   /** Returns the stored failures of the function's calls, by slot. */
   listFailures(): [slot: string, failure: CallFailure][] {
     return this.#failures.listCaughtInside(this.#attempt.taskId);
+  }
+
+  /** Whether this attempt has made the call that earlier executions finished last. */
+  get hasReachedNewest(): boolean {
+    return this.#newestSlot === undefined || !this.#unclaimed.has(this.#newestSlot);
   }
 
   nextSeq(): number {

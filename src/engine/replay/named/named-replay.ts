@@ -104,6 +104,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
   }
 
   call<T>(request: NamedRequest, start: Start<Promise<T>>, child?: ChildHooks): Promise<T> {
+    if (request.kind === "wait" && !child) this.#checks.onWait();
     const claim = this.#claim(request);
     const call = this.#createCall(request, claim ?? { slot: "", fields: {} }, child);
     const identity = {
@@ -125,6 +126,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
   ask<T>(request: NamedRequest, start: (identity: CallIdentity<TaskAttempt>) => T): T {
     const claim = this.#claim(request);
     if (!claim) throw this.#errorForClosed();
+    this.#checks.onWait();
     this.#onCallMade();
     try {
       const answer = start({ owner: this.#attempt, slot: claim.slot });
@@ -190,6 +192,11 @@ export class NamedReplay implements Replay<TaskAttempt> {
   /** Whether this function, or one that encloses it, has executed that call instead of replaying it. */
   hasExecuted(id: string): boolean {
     return this.#log.hasExecuted(id) || this.#outer?.hasExecuted(id) === true;
+  }
+
+  /** Only then is a finished task progress. One with a random id is new in every attempt, and would keep a crash loop alive. */
+  get #isPastStoredCalls(): boolean {
+    return this.#log.hasReachedNewest && (!this.#outer || this.#outer.#isPastStoredCalls);
   }
 
   get #outer(): NamedReplay | undefined {
@@ -316,6 +323,10 @@ export class NamedReplay implements Replay<TaskAttempt> {
       if (this.#patches?.saving) await this.#patches.saving;
       const value = await run();
       if (request.kind !== "task") await save({ value: omitUntracked(request, value) });
+      else if (!this.#isStopped && this.#isPastStoredCalls) {
+        const recording = this.#attempt.options.scope.journal.recordProgress?.();
+        if (recording) await recording;
+      }
       return { value };
     } catch (thrown) {
       if (isHaltingRefusal(thrown)) await call.child?.onRetry(call);

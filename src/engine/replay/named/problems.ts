@@ -24,6 +24,7 @@ export type WarningReason =
   | "replay-cut-off"
   | "replay-error-changed"
   | "replay-failure-delayed"
+  | "replay-many-waits"
   | "replay-wait-outlasted";
 
 type CallName = Pick<CallRequest<unknown>, "kind" | "name" | "args">;

@@ -10,12 +10,15 @@ import { describeCall, warnOnce } from "./problems.ts";
 /** How long a failure may wait for running calls without a warning. */
 const maxFailureDelayMs = 10_000;
 const maxListedCalls = 5;
+/** Each wake reads and replays all of a round's earlier calls, so the cost of a round grows with the square of its waits. */
+const maxWaitsPerRound = 500;
 
 export class ReplayChecks {
   readonly #attempt: TaskAttempt;
   /** The promises and names of the tasks and subgraphs that this attempt has executed. */
   readonly #executed: WeakSet<object> = new WeakSet();
   readonly #executedNames: Set<string> = new Set();
+  #waitCount = 0;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -25,6 +28,12 @@ export class ReplayChecks {
     if (request.kind === "wait" || child) return;
     this.#executed.add(promise);
     this.#executedNames.add(request.name);
+  }
+
+  onWait(): void {
+    if (++this.#waitCount !== maxWaitsPerRound + 1 || !this.#attempt.options.location.plan.functional) return;
+    const text = `has passed ${maxWaitsPerRound} waits, and replays them all at each wake. End each round of the loop with return ctx.continueAsNew(input).`;
+    warnOnce(this.#attempt, "replay-many-waits", text);
   }
 
   checkError({ request }: Call, ...forms: unknown[]): void {

@@ -6,7 +6,7 @@ import { isTerminal, type RunRecord, type RunSpec, type RunStatus } from "../../
 import { fromCompanionId } from "../../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
 import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
+import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { chatWritesOf, findLastTurn, isAborted, readKeptRuns } from "../../waits/held/kept-messages.ts";
 import { hasPendingChildren } from "../deletion/child-logs.ts";
 import { awaitsResume, loadThreadRuns } from "../deletion/cleanup-eligibility.ts";
@@ -20,6 +20,7 @@ export type RunExpiryOptions = SweepOptions;
 
 /** Dead-lettered runs are not among these: they wait for an operator. */
 const expirableStatuses: readonly RunStatus[] = ["succeeded", "interrupted", "failed", "cancelled"];
+const workflowInputChannel = "__start__";
 const busyRetryMs = 50;
 const maxBusyRetries = 40;
 const maxDeletionsPerSweep = 10_000;
@@ -30,7 +31,8 @@ const maxDeletionsPerSweep = 10_000;
  *
  * These runs are kept: each owner's newest run on a thread (`erase` finds a person's threads by it), dead-lettered
  * runs, runs with an undelivered webhook, the run that wrote the current state, stopped runs whose chat message awaits the
- * next turn, and the runs of a thread that is busy or paused, except for the wake runs in the middle of a chain.
+ * next turn, and the runs of a thread that is busy or paused, except for the wake runs in the middle of a chain and the
+ * answers of a workflow's past rounds.
  *
  * @example
  * const expiry = new RunExpiry(saver, { ttlMs: 30 * 24 * 60 * 60 * 1000 });
@@ -100,10 +102,11 @@ export class RunExpiry extends PeriodicSweep {
     const isBusy =
       runs.some(({ state }) => !isTerminal(state.status)) || chains.some((chain) => isHeldRun(chain.at(-1)!));
     const isInUse = isBusy || (await awaitsResume(this.#saver, threadId, runs));
-    const middleRuns = new Set(chains.flatMap(middleWakeRuns));
-    if (isInUse && middleRuns.size === 0) return [];
+    const pauses = chains.flatMap(middlePauses);
+    if (isInUse && !pauses.some(({ spec }) => linkKindOf(spec) === "wake" || spec.namedReplay)) return [];
     // Forks and hosted graphs need the run that wrote the current state, which is not always the newest run.
     const current = await this.#saver.get(threadId, "");
+    const middleRuns = new Set(pauses.filter((run) => linkKindOf(run.spec) === "wake" || isInPastRound(run, current)));
     const neededRunIds = new Set(current ? [current.checkpoint.runId] : []);
     for (const { spec } of await this.#findChatRuns(runs, current?.checkpoint.runId)) neededRunIds.add(spec.runId);
     const expired: RunSpec[] = [];
@@ -171,10 +174,12 @@ function supersededRuns(runs: readonly RunRecord[]): RunRecord[] {
 }
 
 /** A chain is followed from its first run, and woken or cancelled through its last two. */
-function middleWakeRuns(chain: readonly RunRecord[]): RunRecord[] {
-  return chain
-    .slice(1, -2)
-    .filter(
-      ({ spec, state }) => spec.kind === "resume" && linkKindOf(spec) === "wake" && state.status === "interrupted",
-    );
+function middlePauses(chain: readonly RunRecord[]): RunRecord[] {
+  return chain.slice(1, -2).filter(({ spec, state }) => spec.kind === "resume" && state.status === "interrupted");
+}
+
+/** Whether a workflow has left the round in which this run paused. Only a workflow keeps its input in a channel. */
+function isInPastRound({ spec, state }: RunRecord, current: StoredCheckpoint | undefined): boolean {
+  if (!spec.namedReplay || !current || !Object.hasOwn(current.checkpoint.versions, workflowInputChannel)) return false;
+  return state.outcome?.checkpointId !== current.checkpoint.checkpointId;
 }
