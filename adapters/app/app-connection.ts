@@ -46,6 +46,7 @@ export class AppConnection {
   readonly served: ServedRuns;
   readonly #settings: AppSettings;
   readonly #closed: AbortController = new AbortController();
+  #drained: Promise<void> | undefined;
 
   static async open(settings: AppSettings): Promise<AppConnection> {
     const runtime = describeRuntime(toAppPorts(resolvePorts(settings.config.options)));
@@ -95,13 +96,18 @@ export class AppConnection {
     return this.#closed.signal;
   }
 
+  /** Stops executing runs within `drainMs`. The store stays open, and runs can still be submitted and read. */
+  drain(drainMs: number): Promise<void> {
+    this.maintenance.close();
+    this.#drained ??= this.workers.close(this.#limitWait(drainMs));
+    return this.#drained;
+  }
+
   async close(requestedDrainMs: number): Promise<void> {
     const { config, options, isInProcess } = this.#settings;
-    // Nothing would advance a virtual clock meanwhile.
-    const drainMs = this.resources.runtime.ports.timers.virtual ? 0 : requestedDrainMs;
-    this.maintenance.close();
+    const drainMs = this.#limitWait(requestedDrainMs);
     try {
-      await this.workers.close(drainMs);
+      await this.drain(drainMs);
       await this.responses.wait(isInProcess ? Math.min(drainMs, responseGraceMs) : drainMs);
     } finally {
       this.#closed.abort(
@@ -112,6 +118,11 @@ export class AppConnection {
       await this.resources.telemetry.flush?.();
       if (typeof options.store !== "object") await this.saver.close();
     }
+  }
+
+  /** Nothing would advance a virtual clock during the wait. */
+  #limitWait(waitMs: number): number {
+    return this.resources.runtime.ports.timers.virtual ? 0 : waitMs;
   }
 
   #createCoordinator(): AppCoordinator {

@@ -5,9 +5,11 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
+import { type Logger, systemPorts } from "../../src/ports.ts";
 import { shutdownError } from "../../src/run/errors/shutdown-error.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { isBuildPhase } from "../../src/util/is-build-phase.ts";
+import { resolvePorts } from "../cluster/cluster-options.ts";
 import { isBuilding } from "../host/config/build-phase.ts";
 import { isCommandProcess } from "../host/config/startup-recovery-switch.ts";
 import { AppConnection, addOwnWorker } from "./app-connection.ts";
@@ -26,6 +28,8 @@ interface SharedApp {
   isStarted?: boolean;
   /** Set once `start()` has succeeded, which keeps the process alive. */
   releaseProcess?: () => void;
+  /** Aborts when the app begins to drain or close. */
+  readonly stopping: AbortController;
   closed?: Promise<void>;
 }
 
@@ -40,6 +44,13 @@ const registryKey = Symbol.for("agentmatic.apps");
 const globals = globalThis as { [registryKey]?: Registry };
 globals[registryKey] ??= { apps: new Map(), outsideRequest: AsyncLocalStorage.snapshot(), evaluations: 0 };
 const registry = globals[registryKey];
+
+/** A registered symbol, because an app and `bootApp` may come from different copies of this package. */
+export const lifecycleKey: unique symbol = Symbol.for("agentmatic.appLifecycle");
+
+export function findLifecycle(app: unknown): AppLifecycle | undefined {
+  return (app as { readonly [lifecycleKey]?: AppLifecycle } | undefined)?.[lifecycleKey];
+}
 
 export class AppLifecycle {
   readonly #settings: AppSettings;
@@ -59,6 +70,23 @@ export class AppLifecycle {
   get isOnlyImported(): boolean {
     // A script that a package manager calls "build" still gets the runs that it asks for.
     return isCommandProcess() || (this.#settings.background ? isBuilding() : isBuildPhase());
+  }
+
+  get name(): string {
+    return this.#settings.name;
+  }
+
+  get hasBackgroundWork(): boolean {
+    return this.#settings.background;
+  }
+
+  get logger(): Logger {
+    return resolvePorts(this.#settings.config.options).logger;
+  }
+
+  /** Aborts when the app begins to drain or close. Read it after `start` has been called. */
+  get stopping(): AbortSignal {
+    return this.#shared?.stopping.signal ?? AbortSignal.abort();
   }
 
   /** Defined once `open` has resolved. */
@@ -85,6 +113,20 @@ export class AppLifecycle {
       throw thrown;
     });
     return await this.#opening;
+  }
+
+  /** Like `close`, but callers may submit and read runs until `callersDone` resolves or `drainMs` has passed. */
+  async drain(drainMs: number, callersDone: Promise<void>): Promise<void> {
+    const { clock, timers } = systemPorts;
+    const deadlineMs = clock.monotonicMs() + drainMs;
+    const remainingMs = () => Math.max(0, Math.round(deadlineMs - clock.monotonicMs()));
+    const shared = this.#shared;
+    shared?.stopping.abort();
+    // `close` reports a failure of either step.
+    shared?.lastJoin.then(async () => await (await shared.connection)?.drain(remainingMs())).catch(() => undefined);
+    const deadline = Promise.withResolvers<void>();
+    await Promise.race([callersDone, deadline.promise]).finally(timers.after(drainMs, deadline.resolve));
+    await this.close(remainingMs());
   }
 
   async close(drainMs: number): Promise<void> {
@@ -117,13 +159,15 @@ export class AppLifecycle {
     const { store } = settings.options;
     if (typeof store === "object" && store !== shared.store)
       await checkSameStore(settings.name, shared.store as Saver, store);
-    if (connection.isInProcess) await addOwnWorker(connection, settings, this.#evaluation);
-    await connection.start(shared.isStarted === true);
+    const isDraining = shared.stopping.signal.aborted && !shared.closed;
+    if (connection.isInProcess && !isDraining) await addOwnWorker(connection, settings, this.#evaluation);
+    await connection.start(shared.isStarted === true && !isDraining);
     return connection;
   }
 
   async #close(shared: SharedApp, drainMs: number): Promise<void> {
     registry.apps.delete(this.#settings.name);
+    shared.stopping.abort();
     try {
       await shared.lastJoin;
       await (await shared.connection)?.close(drainMs);
@@ -144,7 +188,12 @@ export class AppLifecycle {
   #join(): SharedApp {
     if (this.#shared) return this.#shared;
     const settings = this.#settings;
-    this.#shared = this.#findShared() ?? { store: chooseStore(settings), settings, lastJoin: Promise.resolve() };
+    this.#shared = this.#findShared() ?? {
+      store: chooseStore(settings),
+      settings,
+      lastJoin: Promise.resolve(),
+      stopping: new AbortController(),
+    };
     registry.apps.set(settings.name, this.#shared);
     return this.#shared;
   }
@@ -161,7 +210,7 @@ export class AppLifecycle {
     if (!background || (this.#shared ?? this.#findShared())?.isStarted) return;
     throw new AgentmaticError(
       "FailedPrecondition",
-      "The app has not been started. Call await app.start() at boot (in Next.js, in instrumentation.ts), or pass background: false in a script.",
+      "The app has not been started. Call bootApp(app) or app.start() at boot (in Next.js, in instrumentation.ts), or pass background: false in a script.",
     );
   }
 

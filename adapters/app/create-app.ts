@@ -12,7 +12,7 @@ import { graphOf } from "../host/config/exported-graphs.ts";
 import { defaultDrainMs } from "../host/config/worker-options.ts";
 import type { AppConnection } from "./app-connection.ts";
 import { type AppHandlerOptions, createAppHandler } from "./app-handler.ts";
-import { AppLifecycle } from "./app-lifecycle.ts";
+import { AppLifecycle, lifecycleKey } from "./app-lifecycle.ts";
 import { type AppOptions, type AppSettings, resolveAppSettings } from "./app-options.ts";
 import { holdProcess, holdProcessUntil } from "./hold-process.ts";
 
@@ -24,7 +24,7 @@ export interface App<Graphs extends object = Readonly<Record<string, object>>> e
   readonly runs: Required<RunsApi>;
   /**
    * Opens the store, resumes the runs that earlier processes left, and starts timers and schedules. The process then stays
-   * alive until `close`. Call it at boot. It does nothing inside a worker, an `agentmatic` command or a build.
+   * alive until `close`. It does nothing inside a worker, an `agentmatic` command or a build. In a web server, call `bootApp` instead.
    *
    * @throws `Unavailable` if the store is unreachable, or `InvalidArgument` for an invalid store URL or variable.
    */
@@ -37,7 +37,7 @@ export interface App<Graphs extends object = Readonly<Record<string, object>>> e
   handler(options?: AppHandlerOptions): (request: Request) => Promise<Response>;
   /**
    * Gives executing runs and open answers `drainMs` (default: 25,000) to finish, then closes the store. Unfinished runs
-   * continue in another replica or after the next `start`. Call it on SIGTERM.
+   * continue in another replica or after the next `start`. `bootApp` calls it on SIGTERM.
    */
   close(options?: { readonly drainMs?: number }): Promise<void>;
 }
@@ -78,7 +78,10 @@ export function createApp<Graphs extends object>(options: AppOptions<Graphs>): A
   };
   const { isInProcess, config } = settings;
   const description: AppDescription = { store: options.store, isInProcess, region: config.region };
-  return Object.defineProperty(app, appDescriptionKey, { value: description });
+  return Object.defineProperties(app, {
+    [appDescriptionKey]: { value: description },
+    [lifecycleKey]: { value: lifecycle },
+  });
 }
 
 function checkDefinitions(graphs: object): [string, AppDefinition][] {

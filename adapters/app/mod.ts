@@ -4,4 +4,5 @@ export { type RunAccess, type RunHandlerOptions, runHandler } from "../../src/sd
 export type { EndedRun } from "../../src/server/runs-service/run-end-reporter.ts";
 export type { AppHandlerOptions } from "./app-handler.ts";
 export type { AppOptions } from "./app-options.ts";
+export { type BootOptions, bootApp } from "./boot-app.ts";
 export { type App, createApp } from "./create-app.ts";

@@ -44,6 +44,7 @@ import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
+import { storeRegionOption } from "../host/config/store-region.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { BatchedCommit, checkClaimer, checkWrite } from "./batching/statement-parameters.ts";
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
@@ -173,7 +174,7 @@ export class PostgresSaver implements Saver {
   static fromEnv(options: Omit<PostgresSaverOptions, "url" | "sql"> = {}): PostgresSaver {
     return deferErrorDuringBuild(PostgresSaver, () => {
       const url = urlFromEnv(environment());
-      return new PostgresSaver(url === undefined ? options : { ...options, url });
+      return new PostgresSaver({ ...options, ...storeRegionOption(url, options.region), ...(url && { url }) });
     });
   }
 

@@ -1,6 +1,7 @@
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
+import { storeRegionOption } from "../host/config/store-region.ts";
 import { unquote } from "../host/config/unquote-setting.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
 import { ClusterTransport } from "./connection/cluster-transport.ts";
@@ -80,8 +81,10 @@ export class RedisSaver extends LuaSaverBase {
       const env = environment();
       const location = fromEnvironment(env);
       // Pass the original URL, which may carry query options or a REST token.
-      if (!unquote(env.UPSTASH_REDIS_REST_URL ?? "")) return new RedisSaver({ ...options, url: env.REDIS_URL! });
-      return new RedisSaver({ ...options, url: location.url, token: location.token! });
+      const connection = unquote(env.UPSTASH_REDIS_REST_URL ?? "")
+        ? { url: location.url, token: location.token! }
+        : { url: env.REDIS_URL! };
+      return new RedisSaver({ ...options, ...storeRegionOption(connection.url, options.region), ...connection });
     });
   }
 }

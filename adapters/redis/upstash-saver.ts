@@ -1,6 +1,7 @@
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
+import { storeRegionOption } from "../host/config/store-region.ts";
 import { unquote } from "../host/config/unquote-setting.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
 import { LuaSaverBase } from "./lua-saver-base.ts";
@@ -41,7 +42,7 @@ export class UpstashSaver extends LuaSaverBase {
       const token = unquote(variables.UPSTASH_REDIS_REST_TOKEN ?? "");
       if (!url) throw invalid("UPSTASH_REDIS_REST_URL", "is not set");
       if (!token) throw invalid("UPSTASH_REDIS_REST_TOKEN", "is not set");
-      return new UpstashSaver({ ...options, url, token });
+      return new UpstashSaver({ ...options, ...storeRegionOption(url, options.region), url, token });
     });
   }
 }

@@ -43,6 +43,7 @@ import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
+import { storeRegionOption } from "../host/config/store-region.ts";
 import { BucketClient } from "./connection/bucket-client.ts";
 import { endpointOf, fromEnvironment, parseUrl } from "./connection/config.ts";
 import { renewLease, touchThread } from "./head/head-changes.ts";
@@ -127,7 +128,10 @@ export class S3Saver implements Saver {
    * @throws `InvalidArgument` if no bucket is set.
    */
   static fromEnv(options: ExtraOptions = {}): S3Saver {
-    return deferErrorDuringBuild(S3Saver, () => new S3Saver({ ...fromEnvironment(environment()), ...options }));
+    return deferErrorDuringBuild(
+      S3Saver,
+      () => new S3Saver({ ...fromEnvironment(environment()), ...options, ...storeRegionOption("", options.region) }),
+    );
   }
 
   /**

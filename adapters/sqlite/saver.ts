@@ -50,6 +50,7 @@ import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
+import { storeRegionOption } from "../host/config/store-region.ts";
 import { SqlSearchIndex } from "../host/search/sql-search-index.ts";
 import { type Job, WriteQueue } from "./batching/write-queue.ts";
 import { retryWhileBusy } from "./connection/busy-retry.ts";
@@ -150,7 +151,10 @@ export class SqliteSaver implements Saver {
    * @throws `InvalidArgument` if neither is set.
    */
   static fromEnv(options: Omit<SqliteSaverOptions, "path"> = {}): SqliteSaver {
-    return deferErrorDuringBuild(SqliteSaver, () => new SqliteSaver({ ...options, ...fromEnvironment(environment()) }));
+    return deferErrorDuringBuild(SqliteSaver, () => {
+      const given = { ...options, ...fromEnvironment(environment()) };
+      return new SqliteSaver({ ...given, ...storeRegionOption("", given.region) });
+    });
   }
 
   async setup(): Promise<void> {

@@ -15,11 +15,8 @@ export function pinProject(files: Map<string, string>, region: string, envFile =
   const settings = files
     .get(".env.example")!
     .replace("GUARD=enforce", "GUARD=pinned")
-    .replace(/^# (AGENTMATIC_(REGION|RESIDENCY)=)/gm, "$1")
-    .replace("AGENTMATIC_RESIDENCY=eu", `AGENTMATIC_RESIDENCY=${zone}`)
-    // Only a URL can give the file a region.
-    .replace(" DATABASE_URL takes precedence.", "")
-    .replace("AGENTMATIC_SQLITE_PATH=./agentmatic.db", `DATABASE_URL=sqlite:./agentmatic.db?region=${exampleRegion}`);
+    .replace(/^# (AGENTMATIC_(STORE_REGION|REGION|RESIDENCY)=)/gm, "$1")
+    .replace("AGENTMATIC_RESIDENCY=eu", `AGENTMATIC_RESIDENCY=${zone}`);
   const relocate = (text: string) => text.replaceAll(exampleRegion, region);
   for (const name of [envFile, ".env.example"]) files.set(name, relocate(settings));
   files.set("compose.yaml", relocate(files.get("compose.yaml")!));

@@ -43,8 +43,7 @@ export const templates: Readonly<Record<TemplateName, Template>> = {
       scripts: {
         dev: "next dev --hostname 127.0.0.1",
         build: "next build",
-        // Without the variable, Next.js exits on SIGTERM before the app has closed.
-        start: "NEXT_MANUAL_SIG_HANDLE=true next start --hostname 127.0.0.1",
+        start: "next start --hostname 127.0.0.1",
         worker: "agentmatic-worker --env-file .env.local",
         agentmatic: "agentmatic --env-file .env.local",
         test: "node --test",

@@ -1,7 +1,8 @@
 # A cluster for local use: the workers have no authentication, and ports are published on loopback only.
 # compose.production.yaml runs the server and the console, with authentication.
 x-environment: &environment
-  DATABASE_URL: postgres://agents:agents@postgres:5432/agents?agentmatic_region=eu-west-1
+  DATABASE_URL: postgres://agents:agents@postgres:5432/agents
+  AGENTMATIC_STORE_REGION: eu-west-1
   AGENTMATIC_REGION: eu-west-1
 
 x-service: &service

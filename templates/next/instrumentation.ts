@@ -2,7 +2,8 @@
 export async function register(): Promise<void> {
   // Next.js also compiles this file for its edge runtime.
   if (process.env.NEXT_RUNTIME === "nodejs") {
-    const { startApp } = await import("./src/start-app.ts");
-    await startApp();
+    const { bootApp } = await import("agentmatic/app");
+    const { app } = await import("./src/app.ts");
+    await bootApp(app); // on SIGTERM, requests and runs get 25 s to finish
   }
 }

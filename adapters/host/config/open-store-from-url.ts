@@ -4,6 +4,7 @@ import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Logger, silentLogger, systemPorts } from "../../../src/ports.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { storeRegionOption } from "./store-region.ts";
 import { unquote } from "./unquote-setting.ts";
 
 export interface OpenStoreOptions {
@@ -15,11 +16,17 @@ export interface OpenStoreOptions {
   readonly unsafeWithoutFence?: boolean;
 }
 
+interface CommonOptions {
+  readonly region?: string;
+  readonly unsafeWithoutFence?: boolean;
+}
+
 const schemes =
   "memory:, sqlite:FILE, postgres://USER@HOST/DATABASE, redis://HOST, rediss://HOST, upstash+https://:TOKEN@HOST, s3://BUCKET/PREFIX";
 
 /**
- * Creates the saver for a store URL, such as `sqlite:./runs.db` or `postgres://user@host/db`.
+ * Creates the saver for a store URL, such as `sqlite:./runs.db` or `postgres://user@host/db`. AGENTMATIC_STORE_REGION
+ * gives the store its region.
  *
  * @throws `InvalidArgument` for an invalid URL. The message omits the URL, which may contain a password.
  */
@@ -31,8 +38,9 @@ export async function openStore(url: string, options: OpenStoreOptions = {}): Pr
       "AGENTMATIC_UNSAFE_NO_FENCE is set: the store accepts stale writes from workers that lost their lease. Use it only in tests.",
     );
   }
+  const common = { ...storeRegionOption(url), ...(unsafeWithoutFence && { unsafeWithoutFence }) };
   try {
-    return await open(unquote(url), unsafeWithoutFence ? { unsafeWithoutFence } : {}, logger);
+    return await open(unquote(url), common, logger);
   } catch (thrown) {
     if (!AgentmaticError.is(thrown, "InvalidArgument")) throw thrown;
     // Report the error under the setting that the user wrote, not the saver's parameter name.
@@ -40,17 +48,17 @@ export async function openStore(url: string, options: OpenStoreOptions = {}): Pr
   }
 }
 
-async function open(url: string, hooks: { readonly unsafeWithoutFence?: boolean }, logger: Logger): Promise<Saver> {
+async function open(url: string, common: CommonOptions, logger: Logger): Promise<Saver> {
   switch (schemeOf(url)) {
     case "memory":
-      return new MemorySaver({ ...memoryLocation(url), ...hooks });
+      return new MemorySaver({ ...memoryLocation(url), ...common });
     case "sqlite": {
       const { SqliteSaver } = await import("../../sqlite/mod.ts");
-      return SqliteSaver.fromUrl(url, hooks);
+      return SqliteSaver.fromUrl(url, common);
     }
     case "postgres": {
       const { PostgresSaver } = await import("../../postgres/mod.ts");
-      const options = { ...hooks, ports: { ...systemPorts, logger } };
+      const options = { ...common, ports: { ...systemPorts, logger } };
       // A bare `postgres:` uses the PG* variables.
       return /^postgres(ql)?:$/i.test(url) ? PostgresSaver.fromEnv(options) : PostgresSaver.fromUrl(url, options);
     }
@@ -59,14 +67,14 @@ async function open(url: string, hooks: { readonly unsafeWithoutFence?: boolean 
     case "upstash+http":
     case "upstash+https": {
       const { RedisSaver } = await import("../../redis/mod.ts");
-      const options = { ...hooks, ports: { ...systemPorts, logger } };
+      const options = { ...common, ports: { ...systemPorts, logger } };
       // A bare `redis:` uses UPSTASH_REDIS_REST_URL or REDIS_URL.
       return /^redis:$/i.test(url) ? RedisSaver.fromEnv(options) : RedisSaver.fromUrl(url, options);
     }
     case "s3": {
       const { S3Saver } = await import("../../s3/mod.ts");
       // A bare `s3:` uses AGENTMATIC_S3_BUCKET.
-      return /^s3:$/i.test(url) ? S3Saver.fromEnv(hooks) : S3Saver.fromUrl(url, hooks);
+      return /^s3:$/i.test(url) ? S3Saver.fromEnv(common) : S3Saver.fromUrl(url, common);
     }
     default:
       throw invalid("store", `must be the URL of a store: ${schemes}`);

@@ -117,7 +117,7 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
   const second = await serve(cwd, script, script === "dev" ? port : await freePort(), {});
   await expectRefundToResume(cwd, first, second);
   if (script === "dev") await page.goto(url);
-  else expect(await second.stop(30_000), second.output).toEqual({ code: 0, signal: null });
+  else expect(await second.stop(30_000), second.output).toEqual({ code: 143, signal: null });
   const last = script === "dev" ? second : await serve(cwd, script, port, { CONSOLE_TOKEN: consoleToken });
   await page.waitForSelector('main:has-text("Order 7 is refunded.")', { timeout: waitOptions.timeoutMs });
   expect(await chat.count("main .assistant")).toBe(1);

@@ -121,9 +121,8 @@ export async function expectToFitWindow(page: Page, screenshotName: string): Pro
 
 /** Approves a refund on two EU workers with an encrypted store, and kills the worker that is making it. */
 export async function expectRefundToSurviveKill(cwd: string, runtime: RuntimeName): Promise<void> {
-  const store = new URL(await createDatabase());
-  store.searchParams.set("agentmatic_region", "eu-west-1");
-  configure(cwd, `DATABASE_URL=${store}`, "AGENTMATIC_REGION=eu-west-1", "RESIDENCY=eu", "REFUND_DELAY_MS=600000");
+  configure(cwd, `DATABASE_URL=${await createDatabase()}`, "AGENTMATIC_STORE_REGION=eu-west-1");
+  configure(cwd, "AGENTMATIC_REGION=eu-west-1", "RESIDENCY=eu", "REFUND_DELAY_MS=600000");
   const settings = join(cwd, ".env");
   writeFileSync(settings, readFileSync(settings, "utf8").replace("GUARD=enforce", "GUARD=pinned"));
   configure(cwd, `AGENTMATIC_ENCRYPTION_KEYS=k1:${Buffer.alloc(32, "key").toString("base64")}`);

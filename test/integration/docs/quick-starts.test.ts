@@ -19,7 +19,7 @@ const next = (route: string) => () => [process.execPath, join(import.meta.dirnam
 interface QuickStart {
   readonly page: string;
   readonly runtime: string;
-  readonly command: (port: string) => string[];
+  readonly command: () => string[];
   /** Printed by the step that finishes before the kill. */
   readonly finishedStep: string;
   /** Printed once the slow step has finished after the restart. */
@@ -32,11 +32,7 @@ const hono = { page: "hono", finishedStep: "Charging order 7", lastLine: /is shi
 const chat = { runtime: "Node", finishedStep: "The model chooses a tool" };
 const quickStarts: QuickStart[] = [
   { ...hono, runtime: "Bun", command: () => [binary("bun"), "server.ts"] },
-  {
-    ...hono,
-    runtime: "Deno",
-    command: (port) => [binary("deno"), "serve", "-A", "--host", "127.0.0.1", "--port", port, "server.ts"],
-  },
+  { ...hono, runtime: "Deno", command: () => [binary("deno"), "run", "-A", "server.ts"] },
   {
     ...chat,
     page: "nextjs",
@@ -66,7 +62,7 @@ it.concurrent.for(quickStarts)(
     const port = String(await freePort());
     const [submit, read] = readRequests(markdown, port);
     const startServer = async () => {
-      const [program, ...args] = command(port);
+      const [program, ...args] = command();
       const server = await start(program!, args, { cwd, env: { PORT: port, NO_COLOR: "1" } });
       onTestFinished(() => server[Symbol.asyncDispose]());
       return server;
@@ -99,9 +95,9 @@ function writeProject(markdown: string): string {
     mkdirSync(dirname(join(folder, name!)), { recursive: true });
     writeFileSync(join(folder, name!), code!);
   }
-  const dependencies = { agentmatic: "*", ai: "*", hono: "*", zod: "*" };
+  const dependencies = { "@hono/node-server": "*", agentmatic: "*", ai: "*", hono: "*", zod: "*" };
   writeFileSync(join(folder, "package.json"), JSON.stringify({ type: "module", dependencies }));
-  mkdirSync(join(folder, "node_modules"));
+  mkdirSync(join(folder, "node_modules/@hono"), { recursive: true });
   for (const name of Object.keys(dependencies))
     symlinkSync(name === "agentmatic" ? root : join(root, "node_modules", name), join(folder, "node_modules", name));
   return folder;

@@ -22,7 +22,7 @@ test.each([
     AGENTMATIC_OUTBOUND_GUARD: "pinned",
     AGENTMATIC_REGION: region,
     AGENTMATIC_RESIDENCY: zone,
-    DATABASE_URL: `sqlite:./agentmatic.db?region=${region}`,
+    AGENTMATIC_STORE_REGION: region,
   });
   expect([...files.values()].join()).not.toContain("eu-west-1");
 });

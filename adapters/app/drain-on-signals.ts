@@ -1,0 +1,129 @@
+/** Shuts down the apps of a process together with their host, on SIGTERM or SIGINT. */
+
+import { constants } from "node:os";
+import process from "node:process";
+import { AgentmaticError } from "../../src/errors.ts";
+import { sleep, systemPorts } from "../../src/ports.ts";
+import type { AppLifecycle } from "./app-lifecycle.ts";
+import { HostRequests } from "./host-requests.ts";
+
+export interface HostedApp {
+  readonly lifecycle: AppLifecycle;
+  readonly closeServer: (() => unknown) | undefined;
+  readonly drainMs: number;
+}
+
+type StopSignal = (typeof stopSignals)[number];
+
+const stopSignals = ["SIGINT", "SIGTERM"] as const;
+/** Time after the drain to release runs and close the store. With the default drain, this fits Kubernetes' 30 s. */
+const closeTimeoutMs = 4_000;
+/** A terminal and a package manager both pass on one Ctrl-C. */
+const duplicateSignalMs = 1_000;
+const pollMs = 50;
+
+/** On `globalThis`, because each bundle or reload may have its own copy of this module. */
+const shutdownKey = Symbol.for("agentmatic.shutdown");
+const globals = globalThis as { [shutdownKey]?: ProcessShutdown };
+
+/** A later app of the same name replaces the earlier one. */
+export function drainOnSignals(app: HostedApp): void {
+  globals[shutdownKey] ??= new ProcessShutdown();
+  globals[shutdownKey].apps.set(app.lifecycle.name, app);
+}
+
+class ProcessShutdown {
+  readonly apps: Map<string, HostedApp> = new Map();
+  readonly #requests: HostRequests = new HostRequests();
+  readonly #exit: typeof process.exit = process.exit.bind(process);
+  #signalledAtMs: number | undefined;
+
+  constructor() {
+    // These run first, so that they can count the host's listeners, and defer a listener's immediate exit.
+    for (const signal of stopSignals) process.prependListener(signal, () => this.#onSignal(signal));
+  }
+
+  #onSignal(signal: StopSignal): void {
+    const nowMs = systemPorts.clock.monotonicMs();
+    if (this.#signalledAtMs === undefined) {
+      this.#signalledAtMs = nowMs;
+      void this.#shutDown(signal, process.listenerCount(signal) > 1);
+    } else if (signal === "SIGINT" && nowMs - this.#signalledAtMs > duplicateSignalMs) this.#exit(exitCodeFor(signal));
+  }
+
+  async #shutDown(signal: StopSignal, hostListens: boolean): Promise<void> {
+    const apps = [...this.apps.values()];
+    const drainMs = Math.max(...apps.map((app) => app.drainMs));
+    const hostExit = deferExit(signal);
+    // A connection pool of the host, or a store that does not answer, must not keep the process alive.
+    setTimeout(() => this.#exit(hostExit.code), drainMs + closeTimeoutMs).unref();
+    const closed = new AbortController();
+    const hostStopped = Promise.race([this.#stopHost(apps, hostListens, closed.signal), hostExit.requested]);
+    await Promise.all(
+      apps.map(({ lifecycle, drainMs }) =>
+        lifecycle.drain(drainMs, hostStopped).catch(logFailure(lifecycle, "Failed to close the app")),
+      ),
+    );
+    closed.abort();
+    hostExit.restore();
+    // The host's own listeners may still be cleaning up, and the process then ends by itself.
+    if (!hostListens || hostExit.isRequested) process.exit(hostExit.code);
+  }
+
+  /** Resolves once the host needs the store no longer. */
+  async #stopHost(apps: readonly HostedApp[], hostListens: boolean, closed: AbortSignal): Promise<void> {
+    const requests = this.#requests;
+    requests.retireConnections();
+    const closers = apps.filter(({ closeServer }) => closeServer);
+    if (closers.length === 0 && !hostListens) requests.closeServers();
+    let serversLeft = closers.length;
+    for (const { closeServer, lifecycle } of closers)
+      void untilClosed(closeServer!)
+        .catch(logFailure(lifecycle, "closeServer failed"))
+        .then(() => serversLeft--);
+    // Next.js runs its after() callbacks when the requests have ended, and then exits.
+    const endsByExiting = hostListens && !!process.env.NEXT_RUNTIME && !process.env.NEXT_MANUAL_SIG_HANDLE;
+    const isAccepting = () => (closers.length > 0 ? serversLeft > 0 : endsByExiting || requests.isAccepting);
+    do {
+      await sleep(systemPorts.timers, pollMs);
+      requests.closeIdleConnections();
+    } while (!closed.aborted && (isAccepting() || requests.open > 0));
+  }
+}
+
+/**
+ * Next.js and Nuxt call `process.exit` as soon as their own requests have ended, which would cut off executing runs. This
+ * postpones such a call. An exit that reports a failure still happens at once.
+ */
+function deferExit(signal: StopSignal) {
+  const original = process.exit;
+  const { promise: requested, resolve } = Promise.withResolvers<void>();
+  const deferred = {
+    requested,
+    isRequested: false,
+    code: undefined as number | undefined,
+    restore: () => {
+      process.exit = original;
+    },
+  };
+  process.exit = ((code) => {
+    if (code && code !== exitCodeFor(signal)) original.call(process, code);
+    Object.assign(deferred, { isRequested: true, code: code ?? undefined });
+    resolve();
+  }) as typeof process.exit;
+  return deferred;
+}
+
+/** A Node server's `close()` returns the server, and reports its end with an event. */
+async function untilClosed(closeServer: () => unknown): Promise<void> {
+  const result = closeServer() as { once?(event: "close", listener: () => void): void } | undefined;
+  await (typeof result?.once === "function" ? new Promise<void>((resolve) => result.once!("close", resolve)) : result);
+}
+
+function logFailure({ logger }: AppLifecycle, message: string): (thrown: unknown) => void {
+  return (thrown) => logger.log("error", message, { error: AgentmaticError.from(thrown).message });
+}
+
+function exitCodeFor(signal: StopSignal): number {
+  return 128 + constants.signals[signal];
+}

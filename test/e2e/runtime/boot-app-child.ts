@@ -1,0 +1,45 @@
+/** A shop for boot-app.test.ts. HOST chooses who stops its server. Each wait ends when the test creates a file of that name. */
+import { existsSync } from "node:fs";
+import type { AddressInfo } from "node:net";
+import process, { env } from "node:process";
+import { setTimeout } from "node:timers/promises";
+import { serve } from "@hono/node-server";
+import { Hono } from "hono";
+import { bootApp, createApp } from "../../../adapters/app/mod.ts";
+import { AgentmaticError, workflow } from "../../../src/mod.ts";
+
+async function waitFor(file: string): Promise<void> {
+  console.log(`waiting for ${file}`);
+  while (!existsSync(file)) await setTimeout(20);
+}
+
+const ship = workflow("ship", async (order: string, ctx) => {
+  if (order === "slow") await ctx.task("pack", () => waitFor("packed"));
+  await ctx.task("send", () => console.log(`shipped ${order}`));
+  return "shipped";
+});
+const define = () => createApp({ graphs: { ship } });
+const app = define();
+const handler = app.handler({ basePath: "/agents" });
+
+const routes = new Hono()
+  .get("/", (c) => c.text("home"))
+  .all("/agents/*", (c) => handler(c.req.raw))
+  .post("/orders/:id", async (c) => c.text((await app.graphs.ship.submit(c.req.param("id"))).id))
+  .post("/checkout", async (c) => {
+    await waitFor("paid");
+    // A framework may evaluate the app's module once more for a route that has not been used yet.
+    const run = await define().graphs.ship.submit("late", { runId: "late" });
+    return c.text(`paid ${(await app.runs.get(run.id)).runId}`);
+  })
+  .onError((error, c) => c.text(AgentmaticError.from(error).code, 500));
+
+const server = serve({ fetch: routes.fetch, hostname: "127.0.0.1", port: 0 });
+await new Promise((resolve) => server.once("listening", resolve));
+const drainMs = Number(env.DRAIN_MS ?? 60_000);
+await bootApp(app, { drainMs, closeServer: env.HOST === "closeServer" ? () => server.close() : undefined });
+if (env.HOST === "exits") process.once("SIGTERM", () => server.close(() => process.exit(143)));
+if (env.HOST === "fails") process.once("SIGTERM", () => process.exit(7));
+if (env.HOST === "cleans up")
+  process.once("SIGTERM", () => server.close(() => waitFor("flushed").then(() => console.log("cleaned up"))));
+console.log(`listening on ${(server.address() as AddressInfo).port}`);

@@ -1,0 +1,135 @@
+/** `bootApp` in real processes. test/e2e/package has the real Next.js and SvelteKit. */
+import { writeFileSync } from "node:fs";
+import { connect, createServer, type Socket } from "node:net";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { freePort } from "../../support/free-port.ts";
+import { createDatabase } from "../../support/postgres.ts";
+import { start } from "../../support/process.ts";
+import { createProject } from "../../support/project.ts";
+import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
+import { until } from "../../support/wait.ts";
+
+const timeoutMs = 120_000;
+
+async function launch(env: Record<string, string>, cwd = createProject(), runtime: RuntimeName = "node") {
+  const { command } = runtimes().find(({ name }) => name === runtime)!;
+  const { cmd, args } = command([join(import.meta.dirname, "boot-app-child.ts")]);
+  const child = await start(cmd, args, { cwd, env: { AGENTMATIC_STORE: "sqlite:./runs.db", ...env } });
+  onTestFinished(async () => void (await child.kill()));
+  return { child, cwd, finish: (step: string) => writeFileSync(join(cwd, step), "") };
+}
+
+async function startShop(...args: Parameters<typeof launch>) {
+  const shop = await launch(...args);
+  const [, port] = await shop.child.line(/^listening on (\d+)/, { timeoutMs });
+  const send = async (method: string, path: string) =>
+    await (await fetch(`http://127.0.0.1:${port}${path}`, { method })).text();
+  const isRefused = () =>
+    new Promise<boolean>((resolve) => {
+      const socket = connect(Number(port), "127.0.0.1", () => resolve(!socket.destroy()));
+      socket.on("error", () => resolve(true));
+    });
+  return { ...shop, send, untilRefused: () => until(isRefused, { what: "the port to close", timeoutMs }) };
+}
+
+test.each([
+  { runtime: "node", host: "closeServer", code: 0 },
+  { runtime: "deno", host: "closeServer", code: 0 },
+  { runtime: "bun", host: "closeServer", code: 0 },
+  { runtime: "node", host: "no listener", code: 0 },
+  { runtime: "node", host: "exits", code: 143 },
+] as const)(
+  "on $runtime with $host, an open request outlasts SIGTERM and submits a run, and an executing run finishes",
+  async ({ runtime, host, code }) => {
+    const { child, send, finish, untilRefused } = await startShop({ HOST: host }, undefined, runtime);
+    await send("POST", "/orders/slow");
+    const checkout = send("POST", "/checkout");
+    for (const step of ["packed", "paid"]) await child.line(new RegExp(`waiting for ${step}`));
+    child.signal("SIGTERM");
+    await untilRefused();
+    finish("paid");
+    expect(await checkout).toBe("paid late");
+    finish("packed");
+    expect(await child.exited).toEqual({ code, signal: null });
+    expect(child.output).toContain("shipped slow");
+    expect(child.output).not.toMatch(/error/i);
+  },
+  timeoutMs,
+);
+
+test(
+  "a host's own shutdown outlasts the app's, and the next process finishes what was submitted meanwhile",
+  async () => {
+    const { child, cwd, send, finish, untilRefused } = await startShop({ HOST: "cleans up" });
+    const checkout = send("POST", "/checkout");
+    await child.line(/waiting for paid/);
+    child.signal("SIGTERM");
+    await untilRefused();
+    finish("paid");
+    expect(await checkout).toBe("paid late");
+    await child.line(/waiting for flushed/);
+    const next = await launch({}, cwd);
+    await until(() => (child.output + next.child.output).includes("shipped late"), { what: "the run", timeoutMs });
+    finish("flushed");
+    expect(await child.exited).toEqual({ code: 0, signal: null });
+    expect(child.output).toContain("cleaned up");
+  },
+  timeoutMs,
+);
+
+test.each([
+  { when: "drainMs has passed", env: { HOST: "closeServer", DRAIN_MS: "200" }, code: 0 },
+  { when: "the host exits with a failure", env: { HOST: "fails" }, code: 7 },
+])(
+  "a request and a run that never end do not keep the process once $when",
+  async ({ env, code }) => {
+    const { child, send } = await startShop(env as Record<string, string>);
+    await send("POST", "/orders/slow");
+    send("POST", "/checkout").catch(() => undefined);
+    for (const step of ["packed", "paid"]) await child.line(new RegExp(`waiting for ${step}`));
+    child.signal("SIGTERM");
+    expect(await child.exited).toEqual({ code, signal: null });
+  },
+  timeoutMs,
+);
+
+test(
+  "while the store is away at boot the host serves, calls throw Unavailable, and stored runs resume when it is back",
+  async () => {
+    const database = new URL(await createDatabase());
+    const first = await startShop({ AGENTMATIC_STORE: database.href, DRAIN_MS: "0" });
+    await first.send("POST", "/orders/slow");
+    await first.child.line(/waiting for packed/);
+    await first.child.stop(timeoutMs);
+    first.finish("packed");
+
+    const port = await freePort();
+    const relayed = Object.assign(new URL(database), { port: String(port) });
+    const { child, send } = await startShop({ AGENTMATIC_STORE: relayed.href }, first.cwd);
+    expect([await send("GET", "/"), await send("POST", "/orders/1")]).toEqual(["home", "Unavailable"]);
+    await child.line(/Store is unreachable/, { timeoutMs });
+
+    const relay = createServer((client: Socket) => {
+      const upstream = connect(Number(database.port), database.hostname);
+      client.pipe(upstream).pipe(client);
+      for (const socket of [client, upstream]) socket.on("error", () => undefined);
+    }).listen(port, "127.0.0.1");
+    onTestFinished(() => void relay.close());
+    await child.line(/^shipped slow/, { timeoutMs });
+    await send("POST", "/orders/1");
+    await child.line(/^shipped 1/);
+    expect(await child.stop(timeoutMs)).toEqual({ code: 0, signal: null });
+  },
+  timeoutMs,
+);
+
+test(
+  "a bad setting still throws at boot",
+  async () => {
+    const { child } = await launch({ AGENTMATIC_STORE: "postgress://db" });
+    expect(await child.exited).toEqual({ code: 1, signal: null });
+    expect(child.output).toContain("must be the URL of a store");
+  },
+  timeoutMs,
+);
