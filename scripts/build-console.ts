@@ -13,7 +13,7 @@ const sources = [
   "console/src/**/*.*",
   "adapters/host/auth/oidc-vendors.ts",
   "src/server/rpc/gen/agentmatic/**/*.ts",
-  "src/run/api/child-runs-api.ts",
+  "src/run/api/{child-runs-api,describe-retry-preview,run-labels}.ts",
   "src/run/child-ids.ts",
   "src/run/graph-version.ts",
   "src/storage/feed/message-tracker.ts",

@@ -11,6 +11,8 @@ export type { ModelCall, ModelCallRequest } from "../../src/run/api/model-call.t
 export type {
   ListTasksRequest,
   RunTaskView,
+  RunWaitView,
+  TaskAttemptView,
   TaskStatus,
   TasksPage,
   TimelineTask,

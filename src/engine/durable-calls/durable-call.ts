@@ -327,7 +327,7 @@ class DurableCall {
         if (finished) return finished.result;
         if (parent.isAbandoned || (lastAttempt && this.#hasLostCaller)) throw attemptEndedError();
         onStart?.();
-        this.#reported?.startAttempt();
+        const reportFailure = this.#reported?.startAttempt();
         if (this.#span.recording) this.#span.set({ "agentmatic.task.attempts": retryAttempt });
         const attempt = this.#startAttempt(retryAttempt);
         if (signatureSaved) attempt.failures.waitBeforeNextCall(signatureSaved);
@@ -338,7 +338,7 @@ class DurableCall {
         try {
           return await attempt.runSuspendable(() => runInTaskContext(attempt.context, work));
         } catch (thrown) {
-          this.#reported?.failAttempt(thrown);
+          reportFailure?.(thrown);
           await (isControlFlowException(thrown) ? attempt.failures.persisting : attempt.failures.retract(thrown));
           throw thrown;
         }

@@ -4,7 +4,12 @@
  */
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
-import { type ReportedTask, type TaskReport, taskReportId } from "../../storage/checkpoint/stored-task-reports.ts";
+import {
+  type ReportedAttempt,
+  type ReportedTask,
+  type TaskReport,
+  taskReportId,
+} from "../../storage/checkpoint/stored-task-reports.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
@@ -13,11 +18,14 @@ import { storeError } from "./stored-error.ts";
 /** How long a task runs before it is stored as running. It is also the least time between two such writes. */
 const slowTaskMs = 1_000;
 const maxTextChars = 2_000;
+/** Each report repeats the failed attempts, so it keeps few and short ones. */
+const maxFailedAttempts = 10;
+const maxAttemptErrorChars = 500;
 
 /** Receives the events of one execution of a task, with its retries. */
 export interface ExecutionReporter {
-  startAttempt(): void;
-  failAttempt(thrown: unknown): void;
+  /** Returns the function to call if the attempt throws. */
+  startAttempt(): (thrown: unknown) => void;
   /** Returns the report to store with the task's result. */
   succeed(): TaskReport;
   /** Ends an execution that has no result. `isStopped` is set if the run or the caller has ended it. */
@@ -31,6 +39,9 @@ interface TaskExecution {
   readonly order: number;
   readonly startMs: number;
   attempts: number;
+  /** Set while an attempt has not failed. */
+  attemptStartMs?: number | undefined;
+  failed?: ReportedAttempt[];
   error?: string;
   /** The number of attempts in its latest stored report. */
   storedAttempts?: number;
@@ -68,11 +79,15 @@ export class TaskReporter {
     this.#schedule(slowTaskMs);
     return {
       startAttempt: () => {
-        execution.attempts++;
+        // An attempt that has timed out may throw much later, or never.
+        this.#failAttempt(execution, "The attempt did not finish in time.");
+        const number = ++execution.attempts;
+        execution.attemptStartMs = this.#scope.ports.clock.wallMs();
         this.#schedule(slowTaskMs);
-      },
-      failAttempt: (thrown) => {
-        execution.error = describeError(thrown);
+        return (thrown) => {
+          const isFailure = execution.attempts === number && !isControlFlowException(thrown);
+          if (isFailure && !this.#scope.cancellation.stopped) this.#failAttempt(execution, describeError(thrown));
+        };
       },
       succeed: () => {
         this.#running.delete(execution);
@@ -82,11 +97,24 @@ export class TaskReporter {
     };
   }
 
+  #failAttempt(execution: TaskExecution, error: string): void {
+    const { attemptStartMs: startMs, failed = [] } = execution;
+    if (startMs === undefined) return;
+    const durationMs = Math.max(0, this.#scope.ports.clock.wallMs() - startMs);
+    const attempt = { startMs, durationMs, error: error.slice(0, maxAttemptErrorChars) };
+    execution.failed = [...failed, attempt].slice(-maxFailedAttempts);
+    execution.attemptStartMs = undefined;
+    execution.error = error;
+  }
+
   #fail(execution: TaskExecution, thrown: unknown, isStopped: boolean): void {
     this.#running.delete(execution);
     if (isGraphInterrupt(thrown)) this.#add(execution, "interrupted");
     else if (isStopped || isControlFlowException(thrown)) this.#add(execution, "stopped");
-    else this.#add(execution, "failed", describeError(thrown));
+    else {
+      this.#failAttempt(execution, describeError(thrown));
+      this.#add(execution, "failed", describeError(thrown));
+    }
     if (execution.storedAttempts === undefined) return;
     this.#isOutdated = true;
     this.#schedule(slowTaskMs);
@@ -141,10 +169,19 @@ export class TaskReporter {
     this.#unsaved.push({ ns, checkpointId, taskId: key, path: key, kind: "error", data: encodeValue(task) });
   }
 
-  #toReport({ id, order, startMs, attempts }: TaskExecution): TaskReport {
+  #toReport({ id, order, startMs, attempts, attemptStartMs, failed }: TaskExecution): TaskReport {
     const { ticket, attempt, ports } = this.#scope;
-    const durationMs = Math.max(0, ports.clock.wallMs() - startMs);
-    return { ...(id !== undefined && { id }), ticket, attempt, order, startMs, durationMs, attempts };
+    const since = (startMs: number) => ({ startMs, durationMs: Math.max(0, ports.clock.wallMs() - startMs) });
+    const tries = failed && (attemptStartMs === undefined ? failed : [...failed, since(attemptStartMs)]);
+    return {
+      ...(id !== undefined && { id }),
+      ticket,
+      attempt,
+      order,
+      ...since(startMs),
+      attempts,
+      ...(tries && { tries }),
+    };
   }
 }
 

@@ -15,6 +15,7 @@ import {
   type StoredResumeValue,
 } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
+import { summarizeInterrupt } from "../../storage/checkpoint/summarize-interrupt.ts";
 import type { ResumeInput, ResumeValues } from "./resume-values.ts";
 import { staffOnlyError } from "./staff-only-error.ts";
 
@@ -103,7 +104,7 @@ export function buildForkWrites(
 }
 
 function toStoredAnswer(
-  { id, value, schemaHash, signature }: StoredInterrupt,
+  { id, value, wait, schemaHash, signature }: StoredInterrupt,
   answer: unknown,
   runId: string,
 ): StoredResumeValue {
@@ -112,6 +113,7 @@ function toStoredAnswer(
     value: answer,
     runId,
     approval: isApprovalRequest(value),
+    asked: summarizeInterrupt({ value, wait }),
     ...(schemaHash && { schemaHash }),
     ...(signature && { signature }),
   };

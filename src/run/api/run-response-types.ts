@@ -84,6 +84,8 @@ export interface RunWait {
   readonly message: string;
   /** When a durable wait ends at the latest, in Unix milliseconds. */
   readonly untilMs?: number;
+  /** The name of the awaited signal. */
+  readonly signal?: string;
 }
 
 export interface RunsPage {

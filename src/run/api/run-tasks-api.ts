@@ -1,4 +1,4 @@
-/** The part of the runs API that lists a run's `ctx.task` calls. */
+/** The part of the runs API that lists a run's `ctx.task` calls and waits. */
 import type { Json } from "../request/json-types.ts";
 
 export const maxTasksPerPage = 200;
@@ -11,6 +11,12 @@ export interface ListTasksRequest {
   readonly after?: string | undefined;
   /** From 1 to 200. Default: 50. */
   readonly limit?: number | undefined;
+  /** Also lists sleeps, signal waits and questions. They count towards `limit`. */
+  readonly waits?: boolean | undefined;
+  /** Starts with the last page, so that `next` leads to earlier ones. Pass it with every page. */
+  readonly latest?: boolean | undefined;
+  /** Lists only the tasks with this status, or with this text in their name or ID, and no waits. Pass it with every page. */
+  readonly search?: string | undefined;
   /** Rejects the call if the run's residency rule excludes this region. The server sets it from the caller's headers. */
   readonly readerRegion?: string | undefined;
 }
@@ -40,6 +46,39 @@ export interface RunTaskView extends TimelineTask {
   readonly result?: Json | undefined;
   /** Why the task failed. For a running task, why its last attempt did. */
   readonly error?: string | undefined;
+  /** Its last stored attempts, at most 20, if it has had several. */
+  readonly history?: readonly TaskAttemptView[] | undefined;
+  /** When the next attempt of a paused retry is due, in epoch milliseconds. */
+  readonly retryAtMs?: number | undefined;
+  /** The workflow's round, from the second on. */
+  readonly round?: number | undefined;
+}
+
+/** One start of a task's function. */
+export interface TaskAttemptView extends Pick<TimelineTask, "status" | "startMs" | "durationMs"> {
+  /** The first is 1. */
+  readonly number: number;
+  readonly error?: string | undefined;
+}
+
+/** A sleep, signal wait or question at which the run has paused. */
+export interface RunWaitView {
+  readonly kind: "sleep" | "signal" | "question" | "start" | "retry" | "child";
+  /** A wait is `stopped` if the run was cancelled or replaced, or went on without it. */
+  readonly status: "waiting" | "ended" | "timed-out" | "stopped";
+  /** The name of the awaited signal. */
+  readonly signal?: string | undefined;
+  /** The question's first 120 characters. Absent if it timed out, or was answered before release 0.6. */
+  readonly question?: string | undefined;
+  /** Its time limit, in epoch milliseconds. */
+  readonly untilMs?: number | undefined;
+  /** The start of the pause that the wait has ended, or of the current pause. */
+  readonly startMs: number;
+  readonly durationMs: number;
+  /** The answer or the signal's payload, shortened like a task's result. */
+  readonly result?: Json | undefined;
+  /** The workflow's round, from the second on. */
+  readonly round?: number | undefined;
 }
 
 /** A page of a run's tasks. */
@@ -48,7 +87,9 @@ export interface TasksPage {
   readonly input?: Json | undefined;
   /** In the order of their start, within each superstep. A page can be short, or even empty, and still have `next`. */
   readonly tasks: readonly RunTaskView[];
-  /** The running tasks of later pages, at most `limit`. */
+  /** The running tasks of later pages, at most `limit`. Empty with `latest` or `search`. */
   readonly running: readonly RunTaskView[];
+  /** The page's waits in the order of their start, if they were requested. */
+  readonly waits?: readonly RunWaitView[] | undefined;
   readonly next?: string | undefined;
 }

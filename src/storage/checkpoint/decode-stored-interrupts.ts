@@ -6,6 +6,7 @@ import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { decodeValue } from "./codec/state-codec.ts";
 import { isDone } from "./commit-types.ts";
 import type { StoredCheckpoint, TaskWrites } from "./saver.ts";
+import type { InterruptSummary } from "./summarize-interrupt.ts";
 
 /** What ends an interrupt without an answer: `ctx.sleep`, `ctx.waitForSignal`, child runs, or the interrupt's own timeout. */
 export interface Wait {
@@ -113,6 +114,8 @@ export interface StoredResumeValue {
   readonly schemaHash?: string;
   /** Copied likewise. */
   readonly signature?: QuestionSignature;
+  /** What was answered, for people to read. Absent before release 0.6. */
+  readonly asked?: InterruptSummary;
   /** The wait, if a signal or its time limit ended it instead of an answer. */
   readonly wait?: Wait;
   /** The signal that ended the wait. */
@@ -140,7 +143,7 @@ export function openInterrupts(writes: readonly TaskWrites[]): OpenInterrupt[] {
 }
 
 /** Returns the interrupts of unfinished tasks that have no resume value yet. */
-export function pendingInterrupts(stored: StoredCheckpoint): OpenInterrupt[] {
+export function pendingInterrupts(stored: Pick<StoredCheckpoint, "writes">): OpenInterrupt[] {
   const answered = new Set<string>();
   const done = new Set<string>();
   for (const write of stored.writes) {

@@ -4,7 +4,7 @@
  * A task that succeeds has its report in the pending write of its result. Any other report is a pending write of its own. Reports are
  * therefore encrypted, pruned and erased with the state.
  */
-import type { RunTaskView } from "../../run/api/run-tasks-api.ts";
+import type { RunTaskView, TaskAttemptView } from "../../run/api/run-tasks-api.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { decodeValue } from "./codec/state-codec.ts";
 import { isDone, type TaskWrites } from "./commit-types.ts";
@@ -16,7 +16,11 @@ export interface TaskReport extends Pick<RunTaskView, "id" | "startMs" | "durati
   readonly attempt: number;
   /** Numbers the executions of one run attempt, in the order of their start. */
   readonly order: number;
+  /** The execution's last attempts, if it has had several or has failed one. Absent before release 0.6. */
+  readonly tries?: readonly ReportedAttempt[];
 }
+
+export type ReportedAttempt = Pick<TaskAttemptView, "startMs" | "durationMs" | "error">;
 
 /** An execution of a task, as of one write. */
 export interface ReportedTask extends Pick<RunTaskView, "name" | "status" | "error"> {

@@ -33,3 +33,9 @@ export interface TimelineTail extends StoredTimeline {
 export function timelineTailTaskId(ticket: number): string {
   return `__timeline_${ticket}__`;
 }
+
+/** Returns undefined for the ID of any other write. */
+export function timelineTailTicket(taskId: string): number | undefined {
+  const [, ticket] = /^__timeline_(\d+)__$/.exec(taskId) ?? [];
+  return ticket === undefined ? undefined : Number(ticket);
+}

@@ -8,7 +8,7 @@ import { ClusterConfig, connectRuns, dataApiOf, type RunsApi, serveRuns } from "
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { entrypoint, systemPorts } from "../../../src/mod.ts";
+import { entrypoint, forStaff, systemPorts, workflow } from "../../../src/mod.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import type { Json } from "../../../src/run/request/json-types.ts";
 import { createCli } from "../../e2e/cluster/support/cli.ts";
@@ -45,6 +45,17 @@ function defineGraphs(mode: (typeof modes)[number]) {
   return [invoice, batch, parent];
 }
 
+const order = workflow("order", async (_input, ctx) => {
+  await ctx.task("reserve", () => 1);
+  await ctx.sleep(20, { id: "cool off" });
+  await ctx.waitForSignal("coupon", { timeoutMs: 20 });
+  const payment = await ctx.waitForSignal("payment");
+  await ctx.task("pack", () => 2);
+  const isApproved = ctx.interrupt(forStaff("Ship it?"));
+  await ctx.sleep(86_400_000, { id: "delivery" });
+  return { payment, isApproved };
+});
+
 const stack = new AsyncDisposableStack();
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-tasks-"));
 const store = SqliteSaver.fromUrl(`sqlite://${folder}/runs.db?region=${region}`);
@@ -56,7 +67,12 @@ beforeAll(async () => {
   stack.defer(() => rmSync(folder, { recursive: true, force: true }));
   await store.setup();
   stack.defer(() => store.close());
-  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: modes.flatMap(defineGraphs), store, region });
+  const worker = await serveWorker({
+    listen: "127.0.0.1:0",
+    graphs: [...modes.flatMap(defineGraphs), order],
+    store,
+    region,
+  });
   stack.defer(() => worker.close({ drainMs: 0 }));
   const config = new ClusterConfig({
     topology: "coordinator-worker",
@@ -116,6 +132,20 @@ describe.each(modes)("under %s replay", (replay) => {
     expect((await listTasks(runId)).tasks[1]).toMatchObject({ attempts: 3, error: "Error: ledger is closed" });
     await runs.wait((await runs.retry(runId)).runId);
     expect(await summarize(runId)).toEqual(["row succeeded 1", "last failed 6"]);
+    expect((await listTasks(runId)).tasks[1]!.history).toMatchObject(
+      [1, 2, 3, 4, 5, 6].map((number) => ({ number, status: "failed", error: "Error: ledger is closed" })),
+    );
+  });
+
+  it("keeps the failed attempts of a task that then succeeded", async () => {
+    const { runId } = await execute(`invoice-${replay}`, { file: "a.pdf" });
+    const [download, recognize] = (await listTasks(runId)).tasks;
+    expect(download!.history).toBeUndefined();
+    expect(recognize!.history!.map(({ number, status, error }) => [number, status, error])).toEqual([
+      [1, "failed", "Error: busy"],
+      [2, "failed", "Error: busy"],
+      [3, "succeeded", undefined],
+    ]);
   });
 
   it("shows a hanging task on every page, until it is stopped", async () => {
@@ -148,6 +178,49 @@ describe.each(modes)("under %s replay", (replay) => {
       .poll(async () => (await runs.getState({ threadId })).interrupts[0], patience)
       .toMatchObject({ value: "Pay?", responseSchema: { properties } });
   });
+});
+
+it("lists a chain's waits with their outcomes, and pages them in both directions", async () => {
+  const { runId, threadId } = await execute("order", {});
+  const waiting = async () => (await runs.get(runId, { follow: true })).waiting;
+  const waits = async () => (await listTasks(runId, { waits: true })).waits!;
+  await expect.poll(waiting, patience).toMatchObject({ reason: "signal", signal: "payment" });
+  await dataApiOf(runs).signal({ threadId, name: "payment", payload: { cents: 5 } });
+  await expect
+    .poll(async () => (await waits()).at(-1), patience)
+    .toMatchObject({ question: "Ship it?", status: "waiting" });
+  await runs.wait((await runs.resume({ threadId, answer: true })).runId);
+  const listed = await waits();
+  expect(listed).toMatchObject([
+    { kind: "sleep", status: "ended" },
+    { kind: "signal", signal: "coupon", status: "timed-out" },
+    { kind: "signal", signal: "payment", status: "ended", result: { cents: 5 } },
+    { kind: "question", question: "Ship it?", status: "ended", result: true },
+    { kind: "sleep", status: "waiting", untilMs: (await waiting())!.untilMs },
+  ]);
+  for (const [index, { startMs }] of listed.slice(1).entries())
+    expect(startMs).toBeGreaterThanOrEqual(listed[index]!.startMs + listed[index]!.durationMs);
+
+  const readPages = async (latest: boolean, after?: string): Promise<string[][]> => {
+    const { tasks, waits = [], next } = await listTasks(runId, { waits: true, latest, limit: 3, after });
+    const names = [...tasks.map(({ name }) => name), ...waits.map(({ signal, kind }) => signal ?? kind)];
+    return [names, ...(next ? await readPages(latest, next) : [])];
+  };
+  expect(await readPages(false)).toEqual([["reserve", "sleep", "coupon"], ["pack", "payment", "question"], ["sleep"]]);
+  expect(await readPages(true)).toEqual([["pack", "question", "sleep"], ["sleep", "coupon", "payment"], ["reserve"]]);
+
+  await runs.cancel(runId);
+  await expect.poll(async () => (await waits()).at(-1)!.status, patience).toBe("stopped");
+});
+
+it("starts at the end of its own chain on a thread that has moved on, and searches", async () => {
+  const { runId, threadId } = await execute("batch-named", { size: 12, end: "fail" });
+  await execute("batch-named", { size: 3 }, threadId);
+  const last = await listTasks(runId, { latest: true, limit: 2 });
+  expect(last).toMatchObject({ input: { size: 12 }, tasks: [{ id: "11" }, { name: "last" }] });
+  expect((await listTasks(runId, { search: "failed" })).tasks).toMatchObject([{ name: "last" }]);
+  expect((await listTasks(runId, { search: "1" })).tasks.map(({ id }) => id)).toEqual(["1", "10", "11"]);
+  await expect(dataApiOf(local).listTasks({ runId, search: 1 as never })).rejects.toEqual(invalidField("search"));
 });
 
 it("shortens a large result, and rejects a bad page", async () => {

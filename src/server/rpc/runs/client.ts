@@ -61,8 +61,8 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
     getModelCall: unaryMethod(async ({ runId, callId }, options) => {
       return JSON.parse((await client.getModelCall({ runId, callId }, options)).callJson);
     }),
-    listTasks: unaryMethod(async ({ runId, after = "", limit }, options) => {
-      return tasksFromWire(await client.listTasks({ runId, after, limit }, options));
+    listTasks: unaryMethod(async ({ runId, after = "", limit, waits, latest, search }, options) => {
+      return tasksFromWire(await client.listTasks({ runId, after, limit, waits, latest, search }, options));
     }),
     listChildren: unaryMethod(async ({ runId, statuses = [], after = "", limit }, options) => {
       return childrenFromWire(await client.listChildren({ runId, statuses: [...statuses], after, limit }, options));

@@ -196,8 +196,13 @@ export function followFromWire({ follow, followOnlyWaits }: WireFollow): { reado
   return follow ? { follow: followOnlyWaits ? "waits" : true } : undefined;
 }
 
-function waitFromWire({ reason, message, untilMs }: wire.RunWait): RunWait {
-  return { reason: reason as WaitReason, message, ...(untilMs === undefined ? {} : { untilMs }) };
+function waitFromWire({ reason, message, untilMs, signal }: wire.RunWait): RunWait {
+  return {
+    reason: reason as WaitReason,
+    message,
+    ...(untilMs === undefined ? {} : { untilMs }),
+    ...(signal && { signal }),
+  };
 }
 
 function interruptFromWire(interrupt: wire.Interrupt): InterruptView {

@@ -112,7 +112,9 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     getModelCall: unary(async ({ runId, callId }) => ({
       callJson: JSON.stringify(await data.getModelCall({ runId, callId })),
     })),
-    listTasks: unary(async ({ runId, after, limit }) => tasksToWire(await data.listTasks({ runId, after, limit }))),
+    listTasks: unary(async ({ runId, after, limit, waits, latest, search }) =>
+      tasksToWire(await data.listTasks({ runId, after, limit, waits, latest, search })),
+    ),
     listChildren: unary(async ({ runId, statuses, after, limit }) =>
       childrenToWire(await data.listChildren({ runId, statuses: statuses as ChildOutcome[], after, limit })),
     ),

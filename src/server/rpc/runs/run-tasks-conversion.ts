@@ -1,30 +1,61 @@
 /** Converts pages of tasks. Inputs and results travel as JSON text, which keeps the order of their keys. */
 import { create } from "@bufbuild/protobuf";
-import type { RunTaskView, TaskStatus, TasksPage } from "../../../run/api/run-tasks-api.ts";
+import type {
+  RunTaskView,
+  RunWaitView,
+  TaskAttemptView,
+  TaskStatus,
+  TasksPage,
+} from "../../../run/api/run-tasks-api.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
 
-export function tasksToWire({ input, tasks, running, next = "" }: TasksPage): wire.ListTasksResponse {
+export function tasksToWire({ input, tasks, running, waits = [], next = "" }: TasksPage): wire.ListTasksResponse {
   return create(wire.ListTasksResponseSchema, {
-    inputJson: input === undefined ? undefined : JSON.stringify(input),
+    inputJson: toJsonText(input),
     tasks: tasks.map(taskToWire),
     running: running.map(taskToWire),
+    waits: waits.map(({ result, ...wait }) => ({ ...wait, resultJson: toJsonText(result) })),
     next,
   });
 }
 
-export function tasksFromWire({ inputJson, tasks, running, next }: wire.ListTasksResponse): TasksPage {
+export function tasksFromWire({ inputJson, tasks, running, waits, next }: wire.ListTasksResponse): TasksPage {
   return {
     ...(inputJson && { input: JSON.parse(inputJson) }),
     tasks: tasks.map(taskFromWire),
     running: running.map(taskFromWire),
+    ...(waits.length > 0 && { waits: waits.map(waitFromWire) }),
     ...(next && { next }),
   };
 }
 
-export function taskFromWire({ $typeName: _name, $unknown: _unknown, resultJson, ...task }: wire.RunTask): RunTaskView {
-  return { ...task, status: task.status as TaskStatus, ...(resultJson && { result: JSON.parse(resultJson) }) };
+export function taskFromWire({
+  $typeName: _name,
+  $unknown: _unknown,
+  resultJson,
+  history,
+  ...task
+}: wire.RunTask): RunTaskView {
+  return {
+    ...task,
+    status: task.status as TaskStatus,
+    ...(resultJson && { result: JSON.parse(resultJson) }),
+    ...(history.length > 0 && { history: history.map(attemptFromWire) }),
+  };
 }
 
-function taskToWire({ result, ...task }: RunTaskView): wire.RunTask {
-  return create(wire.RunTaskSchema, { ...task, resultJson: result === undefined ? undefined : JSON.stringify(result) });
+function attemptFromWire({ $typeName: _name, $unknown: _unknown, ...attempt }: wire.TaskAttempt): TaskAttemptView {
+  return attempt as TaskAttemptView;
+}
+
+function waitFromWire({ $typeName: _name, $unknown: _unknown, resultJson, ...wait }: wire.TimelineWait): RunWaitView {
+  return { ...(wait as RunWaitView), ...(resultJson && { result: JSON.parse(resultJson) }) };
+}
+
+function taskToWire({ result, history = [], ...task }: RunTaskView): wire.RunTask {
+  return create(wire.RunTaskSchema, { ...task, history: [...history], resultJson: toJsonText(result) });
+}
+
+function toJsonText(value: unknown): string | undefined {
+  return value === undefined ? undefined : JSON.stringify(value);
 }

@@ -1,4 +1,4 @@
-/** Lists a run's tasks from the pending writes of its checkpoints. See `src/storage/checkpoint/stored-task-reports.ts`. */
+/** Lists a run's tasks and waits from the pending writes of its checkpoints. See `src/storage/checkpoint/stored-task-reports.ts`. */
 
 import { START } from "../../../engine/graph/execution-plan.ts";
 import { invalid } from "../../../errors.ts";
@@ -9,14 +9,17 @@ import {
   type TasksPage,
   type TimelineTask,
 } from "../../../run/api/run-tasks-api.ts";
-import { checkCount } from "../../../run/request/field-validators.ts";
+import { checkBoolean, checkCount } from "../../../run/request/field-validators.ts";
 import type { Json } from "../../../run/request/json-types.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
+import { noHead, type ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
-import { decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
-import type { Saver, StoredCommit, TaskWrites } from "../../../storage/checkpoint/saver.ts";
+import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
+import type { NewCheckpoint, Saver, StoredCommit, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/stored-task-reports.ts";
+import { collectWaits, type FoundWait } from "./collect-waits.ts";
 import { CommitReader } from "./commit-reader.ts";
+import { listTaskAttempts } from "./list-task-attempts.ts";
 
 /** The first and latest runs of a chain. */
 export interface RunRange {
@@ -29,50 +32,153 @@ export interface RunRange {
 type FoundTask = Omit<RunTaskView, "result"> & { readonly result?: unknown };
 
 interface Position {
-  /** The commit to continue after, and how many tasks of the next one to skip. */
+  /** A place between two entries: after this commit, and after `offset` entries of the next one. */
   readonly afterSeq: number;
   readonly offset: number;
 }
+
+type Entry = FoundTask | FoundWait;
+
+/** Entries in their order, each with the commit that holds it. */
+interface Page {
+  readonly entries: readonly (readonly [Entry, StoredCommit])[];
+  readonly next?: Position | undefined;
+}
+
+type Collect = (commit: StoredCommit) => Promise<Entry[]>;
 
 const defaultLimit = 50;
 const maxValueChars = 16_384;
 
 /** The caller must have checked the residency rules of the runs and their thread. */
 export async function readTasks(saver: Saver, range: RunRange, request: ListTasksRequest): Promise<TasksPage> {
-  const { after, limit = defaultLimit } = request;
+  const { after, limit = defaultLimit, waits = false, latest = false, search } = request;
   checkCount("limit", limit, 1, maxTasksPerPage);
-  const start = after ? parseCursor(after) : await findStart(saver, range.first);
+  checkBoolean("waits", waits);
+  checkBoolean("latest", latest);
+  if (search !== undefined && typeof search !== "string") throw invalid("search", "must be a string");
+  const cursor = after ? parseCursor(after) : undefined;
+  const start = await findStart(saver, range.first);
   if (!start) return { tasks: [], running: [] };
-  const reader = new CommitReader(saver, range.first.spec.threadId, start.afterSeq);
-  const tasks: RunTaskView[] = [];
-  let input: Json | undefined;
-  let next: Position | undefined;
-  let offset = start.offset;
-  for await (const commit of reader.read()) {
-    if (isAfterRange(commit, range)) break;
-    if (!after) input ??= await readInput(saver, range.first, commit);
-    const found = collectTasks(commit.checkpoint.ns, commit.writes, range).slice(offset);
-    const room = limit - tasks.length;
-    tasks.push(...found.slice(0, room).map(toView));
-    if (found.length > room) {
-      next = { afterSeq: commit.seq - 1, offset: offset + room };
-      break;
-    }
-    offset = 0;
-  }
-  if (reader.isFull) next = { afterSeq: reader.cursor, offset: 0 };
-  const running = next ? await readRunning(saver, range, next, limit) : [];
+  const { threadId } = range.first.spec;
+  const head = (await saver.head(threadId)) ?? noHead;
+  // The first commit has the input and the step of the first round. It can be large, so it is read only once.
+  let first: StoredCommit | undefined;
+  const collect: Collect = async (commit) => {
+    if (commit.seq === start.afterSeq + 1 && isCommitOf(range.first, commit)) first = commit;
+    const tasks = collectTasks(commit.checkpoint.ns, commit.writes, range);
+    if (search) return tasks.filter((task) => matches(task, search));
+    return waits
+      ? interleave(tasks, await collectWaits(saver, commit, { ...range, headId: head.checkpointId }))
+      : tasks;
+  };
+  const { entries, next } = latest
+    ? await readBackward(saver, range, cursor ?? (await findEnd(saver, range, head)), start, limit, collect)
+    : await readForward(saver, range, cursor ?? start, limit, collect);
+  first ??= await findFirstCommit(saver, range.first, start);
+  const input = after || !first ? undefined : await readInput(saver, threadId, first);
+  const views = entries.map(([entry, commit]) => toView({ ...entry, ...describeRound(commit, first) }));
   return {
     ...(input !== undefined && { input }),
-    tasks,
-    running,
+    tasks: views.filter((view) => "name" in view),
+    running: next && !latest && !search ? await readRunning(saver, range, next, limit, collect) : [],
+    ...(waits && { waits: views.filter((view) => "kind" in view) }),
     ...(next && { next: `${next.afterSeq}.${next.offset}` }),
   };
 }
 
 /** Returns the tasks that the given runs have executed from one checkpoint, without their content. */
 export function listTimelineTasks(ns: string, writes: readonly TaskWrites[], range: RunRange): TimelineTask[] {
-  return collectTasks(ns, writes, range).map(({ id: _id, result: _result, error: _error, ...timing }) => timing);
+  return collectTasks(ns, writes, range).map(
+    ({ id: _id, result: _result, error: _error, history: _history, ...timing }) => timing,
+  );
+}
+
+async function readForward(
+  saver: Saver,
+  range: RunRange,
+  from: Position,
+  limit: number,
+  collect: Collect,
+): Promise<Page> {
+  const reader = new CommitReader(saver, range.first.spec.threadId, from.afterSeq);
+  const entries: [Entry, StoredCommit][] = [];
+  for await (const commit of reader.read()) {
+    if (isAfterRange(commit, range)) break;
+    const offset = commit.seq === from.afterSeq + 1 ? from.offset : 0;
+    const found = (await collect(commit)).slice(offset);
+    const room = limit - entries.length;
+    for (const entry of found.slice(0, room)) entries.push([entry, commit]);
+    if (found.length > room) return { entries, next: { afterSeq: commit.seq - 1, offset: offset + room } };
+  }
+  return { entries, next: reader.isFull ? { afterSeq: reader.cursor, offset: 0 } : undefined };
+}
+
+async function readBackward(
+  saver: Saver,
+  range: RunRange,
+  from: Position,
+  start: Position,
+  limit: number,
+  collect: Collect,
+): Promise<Page> {
+  const reader = new CommitReader(saver, range.first.spec.threadId, from.afterSeq + Math.sign(from.offset));
+  const entries: [Entry, StoredCommit][] = [];
+  for await (const commit of reader.readBackward(start.afterSeq)) {
+    if (isAfterRange(commit, range)) continue;
+    const found = (await collect(commit)).slice(0, commit.seq > from.afterSeq ? from.offset : undefined);
+    const offset = Math.max(0, found.length - (limit - entries.length));
+    entries.unshift(...found.slice(offset).map((entry): [Entry, StoredCommit] => [entry, commit]));
+    if (offset > 0) return { entries, next: { afterSeq: commit.seq - 1, offset } };
+  }
+  return { entries, next: reader.isFull ? { afterSeq: reader.cursor, offset: 0 } : undefined };
+}
+
+/** Puts each wait before the first task that started after it. The tasks keep their order. */
+function interleave(tasks: readonly FoundTask[], waits: readonly FoundWait[]): Entry[] {
+  const pending = waits.toSorted((a, b) => b.startMs - a.startMs);
+  const entries: Entry[] = [];
+  for (const task of tasks) {
+    const startMs = task.history?.[0]?.startMs ?? task.startMs;
+    while (pending.length > 0 && pending.at(-1)!.startMs < startMs) entries.push(pending.pop()!);
+    entries.push(task);
+  }
+  return [...entries, ...pending.reverse()];
+}
+
+function matches({ name, id = "", status }: FoundTask, search: string): boolean {
+  const text = search.toLowerCase();
+  return status === text || name.toLowerCase().includes(text) || id.toLowerCase().includes(text);
+}
+
+/** Each round of a workflow is one superstep. */
+function describeRound({ checkpoint }: StoredCommit, first: StoredCommit | undefined): { round?: number } {
+  const round = first && hasInput(checkpoint) ? checkpoint.step - first.checkpoint.step + 1 : 1;
+  return round > 1 ? { round } : {};
+}
+
+function isCommitOf({ spec }: RunRecord, { checkpoint, hollow }: StoredCommit): boolean {
+  return !hollow && checkpoint.runId === spec.runId;
+}
+
+async function findFirstCommit(saver: Saver, run: RunRecord, start: Position): Promise<StoredCommit | undefined> {
+  for await (const commit of new CommitReader(saver, run.spec.threadId, start.afterSeq).read()) {
+    if (isCommitOf(run, commit)) return commit;
+    if (isAfterRange(commit, { latest: run })) break;
+  }
+  return undefined;
+}
+
+/** Returns the place after the range's last commit. */
+async function findEnd(saver: Saver, range: RunRange, head: ThreadHead): Promise<Position> {
+  const { spec, state } = range.latest;
+  const lastId = state.outcome?.checkpointId;
+  const last = lastId && lastId !== head.checkpointId && (await saver.get(spec.threadId, "", lastId));
+  if (!last) return { afterSeq: head.seq, offset: 0 };
+  // The commits of subgraphs can follow the last one of the root graph.
+  const reader = new CommitReader(saver, spec.threadId, last.checkpoint.seq);
+  for await (const commit of reader.read()) if (isAfterRange(commit, range)) break;
+  return { afterSeq: reader.cursor, offset: 0 };
 }
 
 function parseCursor(cursor: string): Position {
@@ -89,29 +195,40 @@ async function findStart(saver: Saver, { spec, state }: RunRecord): Promise<Posi
   return { afterSeq: base ? base.checkpoint.seq - 1 : 0, offset: 0 };
 }
 
-function isAfterRange({ seq, checkpoint, hollow }: StoredCommit, { latest }: RunRange): boolean {
+function isAfterRange({ seq, checkpoint, hollow }: StoredCommit, { latest }: Pick<RunRange, "latest">): boolean {
   const { claimSeq } = latest.state;
   return !hollow && checkpoint.runId !== latest.spec.runId && claimSeq !== null && seq > claimSeq;
 }
 
 /** A workflow keeps its input in the `START` channel. */
-async function readInput(saver: Saver, { spec }: RunRecord, commit: StoredCommit): Promise<Json | undefined> {
-  const { runId, ns, checkpointId, values, changes = {} } = commit.checkpoint;
-  if (commit.hollow || runId !== spec.runId || ns !== "" || !(START in values || START in changes)) return undefined;
-  const stored = await saver.get(spec.threadId, "", checkpointId);
+function hasInput({ ns, values, changes = {} }: NewCheckpoint): boolean {
+  return ns === "" && (START in values || START in changes);
+}
+
+async function readInput(saver: Saver, threadId: string, { checkpoint }: StoredCommit): Promise<Json | undefined> {
+  const { checkpointId, values } = checkpoint;
+  if (!hasInput(checkpoint)) return undefined;
+  if (values[START]) return toBoundedJson(decodeChannel(values[START], [], START));
+  const stored = await saver.get(threadId, "", checkpointId);
   return stored && toBoundedJson(decodeChannelValues(stored.checkpoint)[START]);
 }
 
 /** Only the current superstep and its subgraphs can have running tasks. */
-async function readRunning(saver: Saver, range: RunRange, from: Position, limit: number): Promise<RunTaskView[]> {
+async function readRunning(
+  saver: Saver,
+  range: RunRange,
+  from: Position,
+  limit: number,
+  collect: Collect,
+): Promise<RunTaskView[]> {
   const { spec, state } = range.latest;
   const current = state.status === "running" ? await saver.get(spec.threadId, "") : undefined;
   if (!current) return [];
   const running: FoundTask[] = [];
   const reader = new CommitReader(saver, spec.threadId, Math.max(from.afterSeq, current.checkpoint.seq - 1));
-  for await (const { seq, checkpoint, writes } of reader.read()) {
-    const found = collectTasks(checkpoint.ns, writes, range).slice(seq === from.afterSeq + 1 ? from.offset : 0);
-    for (const task of found) if (task.status === "running") running.push(task);
+  for await (const commit of reader.read()) {
+    const found = (await collect(commit)).slice(commit.seq === from.afterSeq + 1 ? from.offset : 0);
+    for (const entry of found) if (entry.status === "running") running.push(entry);
     if (running.length >= limit) break;
   }
   return running.slice(0, limit).map(toView);
@@ -144,22 +261,33 @@ function progressOf({ status, report }: ReportedTask): number {
 }
 
 function mergeExecutions(executions: readonly ReportedTask[], { latest, nowMs }: RunRange): FoundTask {
+  const statusOf = ({ status, report: { ticket, attempt } }: ReportedTask) => {
+    const isLive = latest.state.status === "running" && ticket === latest.ticket && attempt === latest.state.attempt;
+    return status === "running" && !isLive ? "stopped" : status;
+  };
   const shown = executions.find(({ status }) => status === "succeeded") ?? executions.at(-1)!;
-  const { name, status, result, error, report } = shown;
-  const { id, startMs, durationMs } = report;
+  const { name, result, error, report } = shown;
+  const { id, startMs } = report;
+  const status = statusOf(shown);
   // An execution that follows a pause continues the same attempt.
   const pauses = executions.filter((each) => each !== shown && each.status === "interrupted").length;
   const attempts = executions.reduce((sum, each) => sum + each.report.attempts, -pauses);
-  const task = { name, ...(id !== undefined && { id }), status, attempts, startMs, durationMs, result };
-  if (status !== "running") return { ...task, ...(error && { error }) };
-  const { state, ticket } = latest;
-  const isLive = state.status === "running" && report.ticket === ticket && report.attempt === state.attempt;
-  if (!isLive) return { ...task, status: "stopped" };
-  return { ...task, durationMs: Math.max(durationMs, nowMs - startMs), ...(error && { error }) };
+  const durationMs = status === "running" ? Math.max(report.durationMs, nowMs - startMs) : report.durationMs;
+  return {
+    name,
+    ...(id !== undefined && { id }),
+    status,
+    attempts,
+    startMs,
+    durationMs,
+    result,
+    ...(error && status !== "stopped" && { error }),
+    ...(attempts > 1 && { history: listTaskAttempts(executions, statusOf) }),
+  };
 }
 
-function toView({ result, ...task }: FoundTask): RunTaskView {
-  return result === undefined ? task : { ...task, result: toBoundedJson(result) };
+function toView<T extends Entry>({ result, ...entry }: T): T & { readonly result?: Json } {
+  return (result === undefined ? entry : { ...entry, result: toBoundedJson(result) }) as T & { readonly result?: Json };
 }
 
 function toBoundedJson(value: unknown): Json {

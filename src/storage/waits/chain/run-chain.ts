@@ -268,6 +268,7 @@ function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
   }[kind];
   const until = untilMs === undefined ? "" : ` until ${new Date(untilMs).toISOString()}`;
   const others = waits.length > 1 ? ` (first of ${waits.length} waits)` : "";
-  const message = node === "__start__" ? `The run is delayed${until}.` : `Node "${node}" ${activity}${until}${others}.`;
-  return { reason: kind, message, ...(untilMs === undefined ? {} : { untilMs }) };
+  const isStart = node === "__start__";
+  const message = isStart ? `The run is delayed${until}.` : `Node "${node}" ${activity}${until}${others}.`;
+  return { reason: kind, message, ...(untilMs === undefined ? {} : { untilMs }), ...(signal && { signal }) };
 }
