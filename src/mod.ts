@@ -113,6 +113,7 @@ export {
   type TimerOptions,
   type Timers,
 } from "./ports.ts";
+export type { DiscardedCall, RetryFrom, RetryOptions, RetryPreview, RetryReceipt } from "./run/api/retry-api.ts";
 export type { StoreItem } from "./run/api/thread-search-and-store-api.ts";
 export { forStaff } from "./run/approval-request.ts";
 export type { MessageChunk } from "./run/events/message-chunk-type.ts";
@@ -207,6 +208,7 @@ export type { WorkflowContext } from "./sdk/functional/entrypoint-plan.ts";
 export { getConfig, getPreviousState, task } from "./sdk/functional/task.ts";
 export { type WorkflowOptions, workflow } from "./sdk/functional/workflow.ts";
 export type {
+  RetryableRun,
   RunInterrupt,
   RunOwnerOptions,
   RunSnapshot,

@@ -9,6 +9,13 @@ export type { ChildrenPage, ChildView, ListChildrenRequest } from "../../src/run
 export { dataApiOf } from "../../src/run/api/data-api-of.ts";
 export type { ModelCall, ModelCallRequest } from "../../src/run/api/model-call.ts";
 export type {
+  DiscardedCall,
+  RetryFrom,
+  RetryFromOptions,
+  RetryOptions,
+  RetryPreview,
+} from "../../src/run/api/retry-api.ts";
+export type {
   ListTasksRequest,
   RunTaskView,
   RunWaitView,

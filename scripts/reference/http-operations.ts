@@ -104,6 +104,20 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
     status: 201,
     response: "RunView",
   },
+  retryRunFrom: {
+    route: "POST /runs/{id}/retry-from",
+    summary: "Retry a workflow from one of its tasks",
+    description: "Send the request again only with the `confirm` of a preview.",
+    body: "RetryFromOptions",
+    status: 201,
+    response: "RunView",
+  },
+  previewRetry: {
+    route: "POST /runs/{id}/retry-preview",
+    summary: "Show what a retry would discard",
+    body: "RetryOptions",
+    response: "RetryPreview",
+  },
   moveRun: {
     route: "POST /runs/{id}/move",
     summary: "Move a queued run to another graph version",

@@ -33,6 +33,7 @@ export type Capability =
   | "kept-messages"
   | "named-replay"
   | "object-deltas"
+  | "retry-from"
   | "steering"
   | "step-records"
   | "tool-fingerprint"
@@ -62,6 +63,8 @@ const definitions: Record<Capability, CapabilityDefinition> = {
   "named-replay": { isNeededBy: (spec) => spec.namedReplay === true },
   /** Reads objects that are stored as deltas. No worker writes them until all have this. */
   "object-deltas": {},
+  /** An older worker would replay the results that a retry from a task has discarded. */
+  "retry-from": {},
   /** An older worker would answer a delivered steering message again. */
   steering: { isNeededBy: (_spec, settings) => settings.steering === true },
   /** Continues a durable agent's call from the list of its steps. */
@@ -88,6 +91,7 @@ export const storedNeeds: readonly Capability[] = [
   "child-residency",
   "kept-messages",
   "named-replay",
+  "retry-from",
   "step-records",
 ];
 

@@ -101,6 +101,11 @@ export class DurableCleanup {
   }
 }
 
+/** Whether a cleanup has begun for the work that stopped at this checkpoint, and no run has continued that work since. */
+export function hasCleanupRecord(head: StoredCheckpoint): boolean {
+  return readRecord(head) !== undefined;
+}
+
 function readRecord(head: StoredCheckpoint): CleanupRecord | undefined {
   const { taskId } = recordLocation(head);
   const write = head.writes.find((candidate) => candidate.taskId === taskId && isDone(candidate));

@@ -37,7 +37,7 @@ export function findFinalFailure(pendingWrites: readonly TaskWrites[], taskId: s
 const countSuffix = "~tries";
 
 /** Appended to a call ID to key the write that holds its caught failure. */
-const caughtSuffix = "~caught";
+export const caughtSuffix = "~caught";
 
 /** The failure of a durable call or subgraph. */
 export interface CallFailure extends NamedCallFields {
@@ -153,7 +153,8 @@ function encodeFailure({ thrown, ...call }: CallFailure): Uint8Array {
   }
 }
 
-function decodeFailure(data: Uint8Array): CallFailure | undefined {
+/** Returns undefined for a failure that has been retracted. */
+export function decodeFailure(data: Uint8Array): CallFailure | undefined {
   const stored = decodeValue(data) as
     | (CallFailure & { readonly own?: ErrorValue; readonly error?: StoredError })
     | undefined;

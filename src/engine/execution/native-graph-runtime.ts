@@ -3,6 +3,7 @@
 import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
 import { isHeldRun } from "../../run/chain-links.ts";
 import { isAnswerRejection } from "../../run/classify-run-end.ts";
+import { isRetryRefusal } from "../../run/errors/retry-refusals.ts";
 import { interruptsLiveRun } from "../../run/lifecycle/multitask-strategies.ts";
 import { withWrites } from "../../storage/checkpoint/apply-commit-to-checkpoint.ts";
 import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
@@ -19,7 +20,7 @@ import { findKeptTicketLimit, prepareTurnInput } from "../conversation/prepare-t
 import { SteeringInbox } from "../conversation/steering-inbox.ts";
 import { isMessagesChannel } from "../graph/state/messages-channel.ts";
 import { remapInterruptsAfterUpdate } from "../interrupts/resume-after-update.ts";
-import type { ResumeValues } from "../interrupts/resume-values.ts";
+import type { ResumeValues, RetryFromInput } from "../interrupts/resume-values.ts";
 import {
   buildForkWrites,
   buildResumeWrites,
@@ -33,6 +34,7 @@ import { omitRolledBackWrites } from "../persistence/omit-rolled-back-writes.ts"
 import { isCommandFromRun, toCommandFields, withdrawCommand } from "../persistence/pending-commands.ts";
 import { mergePendingWrites } from "../persistence/pending-writes.ts";
 import { retryStoreCall } from "../persistence/store-retry.ts";
+import { buildRetryWrites } from "../replay/named/retry/build-retry-writes.ts";
 import type { Values } from "../state/apply-channel-writes.ts";
 import { applyStateUpdate, findLastWriter } from "../state/apply-state-update.ts";
 import { formatCheckpointId, type Snapshot } from "../state/in-memory-snapshot.ts";
@@ -314,6 +316,7 @@ export class NativeRuntime implements GraphRuntime {
       ? await prepareCommandWrites(plan, stored, snapshot, toCommandFields(update, goto), runId)
       : undefined;
     if (command) writes.push(...command.writes);
+    if (request.retryFrom) writes.push(...(await this.#buildRetryWrites(stored, request.retryFrom)));
     writes.push(...stored.writes.filter(isStoppedWrite).map(withdrawCommand));
     this.#commandWrites = [...stored.writes, ...writes].filter((write) =>
       isCommandFromRun(write.checkpointId, runId, write),
@@ -331,6 +334,14 @@ export class NativeRuntime implements GraphRuntime {
     const checking = this.#loop.checkReplayMode(stored.checkpoint, true);
     if (checking) await checking;
     return undefined;
+  }
+
+  /** A store error must not fail the run, but a refusal must. */
+  #buildRetryWrites(stored: StoredCheckpoint, input: RetryFromInput): Promise<TaskWrites[]> {
+    const build = () => buildRetryWrites(this.#context.saver, stored, input);
+    return retryStoreCall(this.#scope.ports, build).catch((thrown: unknown) =>
+      isRetryRefusal(thrown) ? Promise.reject(thrown) : asInfrastructureCall(Promise.reject(thrown)),
+    );
   }
 
   /** The wake run of a dead letter fails with that run's error, which calls the cleanup handler. */

@@ -1,5 +1,6 @@
 /** Describes a caller's resume values, and the IDs of the interrupts that they answer. */
 
+import type { RetryFromOptions } from "../../run/api/retry-api.ts";
 import type { WakeInput } from "../../storage/waits/wake-run-request.ts";
 
 /** A value for the only pending interrupt, values by interrupt ID, or no value (just continue). */
@@ -14,8 +15,16 @@ export interface ResumeInput {
   readonly update?: unknown;
   readonly goto?: readonly unknown[];
   readonly wake?: WakeInput;
+  readonly retryFrom?: RetryFromInput;
   /** Set if the answers come from an end user, who may not give staff approvals. */
   readonly isEndUser?: boolean;
+}
+
+export interface RetryFromInput extends RetryFromOptions {
+  /** Keys the write that applies the request. A plain retry can repeat this input under another run ID. */
+  readonly id: string;
+  /** The step that the request was checked against. */
+  readonly checkpointId: string;
 }
 
 /** As in LangGraph.js, an object whose keys all look like interrupt IDs is treated as a map of resume values by ID. */

@@ -30,7 +30,7 @@ const optionNames: Partial<Record<OperationName, readonly string[]>> = {
   resume: [...newRun, "answer", "subject"],
   updateState: [...newRun, "values", "asNode", "checkpointId"],
   get: ["runId", "follow"],
-  retry: ["runId", "follow"],
+  retry: ["runId", "follow", "from", "siblings", "confirm"],
   wait: observe,
   join: observe,
 };

@@ -138,7 +138,15 @@ function toCall(name: OperationName, args: readonly unknown[]): Call {
     Call,
     "signal"
   >;
-  return { name, operation, request: { ...(request as object), ...options, ...ids }, signal: found };
+  const call = { name, operation, request: { ...(request as object), ...options, ...ids }, signal: found };
+  return name === "retry" ? routeRetry(call) : call;
+}
+
+/** A retry from a task is an operation of its own, because a server or custom API that does not know `from` would retry plainly. */
+function routeRetry(call: Call): Call {
+  const { follow: _alwaysLatest, ...request } = call.request;
+  const isPlain = (request.from ?? request.siblings ?? request.confirm) === undefined;
+  return isPlain ? call : { ...call, name: "retryFrom", operation: operations.retryFrom, request };
 }
 
 function invoke(target: Partial<RunsApi>, { name, operation, request, signal }: Call, extra: unknown[]): unknown {

@@ -6,6 +6,7 @@
 import type { SignalReceipt } from "../request/signal-request.ts";
 import type { ChildrenPage } from "./child-runs-api.ts";
 import type { ModelCall } from "./model-call.ts";
+import type { RetryPreview } from "./retry-api.ts";
 import type { TasksPage } from "./run-tasks-api.ts";
 import type {
   CheckpointRef,
@@ -45,6 +46,7 @@ export interface Results {
   timeline: Timeline;
   modelCall: ModelCall;
   tasks: TasksPage;
+  retryPreview: RetryPreview;
   graphs: readonly GraphDescription[];
   fleet: FleetStatus;
   receipt: SignalReceipt;
@@ -88,7 +90,7 @@ export interface Operation<Returns extends ResultKind = ResultKind> {
    */
   readonly residency: "run" | "thread" | "entries" | "service" | "none";
   /** Whether a call with an unknown outcome may be sent again, or else the field that must be set to make that `safe`. */
-  readonly retry: "safe" | "never" | "runId" | "threadId" | "newThreadId" | "idempotencyKey";
+  readonly retry: "safe" | "never" | "runId" | "threadId" | "newThreadId" | "idempotencyKey" | "confirm";
 }
 
 type ResultOf<Name extends OperationName> =
@@ -138,6 +140,14 @@ export const operations: OperationTable = {
   retry: {
     rpc: "Retry", route: "POST /runs/:id/retry", parameters: ["runId", "signalOrOptions"], returns: "run",
     permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
+  },
+  retryFrom: {
+    rpc: "RetryFrom", route: "POST /runs/:id/retry-from", parameters: ["runId", "request", "signal"], returns: "run",
+    permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "confirm",
+  },
+  previewRetry: {
+    rpc: "PreviewRetry", route: "POST /runs/:id/retry-preview", parameters: ["runId", "request", "signal"], returns: "retryPreview",
+    permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
   },
   move: {
     rpc: "Move", route: "POST /runs/:id/move", parameters: ["runId", "request", "signal"], returns: "run",

@@ -14,6 +14,7 @@ export function withRetryKey({ operation, request }: Call, ids: Ids): CallReques
       return request.threadId === undefined ? { ...request, threadId: ids.next(), ifExists: "return" } : request;
     case "idempotencyKey":
       return { ...request, idempotencyKey: request.idempotencyKey ?? ids.next() };
+    case "confirm":
     case "safe":
     case "never":
       return request;

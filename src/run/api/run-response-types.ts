@@ -35,6 +35,8 @@ export interface RunView {
   readonly nextRunId?: string;
   /** Why a failed or dead run needs no retry any more. Set by `get`, `list` and searches. */
   readonly superseded?: Supersession;
+  /** Set by a plain `retry` that can only replay a final failure. Its wording may change. */
+  readonly notice?: string;
   /** The first run of the chain, if this run continues one after a wait, an answer or a failure. */
   readonly submittedRunId?: string;
   /** For a child run, the first run of its parent's chain. */

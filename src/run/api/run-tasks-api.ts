@@ -1,5 +1,7 @@
 /** The part of the runs API that lists a run's `ctx.task` calls and waits. */
+
 import type { Json } from "../request/json-types.ts";
+import type { RetryFrom } from "./retry-api.ts";
 
 export const maxTasksPerPage = 200;
 
@@ -36,6 +38,8 @@ export interface TimelineTask {
   readonly durationMs: number;
   /** The namespace of the subgraph call that it ran in. Absent in the root graph. */
   readonly ns?: string | undefined;
+  /** Set if a retry from a task has discarded it. If the code has made the call again, that is listed as another task. */
+  readonly discarded?: boolean | undefined;
 }
 
 /** One `ctx.task` call, with its result or error. */
@@ -46,6 +50,8 @@ export interface RunTaskView extends TimelineTask {
   readonly result?: Json | undefined;
   /** Why the task failed. For a running task, why its last attempt did. */
   readonly error?: string | undefined;
+  /** Selects the task for a retry of its workflow. Absent if it is discarded, or in a subgraph or a cleanup handler. */
+  readonly from?: RetryFrom | undefined;
   /** Its last stored attempts, at most 20, if it has had several. */
   readonly history?: readonly TaskAttemptView[] | undefined;
   /** When the next attempt of a paused retry is due, in epoch milliseconds. */

@@ -13,6 +13,7 @@ import type { StartOptions } from "../request/start-time.ts";
 import type { Priority, ResidencyRule, RunKind, RunStatus } from "../run-record.ts";
 import type { WhenBusy } from "../runner-interface.ts";
 import type { RunContext, RunEnd, WorkerInfo } from "../worker-protocol-types.ts";
+import type { RetryFromOptions, RetryOptions, RetryPreview } from "./retry-api.ts";
 import type { RunsPage, RunView } from "./run-response-types.ts";
 import type { DataApi } from "./thread-search-and-store-api.ts";
 
@@ -375,12 +376,22 @@ export interface RunsApi extends Partial<DataApi> {
   cancel(runId: string, signal?: AbortSignal): Promise<RunView>;
   /**
    * Continues failed, cancelled or dead-lettered work from the latest run of its chain, as a new run with a derived ID.
-   * Repeating the call returns that run, even if it has failed too. With `follow`, such a call tries once more.
+   * Repeating the call returns that run, even if it has failed too. With `follow`, such a call tries once more. With `from`,
+   * it is the same as `retryFrom`.
    *
    * @throws `ThreadBusy` if the thread has an unfinished run, unless the old run never applied its input.
    * `FailedPrecondition` if there is nothing to retry or the thread has advanced since.
    */
-  retry(runId: string, options?: GetOptions | AbortSignal): Promise<RunView>;
+  retry(runId: string, options?: (GetOptions & RetryOptions) | AbortSignal): Promise<RunView>;
+  /**
+   * Continues a failed, cancelled or dead workflow from one of its tasks, and discards the calls after that. Repeating a call
+   * that has `confirm` returns the same run. Optional only for custom implementations.
+   *
+   * @throws `FailedPrecondition` with a `details.reason` that starts with `retry-`, such as `retry-needs-confirm`.
+   */
+  retryFrom?(runId: string, options: RetryFromOptions, signal?: AbortSignal): Promise<RunView>;
+  /** Shows what `retry` would do with these options, and changes nothing. Optional only for custom implementations. */
+  previewRetry?(runId: string, options?: RetryOptions, signal?: AbortSignal): Promise<RetryPreview>;
   /**
    * Continues a queued run on another version of its graph, even if it is pinned or the change is not additive. The run
    * keeps its ID and its place on the thread. Does nothing if it is already on a matching version that a worker serves.

@@ -118,6 +118,7 @@ function tenantResults({ has, toTenantId, run, thread, schedule }: TenantNamespa
     items: "keep",
     modelCall: "keep",
     tasks: "keep",
+    retryPreview: "keep",
     receipt: "keep",
     nothing: "keep",
   };

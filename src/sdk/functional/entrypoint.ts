@@ -11,7 +11,7 @@ import type { EventKind } from "../../run/events/run-event.ts";
 import type { ZoneTable } from "../../run/residency/zones.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import type { RunOwnerOptions, SubmittedRun } from "../run-handle/submitted-run.ts";
+import type { RetryableRun, RunOwnerOptions } from "../run-handle/submitted-run.ts";
 import { type ClusterBinding, CompiledGraph } from "../state-graph/compiled-graph.ts";
 import type { HistoryOptions, InvokeConfig, SubmitOptions, ThreadConfig } from "../state-graph/invoke-config.ts";
 import type { CheckpointConfig, StateSnapshot } from "../state-graph/state-snapshot.ts";
@@ -69,9 +69,9 @@ export interface EntrypointGraph<Input, Output> extends Omit<CompiledGraph, Over
 /** What `workflow` and `entrypoint` return. */
 export interface Workflow<Input, Output> extends EntrypointGraph<Input, Output> {
   /** Starts a run in the background, and resolves with its handle once it is stored. See {@link CompiledGraph.submit}. */
-  submit<Progress = unknown>(input: Input, options?: SubmitOptions): Promise<SubmittedRun<Output, Progress>>;
+  submit<Progress = unknown>(input: Input, options?: SubmitOptions): Promise<RetryableRun<Output, Progress>>;
   /** Returns the handle of a run that any process has submitted. See {@link CompiledGraph.run}. */
-  run<Progress = unknown>(id: string, options?: RunOwnerOptions): SubmittedRun<Output, Progress>;
+  run<Progress = unknown>(id: string, options?: RunOwnerOptions): RetryableRun<Output, Progress>;
 }
 
 /** The type of the `entrypoint` function. */

@@ -1,6 +1,7 @@
 /** Builds a `SubmittedRun` over one function, which executes its calls in this process or sends them to a server. */
 
 import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
+import type { RetryPreview, RetryReceipt } from "../../run/api/retry-api.ts";
 import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import { checkId } from "../../run/ids.ts";
 import { checkOwner, type Owned, type Owner, ownerOf } from "../../run/owner.ts";
@@ -9,13 +10,14 @@ import type { SignalReceipt } from "../../run/request/signal-request.ts";
 import {
   hasEnded,
   invokeOnlyOptions,
+  type RetryableRun,
   type RunOwnerOptions,
   type RunSnapshot,
   type SubmittedRun,
   type WatchOptions,
 } from "./submitted-run.ts";
 
-const runCallNames = ["getRun", "watchRun", "answerRun", "signalRun", "cancelRun"] as const;
+const runCallNames = ["getRun", "watchRun", "answerRun", "signalRun", "cancelRun", "retryRun", "previewRetry"] as const;
 
 export type RunCallName = (typeof runCallNames)[number];
 
@@ -36,7 +38,7 @@ export function openRun<Output, Progress>(
   id: string,
   options: RunOwnerOptions,
   execute: (call: RunCall) => AsyncIterable<unknown>,
-): SubmittedRun<Output, Progress> {
+): RetryableRun<Output, Progress> {
   type Snapshot = RunSnapshot<Output, Progress>;
   checkId("runId", id);
   const config = { ...readOwner(options), runId: id };
@@ -69,6 +71,8 @@ export function openRun<Output, Progress>(
     signal: (name, payload, { idempotencyKey } = {}) =>
       call("signalRun", { name, payload, idempotencyKey }) as Promise<SignalReceipt>,
     cancel: async () => void (await call("cancelRun")),
+    previewRetry: (options = {}) => call("previewRetry", { options }) as Promise<RetryPreview>,
+    retry: (options = {}) => call("retryRun", { options }) as Promise<RetryReceipt>,
   };
 }
 

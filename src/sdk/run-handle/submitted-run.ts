@@ -1,6 +1,7 @@
 /** The handle that `submit` and `run` return, in an app, on a cluster and through the URL client. */
 
 import type { ErrorValue } from "../../errors.ts";
+import type { RetryOptions, RetryPreview, RetryReceipt } from "../../run/api/retry-api.ts";
 import type { Owned } from "../../run/owner.ts";
 import type { SignalOptions, SignalReceipt } from "../../run/request/signal-request.ts";
 import type { RunStatus } from "../../run/run-record.ts";
@@ -73,6 +74,25 @@ export interface SubmittedRun<Output = unknown, Progress = unknown> {
   signal(name: string, payload?: unknown, options?: Pick<SignalOptions, "idempotencyKey">): Promise<SignalReceipt>;
   /** Requests cancellation, also during a wait. Does nothing if the run has ended, unless a refusal has left its cleanup to do. */
   cancel(): Promise<void>;
+}
+
+/** The handle of a workflow's or graph's run. Its further methods are for operators, and throw `PermissionDenied` for end users. */
+export interface RetryableRun<Output = unknown, Progress = unknown> extends SubmittedRun<Output, Progress> {
+  /** Shows what `retry` would do with these options, and changes nothing. */
+  previewRetry(options?: RetryOptions): Promise<RetryPreview>;
+  /**
+   * Continues a failed, cancelled or dead run, and resolves once the request is stored. With `from`, a workflow runs that task again
+   * and discards the calls after it. Nothing is undone.
+   *
+   * @throws `FailedPrecondition` with a `details.reason` that starts with `retry-`, such as `retry-needs-confirm`.
+   * @example
+   * ```ts
+   * const from = { name: "extract" };
+   * const { confirm } = await run.previewRetry({ from });
+   * await run.retry({ from, confirm });
+   * ```
+   */
+  retry(options?: RetryOptions): Promise<RetryReceipt>;
 }
 
 /** Whether a snapshot with this status is the last. Only an operator's retry continues such a run. */

@@ -46,10 +46,11 @@ import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
 import { endInterrupts, needsAnswer } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { MemorySaver } from "../../storage/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { RetryRequest } from "../../storage/waits/chain/build-retry-request.ts";
 import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 import { checkSubmission, openRun, type RunCall, toHandleOwner } from "../run-handle/open-run.ts";
-import type { RunOwnerOptions, SubmittedRun } from "../run-handle/submitted-run.ts";
+import type { RetryableRun, RunOwnerOptions } from "../run-handle/submitted-run.ts";
 import { registerPlan } from "./compiled-graph-registry.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import {
@@ -299,7 +300,7 @@ export class CompiledGraph<
   async submit<Progress = unknown>(
     input: Input,
     options: SubmitOptions & { context?: Context } = {},
-  ): Promise<SubmittedRun<Output, Progress>> {
+  ): Promise<RetryableRun<Output, Progress>> {
     checkSubmission(options, input === null || isCommand(input));
     const { startAt: _startAt, delayMs: _delayMs, ...invokeOptions } = options;
     const start = parseStartTime(options);
@@ -322,8 +323,15 @@ export class CompiledGraph<
    *
    * @throws `InvalidArgument` for an invalid ID, or an owner without a value.
    */
-  run<Progress = unknown>(id: string, options: RunOwnerOptions = {}): SubmittedRun<Output, Progress> {
+  run<Progress = unknown>(id: string, options: RunOwnerOptions = {}): RetryableRun<Output, Progress> {
     return openRun(id, options, (call) => this.#executeRunCall(call));
+  }
+
+  /** @internal Starts the retry of a run with this graph's code. */
+  async startRetry(request: RetryRequest): Promise<RunHandle> {
+    const config = { threadId: request.threadId };
+    const { graph, within } = this.#buildRequest(request, config, []);
+    return this.#watchForWaits(await this.#startRun({ ...request, graph, ...(within && { within }) }), config);
   }
 
   async *#executeRunCall(call: RunCall): AsyncGenerator<unknown, void> {

@@ -19,6 +19,7 @@ import { orTimeout } from "../../util/stream-keepalive.ts";
 import type { RunCall } from "../run-handle/open-run.ts";
 import { hasEnded } from "../run-handle/submitted-run.ts";
 import { readRunSnapshot, readRunStanding } from "./read-run-snapshot.ts";
+import { executeRetryCall } from "./retry-run.ts";
 import type { StoredGraph, StoredThread } from "./stored-graph-interface.ts";
 import { watchRun } from "./watch-run.ts";
 
@@ -42,6 +43,9 @@ export async function* executeRunCall(graph: StoredGraph, call: RunCall): AsyncG
       return await answerRun(graph, thread, run, call);
     case "signalRun":
       return yield await signalRun(graph, thread, run, call);
+    case "retryRun":
+    case "previewRetry":
+      return yield await executeRetryCall(graph, saver, run, call);
     case "cancelRun":
       return void (await thread.waits.chain.cancel(run));
   }

@@ -5,6 +5,7 @@ import type { DeliveryOptions } from "../../run/events/delivery-options.ts";
 import type { SignalOptions, SignalReceipt } from "../../run/request/signal-request.ts";
 import type { RunHandle, Runner } from "../../run/runner-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { RetryRequest } from "../../storage/waits/chain/build-retry-request.ts";
 import type { InvokeConfig } from "./invoke-config.ts";
 import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
@@ -13,6 +14,7 @@ export interface StoredGraph {
   readonly plan: Plan;
   openThread(threadId: string): Promise<StoredThread>;
   start(input: Command, config: InvokeConfig, events: readonly [], delivery: DeliveryOptions): Promise<RunHandle>;
+  startRetry(request: RetryRequest): Promise<RunHandle>;
   signal(threadId: string, name: string, payload: unknown, options: SignalOptions): Promise<SignalReceipt>;
 }
 

@@ -11,7 +11,7 @@ import { inheritOwner } from "../../run/residency/inherit-owner.ts";
 import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { heartbeatIntervalMs } from "../../util/stream-keepalive.ts";
 import { checkSubmission, openRun, type RunCall, toHandleOwner } from "../run-handle/open-run.ts";
-import type { RunOwnerOptions, SubmittedRun } from "../run-handle/submitted-run.ts";
+import type { RetryableRun, RunOwnerOptions } from "../run-handle/submitted-run.ts";
 import type { HistoryOptions, InvokeConfig, SubmitOptions, ThreadConfig } from "../state-graph/invoke-config.ts";
 import type { StreamConfig } from "../state-graph/stream-chunks.ts";
 import type { CallBody, CallName, PlainInput } from "./protocol.ts";
@@ -42,7 +42,7 @@ export class RemoteGraph {
     return this.#run("stream", input, config);
   }
 
-  async submit(input: unknown, options: SubmitOptions = {}): Promise<SubmittedRun> {
+  async submit(input: unknown, options: SubmitOptions = {}): Promise<RetryableRun> {
     checkSubmission(options, input === null || isCommand(input));
     const runId = options.runId ?? newRunId(systemPorts.ids, options.threadId, options.tenant);
     await lastValue(this.#run("submit", input, { ...options, runId }));
@@ -50,7 +50,7 @@ export class RemoteGraph {
     return this.run(runId, toHandleOwner(parent ? inheritOwner(parent, options, options.threadId ?? runId) : options));
   }
 
-  run(id: string, options: RunOwnerOptions = {}): SubmittedRun {
+  run(id: string, options: RunOwnerOptions = {}): RetryableRun {
     return openRun(id, options, (call) =>
       call.name === "watchRun" ? this.#watchRun(call) : this.#server.call(call.name, call.config, call.args),
     );

@@ -64,6 +64,8 @@ const callOperations: Readonly<Record<CallName, OperationName>> = {
   answerRun: "resume",
   signalRun: "signal",
   cancelRun: "cancel",
+  retryRun: "retry",
+  previewRetry: "previewRetry",
 };
 
 /** Returns undefined for an unknown call. All calls need `read`, because no result is redacted for a caller without it. */

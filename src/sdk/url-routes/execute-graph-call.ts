@@ -34,6 +34,8 @@ export async function* executeGraphCall(graph: CompiledGraph, call: GraphCall): 
     case "answerRun":
     case "signalRun":
     case "cancelRun":
+    case "retryRun":
+    case "previewRetry":
       return yield* executeRunCall(graph, { name, args, config: call.config as RunCall["config"], signal: call.left });
     case "turn":
       checkOneOf("action", args.action ?? "", ["start", "resume", "stop"]);

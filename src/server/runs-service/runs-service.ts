@@ -10,6 +10,7 @@ import { encodeRunRequest } from "../../engine/persistence/encode-run-request.ts
 import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../../errors.ts";
 import { toGetOptions } from "../../run/api/get-options.ts";
+import type { RetryFromOptions, RetryOptions, RetryPreview } from "../../run/api/retry-api.ts";
 import type {
   CheckpointRef,
   FleetStatus,
@@ -39,12 +40,11 @@ import type {
 } from "../../run/api/runs-api.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
 import type { ProcessRole } from "../../run/background-job.ts";
-import { isHeldRun, linkKindOf, retryRunId } from "../../run/chain-links.ts";
-import { canRetry, endedAsHeld } from "../../run/classify-run-end.ts";
+import { isHeldRun } from "../../run/chain-links.ts";
+import { endedAsHeld } from "../../run/classify-run-end.ts";
 import {
   annotateAcceptedError,
   annotateForkError,
-  mapErrorRunId,
   withRetryThreadId,
 } from "../../run/errors/idempotent-retry-advice.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
@@ -82,7 +82,6 @@ import {
   withAdmissionId,
 } from "../../storage/retention/schedule-ticks/unscheduled-threads.ts";
 import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
-import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import { SupersessionReader } from "../../storage/waits/chain/supersession-reader.ts";
 import { closeJobs, type ServiceJobs, startJobs } from "./background-jobs.ts";
 import { type CallerRule, createCallerApi } from "./bind-caller-residency-rule.ts";
@@ -93,8 +92,8 @@ import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdo
 import { DisconnectCanceller } from "./disconnect-canceller.ts";
 import { defaultPageSize, listRuns, maxPageSize } from "./operations/list-runs.ts";
 import { listThreadIds } from "./operations/list-thread-ids.ts";
-import { prepareRetryRequest } from "./operations/prepare-retry-request.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
+import { RunRetries } from "./operations/run-retries.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
 import { joinedEvent, runResult, runView, withOutcome } from "./response-views.ts";
 import { Schedules } from "./schedules.ts";
@@ -132,6 +131,7 @@ export class RunsService implements RunsApi {
   readonly #schedules: Schedules;
   readonly #waits: WaitingRuns;
   readonly #follower: ChainFollower;
+  readonly #retries: RunRetries;
   readonly #webhooks: Webhooks | undefined;
   readonly #chainWebhooks: ChainWebhooks;
   readonly #consensus: string | undefined;
@@ -151,6 +151,10 @@ export class RunsService implements RunsApi {
     this.#chainCanceller = new DisconnectCanceller({ ports, cancel: async (runId) => void (await this.cancel(runId)) });
     this.#chainWebhooks = new ChainWebhooks(documents, ports);
     this.#waits = new WaitingRuns(coordinator, this.#chainWebhooks, (request) => this.#accept(request), filter);
+    this.#retries = new RunRetries(coordinator, {
+      accept: (request) => this.#accept(request),
+      view: (record) => this.#view(record),
+    });
     // These observe one run record, even if it ended as held.
     const records: Pick<RunsApi, "get" | "wait" | "join"> = {
       get: async (runId) => await this.#view(await this.#record(runId)),
@@ -356,24 +360,22 @@ export class RunsService implements RunsApi {
     const { follow } = toGetOptions(options);
     checkId("runId", runId);
     checkFollow(follow);
-    const named = await this.#record(runId);
-    const record = await readLatestRun(this.#saver, named);
-    const { status } = record.state;
-    // Repeating the call returns the same retry, unless the work has failed again further along the chain.
-    const direct = await this.#saver.getRun(retryRunId(runId));
-    if (direct && (!canRetry(status) || (!follow && direct.ticket >= record.ticket))) return this.#view(direct);
-    if (!canRetry(status) && record !== named && linkKindOf(record.spec) === "retry") return this.#view(record);
-    if (!canRetry(status)) {
-      throw new AgentmaticError(
-        "FailedPrecondition",
-        `Cannot retry: run ${runId} is ${status}. Only failed, cancelled or dead runs can be retried.`,
-      );
-    }
-    const request = await prepareRetryRequest(this.#coordinator, record, callerRule);
-    return await this.#accept(request).catch((thrown: unknown) => {
-      // The caller repeats this call with the original run ID, so the error must report that ID.
-      throw mapErrorRunId(thrown, () => runId);
-    });
+    return await this.#retries.retry(await this.#record(runId), Boolean(follow), callerRule);
+  }
+
+  async retryFrom(
+    runId: string,
+    options: RetryFromOptions,
+    _signal?: AbortSignal,
+    callerRule?: CallerRule,
+  ): Promise<RunView> {
+    checkId("runId", runId);
+    return await this.#retries.retryFrom(await this.#record(runId), options, callerRule);
+  }
+
+  async previewRetry(runId: string, options: RetryOptions = {}): Promise<RetryPreview> {
+    checkId("runId", runId);
+    return await this.#retries.preview(await this.#record(runId), options);
   }
 
   async resume(

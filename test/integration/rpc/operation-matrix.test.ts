@@ -20,6 +20,7 @@ const secret = { text: "confidential" };
 const threadId = "t";
 const item = { namespace: ["notes"], key: "k" };
 const schedule = { cron: "0 0 1 1 *", run: { graph: "g" } };
+const from = { name: "extract" };
 const values = { text: "again" };
 
 const callers: Record<string, Caller> = {
@@ -57,6 +58,8 @@ const samples: Record<keyof Runs, Sample> = {
   submit: [(runs) => runs.submit({ graph: "g" }), "POST /runs", { graph: "g" }],
   cancel: [(runs) => runs.cancel("t"), "DELETE /runs/t"],
   retry: [(runs) => runs.retry("t"), "POST /runs/t/retry"],
+  retryFrom: [(runs) => runs.retry("t", { from }), "POST /runs/t/retry-from", { from }],
+  previewRetry: [(runs) => runs.previewRetry("t"), "POST /runs/t/retry-preview", {}],
   move: [(runs) => runs.move("t"), "POST /runs/t/move", {}],
   fork: [(runs) => runs.fork({ threadId }), "POST /threads/t/fork", {}],
   updateState: [(runs) => runs.updateState({ threadId, values }), "POST /threads/t/state", { values }],

@@ -14,6 +14,7 @@ import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { isDone, seqBeforeSubgraphs } from "../../../storage/checkpoint/commit-types.ts";
 import { decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
 import { readInterrupts, readResumeValues } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import { isDiscardWrite } from "../../../storage/checkpoint/discarded-calls.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { threadKeyPrefix } from "../../../storage/waits/children/child-documents.ts";
 import { ChildLog } from "../../../storage/waits/children/child-log.ts";
@@ -49,6 +50,8 @@ export async function readStoredNeeds(access: StoreAccess, runId: string): Promi
   if (replayed && (await someInStep(saver, replayed, hasStepRecords))) needs.add("step-records");
   if (replayed && (await someInStep(saver, replayed, refersToCallOptions))) needs.add("call-options");
   if (replayed && (await hasNamedCalls(saver, replayed))) needs.add("named-replay");
+  const startsFromTask = kind === "resume" && readProperty(decodeValue(record.spec.input), "retryFrom") !== undefined;
+  if (startsFromTask || replayed?.writes.some(isDiscardWrite)) needs.add("retry-from");
   if (!replayed && settingsOf(record.spec).chat) {
     const kept = await readKeptRuns(saver, await listAbortedRuns(saver, threadId), head?.checkpoint.runId);
     if (kept.some(({ ticket }) => ticket < record.ticket)) needs.add("kept-messages");

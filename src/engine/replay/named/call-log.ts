@@ -1,9 +1,11 @@
 /** The stored outcomes of one function's calls. Each has a sequence number, which is the order in which a replay delivers them. */
+import { readDiscarded } from "../../../storage/checkpoint/discarded-calls.ts";
 import type { NamedCallFields, StoredCall } from "../../durable-calls/call-signature.ts";
 import { saveOrStopRun } from "../../durable-calls/failure-replay.ts";
 import type { CallFailure, FailureTracker } from "../../durable-calls/failure-tracker.ts";
 import type { Outcome } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import { currentSlot } from "./named-slot.ts";
 
 export interface CallRecord extends NamedCallFields {
   readonly name: string;
@@ -20,6 +22,8 @@ export class CallLog {
   readonly #unclaimed: Map<string, StoredCall> = new Map();
   /** The slots for which this attempt has found no outcome. */
   readonly #executed: Set<string> = new Set();
+  /** The task IDs of the calls that retries from a task have discarded. */
+  readonly #discarded: ReadonlySet<string>;
   /** The slot of the latest among those results. */
   readonly #newestSlot: string | undefined;
 
@@ -35,6 +39,14 @@ export class CallLog {
     const stored = [...this.#unclaimed.values(), ...(last === undefined ? this.#failures.listCaught() : [])];
     for (const { seq = 0 } of stored) last = Math.max(last ?? 0, seq);
     lastSeqs.set(this.#failures, last ?? 0);
+    this.#discarded = readDiscarded(this.#failures.pendingWrites);
+    for (const slot of this.#discarded.size > 0 ? this.#unclaimed.keys() : [])
+      if (this.#discarded.has(this.#idOf(slot))) this.#unclaimed.delete(slot);
+  }
+
+  /** Returns the slot that a call has after the retries that have discarded it. */
+  currentSlot(firstSlot: string): string {
+    return currentSlot(this.#discarded, this.#attempt.taskId, firstSlot);
   }
 
   /** The finished calls that this attempt has not made. */
@@ -84,8 +96,9 @@ export class CallLog {
     return record;
   }
 
-  /** Whether this attempt has made the call with this task ID without finding its outcome. */
+  /** Whether this attempt has made the call with this task ID without finding its outcome, or a retry has discarded that outcome. */
   hasExecuted(id: string): boolean {
+    if (this.#discarded.has(id)) return true;
     const prefix = this.#idOf("");
     return id.startsWith(prefix) && this.#executed.has(id.slice(prefix.length));
   }

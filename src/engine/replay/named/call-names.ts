@@ -8,7 +8,7 @@ import type { CallRequest } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { ObservedPromise } from "../observed-promise.ts";
 import type { CallLog } from "./call-log.ts";
-import { formatSlot, hashName } from "./named-slot.ts";
+import { formatSlot, hashName, slotOfId } from "./named-slot.ts";
 import type { NamedCall, PausedCalls } from "./paused-calls.ts";
 import { describeCall, exampleWithId, patchOrRollBack, refusal, warnOnce } from "./problems.ts";
 import { isSameMark, SleepShifts } from "./sleep-shifts.ts";
@@ -60,16 +60,16 @@ export class CallNames {
     series.hash ??= hashName(name);
     const { id } = request;
     const claim =
-      id === undefined ? this.#claimNumber(request, series) : this.#claimId(request, series, hashName([key, id]));
+      id === undefined ? this.#claimNumber(request, series) : this.#claimId(request, series, slotOfId(name, id));
     if ("slot" in claim) this.reached.add(claim.slot);
     return claim;
   }
 
-  #claimId(request: NamedRequest, series: Series, hash: string): Claim | AgentmaticError {
-    const slot = formatSlot(hash);
+  #claimId(request: NamedRequest, series: Series, firstSlot: string): Claim | AgentmaticError {
+    const slot = this.#log.currentSlot(firstSlot);
     if (this.reached.has(slot))
       return refusal("replay-duplicate-id", `${describeCall(request)} was already called with this id. Use a new id.`);
-    const numbered = this.#findEarlier(nextSlot(series));
+    const numbered = this.#findEarlier(this.#nextSlot(series));
     // A sleep has no name but its id, so a deploy must be free to insert one with another time or place.
     const isSameCall = numbered && (!isSleep(request) || isSameMark(numbered.sleep, this.#markOf(request)));
     if (isSameCall && series.idCount >= (numbered.idsBefore ?? 0) && !this.#findEarlier(slot)) {
@@ -83,7 +83,7 @@ export class CallNames {
   #claimNumber(request: NamedRequest, series: Series): Claim | AgentmaticError {
     // One branch cannot both wait for a call and make another.
     for (const earlier of series.awaited) if (!earlier.hasLostRace) return needsIdError(request, series);
-    const slot = nextSlot(series);
+    const slot = this.#nextSlot(series);
     const argumentHash = hasData(request) ? hashArguments(request.args) : "";
     series.numberedCount++;
     if (argumentHash && this.#hasSwapped(request, series, argumentHash, this.#log.find(slot)?.argumentHash)) {
@@ -105,7 +105,7 @@ export class CallNames {
   #hasSwapped(request: NamedRequest, series: Series, given: string, stored: string | undefined): boolean {
     if (stored !== given && series.displaced?.has(given)) return true;
     if (stored && stored !== given) series.displaced = (series.displaced ?? new Set<string>()).add(stored);
-    if (series.displaced && (series.numberedCount > 1 || this.#log.find(nextSlot(series)))) {
+    if (series.displaced && (series.numberedCount > 1 || this.#log.find(this.#nextSlot(series)))) {
       const text = `${describeCall(request)} got the stored result of a call with other arguments. Give each an id, or get the data in a task.`;
       warnOnce(this.#attempt, "replay-arguments-changed", text);
     }
@@ -123,6 +123,10 @@ export class CallNames {
 
   #markOf({ args }: NamedRequest): SleepMark {
     return [hashArguments(args), this.lastOutcomeSlot];
+  }
+
+  #nextSlot({ hash, numberedCount }: Series): string {
+    return this.#log.currentSlot(formatSlot(hash!, numberedCount));
   }
 
   #findEarlier(slot: string): Pick<NamedCallFields, "idsBefore" | "sleep"> | undefined {
@@ -147,10 +151,6 @@ function toCanonicalText(value: unknown): string {
   } catch {
     return "";
   }
-}
-
-function nextSlot({ hash, numberedCount }: Series): string {
-  return formatSlot(hash!, numberedCount);
 }
 
 function needsIdError(request: NamedRequest, { numberedCount }: Series): AgentmaticError {

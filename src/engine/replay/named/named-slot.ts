@@ -1,5 +1,7 @@
 /** The part of a task ID, interrupt ID, namespace or idempotency key that stands for a named call. */
+
 import { hashJson } from "../../../run/request/metadata.ts";
+import { callNumberOf } from "../../../storage/checkpoint/discarded-calls.ts";
 
 /** Names and IDs are hashed, because task IDs are not encrypted. */
 export function hashName(parts: readonly string[]): string {
@@ -9,6 +11,22 @@ export function hashName(parts: readonly string[]): string {
 /** No slot of positional replay has this form, so every stored record shows which mode wrote it. */
 export function formatSlot(nameHash: string, number = 0): string {
   return `id-${nameHash}-${number}`;
+}
+
+/** `name` is the call's kind and name, or whatever else it is named after. */
+export function slotOfId(name: readonly string[], id: string): string {
+  return formatSlot(hashName([JSON.stringify(name), id]));
+}
+
+/**
+ * Returns the slot that a call has after the retries that have discarded it. Its idempotency key, interrupt ID, namespace and child
+ * derive from the slot, so they are all new. Its number stays, since `from.index` refers to it.
+ */
+export function currentSlot(discarded: ReadonlySet<string>, callerId: string, firstSlot: string): string {
+  let slot = firstSlot;
+  while (discarded.size > 0 && discarded.has(`${callerId}/${slot}`))
+    slot = formatSlot(hashName([slot]), callNumberOf(slot));
+  return slot;
 }
 
 export function startsWithNamedSlot(text: string): boolean {

@@ -1,5 +1,7 @@
 /** The calls at which earlier executions of one function paused. Each stored interrupt names the calls that led to it. */
+
 import { needsAnswer, type QuestionSignature } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import { readDiscarded } from "../../../storage/checkpoint/discarded-calls.ts";
 import type { NamedCallFields } from "../../durable-calls/call-signature.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { StoredQuestion } from "../../interrupts/stored-questions.ts";
@@ -61,8 +63,13 @@ export class PausedCalls {
     return this.#unreachedIds(reached).filter(isAnswer).length;
   }
 
+  /** No execution reaches a call that a retry has discarded. */
   #unreachedIds(reached: ReadonlySet<string>): string[] {
-    return [...(this.#bySlot ?? [])].flatMap(([slot, { interruptIds }]) => (reached.has(slot) ? [] : interruptIds));
+    const { taskId, options } = this.#attempt;
+    const discarded = readDiscarded(options.calls.failureTracker.pendingWrites);
+    return [...(this.#bySlot ?? [])].flatMap(([slot, { interruptIds }]) =>
+      reached.has(slot) || discarded.has(`${taskId}/${slot}`) ? [] : interruptIds,
+    );
   }
 }
 

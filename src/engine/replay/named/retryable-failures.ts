@@ -5,6 +5,9 @@ import type { Call } from "./call.ts";
 import type { CallLog } from "./call-log.ts";
 import { describeCall } from "./problems.ts";
 
+/** Follows the call's name in the error of a run that a final failure has ended. Stored runs are recognized by it, so never change it. */
+export const finalFailureHint = "again, because another call followed its failure";
+
 export class RetryableFailures {
   readonly #log: CallLog;
   #retryable: Call[] = [];
@@ -47,7 +50,7 @@ export class RetryableFailures {
   async forget(thrown: unknown): Promise<void> {
     const final = [...collectCauses(thrown)].map((cause) => this.#finalByError.get(cause)).find(Boolean);
     if (final) {
-      const hint = `No retry runs ${describeCall(final.request)} again, because another call followed its failure. Put the retry policy on the task. See "Final failures" in the manual`;
+      const hint = `No plain retry runs ${describeCall(final.request)} ${finalFailureHint}. Retry a workflow from that task, or put the retry policy on the task. See "Final failures" in the manual`;
       tagErrorHint(thrown, hint);
     }
     const forget = async (call: Call) => {

@@ -3,11 +3,14 @@
 import type { Hono } from "hono";
 import { AgentmaticError, invalid } from "../../../errors.ts";
 import type { Timers } from "../../../ports.ts";
+import { withMiddleware } from "../../../run/api/middleware.ts";
 import { moveRun } from "../../../run/api/move-run-to-version.ts";
+import type { RetryFromOptions, RetryOptions } from "../../../run/api/retry-api.ts";
 import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../../run/api/runs-api.ts";
 import type { EventKind } from "../../../run/events/run-event.ts";
 import { checkOneOf } from "../../../run/request/field-validators.ts";
 import type { RunStatus } from "../../../run/run-record.ts";
+import { readProperty } from "../../../util/read-property.ts";
 import { keepAliveJsonResponse } from "../keep-alive-json-response.ts";
 import {
   isCompact,
@@ -19,7 +22,7 @@ import {
   submitFields,
   withContext,
 } from "../parse-run-options.ts";
-import { omitUndefined, parseQueryInteger, readBody } from "../request-body.ts";
+import { omitUndefined, parseQueryInteger, readBody, readJson } from "../request-body.ts";
 import { eventStream, finalEventId } from "../run-event-stream.ts";
 import { eventStreamHeaders } from "../server-sent-events.ts";
 
@@ -75,7 +78,21 @@ export function addRunRoutes(
     const options = await readBody<MoveOptions>(c.req.raw, ["version"]);
     return c.json(await moveRun(runs, c.req.param("id"), options));
   });
-  app.post("/runs/:id/retry", async (c) => c.json(await runs.retry(c.req.param("id"), parseFollow(c)), 201));
+  app.post("/runs/:id/retry", async (c) => {
+    // This route has always ignored its body, and an earlier server would still retry plainly.
+    if (readProperty(await readJson(c.req.raw).catch(() => undefined), "from") !== undefined)
+      throw invalid("from", "is not an option of this route; send it to POST /runs/{id}/retry-from");
+    return c.json(await runs.retry(c.req.param("id"), parseFollow(c)), 201);
+  });
+  const { retryFrom, previewRetry } = withMiddleware(runs, {});
+  app.post("/runs/:id/retry-from", async (c) => {
+    const options = await readBody<RetryFromOptions>(c.req.raw, ["from", "siblings", "confirm"]);
+    return c.json(await retryFrom(c.req.param("id"), options as RetryFromOptions), 201);
+  });
+  app.post("/runs/:id/retry-preview", async (c) => {
+    const options = await readBody<RetryOptions>(c.req.raw, ["from", "siblings", "confirm"]);
+    return c.json(await previewRetry(c.req.param("id"), options));
+  });
   app.get("/runs/:id/result", async (c) => {
     const { onDisconnect, output, follow } = parseJoinOptions(c);
     const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output, follow }), requestSignal(c));

@@ -61,7 +61,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     "time_zone",
   ),
   ...limitFields(maxNameLength, "tool_fingerprint", "traceparent", "version", "version_suffix", "zone"),
-  ...limitFields(maxNameLength, "idempotency_key", "if_exists", "memory_scope", "tenant"),
+  ...limitFields(maxNameLength, "confirm", "siblings", "idempotency_key", "if_exists", "memory_scope", "tenant"),
   ...limitFields(maxShortList, "extra_embeddings", "zones", "namespace", "prefix", "suffix"),
   ...limitFields(maxLongList, "embedding"),
   ...limitFields(maxHeaderLength, "address", "baggage", "problem", "tracestate", "webhook"),

@@ -1,7 +1,9 @@
 /** Implements `RunsApi` for a remote coordinator over a Connect transport. */
+
 import { createClient, type Transport } from "@connectrpc/connect";
 import { AgentmaticError } from "../../../errors.ts";
 import { withCheckedOptionNames } from "../../../run/api/check-option-names.ts";
+import { checkRetryOptions } from "../../../run/api/check-retry-options.ts";
 import { toGetOptions } from "../../../run/api/get-options.ts";
 import type { RunResult, RunsApi } from "../../../run/api/runs-api.ts";
 import { canRetry } from "../../../run/classify-run-end.ts";
@@ -29,6 +31,7 @@ import {
   stateFromWire,
   submissionToWire,
 } from "./proto-conversion.ts";
+import { retryPreviewFromWire } from "./retry-conversion.ts";
 import { tasksFromWire } from "./run-tasks-conversion.ts";
 import { threadClient } from "./threads/client.ts";
 import { searchToWire } from "./threads/proto-conversion.ts";
@@ -140,9 +143,20 @@ export function runClient(transport: Transport, multiplex?: MultiplexOptions): R
       return unaryCall(signal, async (options) => {
         const latest = follow && runFromWire("run", (await client.get({ runId, follow: true }, options)).run);
         const request = { runId: latest && canRetry(latest.status) ? latest.runId : runId };
-        return runFromWire("run", (await client.retry(request, options)).run);
+        const { run, notice } = await client.retry(request, options);
+        return { ...runFromWire("run", run), ...(notice && { notice }) };
       });
     },
+    retryFrom: (runId, retry, signal) =>
+      unaryCall(signal, async (options) => {
+        checkRetryOptions(retry);
+        return runFromWire("run", (await client.retryFrom({ ...retry, runId }, options)).run);
+      }),
+    previewRetry: (runId, retry = {}, signal) =>
+      unaryCall(signal, async (options) => {
+        checkRetryOptions(retry);
+        return retryPreviewFromWire(await client.previewRetry({ ...retry, runId }, options));
+      }),
     resume: (request, signal) =>
       unaryCall(signal, async (options) => {
         const { threadId, answer, graph = "" } = request;

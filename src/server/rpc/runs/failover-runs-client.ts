@@ -112,7 +112,8 @@ export function createFailoverRuns(
       const given = creates ? { ...call.request, [retry]: call.request[retry] || undefined } : call.request;
       const request = withRetryKey({ ...call, request: given }, ids);
       const send = (runs: RunsApi) => forward(runs, { ...call, request });
-      if (!creates) return retry === "never" ? once(call.signal, send) : withFailover(call.signal, send);
+      const isUnsafe = retry === "never" || (retry === "confirm" && !request.confirm);
+      if (!creates) return isUnsafe ? once(call.signal, send) : withFailover(call.signal, send);
       const addId = retry === "runId" ? withRetryRunId : withRetryThreadId;
       return create(call.signal, send, (error) => addId(error, request[retry]!));
     },

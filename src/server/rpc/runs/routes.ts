@@ -5,7 +5,9 @@ import { AgentmaticError } from "../../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../../ports.ts";
 import type { ChildOutcome } from "../../../run/api/child-runs-api.ts";
 import { dataApiOf } from "../../../run/api/data-api-of.ts";
+import { withMiddleware } from "../../../run/api/middleware.ts";
 import { moveRun } from "../../../run/api/move-run-to-version.ts";
+import type { RetryFromOptions } from "../../../run/api/retry-api.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../../run/api/runs-api.ts";
 import { setSchedulePaused } from "../../../run/api/set-schedule-paused.ts";
 import { rejectIdentityKeys } from "../../../run/request/reject-identity-keys.ts";
@@ -45,6 +47,7 @@ import {
   stateToWire,
   submissionFromWire,
 } from "./proto-conversion.ts";
+import { retryOptionsFromWire } from "./retry-conversion.ts";
 import { tasksToWire } from "./run-tasks-conversion.ts";
 import { threadHandlers } from "./threads/handlers.ts";
 import { searchFromWire } from "./threads/proto-conversion.ts";
@@ -66,6 +69,7 @@ export interface RunRoutesOptions {
 export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router: ConnectRouter) => void {
   const runs = rejectIdentityKeys(api);
   const data = dataApiOf(runs);
+  const { retryFrom, previewRetry } = withMiddleware(runs, {});
   const { timers = systemPorts.timers } = options;
   const mapError = createErrorMapper(options.onError);
   const unary = createUnaryWrapper(mapError, options.contextOf);
@@ -170,7 +174,17 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     move: unary(async ({ runId, version }) => ({
       run: runToWire(await moveRun(runs, runId, optionalString("version", version))),
     })),
-    retry: unary(async ({ runId }) => ({ run: runToWire(await runs.retry(runId)) })),
+    retry: unary(async ({ runId }) => {
+      const run = await runs.retry(runId);
+      return { run: runToWire(run), notice: run.notice };
+    }),
+    retryFrom: unary(async (request) => ({
+      run: runToWire(await retryFrom(request.runId, retryOptionsFromWire(request) as RetryFromOptions)),
+    })),
+    previewRetry: unary(async (request) => {
+      const preview = await previewRetry(request.runId, retryOptionsFromWire(request));
+      return { ...preview, discarded: [...preview.discarded] };
+    }),
     resume: unary(async ({ threadId, answer, graph, options: runOptions }, caller) => {
       const run = await runs.resume({
         threadId,

@@ -1,4 +1,5 @@
 /** Converts pages of tasks. Inputs and results travel as JSON text, which keeps the order of their keys. */
+
 import { create } from "@bufbuild/protobuf";
 import type {
   RunTaskView,
@@ -8,6 +9,7 @@ import type {
   TasksPage,
 } from "../../../run/api/run-tasks-api.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
+import { callSelectorFromWire } from "./retry-conversion.ts";
 
 export function tasksToWire({ input, tasks, running, waits = [], next = "" }: TasksPage): wire.ListTasksResponse {
   return create(wire.ListTasksResponseSchema, {
@@ -34,12 +36,14 @@ export function taskFromWire({
   $unknown: _unknown,
   resultJson,
   history,
+  from,
   ...task
 }: wire.RunTask): RunTaskView {
   return {
     ...task,
     status: task.status as TaskStatus,
     ...(resultJson && { result: JSON.parse(resultJson) }),
+    ...(from && { from: callSelectorFromWire(from) }),
     ...(history.length > 0 && { history: history.map(attemptFromWire) }),
   };
 }

@@ -20,6 +20,7 @@ import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint
 import { collectWaits, type FoundWait } from "./collect-waits.ts";
 import { CommitReader } from "./commit-reader.ts";
 import { listTaskAttempts } from "./list-task-attempts.ts";
+import { createDiscardedSubgraphTest, markRetriedTasks } from "./mark-retried-tasks.ts";
 
 /** The first and latest runs of a chain. */
 export interface RunRange {
@@ -64,9 +65,12 @@ export async function readTasks(saver: Saver, range: RunRange, request: ListTask
   const head = (await saver.head(threadId)) ?? noHead;
   // The first commit has the input and the step of the first round. It can be large, so it is read only once.
   let first: StoredCommit | undefined;
+  const isDiscarded = createDiscardedSubgraphTest(saver, threadId);
   const collect: Collect = async (commit) => {
     if (commit.seq === start.afterSeq + 1 && isCommitOf(range.first, commit)) first = commit;
-    const tasks = collectTasks(commit.checkpoint.ns, commit.writes, range);
+    let tasks = collectTasks(commit.checkpoint.ns, commit.writes, range);
+    if (tasks.length > 0 && range.latest.ticket > range.first.ticket && (await isDiscarded(commit.checkpoint.ns)))
+      tasks = tasks.map((task) => ({ ...task, discarded: true }));
     if (search) return tasks.filter((task) => matches(task, search));
     return waits
       ? interleave(tasks, await collectWaits(saver, commit, { ...range, headId: head.checkpointId }))
@@ -90,7 +94,7 @@ export async function readTasks(saver: Saver, range: RunRange, request: ListTask
 /** Returns the tasks that the given runs have executed from one checkpoint, without their content. */
 export function listTimelineTasks(ns: string, writes: readonly TaskWrites[], range: RunRange): TimelineTask[] {
   return collectTasks(ns, writes, range).map(
-    ({ id: _id, result: _result, error: _error, history: _history, ...timing }) => timing,
+    ({ id: _id, result: _result, error: _error, history: _history, from: _from, ...timing }) => timing,
   );
 }
 
@@ -247,7 +251,12 @@ function collectTasks(ns: string, writes: readonly TaskWrites[], range: RunRange
   const byTask = new Map<string, ReportedTask[]>();
   for (const execution of executions)
     byTask.set(execution.taskId, [...(byTask.get(execution.taskId) ?? []), execution]);
-  return [...byTask.values()].map((own) => ({ ...mergeExecutions(own, range), ...(ns && { ns }) }));
+  const marksOf = markRetriedTasks(ns, writes, executions);
+  return [...byTask].map(([taskId, own]) => ({
+    ...mergeExecutions(own, range),
+    ...(ns && { ns }),
+    ...marksOf(taskId),
+  }));
 }
 
 function compareExecutions({ report: a }: ReportedTask, { report: b }: ReportedTask): number {

@@ -1,0 +1,22 @@
+import { AgentmaticError } from "../../errors.ts";
+
+/** Each follows `retry-` in the error's `details.reason`. */
+export type RetryRefusal =
+  | "not-failed"
+  | "not-a-workflow"
+  | "thread-advanced"
+  | "not-found"
+  | "ambiguous"
+  | "needs-siblings"
+  | "needs-confirm"
+  | "passes-signal"
+  | "passes-child";
+
+export function refuseRetry(reason: RetryRefusal, text: string): AgentmaticError {
+  const details = { reason: `retry-${reason}` };
+  return new AgentmaticError("FailedPrecondition", `Cannot retry the run: ${text}.`, { details });
+}
+
+export function isRetryRefusal(thrown: unknown): boolean {
+  return AgentmaticError.is(thrown, "FailedPrecondition") && String(thrown.details.reason).startsWith("retry-");
+}
