@@ -84,6 +84,11 @@ async function retryConfirmed(run: RetryableRun, options: RetryOptions): Promise
   await run.retry({ ...options, confirm: (await run.previewRetry(options)).confirm });
 }
 
+async function reach(run: RetryableRun, status: string): Promise<void> {
+  await until(async () => (await run.get()).status === status, { what: status });
+}
+
+const textOf = async (output: Promise<unknown>) => ((await output) as { text: string }).text;
 const refusal = (reason: string, ...mentions: string[]) =>
   errorWith("FailedPrecondition", { reason: `retry-${reason}` }, ...mentions);
 const from = { name: "extract" };
@@ -225,9 +230,9 @@ describe("the calls of a retried workflow", () => {
       await ctx.task("approve", () => ctx.interrupt(`send ${text}?`));
       return text;
     });
-    await until(async () => (await run.get()).status === "interrupted");
+    await reach(run, "interrupted");
     await run.cancel();
-    await until(async () => (await run.get()).status === "cancelled");
+    await reach(run, "cancelled");
     expect((await run.previewRetry({ from })).discarded).toContainEqual({
       name: "approve",
       status: "paused",
@@ -242,7 +247,7 @@ describe("the calls of a retried workflow", () => {
       await ctx.sleep(1);
       const text = await world.send(ctx, "extract", world.model);
       await ctx.sleep(1);
-      const paid = await ctx.waitForSignal("paid", { timeoutMs: 1, onTimeout: "late" });
+      const paid = await ctx.waitForSignal("paid", { timeoutMs: 1 }).catch(() => "late");
       return [check(text), paid];
     });
     const { discarded } = await run.previewRetry({ from });
@@ -260,7 +265,7 @@ describe("the calls of a retried workflow", () => {
     const { app, repair } = await fail(
       async (ctx, world) => {
         const text = await world.send(ctx, "extract", world.model);
-        const outputs = [(await ctx.invoke(echo, { text })).text, await ctx.runChild(child, text)];
+        const outputs = [await textOf(ctx.invoke(echo, { text })), await ctx.runChild(child, text)];
         return outputs.map(check);
       },
       {},
@@ -280,21 +285,25 @@ describe("the calls of a retried workflow", () => {
     };
     const slow = new StateGraph(Text)
       .addNode("first", () => ({}))
-      .addNode("slow", async ({ text }, ctx) => void (await hang(text, ctx.signal), check(text)))
+      .addNode("slow", async ({ text }, ctx) => {
+        await hang(text, ctx.signal);
+        check(text);
+        return {};
+      })
       .addEdge(START, "first")
       .addEdge("first", "slow")
       .compile({ name: "slow" });
     const { run, repair } = await submit(
       async (ctx, world) => {
         const text = await world.send(ctx, "extract", world.model);
-        return (await (kind === "child" ? ctx.runChild(slow, { text }) : ctx.invoke(slow, { text }))).text;
+        return await textOf(kind === "child" ? ctx.runChild(slow, { text }) : ctx.invoke(slow, { text }));
       },
       {},
       { slow },
     );
     await started.promise;
     await run.cancel();
-    await until(async () => (await run.get()).status === "cancelled");
+    await reach(run, "cancelled");
     expect(await repair({ from })).toBe("good");
   });
 
@@ -305,9 +314,9 @@ describe("the calls of a retried workflow", () => {
       .addEdge(START, "write")
       .compile({ name: "model" });
     const { world, repair } = await fail(async (ctx) => {
-      const first = await ctx.invoke(model, {}, { id: "a" });
+      const first = await textOf(ctx.invoke(model, {}, { id: "a" }));
       ctx.interrupt("go on?");
-      return [first.text, check((await ctx.invoke(model, {}, { id: "b" })).text)];
+      return [first, check(await textOf(ctx.invoke(model, {}, { id: "b" })))];
     });
     answer = "good";
     expect(await repair({ from: { name: "model", id: "b" } })).toEqual(["bad", "good"]);

@@ -311,6 +311,8 @@ test("every service call reports rejected store credentials as Unavailable, not 
     list: () => api.list(),
     cancel: () => api.cancel("r"),
     retry: () => api.retry("r"),
+    retryFrom: () => api.retryFrom("r", { from: { name: "extract" } }),
+    previewRetry: () => api.previewRetry("r"),
     move: () => api.move("r"),
     resume: () => api.resume(thread),
     getState: () => api.getState(thread),

@@ -125,7 +125,9 @@ class StepCalls {
       if (wait?.kind === "child" || !/\/id-[0-9a-f]{24}-\d+!\d+$/.test(id)) return undefined;
       const taskId = rootId + pathIn(id);
       const name = wait ? waitNames[wait.kind] : "interrupt";
-      return this.byTaskId.get(taskId) ?? Object.assign(this.#open(taskId), { name, ...fields });
+      const call: StepCall = this.byTaskId.get(taskId) ?? Object.assign(this.#open(taskId), fields);
+      call.name ??= name;
+      return call;
     };
     for (const write of writes.filter(({ kind }) => kind === "resume"))
       for (const { id, wait, runId, signalId } of readResumeValues(write)) {
