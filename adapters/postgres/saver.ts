@@ -27,6 +27,7 @@ import type {
   NamespaceQuery,
   Opener,
   PruneRequest,
+  ReadHint,
   Releases,
   RenewRequest,
   RenewResult,
@@ -316,8 +317,8 @@ export class PostgresSaver implements Saver {
     return head(this.#store, threadId);
   }
 
-  get(threadId: string, ns: string, checkpointId?: string): Promise<StoredCheckpoint | undefined> {
-    return get(this.#store, this.#commitCache, threadId, ns, checkpointId);
+  get(threadId: string, ns: string, checkpointId?: string, hint?: ReadHint): Promise<StoredCheckpoint | undefined> {
+    return get(this.#store, this.#commitCache, threadId, ns, checkpointId, hint);
   }
 
   list(query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {

@@ -45,7 +45,10 @@ export class StoreContext {
   readonly client: StoreConnection;
   readonly statements: Statements;
   readonly reads: Readonly<
-    Record<"document" | "documentRange" | "head" | "run" | "runWithoutInput" | "currentCheckpoint", ReadBatcher>
+    Record<
+      "document" | "documentRange" | "head" | "run" | "runWithoutInput" | "currentCheckpoint" | "currentWaits",
+      ReadBatcher
+    >
   >;
   readonly #options: StoreContextOptions;
   #pendingIdentity: Promise<StoreIdentity> | undefined;
@@ -75,6 +78,7 @@ export class StoreContext {
       run: batched(getRun, "length(spec) + length(input)"),
       runWithoutInput: batched(this.statements.withoutInput.getRun, "length(spec)"),
       currentCheckpoint: batched(getCurrentSince, "length(written) + coalesce(length(body), 0)"),
+      currentWaits: batched(this.statements.getWaitsSince, "length(written) + coalesce(length(body), 0)"),
     };
   }
 

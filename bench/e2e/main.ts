@@ -14,8 +14,10 @@ import { files } from "./workloads/files.ts";
 import { growth } from "./workloads/growth.ts";
 import { idle } from "./workloads/idle.ts";
 import { lag } from "./workloads/lag.ts";
+import { pauses } from "./workloads/pauses.ts";
 import { steps } from "./workloads/steps.ts";
 import { thread } from "./workloads/thread.ts";
+import { workflows } from "./workloads/workflows.ts";
 
 interface Workload {
   run(system: System, quick: boolean): AsyncIterable<Row>;
@@ -75,6 +77,11 @@ const workloads: Readonly<Record<string, Workload>> = {
       dbos: { app: "dbos" },
     },
   },
+  workflows: {
+    run: workflows,
+    systems: { postgres: { app: "workflows" }, sqlite: { app: "workflows", store: "sqlite" } },
+  },
+  pauses: { run: pauses, systems: { app: { app: "workflows" }, restate: { app: "restate", store: "restate" } } },
   idle: {
     run: idle,
     systems: { postgres: service, redis: { ...service, store: "redis" }, s3: { ...service, store: "s3" } },

@@ -36,6 +36,7 @@ export type {
   NewCheckpoint,
   Opener,
   PruneRequest,
+  ReadHint,
   Releases,
   RenewRequest,
   RenewResult,

@@ -5,6 +5,7 @@ import {
   type CommitsQuery,
   checkpointQueryMax,
   type NamespaceQuery,
+  type ReadHint,
   type StoredCheckpoint,
   type StoredCommit,
   type ThreadHead,
@@ -32,6 +33,7 @@ export async function get(
   threadId: string,
   ns: string,
   checkpointId?: string,
+  hint?: ReadHint,
 ): Promise<StoredCheckpoint | undefined> {
   await store.checkIds({ threadId });
   checkTexts({ ns, checkpointId: checkpointId ?? "" });
@@ -48,7 +50,7 @@ export async function get(
   const since = [...parameters, String(cached?.seq ?? 0), cached?.rowVersion ?? ""];
   const rows = await (named
     ? client.run(statements.getNamedSince, since)
-    : store.reads.currentCheckpoint.read(...since));
+    : store.reads[hint?.waitsOnly ? "currentWaits" : "currentCheckpoint"].read(...since));
   cache.delete(threadId);
   const commits = toCachedCommits(rows, cached);
   if (!commits) return undefined;

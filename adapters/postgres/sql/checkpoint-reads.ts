@@ -14,6 +14,8 @@ export interface CheckpointStatements {
   /** These take two more parameters, the `seq` and row version of a cached checkpoint, and omit the commits behind it. */
   readonly getCurrentSince: string;
   readonly getNamedSince: string;
+  /** Like `getCurrentSince`, with only the pending writes of `ReadHint.waitsOnly`. */
+  readonly getWaitsSince: string;
   readonly getLatest: string;
   readonly listRoot: string;
   readonly listSubgraph: string;
@@ -42,7 +44,7 @@ export function checkpointStatements(schema: string): CheckpointStatements {
     except: ` EXCEPT ${commitsReferencedBy("cached")} EXCEPT SELECT p.seq FROM cached p`,
     row: ` UNION ALL SELECT 3${", NULL".repeat(checkpointFields.length - 1)} FROM cached`,
   });
-  const read = (page: string, cached = noCache) => `WITH page AS MATERIALIZED (${page})${cached.table}
+  const read = (page: string, cached = noCache, writeFilter = "") => `WITH page AS MATERIALIZED (${page})${cached.table}
     SELECT 0 AS part, p.seq, p.epoch, p.checkpoint_id AS a, p.parent_id AS b, p.run_id AS c, p.row_version COLLATE "C" AS d, p.step, p.versions,
       p.written, p.body, p.at_ms FROM page p
     UNION ALL
@@ -50,8 +52,10 @@ export function checkpointStatements(schema: string): CheckpointStatements {
     WHERE c.thread_id = $1 AND c.seq IN (${commitsReferencedBy("page")} EXCEPT SELECT p.seq FROM page p${cached.except})
     UNION ALL
     SELECT 2, NULL, NULL, w.checkpoint_id, w.task_id, w.path, w.kind, NULL, NULL, w.data, NULL, NULL FROM ${schema}.writes w
-    WHERE w.thread_id = $1 AND w.ns = $2 AND w.checkpoint_id IN (SELECT p.checkpoint_id FROM page p)${cached.row}
+    WHERE w.thread_id = $1 AND w.ns = $2 AND w.checkpoint_id IN (SELECT p.checkpoint_id FROM page p)${writeFilter}${cached.row}
     ORDER BY part, seq DESC, c, b, d`;
+  const ofWaits = ` AND (w.kind = 'resume' OR w.task_id IN (SELECT i.task_id FROM ${schema}.writes i
+      WHERE i.thread_id = $1 AND i.ns = $2 AND i.checkpoint_id IN (SELECT p.checkpoint_id FROM page p) AND i.kind = 'interrupt'))`;
   const columns = `k.*, ${rowVersion} AS row_version`;
   const rows = `SELECT ${columns} FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.ns = $2 AND NOT k.hollow`;
   // Each condition matches only the index that gives the right order. Otherwise a plan made for few rows would sort a
@@ -68,6 +72,7 @@ export function checkpointStatements(schema: string): CheckpointStatements {
   return {
     getNamed: read(named),
     getCurrentSince: read(current, cachedAt(3)),
+    getWaitsSince: read(current, cachedAt(3), ofWaits),
     getNamedSince: read(named, cachedAt(4)),
     getLatest: read(`${subgraph} ORDER BY k.seq DESC LIMIT 1`),
     listRoot: read(list(root)),

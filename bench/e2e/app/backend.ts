@@ -10,6 +10,17 @@ export interface Binding {
 export type ChatInput = { messages: { role: "user" | "assistant"; content: string }[] };
 
 export const chainLength = 10;
+/** Long enough for every system to take the run out of memory. */
+export const pauseMs = 3_000;
+
+export type WorkflowName = "sequence" | "fan-out" | "rounds";
+
+/** Runs that sleep or wait for a signal once. */
+export interface PausingRuns {
+  start(kind: string, id: string): Promise<unknown>;
+  signal(id: string): Promise<unknown>;
+  countFinished(): number;
+}
 
 /** What the application process does with a system under test. */
 export interface Backend {
@@ -20,4 +31,7 @@ export interface Backend {
   readState?(threadId: string): Promise<unknown>;
   /** Runs a chain of `chainLength` increments on a new thread, and returns the count. */
   runChain?(): Promise<number>;
+  /** Runs a workflow with this many tasks or rounds, and returns the bytes that it read from the store. */
+  runWorkflow?(name: WorkflowName, size: number): Promise<number>;
+  readonly pauses?: PausingRuns;
 }

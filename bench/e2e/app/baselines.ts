@@ -7,7 +7,7 @@ import process from "node:process";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { readScript, streamTokens } from "./answer-script.ts";
-import { type Backend, chainLength } from "./backend.ts";
+import { type Backend, chainLength, pauseMs } from "./backend.ts";
 import { importTool, storeUrl } from "./built-package.ts";
 
 /** Streams the mock model's tokens with no framework and no store. */
@@ -56,23 +56,52 @@ export async function streamTextBaseline(): Promise<Backend> {
   };
 }
 
+interface RestateContext {
+  run<T>(name: string, step: () => T): Promise<T>;
+  sleep(ms: number): Promise<void>;
+  promise(name: string): PromiseLike<unknown> & { resolve(value: unknown): Promise<void> };
+}
+
 export async function restateBaseline(): Promise<Backend> {
-  const { createEndpointHandler, service } = await importTool("restate", "@restatedev/restate-sdk/dist/index.js");
-  const chain = async (context: { run(name: string, step: () => number): Promise<number> }) => {
+  const { createEndpointHandler, handlers, service, workflow } = await importTool(
+    "restate",
+    "@restatedev/restate-sdk/dist/index.js",
+  );
+  const chain = async (context: RestateContext) => {
     let count = 0;
     while (count < chainLength) count = await context.run(`step${count}`, () => count + 1);
     return count;
   };
-  const services = [service({ name: "bench", handlers: { chain } })];
+  let finishedCount = 0;
+  const pause = {
+    async run(context: RestateContext, kind: string) {
+      await context.run("first", () => "a");
+      await (kind === "sleep" ? context.sleep(pauseMs) : context.promise("go"));
+      await context.run("last", () => void finishedCount++);
+    },
+    go: handlers.workflow.shared((context: RestateContext) => context.promise("go").resolve(true)),
+  };
+  const services = [
+    service({ name: "bench", handlers: { chain } }),
+    // Restate then suspends the run, as it does in any long wait.
+    workflow({ name: "pause", handlers: pause, options: { inactivityTimeout: 200 } }),
+  ];
   const server = createServer(createEndpointHandler({ services, logger() {} }));
   await once(server.listen(0, "127.0.0.1"), "listening");
   const uri = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   await postJson(`${process.env.BENCH_RESTATE_ADMIN}/deployments`, { uri });
-  return { runChain: async () => Number(await postJson(`${storeUrl}/bench/chain`, {})) };
+  return {
+    runChain: async () => Number(await postJson(`${storeUrl}/bench/chain`, {})),
+    pauses: {
+      start: (kind, id) => postJson(`${storeUrl}/pause/${id}/run/send`, kind),
+      signal: (id) => postJson(`${storeUrl}/pause/${id}/go`, {}),
+      countFinished: () => finishedCount,
+    },
+  };
 }
 
 /** Avoids `fetch`, whose higher CPU cost would count against the baseline. */
-async function postJson(url: string, body: object): Promise<string> {
+async function postJson(url: string, body: unknown): Promise<string> {
   const outgoing = request(url, { method: "POST", headers: { "content-type": "application/json" } });
   const [response] = (await once(outgoing.end(JSON.stringify(body)), "response")) as [IncomingMessage];
   if (response.statusCode! >= 300) throw new Error(`POST ${url} failed: ${await text(response)}`);

@@ -4,9 +4,10 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import process from "node:process";
 import { json } from "node:stream/consumers";
+import { setTimeout as sleep } from "node:timers/promises";
 import { getRequestListener } from "@hono/node-server";
 import { runConcurrently } from "../harness/run-concurrently.ts";
-import { type Backend, type ChatInput, chainLength } from "./backend.ts";
+import { type Backend, type ChatInput, chainLength, pauseMs, type WorkflowName } from "./backend.ts";
 import {
   bareBaseline,
   createAgentBaseline,
@@ -29,6 +30,7 @@ const backends = {
   dbos: dbosBaseline,
   native,
   raft: native,
+  workflows: async () => (await import("./long-workflows.ts")).workflowsBackend(await connect()),
   hosted: async () => (await import("./hosted-graphs.ts")).hostedBackend(await connect()),
 };
 
@@ -47,11 +49,16 @@ if (app === "service") {
 } else {
   const backend = await backends[app as keyof typeof backends]();
   const useChatRoute = backend.fetch && getRequestListener(backend.fetch);
+  const routes: Record<string, typeof streamChat> = {
+    "/chains": runChains,
+    "/workflows": runWorkflow,
+    "/pauses": runPauses,
+  };
   // A failure is an unhandled rejection, which ends this process and fails the benchmark.
   const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
     if (request.url === "/api/chat") void useChatRoute!(request, response);
     else if (request.method === "GET") void sendState(backend, request, response);
-    else void (request.url === "/chains" ? runChains : streamChat)(backend, request, response);
+    else void (routes[request.url!] ?? streamChat)(backend, request, response);
   });
   await once(server.listen(Number(port), "127.0.0.1"), "listening");
 }
@@ -92,4 +99,25 @@ async function runChains(backend: Backend, request: IncomingMessage, response: S
     return performance.now() - startMs;
   });
   response.end(JSON.stringify(latenciesMs));
+}
+
+async function runWorkflow(backend: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {
+  const { name, size } = (await json(request)) as { name: WorkflowName; size: number };
+  response.end(JSON.stringify(await backend.runWorkflow!(name, size)));
+}
+
+async function runPauses({ pauses }: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {
+  const { kind, runs } = (await json(request)) as { kind: string; runs: number };
+  const { start, signal, countFinished } = pauses!;
+  const ids = Array.from({ length: runs }, () => crypto.randomUUID());
+  const finalCount = countFinished() + runs;
+  await runConcurrently(runs, 64, (index) => start(kind, ids[index]!));
+  if (kind === "signal") {
+    await sleep(pauseMs);
+    await runConcurrently(runs, 64, (index) => signal(ids[index]!));
+  }
+  // Waiting for each result would add a subscriber's cost. The last half second covers what follows a run's last task.
+  while (countFinished() < finalCount) await sleep(50);
+  await sleep(500);
+  response.end(JSON.stringify(ids));
 }

@@ -159,6 +159,17 @@ export interface Releases {
   listen(listener: (threadId: string) => void): () => void;
 }
 
+/** A fourth argument of `Saver.get`, which lets it return less. A store may ignore it. */
+export interface ReadHint {
+  /** The caller needs only the `interrupt` and `resume` writes, and the other writes of the tasks that have interrupted. */
+  readonly waitsOnly?: boolean;
+}
+
+/** `Saver` does not declare the hint, because a wrapper that forwards `...args` to a released saver must still compile. */
+export interface HintedReader {
+  get(threadId: string, ns: string, checkpointId?: string, hint?: ReadHint): Promise<StoredCheckpoint | undefined>;
+}
+
 /** @deprecated The type of `Saver.opener`, which is ignored. */
 export interface Opener {
   readonly saver: Saver;

@@ -17,8 +17,10 @@ import type {
   Commit,
   CommitsQuery,
   ExpireRequest,
+  HintedReader,
   NamespaceQuery,
   PruneRequest,
+  ReadHint,
   Releases,
   RenewRequest,
   RenewResult,
@@ -192,8 +194,14 @@ export class RegionalSaver implements Saver {
     return await this.#saverFor(threadId).head(threadId);
   }
 
-  async get(threadId: string, ns: string, checkpointId?: string): Promise<StoredCheckpoint | undefined> {
-    return await this.#saverFor(threadId).get(threadId, ns, checkpointId);
+  async get(
+    threadId: string,
+    ns: string,
+    checkpointId?: string,
+    hint?: ReadHint,
+  ): Promise<StoredCheckpoint | undefined> {
+    const saver: HintedReader = this.#saverFor(threadId);
+    return await saver.get(threadId, ns, checkpointId, hint);
   }
 
   async list(query: CheckpointQuery): Promise<readonly StoredCheckpoint[]> {

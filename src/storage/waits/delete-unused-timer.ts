@@ -2,7 +2,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { dueTimeOf } from "../../run/store/timer-documents.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { raisedWaits, type WaitInterrupt } from "./pending-waits.ts";
+import { raisedWaits, readWaitingHead, type WaitInterrupt } from "./pending-waits.ts";
 import { readWaitStatus } from "./read-wait-status.ts";
 
 /**
@@ -24,6 +24,6 @@ export async function deleteUnusedTimer(saver: Saver, waits: readonly WaitInterr
 
 /** Like `deleteUnusedTimer`, for the waits in the thread's latest checkpoint. */
 export async function deleteCancelledTimer(saver: Saver, threadId: string, ports: Ports): Promise<void> {
-  const reading = saver.get(threadId, "").then((head) => (head ? raisedWaits(head) : []));
+  const reading = readWaitingHead(saver, threadId).then((head) => (head ? raisedWaits(head) : []));
   await deleteUnusedTimer(saver, await reading.catch(() => []), ports);
 }

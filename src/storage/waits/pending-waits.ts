@@ -7,7 +7,7 @@ import {
   type StoredInterrupt,
   type Wait,
 } from "../checkpoint/decode-stored-interrupts.ts";
-import type { StoredCheckpoint } from "../checkpoint/saver.ts";
+import type { HintedReader, StoredCheckpoint } from "../checkpoint/saver.ts";
 import type { StoredSignal } from "./signal-inbox.ts";
 
 export type WaitInterrupt = StoredInterrupt & { readonly wait: Wait };
@@ -17,6 +17,11 @@ export interface EndedWait {
   readonly id: string;
   readonly wait: Wait;
   readonly signal?: StoredSignal;
+}
+
+/** Reads enough of a thread's current checkpoint for `raisedWaits` and `pendingWaits`. A store may leave out its tasks' results. */
+export function readWaitingHead(saver: HintedReader, threadId: string): Promise<StoredCheckpoint | undefined> {
+  return saver.get(threadId, "", undefined, { waitsOnly: true });
 }
 
 /** Returns the waits that the checkpoint's tasks raised last, including those that have ended since. */

@@ -14,6 +14,7 @@ import {
   earliestDueMs,
   pendingWaits,
   raisedWaits,
+  readWaitingHead,
   selectEndedWaits,
   type WaitInterrupt,
 } from "./pending-waits.ts";
@@ -41,12 +42,12 @@ export async function readWaitStatus(saver: Saver, run: RunRecord, ports: Ports)
 async function readThread(saver: Saver, { spec, state }: RunRecord, ports: Ports): Promise<WaitStatus> {
   const { runId, threadId } = spec;
   const isOwn = ({ owner }: WaitInterrupt) => owner === runId;
-  const head = await saver.get(threadId, "");
+  const head = await readWaitingHead(saver, threadId);
   let waits = pendingWaits(head).filter(isOwn);
   if (head && raisedWaits(head).filter(isOwn).length > waits.length) {
     // An interrupt has been answered, but it is reopened if the answer fails its schema.
     if (await activeRun(saver, threadId)) return { kind: "undecided" };
-    waits = pendingWaits(await saver.get(threadId, "")).filter(isOwn);
+    waits = pendingWaits(await readWaitingHead(saver, threadId)).filter(isOwn);
   }
   if (waits.length === 0) return { kind: "none" };
   const inbox = awaitsSignal(waits) ? await new SignalInbox(saver, threadId, ports).read() : undefined;
@@ -61,7 +62,7 @@ async function readThread(saver: Saver, { spec, state }: RunRecord, ports: Ports
     // The run that answered a child's question stays to take the result. A wake run behind it would keep the thread busy.
     const active = await activeRun(saver, threadId);
     if (active?.spec.kind === "resume" && linkKindOf(active.spec) !== "wake") return { kind: "undecided" };
-    if (!pendingWaits(await saver.get(threadId, "")).some(isOwn)) return { kind: "none" };
+    if (!pendingWaits(await readWaitingHead(saver, threadId)).some(isOwn)) return { kind: "none" };
   }
   return { kind: isDue ? "due" : "waiting", waits, ...(Number.isFinite(childrenDueMs) && { childrenDueMs }) };
 }

@@ -8,7 +8,7 @@ import { writeDocument } from "../../run/store/collections.ts";
 import { fromCompanionId, langgraphPrefix } from "../../run/store/langgraph-thread-ids.ts";
 import { encodeTimer } from "../../run/store/timer-documents.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { pendingWaits } from "./pending-waits.ts";
+import { pendingWaits, readWaitingHead } from "./pending-waits.ts";
 import { SignalInbox } from "./signal-inbox.ts";
 
 /** Far longer than a send takes, so that the recovery timer does not fire before the signal is stored. */
@@ -58,7 +58,7 @@ export async function sendSignal(
 
 /** Sets an immediate timer for the run that is waiting for a signal on the thread, if any, and returns its ID. */
 export async function setSignalTimer(saver: Saver, threadId: string, ports: Ports): Promise<string | undefined> {
-  const waits = pendingWaits(await saver.get(threadId, ""));
+  const waits = pendingWaits(await readWaitingHead(saver, threadId));
   const runId = waits.find(({ wait, owner }) => owner && wait.kind === "signal")?.owner;
   if (runId !== undefined)
     await writeDocument(saver, encodeTimer({ dueMs: ports.clock.wallMs(), runId, threadId }, ports.ids));

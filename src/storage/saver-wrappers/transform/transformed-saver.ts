@@ -22,9 +22,11 @@ import type {
   Commit,
   CommitsQuery,
   ExpireRequest,
+  HintedReader,
   NamespaceQuery,
   NewCheckpoint,
   PruneRequest,
+  ReadHint,
   RenewRequest,
   RenewResult,
   Saver,
@@ -390,8 +392,14 @@ export class TransformedSaver implements Saver {
     return this.#inner.head(threadId);
   }
 
-  async get(threadId: string, ns: string, checkpointId?: string): Promise<StoredCheckpoint | undefined> {
-    const stored = await this.#inner.get(threadId, ns, checkpointId);
+  async get(
+    threadId: string,
+    ns: string,
+    checkpointId?: string,
+    hint?: ReadHint,
+  ): Promise<StoredCheckpoint | undefined> {
+    const inner: HintedReader = this.#inner;
+    const stored = await inner.get(threadId, ns, checkpointId, hint);
     return stored && (await this.#decodeCheckpoint(stored, threadId, ns, checkpointId));
   }
 

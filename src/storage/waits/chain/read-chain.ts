@@ -22,7 +22,13 @@ export async function readLatestRun(saver: Saver, run: RunRecord): Promise<RunRe
   const last = await readLastAdmitted(saver, run.spec.threadId);
   if (last?.ticket === run.ticket) return run;
   const isInChain = last && submittedRunId(last.spec) === submittedRunId(run.spec);
-  if (isInChain && [run, last].every(tookEffect)) return last;
+  if (isInChain && tookEffect(run)) {
+    if (tookEffect(last)) return last;
+    // A loop is often in the middle of a run. Its last pause decides whether that run belongs to the chain.
+    const paused = last.spec.chain?.after === undefined ? undefined : await saver.getRun(last.spec.chain.after);
+    if (paused?.ticket === last.ticket - 1 && paused.spec.threadId === last.spec.threadId && tookEffect(paused))
+      return groupIntoChains([paused, last])[0]!.at(-1)!;
+  }
   return (await readChain(saver, run)).at(-1) ?? run;
 }
 

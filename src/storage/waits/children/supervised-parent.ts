@@ -11,7 +11,7 @@ import type { RunEnd } from "../../../run/worker-protocol-types.ts";
 import { isDone } from "../../checkpoint/commit-types.ts";
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
-import { pendingWaits } from "../pending-waits.ts";
+import { pendingWaits, readWaitingHead } from "../pending-waits.ts";
 import { readWaitStatus } from "../read-wait-status.ts";
 import { childCheckIntervalMs, maxCheckIntervalMs } from "./child-check-interval.ts";
 import type { ChildHost } from "./child-host.ts";
@@ -206,7 +206,7 @@ export class SupervisedParent {
     const { threadId, runId } = this.#parent;
     const earlyMs = this.#readWaitsAtMs - ports.clock.monotonicMs();
     if (earlyMs > 0 && !isUrgent) return earlyMs;
-    const waits = pendingWaits(await saver.get(threadId, "")).filter(
+    const waits = pendingWaits(await readWaitingHead(saver, threadId)).filter(
       ({ owner, wait }) => owner && wait.children?.some(({ parentRunId }) => parentRunId === runId),
     );
     const count = waits.flatMap(({ wait }) => wait.children!).reduce((sum, { indexes }) => sum + indexes.length, 0);

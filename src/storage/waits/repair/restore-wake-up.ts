@@ -15,7 +15,7 @@ import { childCheckIntervalMs } from "../children/child-check-interval.ts";
 import { ChildLog } from "../children/child-log.ts";
 import { deleteUnusedTimer } from "../delete-unused-timer.ts";
 import { HeldRunQueue } from "../held/held-run-queue.ts";
-import { earliestDueMs, pendingWaits } from "../pending-waits.ts";
+import { earliestDueMs, pendingWaits, readWaitingHead } from "../pending-waits.ts";
 import { readWaitStatus } from "../read-wait-status.ts";
 
 /** Returns whether the run now has a timer that the scheduler does not know of. Throws `ThreadBusy` if it must try again. */
@@ -56,7 +56,7 @@ export async function restoreChildTimer(saver: Saver, parent: ParentRef, ports: 
     await log.setTimerIfMissing(childCheckIntervalMs(log.state, ports));
     return false;
   }
-  const owner = pendingWaits(await saver.get(parent.threadId, "")).find(({ wait }) => wait.children)?.owner;
+  const owner = pendingWaits(await readWaitingHead(saver, parent.threadId)).find(({ wait }) => wait.children)?.owner;
   return owner !== undefined && (await restoreWakeUp(saver, owner, ports));
 }
 

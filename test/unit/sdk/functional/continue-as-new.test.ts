@@ -1,9 +1,22 @@
-import { describe, expect, onTestFinished, test } from "vitest";
+import { join } from "node:path";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { createApp } from "../../../../adapters/app/mod.ts";
-import { Annotation, entrypoint, MemorySaver, START, StateGraph, workflow } from "../../../../src/mod.ts";
+import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
+import {
+  Annotation,
+  entrypoint,
+  MemorySaver,
+  type Saver,
+  START,
+  StateGraph,
+  type Workflow,
+  workflow,
+} from "../../../../src/mod.ts";
 import { RunExpiry } from "../../../../src/storage/savers.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
+import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { createProject } from "../../../support/project.ts";
 import { until } from "../../../support/wait.ts";
 import { TestThread } from "../../engine/replay/named/test-thread.ts";
 
@@ -13,8 +26,10 @@ const countTo = (last: number, options = {}) =>
     return round < last ? ctx.continueAsNew(round + 1) : `ended at ${round}`;
   });
 
-async function startApp<Graphs extends Parameters<typeof createApp>[0]["graphs"]>(graphs: Graphs) {
-  const store = new MemorySaver();
+async function startApp<Graphs extends Parameters<typeof createApp>[0]["graphs"]>(
+  graphs: Graphs,
+  store: Saver = new MemorySaver(),
+) {
   const app = createApp({ name: crypto.randomUUID(), graphs, store });
   onTestFinished(() => app.close({ drainMs: 0 }));
   await app.start();
@@ -42,10 +57,9 @@ describe("the caller gets the last round's result", () => {
     ["in an app", async () => (await startApp({ count: countTo(2) })).app.graphs.count],
   ])("and streams show no other, %s", async (_where, open) => {
     const count = await open();
-    const collect = (streamMode: "values" | "updates") =>
-      Array.fromAsync(count.stream(0, { threadId: streamMode, streamMode }));
-    expect(await collect("values")).toEqual(["ended at 2"]);
-    const updates = await collect("updates");
+    const read = (streamMode: "values" | "updates") => collect(count.stream(0, { threadId: streamMode, streamMode }));
+    expect(await read("values")).toEqual(["ended at 2"]);
+    const updates = await read("updates");
     expect(updates.filter((update) => "count" in (update as object))).toEqual([{ count: "ended at 2" }]);
   });
 });
@@ -59,13 +73,13 @@ test("chainLimits bounds the rounds", async () => {
 
 test("a mutated input reaches the next round after a pause", async () => {
   const ports = virtualPorts();
-  const collect = workflow({ name: "collect", checkpointer: new MemorySaver(), ports }, async (seen: number[], ctx) => {
+  const gather = workflow({ name: "gather", checkpointer: new MemorySaver(), ports }, async (seen: number[], ctx) => {
     await ctx.sleep(10, { id: "pause" });
     seen.push(seen.length);
     return seen.length < 4 ? ctx.continueAsNew(seen) : seen;
   });
-  onTestFinished(() => collect.stopTimers());
-  expect(await ports.settle(collect.invoke([], { threadId: "t" }))).toEqual([0, 1, 2, 3]);
+  onTestFinished(() => gather.stopTimers());
+  expect(await ports.settle(gather.invoke([], { threadId: "t" }))).toEqual([0, 1, 2, 3]);
 });
 
 test("each signal is taken once and in order, with a key for each round, whichever write a crash hits", async () => {
@@ -146,4 +160,16 @@ test.each([
   const thread = new TestThread();
   await thread.run((ctx) => Promise.all(Array.from({ length: count }, () => ctx.sleep(1_000))));
   expect(thread.warnings).toEqual(warnings);
+});
+
+test("following a loop does not list its earlier rounds", async () => {
+  const loop: Workflow<number, string> = workflow("loop", async (left: number, ctx): Promise<string> => {
+    await ctx.sleep(1);
+    await ctx.task("check", async () => (await app.graphs.loop.run("loop").get()).status);
+    return left > 0 ? ctx.continueAsNew(left - 1) : "done";
+  });
+  const { app, store } = await startApp({ loop }, new SqliteSaver({ path: join(createProject({}), "runs.db") }));
+  const listRuns = vi.spyOn(store, "listRuns");
+  expect(await (await app.graphs.loop.submit(5, { runId: "loop" })).result()).toBe("done");
+  expect(listRuns.mock.calls.filter(([{ threadId }]) => threadId)).toEqual([]);
 });

@@ -1,0 +1,74 @@
+/** An app whose workflows are large, live long, or pause once. */
+import type { Saver } from "../../../src/mod.ts";
+import { type Backend, type Binding, pauseMs } from "./backend.ts";
+import { importBuilt } from "./built-package.ts";
+
+const { workflow } = await importBuilt("");
+
+const result = "x".repeat(200);
+
+export async function workflowsBackend({ checkpointer }: Binding): Promise<Backend> {
+  let finishedCount = 0;
+  const graphs = {
+    sequence: workflow("sequence", async (size: number, ctx) => {
+      for (let item = 0; item < size; item++) await ctx.task("item", () => result);
+    }),
+    "fan-out": workflow("fan-out", async (size: number, ctx) => {
+      await Promise.all(
+        Array.from({ length: size }, (_, item) => ctx.task({ name: "item", id: `${item}` }, () => result)),
+      );
+    }),
+    rounds: workflow("rounds", async (left: number, ctx) => {
+      await ctx.task("item", () => result);
+      await ctx.sleep(1, { id: "rest" });
+      return left > 1 ? ctx.continueAsNew(left - 1) : undefined;
+    }),
+    pause: workflow("pause", async (kind: string, ctx) => {
+      await ctx.task("first", () => "a");
+      await (kind === "sleep" ? ctx.sleep(pauseMs, { id: "rest" }) : ctx.waitForSignal("go"));
+      await ctx.task("last", () => void finishedCount++);
+    }),
+  };
+  const { createApp } = await importBuilt("/app");
+  const app = createApp({ graphs, store: checkpointer });
+  await app.start();
+  return {
+    async runWorkflow(name, size) {
+      using reads = countReads(checkpointer);
+      await (await app.graphs[name].submit(size)).result();
+      return reads.bytes;
+    },
+    pauses: {
+      start: (kind, runId) => app.graphs.pause.submit(kind, { runId }),
+      signal: (runId) => app.graphs.pause.run(runId).signal("go", true),
+      countFinished: () => finishedCount,
+    },
+  };
+}
+
+/** Counts the payload that the saver returns, which unlike network traffic can be compared between stores. */
+function countReads(saver: Saver): Disposable & { bytes: number } {
+  const methods = ["get", "list", "commits", "getRun", "listRuns", "getDocument", "listDocuments"] as const;
+  const reads = {
+    bytes: 0,
+    [Symbol.dispose]() {
+      for (const name of methods) Reflect.deleteProperty(saver, name);
+    },
+  };
+  for (const name of methods) {
+    const read = saver[name].bind(saver) as (...args: unknown[]) => Promise<unknown>;
+    const counted = async (...args: unknown[]) => {
+      const found = await read(...args);
+      reads.bytes += sizeOf(found);
+      return found;
+    };
+    Object.assign(saver, { [name]: counted });
+  }
+  return reads;
+}
+
+function sizeOf(value: unknown): number {
+  if (value instanceof Uint8Array || typeof value === "string") return value.length;
+  if (typeof value !== "object" || value === null) return 0;
+  return Object.values(value).reduce((bytes: number, each) => bytes + sizeOf(each), 0);
+}
