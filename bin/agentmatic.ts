@@ -39,6 +39,8 @@ async function main(): Promise<void> {
   }
   // Servers import the user's code, whose timers and connections would keep the process alive.
   if (isServer()) process.stderr.write("", () => process.exit());
+  // So does `check`, whose report must be written in full first.
+  else if (program.args[0] === "check") process.stdout.write("", () => process.stderr.write("", () => process.exit()));
 }
 
 function exitCodeOf(thrown: unknown): number {

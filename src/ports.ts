@@ -73,6 +73,8 @@ export interface Ports {
    * it be idle, and advancing it by days would take minutes.
    */
   readonly skipsPeriodicChecks?: true;
+  /** @internal Replaces the functions of the tasks with these names, for the checks of `agentmatic/testing`. */
+  readonly taskStubs?: ReadonlyMap<string, (...args: readonly unknown[]) => unknown>;
 }
 
 /** Returns the timers for heartbeats and other checks that only matter if another process can fail or write. */

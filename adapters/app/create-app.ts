@@ -14,6 +14,7 @@ import type { AppConnection } from "./app-connection.ts";
 import { type AppHandlerOptions, createAppHandler } from "./app-handler.ts";
 import { AppLifecycle, lifecycleKey } from "./app-lifecycle.ts";
 import { type AppOptions, type AppSettings, resolveAppSettings } from "./app-options.ts";
+import { checkAppDeploy, type DeployChecker } from "./check-app-deploy.ts";
 import { holdProcess, holdProcessUntil } from "./hold-process.ts";
 
 /** Graphs together with the store, coordinator and worker that run them. Create one with `createApp`. */
@@ -54,7 +55,7 @@ export interface App<Graphs extends object = Readonly<Record<string, object>>> e
  * await app.graphs.support.invoke("Refund order 7", { threadId: "chat-1" });
  * ```
  */
-export function createApp<Graphs extends object>(options: AppOptions<Graphs>): App<Graphs> {
+export function createApp<Graphs extends object>(options: AppOptions<Graphs>): App<Graphs> & DeployChecker {
   const settings = resolveAppSettings(options);
   const definitions = checkDefinitions(options.graphs);
   const lifecycle = new AppLifecycle(settings);
@@ -68,16 +69,19 @@ export function createApp<Graphs extends object>(options: AppOptions<Graphs>): A
     checkCount("drainMs", drainMs, 0, Number.MAX_SAFE_INTEGER);
     await lifecycle.close(drainMs);
   };
-  const app: App<Graphs> = {
+  const plans = definitions.map(([, definition]) => graphOf(definition)!.plan);
+  const app: App<Graphs> & DeployChecker = {
     graphs: Object.fromEntries(bound),
     runs: createRunsApi(lifecycle),
     start: () => lifecycle.start(),
+    checkDeploy: (checkOptions = {}) =>
+      holdProcessUntil(checkAppDeploy(settings, lifecycle.connection, plans, checkOptions)),
     handler: (handlerOptions = {}) => createAppHandler(lifecycle, handlerOptions),
     close,
     [Symbol.asyncDispose]: () => close(),
   };
   const { isInProcess, config } = settings;
-  const description: AppDescription = { store: options.store, isInProcess, region: config.region };
+  const description: AppDescription = { store: options.store, isInProcess, region: config.region, zones: config.zones };
   return Object.defineProperties(app, {
     [appDescriptionKey]: { value: description },
     [lifecycleKey]: { value: lifecycle },

@@ -8,6 +8,7 @@ import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { envFileOption, loadEnvFiles } from "../loader/env-files.ts";
 import type { WorkerCommand } from "../server/worker-process.ts";
 import { defaultServer } from "../settings/listen-address.ts";
+import { addCheck } from "./check.ts";
 import { addPeers } from "./cluster/peers.ts";
 import { addRuns } from "./cluster/runs.ts";
 import { addSchedules } from "./cluster/schedules.ts";
@@ -77,6 +78,7 @@ export function makeProgram({ version, worker, modules }: ProgramOptions): Comma
   addInit(program);
   addDev(program, worker);
   addServe(program, worker);
+  addCheck(program);
   addBuild(program, modules);
   addRuns(program);
   addThreads(program);

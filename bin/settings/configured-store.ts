@@ -10,11 +10,15 @@ import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from
 import { findStoreVariable, storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { findConfigFile, flagError, loadGraphs } from "../loader/load-graphs.ts";
-import type { Flags } from "../worker-cli/flags.ts";
+
+/** The value of --store, or a store that the command has chosen itself. */
+interface StoreChoice {
+  readonly store?: Saver | string | undefined;
+}
 
 /** Calls `work` with the store, encrypted and compressed as it is for workers, and closes the store afterwards. `bare` lacks those wrappers. */
 export async function withConfiguredStore<T>(
-  flags: Pick<Flags, "store">,
+  flags: StoreChoice,
   work: (store: Saver, bare: Saver) => Promise<T>,
 ): Promise<T> {
   const wrap = await loadSaverWrapper(environment());
@@ -32,7 +36,7 @@ export async function withConfiguredStore<T>(
 }
 
 /** Returns a store URL, or the saver that the configuration file exports. Throws `InvalidArgument` if none is configured. */
-export async function storeSetting(flags: Pick<Flags, "store">, env: Env, folder: string): Promise<Saver | string> {
+export async function storeSetting(flags: StoreChoice, env: Env, folder: string): Promise<Saver | string> {
   const store = await findStore(flags, env, folder);
   if (store) return store;
   // The file must exist, so that a worker whose variables are missing does not start on an empty store of its own.
@@ -43,11 +47,7 @@ export async function storeSetting(flags: Pick<Flags, "store">, env: Env, folder
   throw flagError("--store", `is required unless one of these is set: ${alternatives}`);
 }
 
-export async function findStore(
-  flags: Pick<Flags, "store">,
-  env: Env,
-  folder: string,
-): Promise<Saver | string | undefined> {
+export async function findStore(flags: StoreChoice, env: Env, folder: string): Promise<Saver | string | undefined> {
   const config = findConfigFile(folder);
   const configured = config === undefined ? undefined : storeOf(await loadGraphs(config, folder));
   const warn = (message: string) => process.stderr.write(`warning: ${message}\n`);
@@ -61,12 +61,12 @@ export async function findConfiguredApp(folder: string): Promise<AppDescription 
 }
 
 /** Returns the flag or variable that an error about `store` should name. */
-export function storeSettingName(flags: Pick<Flags, "store">, store: Saver | string): string {
+export function storeSettingName(flags: StoreChoice, store: Saver | string): string {
   return (!flags.store && typeof store === "string" && findStoreVariable(store, environment())) || "--store";
 }
 
 /** Finds `store` among a configuration module's exports, in its default export, its `config` export or its app. */
-function storeOf(module: Readonly<Record<string, unknown>>): Saver | string | undefined {
+export function storeOf(module: Readonly<Record<string, unknown>>): Saver | string | undefined {
   for (const part of [module, module.default, module.config]) {
     if (typeof part === "object" && part !== null && "store" in part && part.store) return part.store as Saver | string;
   }

@@ -1,4 +1,8 @@
 /** `agentmatic/testing`: helpers for testing graphs and savers with any test runner. */
+
+export type { DeployGroup, DeployPolicy, DeployReport, PatchAdvice } from "../engine/replay/dry/deploy-report.ts";
+export type { DeployFinding, DeployVerdict } from "../engine/replay/dry/findings.ts";
+export { checkDeploy, type DeployOptions } from "./check-deploy.ts";
 export {
   type ConformanceCase,
   type ConformanceContext,
@@ -22,6 +26,7 @@ export {
   type TokenCount,
   toolCall,
 } from "./model/scripted-model.ts";
+export type { TaskStubs } from "./task-stubs.ts";
 export {
   type LogLine,
   type SettleOptions,

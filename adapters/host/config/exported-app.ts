@@ -1,5 +1,6 @@
 /** Finds the app that a module exports, so that commands can act on the same store and setup as the app. */
 
+import type { ZoneTable } from "../../../src/run/residency/zones.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 
 /** The file in which an app stores its runs if neither its options nor the environment name a store. */
@@ -15,6 +16,8 @@ export interface AppDescription {
   readonly isInProcess: boolean;
   /** The app's region, or "". */
   readonly region: string;
+  /** The app's custom zones. Absent before release 0.6. */
+  readonly zones?: ZoneTable | undefined;
 }
 
 /** Returns undefined unless the module exports exactly one app. */

@@ -336,7 +336,9 @@ class DurableCall {
         if (replaced?.children) await replaced.abandon();
         attempt.setPolicies({ timeout, canBeRetried: Boolean(policies.retry?.length) });
         try {
-          return await attempt.runSuspendable(() => runInTaskContext(attempt.context, work));
+          const stub = scope.ports.taskStubs?.get(name);
+          const run = stub ? () => stub(...this.#args) : work;
+          return await attempt.runSuspendable(() => runInTaskContext(attempt.context, run));
         } catch (thrown) {
           reportFailure?.(thrown);
           await (isControlFlowException(thrown) ? attempt.failures.persisting : attempt.failures.retract(thrown));

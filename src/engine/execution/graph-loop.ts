@@ -324,6 +324,14 @@ export class GraphLoop implements Waiter {
     return this.#stop("interrupted", [wait], [buildInterruptWrite(location, [wait])]);
   }
 
+  /** Runs the loaded superstep for a deploy check, and returns the interrupts at which it pauses. */
+  async replayStep(): Promise<readonly Interrupt[]> {
+    if (needsAgentContext(this.#scope, this.#plan)) await this.#parseAgentContext();
+    const superstep = this.#createSuperstep(planTasks(this.#plan, this.#snapshot, this.#ns));
+    await this.#scope.cancellation.race(this, superstep.run());
+    return superstep.result.interrupts;
+  }
+
   #checkStepLimits(tasks: readonly Task[]): void {
     const taken = this.#stepsTaken;
     // A workflow's further supersteps are the rounds of `continueAsNew`, which only `chainLimits` bounds.

@@ -27,6 +27,7 @@ import type { HoldWrite } from "../persistence/store-retry.ts";
 import type { Documents } from "../policy/rate-limit/shared-limit.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 import type { OpenReplay } from "../tasks/call-types.ts";
+import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import type { DurableWaitManager } from "../waits/durable-wait-manager.ts";
 import type { CancellationScope } from "./cancellation-scope.ts";
 import type { RunSlot } from "./run-slot-interface.ts";
@@ -114,6 +115,8 @@ export interface RunScope extends ScopedRun {
   /** Absent if the graph has no checkpointer. */
   readonly progress?: ProgressRecorder | undefined;
   readonly trace: TraceContext | undefined;
+  /** Present in a deploy check. */
+  readonly dryRun?: DryRun;
   readonly runSubgraph: (call: SubgraphCall) => Promise<unknown>;
   /** In a subgraph, forwards node activity to the parent task. */
   readonly parentTask?: ActivityListener;
@@ -121,6 +124,14 @@ export interface RunScope extends ScopedRun {
   readonly parentContext?: object;
   /** In a stored subgraph, keeps the result of a task that has finished after `cancellation` stopped. Returns false if it is too late. */
   readonly saveLateResult?: (write: TaskWrites) => Promise<boolean>;
+}
+
+/** Replays a paused superstep without executing its tasks. Implemented in `src/engine/replay/dry`. */
+export interface DryRun {
+  /** Returns the stored interrupts of a node that must not run, or undefined if it is safe to replay. */
+  keepPaused(plan: Plan, task: Task, writes: readonly TaskWrites[]): readonly Interrupt[] | undefined;
+  /** Returns the `DryCalls` of a function, given its `KernelParts`. */
+  openCalls(kernel: object): object;
 }
 
 export interface LoadedGraph {

@@ -13,7 +13,7 @@ import { TaskReporter } from "../durable-calls/task-reporter.ts";
 import { createEvent, emitEarlyUpdate, isStreamed, visibleInput, visibleResult } from "../events/stream-events.ts";
 import { nodeAttributes } from "../events/tracing-span-attributes.ts";
 import { PREVIOUS } from "../graph/execution-plan.ts";
-import { type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
+import { GraphInterrupt, type Interrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { InvalidResumeValue, reopenInterrupts } from "../interrupts/resume-validation.ts";
 import {
   buildInterruptWrite,
@@ -335,7 +335,10 @@ export class Superstep implements DurableCalls {
 
   #runNode(task: Task, trace: TaskAttemptOptions["trace"]): Promise<NodeOutcome> {
     const { scope, location, snapshot, pendingWrites } = this.#options;
-    if (!hasPolicies(task.node)) return runTask(location.plan, snapshot, task, this.startAttempt(task, trace));
+    const kept = scope.dryRun?.keepPaused(location.plan, task, pendingWrites);
+    if (kept) return Promise.reject(new GraphInterrupt(kept));
+    if (scope.dryRun || !hasPolicies(task.node))
+      return runTask(location.plan, snapshot, task, this.startAttempt(task, trace));
     return runNodeWithPolicies(task, {
       scope,
       plan: location.plan,

@@ -86,7 +86,8 @@ function runMigrate(plan: Plan, from: Snapshot, version: string, preserved: read
   const input: StoredState = { values, next, sends, joins, deferred };
   const migrationError = (problem: string, cause?: unknown) => {
     const text = `graph "${plan.name}": failed to migrate from version ${version} to ${plan.version}: ${problem}`;
-    return new AgentmaticError("FailedPrecondition", text, cause === undefined ? {} : { cause });
+    const details = { reason: "migration-failed" };
+    return new AgentmaticError("FailedPrecondition", text, cause === undefined ? { details } : { details, cause });
   };
   let returned: Partial<StoredState>;
   try {

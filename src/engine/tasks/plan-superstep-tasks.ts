@@ -59,5 +59,5 @@ function requireNode(plan: Plan, name: string): PlanNode {
   const node = plan.nodes.get(name);
   if (node) return node;
   const message = `graph "${plan.name}" (version ${plan.version}) has no node "${name}", which is scheduled on this thread; restore the node or compile with migrate`;
-  throw new AgentmaticError("FailedPrecondition", message, { details: { node: name } });
+  throw new AgentmaticError("FailedPrecondition", message, { details: { node: name, reason: "missing-node" } });
 }

@@ -12,6 +12,7 @@ import { MemorySaver } from "../../storage/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { emitWarning } from "../../util/optional-runtime-apis.ts";
+import { type TaskStubs, withTaskStubs } from "../task-stubs.ts";
 import type { VirtualPorts } from "../virtual-clock.ts";
 import { describeDifference, type Outcome } from "./compare-outcomes.ts";
 import type { CrashPoint } from "./crashing-saver.ts";
@@ -43,6 +44,8 @@ export interface CrashOptions {
   readonly signals?: readonly { readonly name: string; readonly payload?: unknown }[];
   /** The run's `ctx.context`. */
   readonly context?: Readonly<Record<string, unknown>>;
+  /** What tasks return instead of executing, by name, as in `{ charge: { id: "ch_1" } }`. A function is called instead of the task. */
+  readonly stubs?: TaskStubs;
   /** When checkpoints are written. */
   readonly durability?: Durability;
   /** The maximum number of supersteps in the run. */
@@ -194,7 +197,7 @@ async function runScenario(
     onStrictProblem: (message) => replayWarnings.add(message),
     plan: () => planOf(options),
     open,
-    ports,
+    ports: withTaskStubs(ports, options.stubs),
     crashPoint,
     signals: options.signals ?? [],
     settings,

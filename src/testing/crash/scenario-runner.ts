@@ -47,6 +47,8 @@ export interface ScenarioOptions {
   readonly signals: readonly { readonly name: string; readonly payload?: unknown }[];
   /** Receives what `replay: "strict"` would refuse. */
   readonly onStrictProblem: (message: string) => void;
+  /** Called when a run has paused. The scenario ends there if this returns false. */
+  readonly onPause?: (run: RunRecord) => Promise<boolean>;
   readonly answer: (interrupts: readonly Question[], round: number) => unknown;
 }
 
@@ -103,7 +105,8 @@ export class ScenarioRunner {
           `answers: the graph still interrupts after ${maxResumes} resumes; return undefined to stop resuming`,
         );
       record = await this.#runToEnd(nextRun.runId ?? `run-${round + 1}`, nextRun);
-      nextRun = record.state.status === "interrupted" ? await this.#nextRun(record) : undefined;
+      const continues = record.state.status === "interrupted" && (await this.#options.onPause?.(record)) !== false;
+      nextRun = continues ? await this.#nextRun(record) : undefined;
     }
     const { status, outcome } = record!.state;
     const stored = await this.#currentCheckpoint();

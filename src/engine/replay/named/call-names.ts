@@ -65,6 +65,20 @@ export class CallNames {
     return claim;
   }
 
+  /** Returns the slots that further calls without an id would get: one for each name so far, and one for the first sleep. */
+  listNextSlots(): string[] {
+    const numbered = [...this.#series.values()].filter(({ numberedCount }) => numberedCount > 0);
+    return [
+      ...numbered.map((series) => this.#nextSlot(series)),
+      this.#log.currentSlot(formatSlot(hashName(["wait", "sleep"]))),
+    ];
+  }
+
+  /** See `SleepShifts.isSuspect`. */
+  get hasSuspectSleep(): boolean {
+    return this.#sleepShifts?.isSuspect === true;
+  }
+
   #claimId(request: NamedRequest, series: Series, firstSlot: string): Claim | AgentmaticError {
     const slot = this.#log.currentSlot(firstSlot);
     if (this.reached.has(slot))

@@ -25,7 +25,7 @@ import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { type Call, isNeeded } from "./call.ts";
 import type { ChildOperations, ChildRequest } from "./call-child.ts";
 import { type AwaitedChildren, type NamedReplay, namedReplayOf } from "./named-replay.ts";
-import { formatSlot, hashName } from "./named-slot.ts";
+import { childCallKey, hashName } from "./named-slot.ts";
 import { attributeInterrupt } from "./paused-calls.ts";
 
 type Options = ChildCall["options"];
@@ -292,7 +292,7 @@ export class NamedChildren implements ChildOperations, AwaitedChildren, WaitingT
   }
 
   #keyOf({ slot }: Call): string {
-    return formatSlot(hashName([this.#attempt.firstTaskId, slot]));
+    return childCallKey(this.#attempt.firstTaskId, slot);
   }
 
   get #rootCheckpointId(): string {

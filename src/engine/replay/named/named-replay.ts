@@ -5,6 +5,7 @@
  * finished reacting to one outcome before it gets the next, in the first execution as in every replay. Once the function pauses or
  * fails it is closed: its running calls finish, and no new one starts.
  */
+
 import { AgentmaticError } from "../../../errors.ts";
 import { allowUnhandled } from "../../../util/allowed-rejections.ts";
 import { IndexedHeap } from "../../../util/indexed-heap.ts";
@@ -24,6 +25,7 @@ import { CallLog, type CallRecord } from "./call-log.ts";
 import { CallNames, type Claim, isSleep, type NamedRequest } from "./call-names.ts";
 import { findChangedRace } from "./changed-race.ts";
 import { ChildWaitTimeout } from "./child-wait-timeout.ts";
+import type { DryCalls, KernelParts } from "./dry-calls-interface.ts";
 import { readCallUsage, restoreCallUsage } from "./failure-usage.ts";
 import { handOff, mustHandOff } from "./hand-off.ts";
 import { Patches, retiredPatchError } from "./patches.ts";
@@ -58,6 +60,9 @@ export class NamedReplay implements Replay<TaskAttempt> {
   readonly #earlierPauses: PausedCalls;
   readonly #names: CallNames;
   readonly #position: ReplayPosition;
+  readonly #patches: Patches;
+  /** Present in a deploy check. */
+  readonly #dryCalls: DryCalls | undefined;
   readonly #failures: RetryableFailures;
   readonly #checks: ReplayChecks;
   readonly #running: Set<Call> = new Set();
@@ -71,7 +76,6 @@ export class NamedReplay implements Replay<TaskAttempt> {
    * limiter's next job must not take the number that the failed branch needs in a retry.
    */
   #held: Map<Call, () => void> | undefined;
-  #patches: Patches | undefined;
   #children: AwaitedChildren | undefined;
   #childWaitTimeout: ChildWaitTimeout | undefined;
   /** The writes that must be stored before the attempt ends. */
@@ -98,6 +102,8 @@ export class NamedReplay implements Replay<TaskAttempt> {
     this.#earlierPauses = new PausedCalls(attempt);
     this.#names = new CallNames(attempt, this.#log, this.#earlierPauses);
     this.#position = new ReplayPosition(this.#log, this.#earlierPauses, this.#names.reached);
+    this.#patches = new Patches(this.#log, this.#position);
+    this.#dryCalls = attempt.options.scope.dryRun?.openCalls(this.#parts) as DryCalls | undefined;
     this.#failures = new RetryableFailures(this.#log);
     this.#checks = new ReplayChecks(attempt);
     attempt.timeout?.signal.addEventListener("abort", () => this.#onTimeout(), { once: true });
@@ -142,7 +148,6 @@ export class NamedReplay implements Replay<TaskAttempt> {
   /** Implements `ctx.patched`. */
   patched(id: string, state: PatchState): boolean {
     if (this.#ending) throw this.#errorForClosed();
-    this.#patches ??= new Patches(this.#log, this.#position);
     const { saving } = this.#patches;
     const isPatched = this.#patches.decide(id, state);
     if (this.#patches.saving !== saving) this.#storeBeforeEnd(this.#patches.saving);
@@ -197,6 +202,17 @@ export class NamedReplay implements Replay<TaskAttempt> {
   /** Only then is a finished task progress. One with a random id is new in every attempt, and would keep a crash loop alive. */
   get #isPastStoredCalls(): boolean {
     return this.#log.hasReachedNewest && (!this.#outer || this.#outer.#isPastStoredCalls);
+  }
+
+  get #parts(): KernelParts {
+    return {
+      attempt: this.#attempt,
+      log: this.#log,
+      earlierPauses: this.#earlierPauses,
+      names: this.#names,
+      position: this.#position,
+      patches: this.#patches,
+    };
   }
 
   get #outer(): NamedReplay | undefined {
@@ -320,8 +336,8 @@ export class NamedReplay implements Replay<TaskAttempt> {
       return this.#log.save(slot, record, request.kind === "wait" && !call.child ? "waits" : slot);
     };
     try {
-      if (this.#patches?.saving) await this.#patches.saving;
-      const value = await run();
+      if (this.#patches.saving) await this.#patches.saving;
+      const value = await (this.#dryCalls ? this.#dryCalls.standIn(call, run) : run());
       if (request.kind !== "task") await save({ value: omitUntracked(request, value) });
       else if (!this.#isStopped && this.#isPastStoredCalls) {
         const recording = this.#attempt.options.scope.journal.recordProgress?.();
@@ -355,6 +371,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
   /** A sleep also ends in memory: while other calls keep the attempt running, or if the run is not stored. */
   #pause(call: Call, interrupt: GraphInterrupt): void {
     this.#paused.set(call, this.#attribute(call, interrupt));
+    if (this.#dryCalls) return;
     if (!isSleep(call.request) || this.#ending) return;
     call.cancelTimer = setSleepTimer(this.#attempt, interrupt.interrupts[0]!.wait!.untilMs!, () => {
       // Whether a short sleep pauses the run must not depend on the machine's load.
@@ -543,6 +560,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
       this.#checks.checkSkippedCalls(this.#log);
       this.#checks.checkUnusedAnswers(this.#earlierPauses.countUnusedAnswers(reached), raised);
     }
+    this.#dryCalls?.onPause(this.#paused.keys());
     const byId = new Map<string, Interrupt>();
     for (const each of [...raised, ...this.#earlierPauses.listStillOpen(reached)])
       if (!byId.has(each.id)) byId.set(each.id, each);

@@ -37,3 +37,8 @@ export function startsWithNamedSlot(text: string): boolean {
 export function firstSubgraphSlot(graph: string): string {
   return formatSlot(hashName(["subgraph", graph]));
 }
+
+/** Returns the key under which the child log has a call of this task. */
+export function childCallKey(taskId: string, slot: string): string {
+  return formatSlot(hashName([taskId, slot]));
+}

@@ -52,6 +52,11 @@ export class Patches {
     return calls.count++ >= (calls.trueFrom ?? Number.POSITIVE_INFINITY);
   }
 
+  /** Returns the IDs of the patches that have been false in this attempt. */
+  listOldBranches(): string[] {
+    return [...this.#calls].filter(([, { trueFrom }]) => trueFrom !== 0).map(([id]) => id);
+  }
+
   /** Returns the IDs of the patches that an earlier execution found true, and that this one has not asked for. */
   listUnasked(): string[] {
     return [...this.#log.unclaimed].flatMap(readPatchId).filter((id) => !this.#calls.has(id));

@@ -42,6 +42,12 @@ export class PausedCalls {
     return this.#bySlot?.get(slot);
   }
 
+  /** Returns the interrupts at which this call was still paused when the last execution ended. */
+  listOpen(slot: string): Interrupt[] {
+    const { questions } = this.#attempt.options.scope;
+    return (this.find(slot)?.interruptIds ?? []).flatMap((id) => questions!.get(id)!.open ?? []);
+  }
+
   /** Returns the interrupts that must stay open although this execution has paused before making their calls. */
   listStillOpen(reached: ReadonlySet<string>): Interrupt[] {
     const { questions, resumeValues, waits } = this.#attempt.options.scope;

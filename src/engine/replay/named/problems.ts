@@ -36,7 +36,7 @@ export const patchOrRollBack: string =
 /** What each node has been warned about in this process. */
 const warnedByNode: WeakMap<object, Set<WarningReason>> = new WeakMap();
 
-function manualSection(reason: RefusalReason | WarningReason): string {
+export function manualSection(reason: RefusalReason | WarningReason): string {
   return `docs/reference/replay.md#${reason}`;
 }
 
