@@ -65,6 +65,8 @@ export interface QuestionSignature extends CallHistory {
   readonly namedCalls?: Readonly<Record<string, Readonly<Record<string, number>>>>;
   /** Set for a named sleep without an `id`, from release 0.6 on. */
   readonly sleep?: SleepMark | undefined;
+  /** For a wait for children, the highest sequence number that the function had got, by its task ID. Absent before release 0.6. */
+  readonly lastSeqs?: Readonly<Record<string, number>>;
   /** Set if the interrupt has stayed open although the last execution did not reach it. */
   readonly isLeftOver?: boolean;
   /** A hash of the question's value. Absent for waits. */

@@ -60,7 +60,12 @@ export class CallLog {
 
   /** Returns the stored failures of the function's calls, by slot. */
   listFailures(): [slot: string, failure: CallFailure][] {
-    return this.#failures.listCaughtInside(this.#attempt.taskId);
+    return this.#failures.listCaughtInside(this.#attempt.taskId).filter(([slot]) => !this.isDiscarded(slot));
+  }
+
+  /** Whether a retry from a task has discarded the call. */
+  isDiscarded(slot: string): boolean {
+    return this.#discarded.has(this.#idOf(slot));
   }
 
   /** Whether this attempt has made the call that earlier executions finished last. */

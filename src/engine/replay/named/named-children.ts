@@ -116,7 +116,11 @@ export class NamedChildren implements ChildOperations, AwaitedChildren, WaitingT
     const firstCalls = awaited.filter(({ call }) => call.request.id === undefined && call.slot.endsWith("-0"));
     const others = firstCalls.map(({ call }) => call);
     const interrupts = await buildChildInterrupts(attempt, awaited, this.#writer);
-    return interrupts.map((each) => attributeInterrupt(attempt, callByQuestion.get(each.id) ?? others, each));
+    const lastSeqs = { [attempt.taskId]: this.#kernel.highestSeq };
+    return interrupts.map((each) => {
+      const raised = each.wait?.kind === "child" ? { ...each, signature: { ...each.signature, lastSeqs } } : each;
+      return attributeInterrupt(attempt, callByQuestion.get(each.id) ?? others, raised);
+    });
   }
 
   get logs(): Iterable<ChildLog> {

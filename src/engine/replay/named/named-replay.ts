@@ -101,7 +101,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
     this.#log = new CallLog(attempt);
     this.#earlierPauses = new PausedCalls(attempt);
     this.#names = new CallNames(attempt, this.#log, this.#earlierPauses);
-    this.#position = new ReplayPosition(this.#log, this.#earlierPauses, this.#names.reached);
+    this.#position = new ReplayPosition(this.#log, this.#earlierPauses.lastPause, this.#names.reached);
     this.#patches = new Patches(this.#log, this.#position);
     this.#dryCalls = attempt.options.scope.dryRun?.openCalls(this.#parts) as DryCalls | undefined;
     this.#failures = new RetryableFailures(this.#log);
@@ -202,6 +202,11 @@ export class NamedReplay implements Replay<TaskAttempt> {
   /** Only then is a finished task progress. One with a random id is new in every attempt, and would keep a crash loop alive. */
   get #isPastStoredCalls(): boolean {
     return this.#log.hasReachedNewest && (!this.#outer || this.#outer.#isPastStoredCalls);
+  }
+
+  /** The highest sequence number among the outcomes that the function has got. */
+  get highestSeq(): number {
+    return this.#position.highestSeq;
   }
 
   get #parts(): KernelParts {

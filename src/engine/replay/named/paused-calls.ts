@@ -16,15 +16,23 @@ interface PausedCall extends Pick<NamedCallFields, "idsBefore" | "sleep"> {
   readonly interruptIds: string[];
 }
 
+/** Where a function paused last. */
+export interface LastPause {
+  /** A wait for children does not name all of its calls. */
+  readonly slots: Set<string>;
+  /** If it waited for children, the highest sequence number that it had got by then. */
+  seq?: number | undefined;
+}
+
 type Questions = ReadonlyMap<string, StoredQuestion>;
-type PausedByTask = Map<string, { readonly bySlot: Map<string, PausedCall>; last?: Set<string> }>;
+type PausedByTask = Map<string, { readonly bySlot: Map<string, PausedCall>; last?: LastPause }>;
 
 /** A run has read all its stored interrupts before its first task starts. */
 const indexes: WeakMap<Questions, PausedByTask> = new WeakMap();
 
 export class PausedCalls {
-  /** The slots of the calls at which the function paused last. Undefined if it has not paused. */
-  readonly lastPause: ReadonlySet<string> | undefined;
+  /** Undefined if the function has not paused. */
+  readonly lastPause: LastPause | undefined;
   readonly #attempt: TaskAttempt;
   readonly #bySlot: ReadonlyMap<string, PausedCall> | undefined;
 
@@ -97,10 +105,13 @@ function indexByTask(questions: Questions): PausedByTask {
       const { bySlot } = pauses;
       const isLastPause = open && !signature!.isLeftOver;
       byTask.set(taskId, pauses);
-      if (isLastPause) pauses.last ??= new Set();
+      if (isLastPause) {
+        pauses.last ??= { slots: new Set() };
+        pauses.last.seq ??= signature!.lastSeqs?.[taskId];
+      }
       for (const [slot, idsBefore] of Object.entries(calls)) {
         if (!bySlot.has(slot)) bySlot.set(slot, { idsBefore, sleep: signature!.sleep, interruptIds: [] });
-        if (isLastPause) pauses.last!.add(slot);
+        if (isLastPause) pauses.last!.slots.add(slot);
         bySlot.get(slot)!.interruptIds.push(id);
       }
     }
