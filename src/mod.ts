@@ -32,9 +32,9 @@ export {
   type ChildRunContext,
   childRuns,
 } from "./engine/graph/nodes/child-runs.ts";
-export type { TaskOptions } from "./engine/graph/nodes/durable-task-options.ts";
+export type { TaskDefaults, TaskOptions } from "./engine/graph/nodes/durable-task-options.ts";
 export type { EntrypointFinal } from "./engine/graph/nodes/entrypoint-result.ts";
-export type { NodeRunContext, PatchContext, ProgressContext } from "./engine/graph/nodes/function-types.ts";
+export type { LogContext, NodeRunContext, PatchContext, ProgressContext } from "./engine/graph/nodes/function-types.ts";
 export type { RoundContext } from "./engine/graph/nodes/next-round.ts";
 export {
   type Budget,

@@ -14,6 +14,7 @@ export class DrainPolicy {
   /** Outlives the last connection, because a deploy often restarts coordinators and workers together. */
   #replacements: readonly Replacement[] | undefined;
   #finishUntilMs = Number.NEGATIVE_INFINITY;
+  #endMs: number | undefined;
 
   constructor(clock: Clock) {
     this.#clock = clock;
@@ -30,6 +31,12 @@ export class DrainPolicy {
 
   start(graceMs: number): void {
     this.#finishUntilMs = this.#clock.monotonicMs() + graceMs * finishingShare;
+    this.#endMs = this.#clock.monotonicMs() + graceMs;
+  }
+
+  /** Undefined until the drain has started. */
+  get leftMs(): number | undefined {
+    return this.#endMs === undefined ? undefined : this.#endMs - this.#clock.monotonicMs();
   }
 
   /** False while there is time left and coordinators know of no other worker that could continue the run. */

@@ -28,6 +28,7 @@ import {
 } from "./call-signature.ts";
 import { FailureReplay, restartsSubgraphs, saveOrStopRun } from "./failure-replay.ts";
 import type { FailureTracker } from "./failure-tracker.ts";
+import { TaskRetries } from "./retries/task-retries.ts";
 import { recordTaskContent, startTaskSpan } from "./start-task-span.ts";
 import type { ExecutionReporter, TaskReporter } from "./task-reporter.ts";
 
@@ -177,6 +178,7 @@ class DurableCall {
   readonly #isStreamed: boolean;
   #span: Span = noSpan;
   #reported: ExecutionReporter | undefined;
+  #retries: TaskRetries | undefined;
 
   constructor(
     options: DurableCallOptions,
@@ -197,7 +199,7 @@ class DurableCall {
   async run(work: () => unknown): Promise<unknown> {
     const { scope, results, failureTracker } = this.#options;
     const { name, after } = this.#callOptions;
-    if (this.#parent.countTask() > maxCallsPerTask) {
+    if (!this.#callOptions.isRestarted && this.#parent.countTask() > maxCallsPerTask) {
       throw new AgentmaticError(
         "ResourceExhausted",
         `task "${name}": exceeded the limit of ${maxCallsPerTask} durable calls per node; split the work across nodes or child runs, or into rounds with ctx.continueAsNew`,
@@ -225,6 +227,8 @@ class DurableCall {
       results.startedAfterFailure.set(this.#id, { name, after });
     }
     if (failureReplay.ready) await failureReplay.ready;
+    if (this.#callOptions.policies.retry && this.#parent.isNamed && scope.journal.persists) this.#openRetries();
+    if (this.#retries?.state) await this.#retries.waitUntilDue();
     const backpressure = scope.backpressure();
     if (backpressure) await this.#waitForSubscribers(backpressure);
     const check = scope.checkLease();
@@ -260,11 +264,25 @@ class DurableCall {
     }
   }
 
+  #openRetries(): void {
+    this.#retries = new TaskRetries({
+      parent: this.#parent,
+      location: this.#writeLocation(),
+      name: this.#callOptions.name,
+      reporter: () => this.#reported,
+    });
+  }
+
   #reportStart(): void {
     const { name, isInternal } = this.#callOptions;
     if (isInternal) return;
     this.#span = startTaskSpan(this.#options, name);
-    this.#reported = this.#options.results.reporter?.start(this.#id, name, this.#callOptions.givenId);
+    this.#reported = this.#options.results.reporter?.start(
+      this.#id,
+      name,
+      this.#callOptions.givenId,
+      this.#retries?.state,
+    );
   }
 
   #reportFailure(thrown: unknown): void {
@@ -306,6 +324,9 @@ class DurableCall {
     const parent = this.#parent;
     const { resumedCount } = parent;
     let lastAttempt: TaskAttempt | undefined;
+    // A nested call has had its own attempts, which a default policy must not multiply.
+    const isLastAttempt = () =>
+      this.#callOptions.hasDefaultRetry === true && lastAttempt?.replay?.hasFailedCall === true;
     const result = await applyPolicies(
       {
         scope,
@@ -316,7 +337,7 @@ class DurableCall {
         parent,
         usedResumeValue: () => parent.resumedCount > resumedCount,
       },
-      policies,
+      policies.retry ? { ...policies, storedRetries: this.#retries, isLastAttempt } : policies,
       async (retryAttempt, timeout) => {
         if (lastAttempt) {
           await lastAttempt.abandon();
@@ -398,7 +419,7 @@ class DurableCall {
   }
 
   #withReports(result: TaskWrites): TaskWrites[] {
-    return [...(this.#options.results.reporter?.drain() ?? []), result];
+    return [...(this.#options.results.reporter?.drain() ?? []), ...(this.#retries?.onSuccess() ?? []), result];
   }
 
   #encode(call: StoredCall): TaskWrites {

@@ -1,18 +1,22 @@
 /**
  * Reports the tasks of one superstep to the store. A quick task costs no write: its report joins its result, or the next write that
  * happens anyway. A task that has run for a second gets a write at that time, at each retry, and if it ends without a result.
+ * The reports of a task with stored retries replace each other, so that polling takes no more space over time.
  */
+
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import {
   type ReportedAttempt,
   type ReportedTask,
+  repeatedReportId,
   type TaskReport,
   taskReportId,
 } from "../../storage/checkpoint/stored-task-reports.ts";
 import type { RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
-import { isControlFlowException } from "../tasks/control-flow-exceptions.ts";
+import { isControlFlowException, isRetryPause } from "../tasks/control-flow-exceptions.ts";
+import type { RetryState } from "./retries/retry-record.ts";
 import { storeError } from "./stored-error.ts";
 
 /** How long a task runs before it is stored as running. It is also the least time between two such writes. */
@@ -26,10 +30,16 @@ const maxAttemptErrorChars = 500;
 export interface ExecutionReporter {
   /** Returns the function to call if the attempt throws. */
   startAttempt(): (thrown: unknown) => void;
+  /** Ends an attempt that a stored retry follows. Returns what to store with that retry. */
+  backOff(thrown: unknown, delay: Pick<RetryState, "untilMs" | "pauses">): BackOffReport;
   /** Returns the report to store with the task's result. */
   succeed(): TaskReport;
   /** Ends an execution that has no result. `isStopped` is set if the run or the caller has ended it. */
   fail(thrown: unknown, isStopped: boolean): void;
+}
+
+export interface BackOffReport extends Pick<RetryState, "tries"> {
+  readonly writes: readonly TaskWrites[];
 }
 
 interface TaskExecution {
@@ -41,10 +51,14 @@ interface TaskExecution {
   attempts: number;
   /** Set while an attempt has not failed. */
   attemptStartMs?: number | undefined;
-  failed?: ReportedAttempt[];
-  error?: string;
+  failed?: readonly ReportedAttempt[] | undefined;
+  error?: string | undefined;
   /** The number of attempts in its latest stored report. */
   storedAttempts?: number;
+  readonly earlierAttempts: number | undefined;
+  retryAtMs?: number | undefined;
+  /** The key that its reports reuse, until it ends. */
+  key: string | undefined;
 }
 
 export class TaskReporter {
@@ -65,7 +79,7 @@ export class TaskReporter {
     this.#nextNumber = nextNumber;
   }
 
-  start(taskId: string, name: string, id: string | undefined): ExecutionReporter {
+  start(taskId: string, name: string, id: string | undefined, earlier?: RetryState): ExecutionReporter {
     const startMs = this.#scope.ports.clock.wallMs();
     const execution: TaskExecution = {
       taskId,
@@ -74,6 +88,10 @@ export class TaskReporter {
       order: this.#nextNumber(),
       startMs,
       attempts: 0,
+      earlierAttempts: earlier?.attempts,
+      failed: earlier?.tries,
+      error: earlier?.tries?.at(-1)?.error,
+      key: earlier || this.#scope.waits?.hasAwaitedRetry ? repeatedReportId(taskId) : undefined,
     };
     this.#running.add(execution);
     this.#schedule(slowTaskMs);
@@ -82,12 +100,21 @@ export class TaskReporter {
         // An attempt that has timed out may throw much later, or never.
         this.#failAttempt(execution, "The attempt did not finish in time.");
         const number = ++execution.attempts;
+        execution.retryAtMs = undefined;
         execution.attemptStartMs = this.#scope.ports.clock.wallMs();
         this.#schedule(slowTaskMs);
         return (thrown) => {
           const isFailure = execution.attempts === number && !isControlFlowException(thrown);
           if (isFailure && !this.#scope.cancellation.stopped) this.#failAttempt(execution, describeError(thrown));
         };
+      },
+      backOff: (thrown, { untilMs, pauses }) => {
+        this.#failAttempt(execution, describeError(thrown));
+        execution.retryAtMs = untilMs;
+        execution.storedAttempts = execution.attempts;
+        execution.key ??= taskReportId(this.#scope.epoch, this.#nextNumber());
+        this.#add(execution, pauses ? "interrupted" : "running", execution.error);
+        return { tries: execution.failed, writes: this.drain() };
       },
       succeed: () => {
         this.#running.delete(execution);
@@ -109,6 +136,10 @@ export class TaskReporter {
 
   #fail(execution: TaskExecution, thrown: unknown, isStopped: boolean): void {
     this.#running.delete(execution);
+    // `backOff` has reported the pause for the task's own retry.
+    if (isGraphInterrupt(thrown) && execution.retryAtMs !== undefined) return;
+    if (!isRetryPause(thrown)) execution.key = undefined;
+    execution.retryAtMs = undefined;
     if (isGraphInterrupt(thrown)) this.#add(execution, "interrupted");
     else if (isStopped || isControlFlowException(thrown)) this.#add(execution, "stopped");
     else {
@@ -164,12 +195,14 @@ export class TaskReporter {
     const { ns, checkpointId } = this.#location;
     const { taskId, name } = execution;
     const task: ReportedTask = { taskId, name, status, report: this.#toReport(execution), ...(error && { error }) };
-    const key = taskReportId(this.#scope.epoch, this.#nextNumber());
+    const key = execution.key ?? taskReportId(this.#scope.epoch, this.#nextNumber());
+    if (execution.key) this.#unsaved = this.#unsaved.filter((write) => write.taskId !== key);
     // Every release looks up writes of kind `error` by task ID, so older ones ignore this one.
     this.#unsaved.push({ ns, checkpointId, taskId: key, path: key, kind: "error", data: encodeValue(task) });
   }
 
-  #toReport({ id, order, startMs, attempts, attemptStartMs, failed }: TaskExecution): TaskReport {
+  #toReport(execution: TaskExecution): TaskReport {
+    const { id, order, startMs, attempts, attemptStartMs, failed, earlierAttempts, retryAtMs } = execution;
     const { ticket, attempt, ports } = this.#scope;
     const since = (startMs: number) => ({ startMs, durationMs: Math.max(0, ports.clock.wallMs() - startMs) });
     const tries = failed && (attemptStartMs === undefined ? failed : [...failed, since(attemptStartMs)]);
@@ -181,6 +214,8 @@ export class TaskReporter {
       ...since(startMs),
       attempts,
       ...(tries && { tries }),
+      ...(earlierAttempts && { earlierAttempts }),
+      ...(retryAtMs && { retryAtMs }),
     };
   }
 }

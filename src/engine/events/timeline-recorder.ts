@@ -14,6 +14,7 @@ import {
   type TimelineTail,
   timelineTailTaskId,
 } from "../../storage/checkpoint/stored-timing-spans.ts";
+import { raisedWaits } from "../../storage/waits/pending-waits.ts";
 import type { CallSpan } from "../graph/nodes/node-context.ts";
 
 export type EndSpan = (
@@ -159,13 +160,18 @@ export class TimelineRecorder {
     // Only model calls are worth a write that the run would not otherwise make.
     const hasModelCalls = this.#spans.some(({ kind }) => kind === "model");
     const checkpointId = writes.find(({ ns }) => ns === "")?.checkpointId ?? (hasModelCalls && lastCheckpointId);
-    if (!checkpointId) return writes;
+    if (!checkpointId || (!hasModelCalls && isPolling(writes))) return writes;
     const atMs = this.#clock.wallMs();
     const tail: TimelineTail = { spans: [], ...this.drain(atMs), atMs };
     const taskId = timelineTailTaskId(ticket);
     // Every release looks up writes of kind `error` by task ID, so older ones ignore this one.
     return [...writes, { ns: "", checkpointId, taskId, path: taskId, kind: "error", data: encodeValue(tail) }];
   }
+}
+
+/** Whether the run pauses for a retry other than its task's first. Polling must not add a write per attempt. */
+function isPolling(writes: readonly TaskWrites[]): boolean {
+  return raisedWaits({ writes }).some(({ wait, value }) => wait.retry && (value as { attempt: number }).attempt > 1);
 }
 
 /** Model calls beyond the limit share one span, so that the run's tokens and cost still add up. */

@@ -98,6 +98,7 @@ export interface RunAttemptOptions extends AmbientRunOptions {
   readonly cancellation: CancellationScope;
   /** Whether the run should stop at the next superstep boundary so that another worker can continue it. */
   readonly draining: () => boolean;
+  readonly drainLeftMs?: RunScope["drainLeftMs"];
   /** Lets an in-process caller pause the run and continue it later. */
   readonly control?: RunControl | undefined;
   readonly config?: Readonly<Record<string, unknown>> | undefined;
@@ -209,6 +210,7 @@ class RunAttempt {
       holdWrite: lease.holdWrite,
       slot: options.slot,
       draining: options.draining,
+      drainLeftMs: options.drainLeftMs,
       excludableRegion,
       saver: options.saver,
       waits: new DurableWaitManager(

@@ -198,6 +198,10 @@ export class Superstep implements DurableCalls {
     return this.#failureTracker;
   }
 
+  get runningNodeCount(): number {
+    return this.#running;
+  }
+
   get runningTasks(): RunningTasks {
     this.#runningTasks ??= new RunningTasks();
     return this.#runningTasks;
@@ -345,6 +349,7 @@ export class Superstep implements DurableCalls {
       snapshot,
       pendingWrites,
       writeLocation: this.#writeLocation(task),
+      calls: this,
       startAttempt: (attempted, retryAttempt) => this.startAttempt(attempted, trace, retryAttempt),
     });
   }

@@ -196,6 +196,7 @@ export interface Plan {
   readonly versionSalt?: string;
   /** The IDs that `ctx.patched` may use. They are not part of the version. */
   readonly patches?: ReadonlyMap<string, PatchState>;
+  readonly taskDefaults?: { readonly retry?: readonly RetryPolicy[]; readonly timeout?: TimeoutPolicy };
   /** Set if another engine executes the graph. See `HostedPlan`. */
   readonly hosted?: true;
   /** @internal Lists a hosted graph's subgraphs for drawing. `path` names the enclosing nodes, each followed by `|`. */

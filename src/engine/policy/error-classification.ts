@@ -2,9 +2,11 @@
  * Classifies thrown values for retries. Nodes can throw anything, so these functions must tolerate primitives, throwing
  * getters and revoked proxies.
  */
+
 import { AgentmaticError, type ErrorCode, errorCodes, isErrorCode } from "../../errors.ts";
 import { isLimitError } from "../../run/errors/transient-store-errors.ts";
 import { readProperty } from "../../util/read-property.ts";
+import { findHttpStatuses } from "./http-status.ts";
 
 /** Limits the unwrapping of nested errors. Each parent graph adds one wrapper. */
 const maxDepth = 16;
@@ -69,8 +71,9 @@ function isTransient(thrown: unknown, depth: number): boolean {
   if (name === "TypeError" || isInstanceOf(thrown, TypeError)) return isNetworkError(thrown);
   if (isInstanceOf(thrown, SyntaxError) || isInstanceOf(thrown, RangeError) || isInstanceOf(thrown, ReferenceError))
     return false;
-  const { status, quota } = readHttpFailure(thrown);
-  if (quota) return false;
+  if (isOutOfQuota(thrown)) return false;
+  if (isTemporaryAwsError(thrown)) return true;
+  const status = findHttpStatuses(thrown)[0]?.status ?? 0;
   if (status >= 400 && status < 500) return retryableStatuses.has(status);
   const errors = readProperty(thrown, "errors");
   if (name === "AggregateError" && Array.isArray(errors) && errors.length > 0 && depth < maxDepth) {
@@ -79,16 +82,19 @@ function isTransient(thrown: unknown, depth: number): boolean {
   return true;
 }
 
-/** Reads the HTTP status from the error shapes of `fetch` wrappers, axios, the AI SDK and the OpenAI client. */
-function readHttpFailure(thrown: unknown): { readonly status: number; readonly quota: boolean } {
-  const response = readProperty(thrown, "response");
-  const status =
-    readProperty(thrown, "statusCode") ?? readProperty(thrown, "status") ?? readProperty(response, "status");
-  // An exhausted billing quota returns 429, but retrying does not help.
-  const quota = [thrown, readProperty(thrown, "error")].some(
-    (part) => readProperty(part, "code") === "insufficient_quota",
-  );
-  return { status: typeof status === "number" || typeof status === "string" ? Number(status) : Number.NaN, quota };
+/** An exhausted billing quota returns 429, but retrying does not help. */
+function isOutOfQuota(thrown: unknown): boolean {
+  return [thrown, readProperty(thrown, "error")].some((part) => readProperty(part, "code") === "insufficient_quota");
+}
+
+/** Matches the error names that the AWS SDK itself retries, most of which come with status 400 or 403. */
+const temporaryAwsName =
+  /Throttl|^(?:(?:Bandwidth|Request)?Limit|ProvisionedThroughput)Exceeded|^(?:TooManyRequests|SlowDown|RequestTimeout|RequestTimeTooSkewed|RequestExpired|PriorRequestNotComplete|TransactionInProgress)/;
+
+function isTemporaryAwsError(thrown: unknown): boolean {
+  if (readProperty(thrown, "$metadata") === undefined) return false;
+  const name = readProperty(thrown, "name");
+  return readProperty(thrown, "$retryable") !== undefined || (typeof name === "string" && temporaryAwsName.test(name));
 }
 
 const systemCode = /^(?:E(?!RR_)[A-Z0-9_]+|UND_ERR_\w+)$/;
@@ -107,27 +113,31 @@ function isNetworkError(thrown: unknown): boolean {
   return typeof message === "string" && networkText.test(message);
 }
 
-/** Returns the delay from the error's `retryAfterMs` or its Retry-After header (in seconds), or 0 if it has neither. */
-export function requestedDelayMs(thrown: unknown): number {
+/** Returns the delay from the error's `retryAfterMs` or its Retry-After header, or 0. A date there counts only if `nowMs` is given. */
+export function requestedDelayMs(thrown: unknown, nowMs?: number): number {
   for (const error of [thrown, unwrapNodeError(thrown)]) {
     const value = readProperty(error, "retryAfterMs");
     if (typeof value === "number" && value > 0) return value;
-    const seconds = header(error, "retry-after");
-    if (seconds > 0) return seconds * 1_000;
+    const text = readRetryAfter(error);
+    const delayMs = nowMs !== undefined && text.endsWith("GMT") ? Date.parse(text) - nowMs : Number(text) * 1_000;
+    if (delayMs > 0) return delayMs;
   }
   return 0;
 }
 
-function header(thrown: unknown, name: string): number {
-  const all =
+function readRetryAfter(thrown: unknown): string {
+  const headers =
     readProperty(thrown, "responseHeaders") ??
     readProperty(thrown, "headers") ??
-    readProperty(readProperty(thrown, "response"), "headers");
-  const get = readProperty(all, "get");
+    readProperty(readProperty(thrown, "response") ?? readProperty(thrown, "$response"), "headers");
+  const get = readProperty(headers, "get");
   try {
-    const text = typeof get === "function" ? get.call(all, name) : readProperty(all, name);
-    return typeof text === "string" && text !== "" ? Number(text) : 0;
+    // Slack's client keeps only the seconds.
+    if (readProperty(thrown, "code") === "slack_webapi_rate_limited_error")
+      return String(readProperty(thrown, "retryAfter"));
+    const text = typeof get === "function" ? get.call(headers, "retry-after") : readProperty(headers, "retry-after");
+    return typeof text === "string" ? text : "";
   } catch {
-    return 0;
+    return "";
   }
 }

@@ -26,7 +26,7 @@ export interface RetryPolicy {
   readonly backoffFactor?: number;
   /** The maximum delay in milliseconds, unless the error requests a longer one. Default 128,000. */
   readonly maxInterval?: number;
-  /** The maximum number of attempts, including the first. Default 3. */
+  /** The maximum number of attempts, including the first. Default 3. At most 1,000, or with `pause` up to `Infinity`. */
   readonly maxAttempts?: number;
   /** Randomizes each delay to 50-100% of its value, so that clients do not retry together. Default true. */
   readonly jitter?: boolean;
@@ -38,6 +38,11 @@ export interface RetryPolicy {
   readonly retryOn?: ((error: unknown) => boolean) | readonly (ErrorClass | ErrorName)[];
   /** Logs a warning for each retry, without state or error messages. Default true. */
   readonly logWarning?: boolean;
+  /**
+   * Pauses the run for each delay of a second or more, as `ctx.sleep` does, so that it holds no slot. A delay may then last 31 days.
+   * Only for tasks under named replay. Default: true if `maxAttempts` is `Infinity`.
+   */
+  readonly pause?: boolean;
 }
 
 const names: OptionNames<RetryPolicy> = {
@@ -48,31 +53,48 @@ const names: OptionNames<RetryPolicy> = {
   jitter: true,
   retryOn: true,
   logWarning: true,
+  pause: true,
 };
 const maxAllowedAttempts = 1_000;
-/** The longest allowed delay. Timers longer than 24.8 days would overflow and fire immediately. */
+/** The longest delay in memory. Timers longer than 24.8 days would overflow and fire immediately. */
 const dayMs = 86_400_000;
+const maxPausedDelayMs = 31 * dayMs;
+/** A shorter delay is not worth a pause and a replay. */
+const minPausedDelayMs = 1_000;
 const defaultMaxAttempts = 3;
 
-export function checkRetry(field: string, policy: unknown): asserts policy is RetryPolicy {
+export function checkRetry(field: string, policy: unknown, isForTask = false): asserts policy is RetryPolicy {
   if (typeof policy !== "object" || policy === null)
     throw invalid(field, "must be a retry policy, such as { maxAttempts: 3 }");
   checkNames(`${field}.`, policy, names);
   const { initialInterval, backoffFactor, maxInterval, maxAttempts, retryOn, ...flags } = policy as RetryPolicy;
-  checkNumber(`${field}.initialInterval`, initialInterval, 0, dayMs);
-  checkNumber(`${field}.backoffFactor`, backoffFactor, 1, 1_000);
-  checkNumber(`${field}.maxInterval`, maxInterval, 0, dayMs);
-  checkNumber(`${field}.maxAttempts`, maxAttempts, 1, maxAllowedAttempts);
-  if (maxAttempts !== undefined && !Number.isInteger(maxAttempts)) {
-    throw invalid(`${field}.maxAttempts`, "must be a whole number");
-  }
-  for (const name of ["jitter", "logWarning"] as const) {
+  for (const name of ["jitter", "logWarning", "pause"] as const) {
     const flag: unknown = flags[name];
     if (flag !== undefined && typeof flag !== "boolean") throw invalid(`${field}.${name}`, "must be true or false");
+  }
+  const pauses = isPausing(policy);
+  if (pauses && !isForTask) {
+    const [name, value] = flags.pause ? ["pause", "true"] : ["maxAttempts", "Infinity"];
+    throw invalid(
+      `${field}.${name}`,
+      `can be ${value} only for a task. Move the work into ctx.task, and give that the policy`,
+    );
+  }
+  const maxDelayMs = pauses ? maxPausedDelayMs : dayMs;
+  checkNumber(`${field}.initialInterval`, initialInterval, 0, maxDelayMs);
+  checkNumber(`${field}.backoffFactor`, backoffFactor, 1, 1_000);
+  checkNumber(`${field}.maxInterval`, maxInterval, 0, maxDelayMs);
+  checkNumber(`${field}.maxAttempts`, maxAttempts, 1, pauses ? Number.POSITIVE_INFINITY : maxAllowedAttempts);
+  if (maxAttempts !== undefined && Math.floor(maxAttempts) !== maxAttempts) {
+    throw invalid(`${field}.maxAttempts`, "must be a whole number");
   }
   if (retryOn === undefined || typeof retryOn === "function") return;
   if (Array.isArray(retryOn) && retryOn.every(isErrorMatcher)) return;
   throw invalid(`${field}.retryOn`, "must be a function, or a list of error classes and names");
+}
+
+export function isPausing({ pause, maxAttempts }: RetryPolicy): boolean {
+  return pause ?? maxAttempts === Number.POSITIVE_INFINITY;
 }
 
 /** Accepts an error name or class. Arrow functions have no prototype and are rejected. */
@@ -125,7 +147,24 @@ function isChildErrorOf({ name }: ErrorClass, error: unknown): boolean {
   return String(readProperty(unwrapNodeError(error), "stack")).startsWith(`${name}:`);
 }
 
+export interface RetryDelay {
+  readonly delayMs: number;
+  /** Whether the run pauses for it. */
+  readonly pauses: boolean;
+}
+
+/** Keeps the count of attempts across executions of a function. */
+export interface StoredRetries {
+  readonly firstAttempt: number;
+  readonly canPause: boolean;
+  /** Stores a failed attempt, and waits for the next one or throws the pause. Without this method, the delay is not stored. */
+  backOff?(attempt: number, thrown: unknown, delay: RetryDelay): Promise<void>;
+  /** Called if an attempt throws and no other follows in this execution. */
+  onLastAttempt(attempt: number, thrown: unknown): Promise<void>;
+}
+
 export interface RetryOptions {
+  readonly stored?: StoredRetries | undefined;
   readonly ports: Pick<Ports, "timers" | "random" | "clock"> & Partial<Pick<Ports, "logger">>;
   readonly signal: AbortSignal;
   /** The operation's name in log lines. */
@@ -148,40 +187,47 @@ export async function withRetry<T>(
   run: (attempt: number) => Promise<T>,
   options: RetryOptions,
 ): Promise<T> {
-  for (let attempt = 1; ; attempt++) {
+  const { stored } = options;
+  for (let attempt = stored?.firstAttempt ?? 1; ; attempt++) {
     try {
       return await run(attempt);
     } catch (thrown) {
-      const delayMs = nextDelayMs(policies, attempt, thrown, options);
-      if (delayMs === undefined) throw thrown;
+      const delay = nextDelay(policies, attempt, thrown, options);
+      if (!delay) {
+        if (stored) await stored.onLastAttempt(attempt, thrown);
+        throw thrown;
+      }
       const { ports, signal, heartbeat } = options;
-      await (heartbeat
-        ? sleepWithHeartbeat({ ports, signal, heartbeat }, delayMs)
-        : sleep(ports.timers, delayMs, signal));
+      if (stored?.backOff) await stored.backOff(attempt, thrown, delay);
+      else if (heartbeat) await sleepWithHeartbeat({ ports, signal, heartbeat }, delay.delayMs);
+      else await sleep(ports.timers, delay.delayMs, signal);
     }
   }
 }
 
 /** Returns the delay before the next attempt, or undefined to give up. */
-function nextDelayMs(
+function nextDelay(
   policies: readonly RetryPolicy[],
   attempt: number,
   thrown: unknown,
-  { ports, signal, name, deadlineMs, final, onRetry }: RetryOptions,
-): number | undefined {
+  { ports, signal, name, deadlineMs = Number.POSITIVE_INFINITY, final, onRetry, stored }: RetryOptions,
+): RetryDelay | undefined {
   if (signal.aborted || final?.(thrown)) return undefined;
   const policy = policies.find((candidate) => shouldRetry(candidate, thrown, ports));
   if (!policy || attempt >= (policy.maxAttempts ?? defaultMaxAttempts)) return undefined;
-  const delayMs = Math.max(retryDelayMs(policy, attempt, ports.random.next()), requestedDelayMs(thrown));
-  // Give up rather than shorten the delay, because retrying earlier than requested would fail again.
-  if (delayMs > dayMs || (deadlineMs !== undefined && ports.clock.monotonicMs() + delayMs > deadlineMs))
-    return undefined;
+  const mayPause = stored?.canPause === true && isPausing(policy);
+  // Other policies ignore a date in Retry-After, since a distant one would make them give up.
+  const requestedMs = requestedDelayMs(thrown, mayPause ? ports.clock.wallMs() : undefined);
+  const delayMs = Math.max(retryDelayMs(policy, attempt, ports.random.next()), requestedMs);
+  const pauses = mayPause && delayMs >= minPausedDelayMs;
+  // Give up rather than shorten the delay, because retrying earlier than requested would fail again. A pause stops the run's timeout.
+  if (delayMs > (pauses ? maxPausedDelayMs : Math.min(dayMs, deadlineMs - ports.clock.monotonicMs()))) return undefined;
   onRetry?.(thrown, attempt, delayMs);
   if (policy.logWarning !== false) {
     const code = codeOf(thrown) ?? "NodeFailed";
     ports.logger?.log("warn", "Attempt failed; retrying", { name, code, attempt, delayMs });
   }
-  return delayMs;
+  return { delayMs, pauses };
 }
 
 /** Treats an exception from `retryOn` as "do not retry", so that it cannot mask the original error. */

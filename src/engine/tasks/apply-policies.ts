@@ -5,7 +5,7 @@ import type { EndSpan } from "../events/timeline-recorder.ts";
 import type { CachePolicy } from "../policy/cache.ts";
 import { type BreakerPolicy, breakersOf } from "../policy/circuit-breaker.ts";
 import type { LimitPolicy } from "../policy/rate-limit/limit-policy.ts";
-import { type RetryPolicy, withRetry } from "../policy/retry.ts";
+import { type RetryPolicy, type StoredRetries, withRetry } from "../policy/retry.ts";
 import { type TimeoutPolicy, type TimeoutScope, withTimeout } from "../policy/timeout.ts";
 import { isNonRetryable } from "./control-flow-exceptions.ts";
 import type { PolicyTarget } from "./node-cache.ts";
@@ -18,6 +18,9 @@ export interface TaskPolicies {
   readonly cache?: CachePolicy;
   readonly breaker?: BreakerPolicy;
   readonly limit?: LimitPolicy;
+  readonly storedRetries?: StoredRetries | undefined;
+  /** Whether the attempt that has just failed must be the last. */
+  readonly isLastAttempt?: (() => boolean) | undefined;
 }
 
 type Work<T> = (attempt: number, timed: TimeoutScope | undefined) => Promise<T>;
@@ -63,7 +66,8 @@ export async function applyPolicies<T>(target: PolicyTarget<T>, policies: TaskPo
       ports,
       signal: cancellation.signal,
       name: target.node,
-      final: isNonRetryable,
+      final: (thrown) => isNonRetryable(thrown) || policies.isLastAttempt?.() === true,
+      stored: policies.storedRetries,
       heartbeat,
       onRetry,
       ...deadline,

@@ -24,6 +24,8 @@ export interface CallRequest<Attempt> {
   readonly width?: number;
   /** Set for a subgraph with `checkpointer: true`, whose namespace outlives the task. */
   readonly sharesState?: boolean;
+  /** See `TaskOptions.concurrency`. */
+  readonly concurrency?: number;
 }
 
 /** A position in the sequence of the call's kind, or a label for a call that takes no position. */
@@ -38,6 +40,8 @@ export interface CallIdentity<Attempt> {
   /** Added to the owner's failure count, each change of which restarts a completed subgraph. */
   readonly restarts?: number;
   readonly signature?: CallSignature;
+  /** Set if the same attempt has started this task before, and its paused retry is now due. */
+  readonly isRestarted?: boolean;
   /** Gives a task's result its sequence number, just before it is stored. */
   readonly takeSeq?: () => number;
   /** Set if `signature` is filled in later. */
@@ -73,6 +77,10 @@ export interface Replay<Attempt> {
   /** How many of the attempt's `children` had started when it began to pause. Later ones ask their questions after the resume. */
   readonly reportedChildren?: number | undefined;
   onChildSettled?(): void;
+  /** Under named replay, whether the function has got the failure of a call. */
+  readonly hasFailedCall?: boolean;
+  /** Under named replay, how many of the function's calls are running or about to be delivered. */
+  readonly activeCallCount?: number;
   /** Called before a function of the attempt starts: the node, an edge or a tool. */
   onStart(): void;
   /** Takes what that function returned or threw, and returns what counts as its outcome. */

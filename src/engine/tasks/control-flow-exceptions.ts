@@ -29,6 +29,11 @@ export function isControlFlowException(thrown: unknown): boolean {
   );
 }
 
+/** Whether this is a pause in which some task waits for its next attempt. */
+export function isRetryPause(thrown: unknown): boolean {
+  return isGraphInterrupt(thrown) && thrown.interrupts.some(({ wait }) => wait?.retry);
+}
+
 /** Whether a refusal also keeps parents, error handlers and cleanup from acting. See `halting-refusals.ts`. */
 export function isHaltingRefusal(thrown: unknown): boolean {
   return AgentmaticError.is(thrown) && isHaltingError(thrown);

@@ -8,6 +8,7 @@ import {
   findFinalFailure,
   type StoredFailure,
 } from "../durable-calls/failure-tracker.ts";
+import { EnclosingRetries } from "../durable-calls/retries/enclosing-retries.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { Plan, PlanNode } from "../graph/execution-plan.ts";
 import { toNodeErrorInfo } from "../policy/node-error-info.ts";
@@ -17,7 +18,7 @@ import { isControlFlowException, isHaltingRefusal } from "./control-flow-excepti
 import { type CacheableOutcome, nodeCacheOptions, runCacheableTask } from "./node-cache.ts";
 import type { Task } from "./plan-superstep-tasks.ts";
 import { callUserCode, getTaskInput, resolveHandlerOutcome, runTask } from "./run-task.ts";
-import type { TaskAttempt } from "./task-attempt.ts";
+import type { DurableCalls, TaskAttempt } from "./task-attempt.ts";
 import type { NodeOutcome } from "./task-result.ts";
 import { wrapPolicyError } from "./wrap-node-errors.ts";
 
@@ -27,6 +28,7 @@ interface NodeRunOptions {
   readonly snapshot: Snapshot;
   readonly pendingWrites: readonly TaskWrites[];
   readonly writeLocation: Omit<TaskWrites, "kind" | "data">;
+  readonly calls: Pick<DurableCalls, "failureTracker">;
   readonly startAttempt: (task: Task, retryAttempt?: number) => TaskAttempt;
 }
 
@@ -54,7 +56,9 @@ export async function runNodeWithPolicies(task: Task, options: NodeRunOptions): 
   };
   // An interrupted task bypasses the cache, because a cached result would ignore its resume value.
   const wasInterrupted = pendingWrites.some(({ kind, taskId }) => kind === "interrupt" && taskId === task.id);
-  const policies = getNodePolicies(node, wasInterrupted);
+  const storedRetries =
+    node.retry && scope.waits ? new EnclosingRetries(scope, options.calls, options.writeLocation) : undefined;
+  const policies = { ...getNodePolicies(node, wasInterrupted), storedRetries };
   try {
     return await applyPolicies<CacheableOutcome>(target, policies, async (retryAttempt, timeout) => {
       attempts = retryAttempt;

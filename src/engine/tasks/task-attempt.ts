@@ -19,7 +19,12 @@ import {
 import { InfrastructureError } from "../execution/infrastructure-error.ts";
 import type { ActivityListener, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import { type CallOptions, internalTasks } from "../graph/nodes/durable-task-options.ts";
+import {
+  type CallOptions,
+  checkPositionalTask,
+  internalTasks,
+  withTaskDefaults,
+} from "../graph/nodes/durable-task-options.ts";
 import type { Callee } from "../graph/nodes/function-identity.ts";
 import {
   type GraphInterrupt,
@@ -81,6 +86,8 @@ export interface DurableCalls {
   readonly failureTracker: FailureTracker;
   /** Present for the nodes of a superstep. */
   readonly runningTasks?: RunningTasks;
+  /** For a superstep, how many of its nodes have not ended. */
+  readonly runningNodeCount?: number;
   /** Counts a failed attempt of a task or durable call, and persists the count. */
   countFailure(task: ContextTask): Promise<void>;
   /** Whether the task has ended. */
@@ -143,6 +150,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   #input: unknown;
   #timeout: TimeoutScope | undefined;
   #canBeRetried: boolean;
+  #hasRetryPolicy = false;
   #retractMessages: (() => void) | undefined;
   #replay: Replay<TaskAttempt> | undefined;
   /** Stands in for `#replay` while a run that is not stored loads it. */
@@ -203,6 +211,11 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   /** Whether this attempt, or one that encloses it, has a retry policy. */
   get canBeRetried(): boolean {
     return this.#canBeRetried;
+  }
+
+  /** The attempt number of the innermost task, tool or node that has a retry policy. */
+  get policyAttempt(): number {
+    return this.#hasRetryPolicy ? this.options.retryAttempt : (this.outer?.policyAttempt ?? this.options.retryAttempt);
   }
 
   /** Absent until it is first used. An attempt that cannot be repeated needs it only for children. */
@@ -445,11 +458,16 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   ): Promise<unknown> {
     const id = typeof options.id === "function" ? options.id(...args) : options.id;
     if (id === undefined && options.id) throw invalid(`task "${options.name}": id`, "must return a non-empty string");
-    const call = this.#request("task", options.name, args, id, run);
+    if (!this.isNamed) checkPositionalTask(options);
+    const { taskDefaults } = this.options.location.plan;
+    const isInternal = internalTasks.has(run);
+    const effective = taskDefaults && !isInternal ? withTaskDefaults(options, taskDefaults) : options;
+    const request = this.#request("task", options.name, args, id, run);
+    const call = options.concurrency ? { ...request, concurrency: options.concurrency } : request;
     return this.caller.#call(call, ({ owner, slot, ...checks }) => {
       // A retry may have reached the same call, which must not run twice.
       if (owner.#abandoned || this.#abandoned) return Promise.reject(attemptEndedError());
-      const identified = { ...options, ...checks, givenId: id, isInternal: internalTasks.has(run) };
+      const identified = { ...effective, ...checks, givenId: id, isInternal };
       return owner.options.calls.call(owner.options, owner, slot, identified, args, () => run(...args));
     });
   }
@@ -803,6 +821,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
   setPolicies({ timeout, canBeRetried = false }: AttemptPolicies): void {
     this.#timeout = timeout;
     this.#canBeRetried ||= canBeRetried;
+    this.#hasRetryPolicy ||= canBeRetried;
   }
 
   setInput(input: unknown): void {

@@ -13,6 +13,7 @@ import { meterModelCall } from "../../run/telemetry/metrics/meter-model-call.ts"
 import { currentMetrics, noMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
 import { noSpan, noSpans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import { scopeWithContextOf } from "../conversation/scope-with-context.ts";
+import { EnclosingRetries } from "../durable-calls/retries/enclosing-retries.ts";
 import { copyProgressValue } from "../events/copy-progress-value.ts";
 import { createEvent } from "../events/stream-events.ts";
 import { TokenEventPacker } from "../events/token-event-packer.ts";
@@ -23,7 +24,7 @@ import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import type { ChildRunContext } from "../graph/nodes/child-runs.ts";
 import { parseTaskOptions } from "../graph/nodes/durable-task-options.ts";
-import type { PatchContext, ProgressContext } from "../graph/nodes/function-types.ts";
+import type { LogContext, PatchContext, ProgressContext } from "../graph/nodes/function-types.ts";
 import { type RoundContext, requestNextRound } from "../graph/nodes/next-round.ts";
 import {
   type Budget,
@@ -34,6 +35,8 @@ import {
   type WaitForSignalOptions,
 } from "../graph/nodes/node-context.ts";
 import type { RacingContext } from "../graph/nodes/race-waits.ts";
+import { isThenable } from "../graph/standard-schema.ts";
+import type { StoredRetries } from "../policy/retry.ts";
 import type { TimeoutScope } from "../policy/timeout.ts";
 import { callChild } from "../replay/named/call-child.ts";
 import { NamedReplay, namedReplayOf } from "../replay/named/named-replay.ts";
@@ -43,6 +46,7 @@ import { sleepDurably } from "../waits/durable-sleep.ts";
 import { waitForSignalDurably } from "../waits/wait-for-signal.ts";
 import { isCutOff } from "./cut-off-attempts.ts";
 import { createTaskStore } from "./long-term-store-access.ts";
+import { createRunLog } from "./run-log.ts";
 import { acquireSharedLimit } from "./shared-rate-limit.ts";
 import { TaskAttempt, type TaskAttemptOptions } from "./task-attempt.ts";
 
@@ -108,7 +112,7 @@ export class TaskContext implements NodeContext, ChildRunContext, ProgressContex
     return this.#options.scope.attempt;
   }
   get retryAttempt(): number {
-    return this.#options.retryAttempt;
+    return this.#attempt.caller.policyAttempt;
   }
   get epoch(): number {
     return this.#options.scope.epoch;
@@ -201,6 +205,9 @@ export class TaskContext implements NodeContext, ChildRunContext, ProgressContex
       return Promise.resolve() as Promise<never>;
     };
   }
+  get log(): LogContext["log"] {
+    return createRunLog(this.#attempt);
+  }
   get writer(): NodeContext["stream"] {
     return this.stream;
   }
@@ -232,7 +239,9 @@ export class TaskContext implements NodeContext, ChildRunContext, ProgressContex
   }
   get task(): NodeContext["task"] {
     return (nameOrOptions, run, ...args) => {
-      const result = this.#attempt.runDurableCall(parseTaskOptions(nameOrOptions), args, run as () => unknown);
+      const options = parseTaskOptions(nameOrOptions);
+      const work = typeof run === "function" ? (run as () => unknown) : refuseNonFunction(options.name, run);
+      const result = this.#attempt.runDurableCall(options, args, work);
       return result as Promise<Awaited<ReturnType<typeof run>>>;
     };
   }
@@ -309,6 +318,16 @@ export class TaskContext implements NodeContext, ChildRunContext, ProgressContex
     return part.context;
   }
 
+  /** Keeps the count of a part's attempts while a task inside it pauses for a retry. */
+  partRetries(): StoredRetries | undefined {
+    const { scope, calls, location, task } = this.#options;
+    const { ns, checkpointId } = location;
+    return (
+      scope.waits &&
+      new EnclosingRetries(scope, calls, { ns, checkpointId, taskId: `${task.id}~part`, path: task.path })
+    );
+  }
+
   /** Older programs that read the node's key inside a task must keep getting it. */
   get #keyOwner(): TaskAttempt {
     const { caller } = this.#attempt;
@@ -358,7 +377,7 @@ export class TaskContext implements NodeContext, ChildRunContext, ProgressContex
     }
     const { scope } = this.#options;
     if (this.ns === "" || scope.settings.keepStoppedText === "all")
-      scope.streamedText?.applyChunk(chunk, this.taskId, this.retryAttempt);
+      scope.streamedText?.applyChunk(chunk, this.taskId, this.#options.retryAttempt);
     if (scope.packsTokens) this.#tokenPacker ??= new TokenEventPacker(this.#createMessageEvent.bind(this));
     scope.emit(this.#tokenPacker?.pack(chunk, metadata) ?? this.#createMessageEvent(chunk, metadata));
   }
@@ -404,6 +423,18 @@ class PartContext extends TaskContext {
   fail(thrown: unknown): Promise<void> {
     return this.taskAttempt.fail(thrown);
   }
+}
+
+/** Returns a function that fails the task, and says what to pass instead. */
+function refuseNonFunction(name: string, given: unknown): () => never {
+  // The task's error stands in for a rejection of the promise, which nothing else can handle.
+  if (given instanceof Promise) given.catch(() => undefined);
+  const problem = isThenable(given)
+    ? "got a promise, so the call has already started outside the task, and every replay would repeat it. Pass a function"
+    : "needs a function as its second argument";
+  return () => {
+    throw invalid(`task "${name}"`, `${problem}: ctx.task(${JSON.stringify(name)}, () => …)`, "not-a-function");
+  };
 }
 
 /** Earlier releases ignored a further argument, such as the index that `times.map(ctx.sleep)` passes. */

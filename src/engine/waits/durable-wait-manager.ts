@@ -65,6 +65,7 @@ export class DurableWaitManager {
   readonly #expiresAtMs: number | undefined;
   /** When the run's timeout ends a wait for children. A wake run from such a wait does not start that time again. */
   #childrenExpireAtMs: number;
+  #hasAwaitedRetry = false;
 
   /** `expiresAtMs` is when the chain times out. */
   constructor(
@@ -89,6 +90,11 @@ export class DurableWaitManager {
     return this.#inherited.some(({ wait }) => wait.kind === "child");
   }
 
+  /** Whether an earlier run has paused for a task's retry. */
+  get hasAwaitedRetry(): boolean {
+    return this.#hasAwaitedRetry;
+  }
+
   /** Whether an earlier run's wait for children had timed out when this run was admitted. */
   get hasChildWaitExpired(): boolean {
     return earliestDueMs(this.#inherited.filter(({ wait }) => wait.kind === "child")) <= this.#spec.createdAtMs;
@@ -109,6 +115,7 @@ export class DurableWaitManager {
         this.#childrenExpireAtMs = Math.min(this.#childrenExpireAtMs, expiresAtMs);
       this.#stored.set(raised.id, { wait, timedOut: false });
       this.#inherited.push(raised);
+      this.#hasAwaitedRetry ||= wait.retry === true;
     }
     const values = resumeValuesIn(writes);
     for (const { id, wait, signalId } of values)
@@ -371,7 +378,10 @@ function buildEndWrites(
       ];
     });
     if (values.length === 0) return [];
-    const data = encodeValue([...earlierResumeValues(head, write.taskId), ...values], "resume");
+    // A retry has its own record, so only a delay that is still raised needs its resume value.
+    const raised = new Set(readInterrupts(write).map(({ id }) => id));
+    const earlier = earlierResumeValues(head, write.taskId).filter(({ id, wait }) => !wait?.retry || raised.has(id));
+    const data = encodeValue([...earlier, ...values], "resume");
     return [{ ...write, kind: "resume", data }];
   });
 }

@@ -48,13 +48,13 @@ export interface RunTaskView extends TimelineTask {
   readonly id?: string | undefined;
   /** Absent unless the task has succeeded with a value. One with over 16,384 characters of JSON is replaced by the start of that text. */
   readonly result?: Json | undefined;
-  /** Why the task failed. For a running task, why its last attempt did. */
+  /** Why the task failed. For one that is running or waits for a retry, why its last attempt did. */
   readonly error?: string | undefined;
   /** Selects the task for a retry of its workflow. Absent if it is discarded, or in a subgraph or a cleanup handler. */
   readonly from?: RetryFrom | undefined;
   /** Its last stored attempts, at most 20, if it has had several. */
   readonly history?: readonly TaskAttemptView[] | undefined;
-  /** When the next attempt of a paused retry is due, in epoch milliseconds. */
+  /** While the task waits for a stored retry, when that is due, in epoch milliseconds. With `pause`, it is `interrupted` meanwhile. */
   readonly retryAtMs?: number | undefined;
   /** The workflow's round, from the second on. */
   readonly round?: number | undefined;

@@ -20,8 +20,14 @@ import {
   PREVIOUS,
   START,
 } from "../../engine/graph/execution-plan.ts";
+import { parseTaskDefaults, type TaskDefaults } from "../../engine/graph/nodes/durable-task-options.ts";
 import { finalWrites } from "../../engine/graph/nodes/entrypoint-result.ts";
-import type { NodeRunContext, PatchContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
+import type {
+  LogContext,
+  NodeRunContext,
+  PatchContext,
+  ProgressContext,
+} from "../../engine/graph/nodes/function-types.ts";
 import { type RoundContext, toNextRound } from "../../engine/graph/nodes/next-round.ts";
 import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import { draftNode, type NodeOptions } from "../../engine/graph/nodes/node-options.ts";
@@ -45,17 +51,26 @@ export interface FunctionalOptions
   cache?: Cache;
   /** Called once when a run fails, times out or is cancelled, even during a wait. A subgraph cannot have one. */
   cleanup?: CleanupHandler;
+  /**
+   * The retry policy and timeout of every task that lacks its own. Without them, no task is retried. The default policy does not
+   * retry a task in which another call has failed, so the attempts of nested tasks do not multiply. Needs named replay.
+   */
+  taskDefaults?: TaskDefaults;
 }
 
 /** What the engine passes to the function of a workflow. */
-export type WorkflowContext<Input = unknown> = NodeRunContext & ProgressContext & PatchContext & RoundContext<Input>;
+export type WorkflowContext<Input = unknown> = NodeRunContext &
+  ProgressContext &
+  PatchContext &
+  LogContext &
+  RoundContext<Input>;
 
 export type EntrypointFunction = (input: never, context: WorkflowContext<never>) => unknown;
 
 /** Throws `InvalidArgument` or `InvalidGraph` if an option is invalid. */
 export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointFunction): Plan {
   const { name, version, versionSalt = "", cache, cleanup, replay, residency, memoryScope, ...others } = options;
-  const { patches: _patches, retiredPatches: _retiredPatches, ...policies } = others;
+  const { patches: _patches, retiredPatches: _retiredPatches, taskDefaults, ...policies } = others;
   if (typeof name !== "string" || name === "") throw invalid("name", "must be a non-empty string");
   if (version !== undefined && (typeof version !== "string" || version === "")) {
     throw invalid("version", "must be a non-empty string");
@@ -64,6 +79,8 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
   if (cache !== undefined && typeof cache?.get !== "function")
     throw invalid("cache", "must be a cache, such as new InMemoryCache()");
   if (cleanup !== undefined && typeof cleanup !== "function") throw invalid("cleanup", "must be a function");
+  if (taskDefaults !== undefined && replay !== "named")
+    throw invalid("taskDefaults", "needs named replay; use workflow()");
   checkFunction("entrypoint", name, run);
   const perform = async (state: Readonly<Record<string, unknown>>, context: NodeContext) => {
     const returned = await run(state[START] as never, context as WorkflowContext<never>);
@@ -120,6 +137,7 @@ export function buildEntrypointPlan(options: FunctionalOptions, run: EntrypointF
     ...parseResidencyOption(residency),
     ...(cleanup ? { cleanup } : {}),
     ...(cache ? { cache } : {}),
+    ...(taskDefaults !== undefined && { taskDefaults: parseTaskDefaults(taskDefaults) }),
     ...parseMemoryScope(memoryScope),
   };
 }

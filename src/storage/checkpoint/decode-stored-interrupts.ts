@@ -23,6 +23,8 @@ export interface Wait {
   readonly children?: readonly AwaitedChildren[];
   /** Set if a `child` wait lasts only as long as its questions, so that new input may replace it as it replaces them. */
   readonly replaceable?: true;
+  /** Set if a `sleep` wait is the delay before a task's next attempt. */
+  readonly retry?: true;
 }
 
 /** The unfinished children of one log that a task is waiting for. */

@@ -8,13 +8,14 @@ export type InterruptSummary = Pick<RunWaitView, "kind" | "signal" | "question">
 
 interface SummarizedInterrupt {
   readonly value?: unknown;
-  readonly wait?: { readonly kind: string; readonly signal?: string } | undefined;
+  readonly wait?: { readonly kind: string; readonly signal?: string; readonly retry?: true } | undefined;
 }
 
 const maxQuestionChars = 120;
 
 export function summarizeInterrupt({ value, wait }: SummarizedInterrupt): InterruptSummary {
   if (wait?.kind === "signal") return { kind: "signal", signal: wait.signal };
+  if (wait?.retry) return { kind: "retry" };
   if (wait && wait.kind !== "deadline") return { kind: wait.kind as InterruptSummary["kind"] };
   if (value === undefined) return { kind: "question" };
   const text = toQuestionText(value);

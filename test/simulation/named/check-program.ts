@@ -2,7 +2,7 @@
  * Compares a generated program under named replay with the same program as plain code. It uses only web standards, so that every
  * runtime can run it.
  */
-import { MemorySaver, MemoryStore, type NodeRunContext, workflow } from "../../../src/mod.ts";
+import { MemorySaver, MemoryStore, type NodeRunContext, type RetryPolicy, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { encodeInput } from "../../../src/sdk/state-graph/validate-input.ts";
 import type { CrashPoint } from "../../../src/testing/crash/crashing-saver.ts";
@@ -24,6 +24,13 @@ export interface Coverage {
 }
 
 const retryPolicy = { maxAttempts: 100, initialInterval: 5, backoffFactor: 1, logWarning: false, retryOn: isOutage };
+const retryDelayMs = 1_000;
+const storedRetry = { ...retryPolicy, maxAttempts: 3, initialInterval: retryDelayMs, jitter: false };
+const policies: Partial<Record<string, RetryPolicy>> = {
+  "own-retry": retryPolicy,
+  "paused-retry": { ...storedRetry, pause: true },
+  "delayed-retry": storedRetry,
+};
 /** Covers every order of up to four open questions. */
 const maxAnswerOrders = 24;
 
@@ -91,6 +98,7 @@ class Scenario {
   > = new Map();
   /** The tasks whose results the program has seen. */
   readonly #finished: Set<string> = new Set();
+  readonly #attempts: Map<string, { readonly attempt: number; readonly atMs: number }> = new Map();
   readonly #answered: Set<string> = new Set();
   readonly #winners: Map<string, string> = new Map();
   readonly #inner: ReturnType<typeof workflow<{ body: Block; input: string; isInChild: boolean }, string>>;
@@ -141,7 +149,7 @@ class Scenario {
       // An outage elsewhere retries a failure that no call has followed, and cancels the running tasks of a failed child's children.
       const mayRepeat =
         this.#crashPoint || ((step.failure === "declined" || isInChild) && this.#text.includes("outage"));
-      const wanted = step.failure && step.failure !== "declined" ? 2 : 1;
+      const wanted = hasStoredRetries(step) ? 3 : step.failure && step.failure !== "declined" ? 2 : 1;
       if (count !== wanted && !mayRepeat) this.#problems.push(`${step.label} ran ${count} times`);
     }
   }
@@ -165,12 +173,14 @@ class Scenario {
     const delay = (ms: number) => sleep(this.#ports.timers, ms);
     return interpret(block, input, {
       task: (step, given) => {
-        const options = { name: step.name, ...idOf(step), ...(step.failure === "own-retry" && { retryPolicy }) };
-        return ctx.task(
-          options,
-          (argument: string) => this.#runTask(step, argument, ctx.idempotencyKey, isInChild),
-          given,
-        );
+        const policy = policies[step.failure ?? ""];
+        const options = {
+          name: step.name,
+          ...idOf(step),
+          ...(policy && { retryPolicy: policy }),
+          ...(step.concurrency && { concurrency: step.concurrency }),
+        };
+        return ctx.task(options, (argument: string) => this.#runTask(step, argument, ctx, isInChild), given);
       },
       wait: (step, given) => {
         if (step.type === "question") return ctx.interrupt({ label: step.label, input: given }, idOf(step));
@@ -199,18 +209,35 @@ class Scenario {
     return await ctx.waitForChild(await ctx.startChild(this.#inner, { body, input, isInChild: true }, idOf(step)));
   }
 
-  async #runTask(step: TaskStep, input: string, key: string, isInChild: boolean): Promise<string> {
+  async #runTask(step: TaskStep, input: string, ctx: NodeRunContext, isInChild: boolean): Promise<string> {
+    const { idempotencyKey: key, retryAttempt } = ctx;
     const { label, failure, latencyMs } = step;
     const run = this.#runs.get(label) ?? { step, key, isInChild, count: 0 };
     this.#runs.set(label, run);
     const count = ++run.count;
     if (run.key !== key) this.#problems.push(`the key of ${label} changed`);
     if (this.#finished.has(label)) this.#problems.push(`${label} ran again after its result was delivered`);
+    if (hasStoredRetries(step)) this.#checkAttempt(step, retryAttempt);
     await sleep(this.#ports.timers, latencyMs);
     if (failure === "declined") throw new Error(`declined ${label}`);
-    if (failure && count === 1) throw new Error(`outage ${label}`);
+    if (hasStoredRetries(step) ? retryAttempt < 3 : failure && count === 1) throw new Error(`outage ${label}`);
     return resultOf(label, input);
   }
+
+  /** A crash may repeat the attempt that it cuts off, but must neither start the count again nor shorten a delay. */
+  #checkAttempt({ label, failure }: TaskStep, attempt: number): void {
+    const atMs = this.#ports.clock.wallMs();
+    const last = this.#attempts.get(label) ?? { attempt: 0, atMs: 0 };
+    // The runner ends a pause without advancing the clock.
+    const isNext = attempt === last.attempt + 1 && (failure === "paused-retry" || atMs - last.atMs >= retryDelayMs);
+    if (!isNext && attempt !== last.attempt)
+      this.#problems.push(`attempt ${attempt} of ${label} came ${atMs - last.atMs} ms after attempt ${last.attempt}`);
+    this.#attempts.set(label, { attempt, atMs });
+  }
+}
+
+function hasStoredRetries({ failure }: TaskStep): boolean {
+  return failure === "paused-retry" || failure === "delayed-retry";
 }
 
 function idOf({ id }: { readonly id: string | undefined }): { id?: string } {

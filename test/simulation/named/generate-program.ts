@@ -10,8 +10,12 @@ export interface TaskStep extends Call {
   readonly type: "task";
   readonly name: string;
   readonly latencyMs: number;
-  /** A `declined` task always fails. The others fail once, and are retried by the workflow's policy or by their own. */
-  readonly failure?: "declined" | "outage" | "own-retry" | undefined;
+  /**
+   * A `declined` task always fails. An `outage` and an `own-retry` fail once, and are retried by the workflow's policy or by their own.
+   * The other two fail until their third attempt, and wait for it in a pause or in memory.
+   */
+  readonly failure?: "declined" | "outage" | "own-retry" | "paused-retry" | "delayed-retry" | undefined;
+  readonly concurrency?: number | undefined;
 }
 
 export type Step =
@@ -60,6 +64,7 @@ export function generateProgram(random: () => number): Block {
     latencyMs: below(30),
     failure: pick([
       ...[undefined, undefined, undefined, "own-retry" as const],
+      pick([undefined, "paused-retry", "paused-retry", "delayed-retry"] as const),
       ...(mayDecline ? (["declined", "declined"] as const) : []),
       ...(mayHaveOutage ? (["outage"] as const) : []),
     ]),
@@ -79,8 +84,10 @@ export function generateProgram(random: () => number): Block {
         return { type, ...call(false) };
       case "io":
         return { type, latencyMs: below(30) };
-      case "map":
-        return { type, tasks: several(2, () => task({ ...place, mayDecline: false })) };
+      case "map": {
+        const concurrency = pick([undefined, 1, 2]);
+        return { type, tasks: several(2, () => ({ ...task({ ...place, mayDecline: false }), concurrency })) };
+      }
       case "race":
         return { type, tasks: several(2, () => ({ ...task(place), ...call(true), failure: undefined })) };
       case "all":

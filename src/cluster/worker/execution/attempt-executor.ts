@@ -196,6 +196,7 @@ export class AttemptExecutor {
       omitOutput: dispatch.omitOutput,
       backpressure: () => publisher.waitForCapacity(),
       cancellation,
+      drainLeftMs: () => this.#worker.drainPolicy.leftMs,
       draining: () =>
         ruleWatcher?.mayBeExcluded() ||
         (this.#worker.draining && this.#worker.drainPolicy.shouldHandOff(dispatch.graph.name, residency)),

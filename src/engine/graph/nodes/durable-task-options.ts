@@ -1,7 +1,7 @@
 /** The options of a durable call (`task()` or `ctx.task()`). The names match LangGraph.js. */
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { type CachePolicy, checkCache } from "../../policy/cache.ts";
-import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
+import { checkRetry, isPausing, type RetryPolicy } from "../../policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../../policy/timeout.ts";
 
 /** Options for a durable task. */
@@ -21,7 +21,12 @@ export interface TaskOptions<Arguments extends unknown[] = unknown[]> {
   readonly timeout?: number | TimeoutPolicy;
   /** Caches results by arguments. `true` caches without expiry. `keyFunc` receives the argument list. */
   readonly cachePolicy?: CachePolicy | boolean;
+  /** The most tasks of this name that the calling function runs at once. Needs named replay. Default: no limit. */
+  readonly concurrency?: number;
 }
+
+/** The options of every task in a workflow that does not set them itself. */
+export interface TaskDefaults extends Pick<TaskOptions, "retryPolicy" | "timeout"> {}
 
 export interface CallOptions {
   readonly name: string;
@@ -31,6 +36,9 @@ export interface CallOptions {
     readonly timeout?: TimeoutPolicy;
     readonly cache?: CachePolicy;
   };
+  readonly concurrency?: number | undefined;
+  /** Set if the retry policy is that of `taskDefaults`. */
+  readonly hasDefaultRetry?: boolean;
 }
 
 /** The functions that the library runs as tasks for its own purposes. They get neither a report nor a span. */
@@ -43,6 +51,7 @@ const names: OptionNames<TaskOptions> = {
   retry: true,
   timeout: true,
   cachePolicy: true,
+  concurrency: true,
 };
 const noPolicies: CallOptions["policies"] = Object.freeze({});
 
@@ -51,26 +60,56 @@ export function parseTaskOptions(options: string | TaskOptions<never>): CallOpti
   const name = typeof options === "string" ? options : options?.name;
   if (typeof name !== "string" || name === "") throw invalid("task", "needs a name");
   if (typeof options === "string") return { name, policies: noPolicies };
-  const { retryPolicy = options.retry, timeout, cachePolicy } = options;
+  const { retryPolicy = options.retry, timeout, cachePolicy, concurrency } = options;
   try {
     checkNames("", options, names);
-    const retry = retryPolicy === undefined ? undefined : Array.isArray(retryPolicy) ? retryPolicy : [retryPolicy];
-    for (const policy of retry ?? []) checkRetry("retryPolicy", policy);
+    const policies = parsePolicies("", retryPolicy, timeout);
+    if (concurrency !== undefined && (!Number.isInteger(concurrency) || concurrency < 1))
+      throw invalid("concurrency", "must be a positive whole number");
     if (cachePolicy !== undefined && typeof cachePolicy !== "boolean") checkCache("cachePolicy", cachePolicy);
     const cache = cachePolicy === true ? {} : cachePolicy;
     return {
       name,
       id: options.id as CallOptions["id"],
-      policies: {
-        ...(retry ? { retry } : {}),
-        ...(timeout === undefined ? {} : { timeout: readTimeout("timeout", timeout) }),
-        ...(cache ? { cache: keyByArguments(cache) } : {}),
-      },
+      policies: cache ? { ...policies, cache: keyByArguments(cache) } : policies,
+      concurrency,
     };
   } catch (thrown) {
     const error = AgentmaticError.from(thrown);
     throw new AgentmaticError("InvalidArgument", `task "${name}": ${error.message}`, { details: { task: name } });
   }
+}
+
+/** Throws `InvalidArgument`. */
+export function parseTaskDefaults(defaults: TaskDefaults): CallOptions["policies"] {
+  if (typeof defaults !== "object" || defaults === null)
+    throw invalid("taskDefaults", "must be an object, such as { retryPolicy: { maxAttempts: 5 } }");
+  checkNames("taskDefaults.", defaults, { retryPolicy: true, timeout: true });
+  return parsePolicies("taskDefaults.", defaults.retryPolicy, defaults.timeout);
+}
+
+/** A task's own option replaces the default whole. */
+export function withTaskDefaults(options: CallOptions, defaults: CallOptions["policies"]): CallOptions {
+  return { ...options, policies: { ...defaults, ...options.policies }, hasDefaultRetry: !options.policies.retry };
+}
+
+/** Throws `InvalidArgument` for an option that only named replay implements. */
+export function checkPositionalTask({ name, policies, concurrency }: CallOptions): void {
+  const option = concurrency ? "concurrency" : policies.retry?.some(isPausing) && "retryPolicy.pause";
+  if (option) throw invalid(`task "${name}": ${option}`, 'needs named replay. Use workflow(), or replay: "named"');
+}
+
+function parsePolicies(
+  prefix: string,
+  retryPolicy: TaskOptions["retryPolicy"],
+  timeout: TaskOptions["timeout"],
+): CallOptions["policies"] {
+  const retry = retryPolicy === undefined ? undefined : Array.isArray(retryPolicy) ? retryPolicy : [retryPolicy];
+  for (const policy of retry ?? []) checkRetry(`${prefix}retryPolicy`, policy, true);
+  return {
+    ...(retry && { retry }),
+    ...(timeout !== undefined && { timeout: readTimeout(`${prefix}timeout`, timeout) }),
+  };
 }
 
 /** The cache passes `[input]` to `keyFunc`. A task's input is already its argument list, so this unwraps it. */

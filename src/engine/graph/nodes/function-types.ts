@@ -45,6 +45,20 @@ export interface PatchContext {
   patched(id: string): boolean;
 }
 
+/** The part of a workflow's context that writes to the app's logger. Like `ProgressContext`, it is separate so that mocks compile. */
+export interface LogContext {
+  /**
+   * Logs a line with the run's `runId`, `correlationId`, `traceId`, `graph`, `task` and `taskId`. A replay does not repeat the lines
+   * that the run has passed, but a crash or a retry can. Under a residency rule or in a zone, only the level and the IDs are logged.
+   *
+   * @example
+   * ```ts
+   * ctx.log.info("Syncing", { account });
+   * ```
+   */
+  readonly log: Readonly<Record<"info" | "warn" | "error", (message: string, fields?: object) => void>>;
+}
+
 export type NodeResult<Update> =
   | Update
   | Command<Update>

@@ -123,7 +123,7 @@ export interface NodeContext {
   readonly step: number;
   /** The run's attempt number, which increases when the run is dispatched again. */
   readonly attempt: number;
-  /** The attempt number under the node's retry policy, starting at 1. */
+  /** The attempt number of the innermost task, tool or node that has a retry policy, starting at 1. */
   readonly retryAttempt: number;
   /** The thread's fencing token, which increases each time the thread is claimed. */
   readonly epoch: number;
@@ -262,6 +262,8 @@ export interface Interrupt {
     readonly signal?: string;
     /** Shared by the waits of one `raceWaits` call. */
     readonly race?: string;
+    /** Set if a `sleep` wait is the delay before a task's next attempt. */
+    readonly retry?: true;
   };
 }
 

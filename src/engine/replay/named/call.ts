@@ -20,7 +20,9 @@ export interface Call extends Claim, HeapEntry {
   seq?: number | undefined;
   /** Set once the outcome is stored. */
   outcome?: Outcome;
-  /** Set while the call is a sleep that can end in memory. */
+  /** Starts a task again whose paused retry is due. */
+  restart?: () => Promise<unknown>;
+  /** Set while the call is a sleep or a retry's delay that can end in memory. */
   cancelTimer?: () => void;
 }
 

@@ -34,7 +34,8 @@ import { refusal } from "./problems.ts";
 import { ReplayChecks } from "./replay-checks.ts";
 import { ReplayPosition } from "./replay-position.ts";
 import { RetryableFailures } from "./retryable-failures.ts";
-import { setSleepTimer } from "./sleep-timer.ts";
+import { findRetryDueMs, setSleepTimer } from "./sleep-timer.ts";
+import { TaskLimiter } from "./task-limiter.ts";
 
 type Start<T> = (identity: CallIdentity<TaskAttempt>, call: Call) => T;
 
@@ -76,6 +77,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
    * limiter's next job must not take the number that the failed branch needs in a retry.
    */
   #held: Map<Call, () => void> | undefined;
+  #limiter: TaskLimiter | undefined;
   #children: AwaitedChildren | undefined;
   #childWaitTimeout: ChildWaitTimeout | undefined;
   /** The writes that must be stored before the attempt ends. */
@@ -95,6 +97,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
   #hasPausedIdle = false;
   #isTurnScheduled = false;
   #refusedCount = 0;
+  #hasFailedCall = false;
 
   constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
@@ -120,6 +123,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
       takeSeq: () => this.#takeSeq(call),
     };
     const run = () => start(identity, call);
+    if (request.kind === "task") call.restart = () => start({ ...identity, isRestarted: true }, call);
     const record = claim && this.#log.claim(claim.slot);
     if (!claim) {
       if (this.#refusedCount < maxRefusedCalls) this.#rejectAsClosed(call);
@@ -181,6 +185,19 @@ export class NamedReplay implements Replay<TaskAttempt> {
 
   get isClosed(): boolean {
     return this.#ending !== undefined;
+  }
+
+  get hasFailedCall(): boolean {
+    return this.#hasFailedCall;
+  }
+
+  get activeCallCount(): number {
+    return this.#running.size + this.#queue.size;
+  }
+
+  /** Whether an earlier execution has run this code, or a later one will: a pause also runs `catch` and `finally` blocks. */
+  get isRepeating(): boolean {
+    return isGraphInterrupt(this.#thrown) || this.#dryCalls !== undefined || this.#position.isRepeating;
   }
 
   /** Whether this function, or one that encloses it, has to stop anyway. */
@@ -318,18 +335,32 @@ export class NamedReplay implements Replay<TaskAttempt> {
   }
 
   #start(call: Call, run: () => Promise<unknown>): void {
+    if (this.#refuseIfClosed(call)) return;
+    this.#onCallMade();
+    this.#checks.onExecuted(call);
+    this.#startWithinLimit(call, run);
+  }
+
+  /** Leaving the queue is no new call, and so makes no earlier failure final. */
+  #startWithinLimit(call: Call, run: () => Promise<unknown>): void {
+    const execute = () => void this.#track(call, () => this.#execute(call, run));
+    if (call.request.concurrency === undefined) execute();
+    else {
+      this.#limiter ??= new TaskLimiter();
+      this.#limiter.add(call, () => this.#refuseIfClosed(call) || execute());
+    }
+  }
+
+  /** Returns whether the call must not start. */
+  #refuseIfClosed(call: Call): boolean {
     if (call.request.kind === "task" && !this.#ending && mustHandOff(this.#attempt)) {
       this.#isHandingOff = true;
       this.#close({ thrown: new GraphInterrupt([]) });
     }
-    if (this.#ending && "thrown" in this.#ending) {
-      this.#names.reached.delete(call.slot);
-      this.#rejectAsClosed(call);
-      return;
-    }
-    this.#onCallMade();
-    this.#checks.onExecuted(call);
-    void this.#track(call, () => this.#execute(call, run));
+    if (!this.#ending || "value" in this.#ending) return false;
+    this.#names.reached.delete(call.slot);
+    this.#rejectAsClosed(call);
+    return true;
   }
 
   /** Runs the call, and stores its outcome. Rejects if the engine has stopped the call instead. */
@@ -368,21 +399,27 @@ export class NamedReplay implements Replay<TaskAttempt> {
       if (isGraphInterrupt(thrown)) this.#pause(call, thrown);
       else this.#close({ thrown });
       if (this.#ending) this.#dropOrReject(call);
+      this.#limiter?.release(call);
     }
     this.#running.delete(call);
     this.#scheduleTurn();
   }
 
-  /** A sleep also ends in memory: while other calls keep the attempt running, or if the run is not stored. */
+  /** A sleep or a retry's delay also ends in memory: while other calls keep the attempt running, or if the run is not stored. */
   #pause(call: Call, interrupt: GraphInterrupt): void {
     this.#paused.set(call, this.#attribute(call, interrupt));
     if (this.#dryCalls) return;
-    if (!isSleep(call.request) || this.#ending) return;
-    call.cancelTimer = setSleepTimer(this.#attempt, interrupt.interrupts[0]!.wait!.untilMs!, () => {
+    const { restart } = call;
+    const untilMs = isSleep(call.request)
+      ? interrupt.interrupts[0]!.wait!.untilMs
+      : restart && findRetryDueMs(this.#attempt, interrupt.interrupts);
+    if (untilMs === undefined || this.#ending) return;
+    call.cancelTimer = setSleepTimer(this.#attempt, untilMs, () => {
       // Whether a short sleep pauses the run must not depend on the machine's load.
       if (this.#canPause(call) && this.#isIdle && isNeeded(call)) return;
       this.#paused.delete(call);
-      void this.#track(call, () => this.#execute(call, async () => undefined));
+      if (!restart) void this.#track(call, () => this.#execute(call, async () => undefined));
+      else if (!this.#refuseIfClosed(call)) this.#startWithinLimit(call, restart);
     });
   }
 
@@ -452,6 +489,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
     if (this.#queue.size + this.#paused.size > 0 || this.#childWaitTimeout || this.#ending || "thrown" in outcome)
       this.#scheduleTurn();
     if ("thrown" in outcome) this.#failures.add(call);
+    this.#hasFailedCall ||= "thrown" in outcome;
     if ("value" in outcome && call.request.kind !== "wait") this.#lastResultSlot = call.slot;
     if ("value" in outcome) call.promise.resolve(outcome.value);
     else if (this.#ending) this.#rejectAsClosed(call);
@@ -461,6 +499,9 @@ export class NamedReplay implements Replay<TaskAttempt> {
       this.#held = new Map();
       call.promise.reject(error);
     }
+    // The next task in the queue must not start if this failure ends the function.
+    if (this.#limiter && this.#held) this.#held.set(call, () => this.#limiter!.release(call));
+    else this.#limiter?.release(call);
   }
 
   /** The paused calls throw, so that `finally` blocks release their locks and connections. */
@@ -473,6 +514,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
     const replacesFailure = first !== undefined && isFailure(first) && isHaltingRefusal(thrown);
     if (this.#ending && (this.#phase !== "running" || !(replacesPause || replacesFailure))) return;
     this.#ending = ending;
+    if ("thrown" in ending) for (const call of this.#limiter?.clear() ?? []) this.#refuseIfClosed(call);
     this.#releaseHeldCalls();
     this.#children?.setResident(false);
     this.#childWaitTimeout?.update();

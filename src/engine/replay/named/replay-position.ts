@@ -12,6 +12,7 @@ export class ReplayPosition {
   /** The sequence number of the latest outcome that an earlier execution had got, or had been waiting for. */
   #replayedSeq = 0;
   #isBeforePause: boolean;
+  #hasNewOutcome = false;
 
   /** `reached` has the slots of the calls that the attempt has made. */
   constructor(log: CallLog, lastPause: LastPause | undefined, reached: ReadonlySet<string>) {
@@ -32,6 +33,12 @@ export class ReplayPosition {
     if (seq === undefined) return;
     if (isReplayed || endsPause) this.#replayedSeq = seq;
     this.highestSeq = Math.max(this.highestSeq, seq);
+    this.#hasNewOutcome ||= !isReplayed;
+  }
+
+  /** Like `isInPast`, but false from the first new outcome on, since a deploy may have removed the calls that lie ahead. */
+  get isRepeating(): boolean {
+    return !this.#hasNewOutcome && this.isInPast;
   }
 
   /** Whether an earlier execution had already passed this point. */

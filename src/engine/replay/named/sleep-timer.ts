@@ -1,3 +1,4 @@
+import type { Interrupt } from "../../graph/nodes/node-context.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 
 /**
@@ -19,4 +20,13 @@ export function setSleepTimer(attempt: TaskAttempt, untilMs: number, wake: () =>
   };
   signal?.addEventListener("abort", onDue);
   return cancel;
+}
+
+/**
+ * Returns when a paused task can start again without the run having paused. That is only if it waits for nothing but retries in this
+ * graph, because other waits and subgraphs continue from what a pause stores.
+ */
+export function findRetryDueMs({ root }: TaskAttempt, interrupts: readonly Interrupt[]): number | undefined {
+  const areRetries = interrupts.every(({ id, wait }) => wait?.retry && id.startsWith(`${root.taskId}!`));
+  return areRetries && interrupts.length > 0 ? Math.min(...interrupts.map(({ wait }) => wait!.untilMs!)) : undefined;
 }

@@ -56,7 +56,11 @@ export function createDelegation(
     if (runAs === "subgraph") return report(await context.invoke(graph, input), task);
     const call = context as ToolCallContext;
     // A tool's own timer stops while it waits for a child. Each attempt of its retry policy needs a new child.
-    const options = { ...(timeout && { timeout: Math.ceil(timeout) }), ...child, id: `attempt-${call.retryAttempt}` };
+    const options = {
+      ...(timeout && { timeout: Math.ceil(timeout) }),
+      ...child,
+      id: `attempt-${call.ownRetryAttempt ?? call.retryAttempt}`,
+    };
     if (runAs === "background" && call.ownsConversation)
       return await startBackgroundTask(call, graph as ChildGraph, input, options, task);
     return report(await call.runChild(graph as ChildGraph, input, options), task);

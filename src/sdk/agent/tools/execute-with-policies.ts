@@ -94,6 +94,7 @@ function executeWithRetries(
     signal,
     name,
     final: isRunLevelError,
+    stored: retryPolicy && (context as Partial<TaskContext>).partRetries?.(),
     heartbeat,
     ...deadline,
   });

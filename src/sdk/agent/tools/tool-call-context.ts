@@ -8,6 +8,7 @@ import { toIdempotencyUuid } from "../../../run/idempotency-uuid.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import { requestedChatDetails, streamToolOutput } from "../collect-chat-details.ts";
 import type { AgentMessage, BackgroundTask } from "../messages.ts";
+import { ownRetryAttempt } from "../own-retry-attempt.ts";
 import type { UsageTracker } from "../usage/nested-usage-tracker.ts";
 import type { ToolRunContext } from "./tool.ts";
 
@@ -76,6 +77,10 @@ export class ToolCallContext implements ToolRunContext {
   /** The task whose result is this call's message. */
   get taskId(): string {
     return this.#call.taskId;
+  }
+
+  get ownRetryAttempt(): number {
+    return ownRetryAttempt(this.#node);
   }
 
   get retryAttempt(): number {

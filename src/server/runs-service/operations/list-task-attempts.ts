@@ -13,19 +13,32 @@ export function listTaskAttempts(
   statusOf: (execution: ReportedTask) => TaskStatus,
 ): TaskAttemptView[] {
   const attempts: TaskAttemptView[] = [];
-  let count = 0;
-  for (const execution of executions) {
+  const counts = countAttempts(executions);
+  for (const [position, execution] of executions.entries()) {
     const { report, error } = execution;
     const status = statusOf(execution);
     const { startMs, durationMs, tries = [{ startMs, durationMs, ...(error && { error }) }] } = report;
-    count += report.attempts;
     for (const [index, attempt] of tries.entries()) {
-      const number = count - tries.length + index + 1;
+      const number = counts[position]! - tries.length + index + 1;
+      const isEarlier = report.earlierAttempts !== undefined && index < tries.length - report.attempts;
+      if (isEarlier && (number <= (attempts.at(-1)?.number ?? 0) || attempt.startMs === attempts.at(-1)?.startMs))
+        continue;
       // An execution that follows a pause continues the same attempt.
       if (attempts.at(-1)?.number === number) attempts.pop();
       attempts.push({ number, ...attempt, status: attempt.error === undefined ? status : "failed" });
     }
-    if (attempts.at(-1)!.status === "interrupted") count--;
   }
   return attempts.slice(-maxAttempts);
+}
+
+/** Returns how many attempts had started by the end of each execution. A stored count covers the executions whose reports are gone. */
+export function countAttempts(executions: readonly ReportedTask[]): number[] {
+  let [count, countAtLastFailure] = [0, 0];
+  return executions.map(({ status, report: { attempts, earlierAttempts = 0, retryAtMs } }) => {
+    const total = Math.max(count, countAtLastFailure + earlierAttempts) + attempts;
+    // The execution that follows a pause inside the task continues the same attempt.
+    count = status === "interrupted" && retryAtMs === undefined ? total - 1 : total;
+    if (status === "failed") countAtLastFailure = count;
+    return total;
+  });
 }

@@ -12,6 +12,7 @@ import {
 import { checkBoolean, checkCount } from "../../../run/request/field-validators.ts";
 import type { Json } from "../../../run/request/json-types.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
+import { isTerminal } from "../../../run/run-record.ts";
 import { noHead, type ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
@@ -19,7 +20,7 @@ import type { NewCheckpoint, Saver, StoredCommit, TaskWrites } from "../../../st
 import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/stored-task-reports.ts";
 import { collectWaits, type FoundWait } from "./collect-waits.ts";
 import { CommitReader } from "./commit-reader.ts";
-import { listTaskAttempts } from "./list-task-attempts.ts";
+import { countAttempts, listTaskAttempts } from "./list-task-attempts.ts";
 import { createDiscardedSubgraphTest, markRetriedTasks } from "./mark-retried-tasks.ts";
 
 /** The first and latest runs of a chain. */
@@ -94,7 +95,8 @@ export async function readTasks(saver: Saver, range: RunRange, request: ListTask
 /** Returns the tasks that the given runs have executed from one checkpoint, without their content. */
 export function listTimelineTasks(ns: string, writes: readonly TaskWrites[], range: RunRange): TimelineTask[] {
   return collectTasks(ns, writes, range).map(
-    ({ id: _id, result: _result, error: _error, history: _history, from: _from, ...timing }) => timing,
+    ({ id: _id, result: _result, error: _error, history: _history, from: _from, retryAtMs: _retryAtMs, ...timing }) =>
+      timing,
   );
 }
 
@@ -265,22 +267,24 @@ function compareExecutions({ report: a }: ReportedTask, { report: b }: ReportedT
 
 /** Orders the reports of one execution. Its result may have been stored after it was reported as stopped. */
 function progressOf({ status, report }: ReportedTask): number {
+  if (report.retryAtMs !== undefined) return report.attempts + 0.5;
   if (status === "running") return report.attempts;
   return Number.MAX_SAFE_INTEGER - Number(status !== "succeeded");
 }
 
 function mergeExecutions(executions: readonly ReportedTask[], { latest, nowMs }: RunRange): FoundTask {
-  const statusOf = ({ status, report: { ticket, attempt } }: ReportedTask) => {
+  const statusOf = ({ status, report: { ticket, attempt, retryAtMs } }: ReportedTask) => {
+    // A stored delay outlasts its worker, but not its run.
+    if (retryAtMs !== undefined)
+      return isTerminal(latest.state.status) && latest.state.status !== "interrupted" ? "stopped" : status;
     const isLive = latest.state.status === "running" && ticket === latest.ticket && attempt === latest.state.attempt;
     return status === "running" && !isLive ? "stopped" : status;
   };
   const shown = executions.find(({ status }) => status === "succeeded") ?? executions.at(-1)!;
   const { name, result, error, report } = shown;
-  const { id, startMs } = report;
+  const { id, startMs, retryAtMs } = report;
   const status = statusOf(shown);
-  // An execution that follows a pause continues the same attempt.
-  const pauses = executions.filter((each) => each !== shown && each.status === "interrupted").length;
-  const attempts = executions.reduce((sum, each) => sum + each.report.attempts, -pauses);
+  const attempts = countAttempts(executions).at(-1)!;
   const durationMs = status === "running" ? Math.max(report.durationMs, nowMs - startMs) : report.durationMs;
   return {
     name,
@@ -291,6 +295,7 @@ function mergeExecutions(executions: readonly ReportedTask[], { latest, nowMs }:
     durationMs,
     result,
     ...(error && status !== "stopped" && { error }),
+    ...(retryAtMs !== undefined && status !== "stopped" && { retryAtMs }),
     ...(attempts > 1 && { history: listTaskAttempts(executions, statusOf) }),
   };
 }

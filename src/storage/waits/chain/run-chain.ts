@@ -261,7 +261,7 @@ function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
   const { wait, node } = waits.find((candidate) => candidate.wait.untilMs === earliestMs) ?? waits[0]!;
   const { kind, signal, untilMs } = wait;
   const activity = {
-    sleep: "sleeps",
+    sleep: wait.retry ? "waits for a task's next attempt" : "sleeps",
     signal: `waits for signal "${signal}"`,
     deadline: "waits for an answer",
     child: "waits for child runs",

@@ -5,6 +5,7 @@ import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts
 import type { TaskContext } from "../../../../engine/tasks/task-context.ts";
 import type { MessageChunk } from "../../../../run/events/message-chunk-type.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
+import { ownRetryAttempt } from "../../own-retry-attempt.ts";
 import type { LanguageModel } from "../ai-sdk-version-adapter.ts";
 
 export class AssistantMessageStream {
@@ -27,7 +28,7 @@ export class AssistantMessageStream {
     this.#metadata = {
       model: modelId,
       provider,
-      retryAttempt: this.#context.retryAttempt,
+      retryAttempt: ownRetryAttempt(this.#context),
       try: ++this.#attempts,
       ...(parentToolCallId && { parentToolCallId }),
     };
