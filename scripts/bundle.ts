@@ -14,8 +14,8 @@ interface Manifest {
   readonly peerDependencies: Readonly<Record<string, string>>;
 }
 
-/** Worker threads are loaded by file name, so each is an entry. */
-const threads = ["adapters/host/liveness/liveness-thread.js"];
+/** These are loaded by file name, so each is an entry. */
+const loadedByName = ["adapters/host/liveness/liveness-thread.js", "bin/loader/empty-module.js"];
 
 /**
  * These get a file of their own, so that their entry point contains only re-exports. Applications then skip its other
@@ -41,7 +41,7 @@ export async function bundle(folder: string): Promise<void> {
   const files = [
     ...Object.values(manifest.exports).flatMap((entry) => (typeof entry === "string" ? [] : [entry.default])),
     ...Object.values(manifest.bin),
-    ...threads,
+    ...loadedByName,
     ...separate,
   ].map((file) => file.replace(/^\.\/dist\//, ""));
   const input = Object.fromEntries(files.map((file) => [file.replace(/\.js$/, ""), join(folder, file)]));

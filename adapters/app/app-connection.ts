@@ -10,11 +10,11 @@ import type { Runner } from "../../src/run/runner-interface.ts";
 import { withStoreClock } from "../../src/run/store/store-clock.ts";
 import type { Dialer, GraphRef } from "../../src/run/worker-protocol-types.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
+import type { ClusterConfig } from "../cluster/cluster-config.ts";
 import { type ClusterOptions, resolvePorts } from "../cluster/cluster-options.ts";
 import { ResponseDrain } from "../cluster/response-drain.ts";
-import { createRunsFetch, type RunsFetchOptions } from "../cluster/server/runs-fetch-handler.ts";
+import type { RunsFetchOptions } from "../cluster/server/runs-fetch-options.ts";
 import type { ServedRuns } from "../cluster/server/runs-server-dependencies.ts";
-import { createDialer } from "../cluster/transport/worker-dialer.ts";
 import { environment } from "../host/config/environment.ts";
 import type { RuntimeName } from "../host/create-runtime.ts";
 import { createUsageReader } from "../host/liveness/resource-usage.ts";
@@ -31,6 +31,7 @@ import { AppCoordinator } from "./app-coordinator.ts";
 import type { AppSettings } from "./app-options.ts";
 import { openAppStore } from "./app-store.ts";
 import { InProcessWorkers } from "./in-process-workers.ts";
+import { StoreReadiness } from "./store-readiness.ts";
 
 /** Time after the drain for responses that are still being written. */
 const responseGraceMs = 1_000;
@@ -44,6 +45,7 @@ export class AppConnection {
   /** Undefined on a `p2p` cluster, whose peers coordinate. */
   readonly coordinator: AppCoordinator | undefined;
   readonly served: ServedRuns;
+  readonly readiness: StoreReadiness;
   readonly #settings: AppSettings;
   readonly #closed: AbortController = new AbortController();
   #drained: Promise<void> | undefined;
@@ -51,18 +53,21 @@ export class AppConnection {
   static async open(settings: AppSettings): Promise<AppConnection> {
     const runtime = describeRuntime(toAppPorts(resolvePorts(settings.config.options)));
     const telemetry = await startTelemetry();
-    return new AppConnection(settings, { runtime, telemetry, saver: await openAppStore(settings, runtime) });
+    const dialer = settings.isInProcess ? undefined : await dialerOf(settings.config.options, runtime.ports);
+    return new AppConnection(settings, { runtime, telemetry, saver: await openAppStore(settings, runtime) }, dialer);
   }
 
-  constructor(settings: AppSettings, resources: WorkerResources) {
-    const { config } = settings;
+  /** `dialer` reaches the separate workers, if there are any. */
+  constructor(settings: AppSettings, resources: WorkerResources, dialer: Dialer | undefined) {
+    const { config, cluster } = settings;
     const { saver, runtime } = resources;
     this.#settings = settings;
     this.resources = resources;
-    this.coordinator = config.options.topology === "p2p" ? undefined : this.#createCoordinator();
-    this.served = this.coordinator ?? { runs: peerRunsApi(config), saver, ports: runtime.ports };
+    this.coordinator = config.options.topology === "p2p" ? undefined : this.#createCoordinator(dialer);
+    this.served = this.coordinator ?? { runs: peerRunsApi(cluster!), saver, ports: runtime.ports };
     const ports = withStoreClock(runtime.ports, saver);
     this.maintenance = new WorkerMaintenance(resources, workerSettingsOf(settings), ports, () => this.workers.isIdle);
+    this.readiness = new StoreReadiness(saver, runtime.ports);
     this.maintenance.sampler.worker = () => this.workers.info;
   }
 
@@ -74,13 +79,14 @@ export class AppConnection {
     return this.#settings.isInProcess;
   }
 
-  createHandler(options: RunsFetchOptions): (request: Request) => Promise<Response> {
+  async createHandler(options: RunsFetchOptions): Promise<(request: Request) => Promise<Response>> {
+    const { createRunsFetch } = await loadNetwork();
     return createRunsFetch(this.served, options, () => this.maintenance.renderMetrics());
   }
 
   runner(graph: GraphRef): Runner {
     this.coordinator?.serve(graph);
-    return this.coordinator ?? this.#settings.config.runner({ saver: this.saver, graph });
+    return this.coordinator ?? this.#settings.cluster!.runner({ saver: this.saver, graph });
   }
 
   /** Connects, and starts recovery and the other background jobs if `background` is set. May be called again. */
@@ -88,7 +94,7 @@ export class AppConnection {
     await (this.coordinator?.connect() ?? this.saver.setup());
     if (!background) return;
     this.coordinator?.startBackgroundJobs();
-    this.maintenance.start();
+    this.maintenance.start({ isWorker: this.isInProcess });
   }
 
   /** Aborts once the app accepts and follows no more runs. */
@@ -99,12 +105,23 @@ export class AppConnection {
   /** Stops executing runs within `drainMs`. The store stays open, and runs can still be submitted and read. */
   drain(drainMs: number): Promise<void> {
     this.maintenance.close();
+    this.readiness.close();
     this.#drained ??= this.workers.close(this.#limitWait(drainMs));
     return this.#drained;
   }
 
+  /** Defined once a drain has begun. */
+  get drained(): Promise<void> | undefined {
+    return this.#drained;
+  }
+
+  /** Makes the next `drain` or `close` stop a worker that has been added since the last one. */
+  resetDrain(): void {
+    this.#drained = undefined;
+  }
+
   async close(requestedDrainMs: number): Promise<void> {
-    const { config, options, isInProcess } = this.#settings;
+    const { cluster, options, isInProcess } = this.#settings;
     const drainMs = this.#limitWait(requestedDrainMs);
     try {
       await this.drain(drainMs);
@@ -114,7 +131,7 @@ export class AppConnection {
         shutdownError("The app is closed. The run continues in another replica, or after the next start()."),
       );
       await this.coordinator?.close();
-      await config.close();
+      await cluster?.close();
       await this.resources.telemetry.flush?.();
       if (typeof options.store !== "object") await this.saver.close();
     }
@@ -125,16 +142,15 @@ export class AppConnection {
     return this.resources.runtime.ports.timers.virtual ? 0 : waitMs;
   }
 
-  #createCoordinator(): AppCoordinator {
-    const { config, background, isInProcess } = this.#settings;
+  #createCoordinator(dialer: Dialer | undefined): AppCoordinator {
+    const { config, cluster, background, isInProcess } = this.#settings;
     const { saver, runtime, telemetry } = this.resources;
-    const { region, zones, defaultRule, gateways } = config;
+    const { region, zones, defaultRule } = config;
     const { ports } = runtime;
-    const link = isInProcess
-      ? { workers: [], transport: this.workers }
-      : { transport: dialerOf(config.options, ports) };
+    const options = { ...config.options, ...(isInProcess && { workers: [] }), ports };
     return new AppCoordinator({
-      config: { options: { ...config.options, ...link, ports }, region, zones, defaultRule, gateways },
+      config: { options, region, zones, defaultRule, gateways: cluster?.gateways },
+      dialer: dialer ?? this.workers,
       saver,
       metrics: deduplicateRunMetrics(telemetry.metrics),
       background,
@@ -166,7 +182,7 @@ export async function addOwnWorker(
 }
 
 /** The peers do not know the app's residency rule, so each request carries it. */
-function peerRunsApi({ runs, defaultRule, zones }: AppSettings["config"]): RunsApi {
+function peerRunsApi({ runs, defaultRule, zones }: ClusterConfig): RunsApi {
   return defaultRule ? addRuleToRequests(runs, { residency: expandRule(defaultRule, new Zones(zones)), zones }) : runs;
 }
 
@@ -189,7 +205,13 @@ function toAppPorts(ports: Ports): Ports {
   return { ...ports, timers: { ...timers, after }, ...(timers.virtual && { skipsPeriodicChecks: true }) };
 }
 
-function dialerOf({ transport = "grpc", tls, token, attested = false }: ClusterOptions, { logger }: Ports): Dialer {
+export function loadNetwork(): Promise<typeof import("./app-network.ts")> {
+  return import("./app-network.ts");
+}
+
+async function dialerOf(options: ClusterOptions, { logger }: Ports): Promise<Dialer> {
+  const { transport = "grpc", tls, token, attested = false } = options;
   if (typeof transport !== "string") return transport;
+  const { createDialer } = await loadNetwork();
   return createDialer({ transport, tls, token, attested, logger, keepAlive: false });
 }

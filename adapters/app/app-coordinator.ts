@@ -7,10 +7,11 @@ import type { BoundRequest } from "../../src/run/runner-interface.ts";
 import { indexOfVersion } from "../../src/run/store/graph-version-catalog.ts";
 import type { Timer } from "../../src/run/store/timer-documents.ts";
 import type { Metrics } from "../../src/run/telemetry/metrics/metrics-interface.ts";
+import type { Dialer } from "../../src/run/worker-protocol-types.ts";
 import type { RunsServiceOptions } from "../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { Poller } from "../../src/util/poller.ts";
-import { type ClusterSettings, Coordinator } from "../cluster/coordinator.ts";
+import { BaseCoordinator, type ClusterSettings } from "../cluster/base-coordinator.ts";
 import type { AppSettings } from "./app-options.ts";
 
 /** How long a newer release has to wake its own run. After that, it has probably been rolled back. */
@@ -22,10 +23,11 @@ interface AppCoordinatorOptions extends Pick<AppSettings, "background" | "isInPr
   readonly config: ClusterSettings;
   readonly saver: Saver;
   readonly metrics: Metrics;
+  readonly dialer: Dialer;
 }
 
 /** A coordinator that leaves to other processes the work that its own should not execute. */
-export class AppCoordinator extends Coordinator {
+export class AppCoordinator extends BaseCoordinator {
   /** With `background: false`, the threads on which this process has started a run. It touches no others. */
   readonly #ownThreads: Set<string> | undefined;
   readonly #isInProcess: boolean;
@@ -33,8 +35,8 @@ export class AppCoordinator extends Coordinator {
   readonly #adopting: Set<string> = new Set();
   readonly #continuationListeners: Set<(runId: string) => void> = new Set();
 
-  constructor({ background, isInProcess, ...options }: AppCoordinatorOptions) {
-    super({ ...options, requestScoped: !background, releasesOnClose: true });
+  constructor({ background, isInProcess, dialer, ...options }: AppCoordinatorOptions) {
+    super({ ...options, requestScoped: !background, releasesOnClose: true }, dialer);
     this.#ownThreads = background ? undefined : new Set();
     this.#isInProcess = isInProcess;
     const intervalMs = (options.config.options.takeoverMs ?? defaultTakeoverMs) / 3;

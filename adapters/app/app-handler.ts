@@ -1,11 +1,12 @@
-/** Serves an app's runs API, console and metrics as a fetch handler. */
+/** Serves an app's runs API, console, metrics and probes as a fetch handler. */
 
 import { invalid } from "../../src/errors.ts";
 import { checkObject } from "../../src/run/request/field-validators.ts";
 import { toErrorResponse } from "../../src/server/http/error-response.ts";
-import { checkRunsFetchOptions, type RunsFetchOptions } from "../cluster/server/runs-fetch-handler.ts";
+import { checkRunsFetchOptions, type RunsFetchOptions } from "../cluster/server/runs-fetch-options.ts";
 import { environment } from "../host/config/environment.ts";
 import type { AppLifecycle } from "./app-lifecycle.ts";
+import { createProbes } from "./app-probes.ts";
 
 /** Options for `app.handler`. */
 export interface AppHandlerOptions extends Omit<RunsFetchOptions, "access" | "console"> {
@@ -25,12 +26,15 @@ export function createAppHandler(lifecycle: AppLifecycle, given: AppHandlerOptio
   const isUnprotected = !access && environment().NODE_ENV === "production";
   // A build or worker often lacks the secret from which `access` is made.
   if (isUnprotected && !lifecycle.isOnlyImported) throw missingAccessError();
+  const answerProbe = createProbes(lifecycle, options.basePath);
   let serve: FetchHandler | undefined;
   return async (request) => {
     try {
+      const probe = await answerProbe(request);
+      if (probe) return probe;
       if (isUnprotected) throw missingAccessError();
       const connection = await lifecycle.open();
-      serve ??= connection.createHandler(options);
+      serve ??= await connection.createHandler(options);
     } catch (thrown) {
       return toErrorResponse(thrown);
     }

@@ -10,9 +10,10 @@ import { shutdownError } from "../../src/run/errors/shutdown-error.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { isBuildPhase } from "../../src/util/is-build-phase.ts";
 import { resolvePorts } from "../cluster/cluster-options.ts";
-import { isBuilding } from "../host/config/build-phase.ts";
+import { backgroundFromEnvironment } from "../host/config/background-setting.ts";
+import { findBuildEvidence } from "../host/config/build-phase.ts";
 import { isCommandProcess } from "../host/config/startup-recovery-switch.ts";
-import { AppConnection, addOwnWorker } from "./app-connection.ts";
+import { AppConnection, addOwnWorker, loadNetwork } from "./app-connection.ts";
 import type { AppSettings } from "./app-options.ts";
 import { checkMayBeSameStore, checkSameStore, chooseStore, type Store } from "./app-store.ts";
 import { holdProcess, holdProcessUntil } from "./hold-process.ts";
@@ -23,6 +24,8 @@ interface SharedApp {
   /** The settings with which the shared coordinator is created. */
   readonly settings: AppSettings;
   connection?: Promise<AppConnection> | undefined;
+  /** Set once the connection has reached the store. */
+  connected?: AppConnection;
   /** The evaluations connect one at a time, and closing waits for them. */
   lastJoin: Promise<unknown>;
   isStarted?: boolean;
@@ -30,6 +33,7 @@ interface SharedApp {
   releaseProcess?: () => void;
   /** Aborts when the app begins to drain or close. */
   readonly stopping: AbortController;
+  hasLateCaller?: boolean;
   closed?: Promise<void>;
 }
 
@@ -68,8 +72,7 @@ export class AppLifecycle {
 
   /** Whether a worker, command or build has imported the app only for its definitions. */
   get isOnlyImported(): boolean {
-    // A script that a package manager calls "build" still gets the runs that it asks for.
-    return isCommandProcess() || (this.#settings.background ? isBuilding() : isBuildPhase());
+    return isCommandProcess() || this.#findBuildEvidence() !== undefined;
   }
 
   get name(): string {
@@ -95,13 +98,30 @@ export class AppLifecycle {
   }
 
   async start(): Promise<void> {
-    if (this.isOnlyImported) return;
+    if (isCommandProcess()) return;
+    const evidence = this.#findBuildEvidence();
+    if (evidence) {
+      const text =
+        "The app does not start, because this process is a build. If it is not, set AGENTMATIC_BACKGROUND=true";
+      return this.logger.log("warn", text, { recognizedBy: evidence });
+    }
     this.#assertNotClosed();
     const shared = this.#join();
     const { background } = this.#settings;
     if (background) shared.isStarted = true;
     await this.open();
     if (background && !shared.closed) shared.releaseProcess ??= holdProcess();
+    // Virtual time would pass while a handler's first request waits for the import.
+    if (this.#settings.config.options.ports?.timers.virtual) await loadNetwork();
+  }
+
+  /** Whether the app has started, is not draining, and can reach its store. Like a server, it ignores separate workers. */
+  async isReady(): Promise<boolean> {
+    // Such an app opens on its first call, and would get none while it is not ready.
+    if (!this.#settings.background) this.open().catch(() => undefined);
+    const shared = this.#shared ?? (this.#isClosed ? undefined : registry.apps.get(this.name));
+    if (!shared?.connected || shared.stopping.signal.aborted) return false;
+    return await shared.connected.readiness.isReady();
   }
 
   /** Throws `FailedPrecondition` if the app may not open yet, and `Unavailable` once it has closed. */
@@ -127,6 +147,25 @@ export class AppLifecycle {
     const deadline = Promise.withResolvers<void>();
     await Promise.race([callersDone, deadline.promise]).finally(timers.after(drainMs, deadline.resolve));
     await this.close(remainingMs());
+  }
+
+  /**
+   * Adds a worker for the rest of a drain, once the drained one has stopped. An open request that begins to wait for a run would
+   * otherwise hold up the shutdown until `drainMs` has passed, and then fail.
+   */
+  serveCallerDuringDrain(): void {
+    const [shared, connection] = [this.#shared!, this.#connection!];
+    if (!connection.isInProcess || !connection.drained || shared.closed || shared.hasLateCaller) return;
+    shared.hasLateCaller = true;
+    const addWorker = () => {
+      if (shared.closed) return;
+      connection.resetDrain();
+      shared.lastJoin = registry
+        .outsideRequest(() => addOwnWorker(connection, this.#settings, ++registry.evaluations))
+        .catch(() => undefined);
+    };
+    // After a failure the run stays in the store, for another process.
+    connection.drained.then(addWorker, () => undefined);
   }
 
   async close(drainMs: number): Promise<void> {
@@ -162,6 +201,7 @@ export class AppLifecycle {
     const isDraining = shared.stopping.signal.aborted && !shared.closed;
     if (connection.isInProcess && !isDraining) await addOwnWorker(connection, settings, this.#evaluation);
     await connection.start(shared.isStarted === true && !isDraining);
+    shared.connected = connection;
     return connection;
   }
 
@@ -174,6 +214,12 @@ export class AppLifecycle {
     } finally {
       shared.releaseProcess?.();
     }
+  }
+
+  #findBuildEvidence(): string | undefined {
+    if (this.#settings.background) return findBuildEvidence();
+    // A script that a package manager calls "build" still gets the runs that it asks for.
+    return isBuildPhase() && !backgroundFromEnvironment() ? "NEXT_PHASE" : undefined;
   }
 
   #findShared(): SharedApp | undefined {

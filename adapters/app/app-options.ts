@@ -5,8 +5,10 @@ import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { checkCount, checkObject, isPlainObject } from "../../src/run/request/field-validators.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { checkDurationMs } from "../../src/storage/retention/expiry/periodic-sweep.ts";
-import { ClusterConfig } from "../cluster/cluster-config.ts";
+import type { ClusterConfig } from "../cluster/cluster-config.ts";
 import type { ClusterOptions } from "../cluster/cluster-options.ts";
+import { type ResolvedClusterOptions, resolveClusterOptions } from "../cluster/resolve-cluster-options.ts";
+import { backgroundFromEnvironment } from "../host/config/background-setting.ts";
 import { environment, splitList } from "../host/config/environment.ts";
 import { outgoingTokenFrom } from "../host/config/outgoing-token.ts";
 import { tlsFrom } from "../host/config/tls-options.ts";
@@ -43,7 +45,7 @@ export interface AppOptions<Graphs extends object = Readonly<Record<string, obje
   readonly name?: string;
   /** A fixed limit on concurrent runs in this process. Default: between 16 and 1,000, by event-loop and memory headroom. */
   readonly slots?: number;
-  /** With false, the app needs no `start()`, executes only its own runs, and lets a script exit. Default: true. */
+  /** With false, the app needs no `start()`, executes only its own runs, and lets a script exit. AGENTMATIC_BACKGROUND=false has the same effect. Default: true. */
   readonly background?: boolean;
 }
 
@@ -53,7 +55,9 @@ export interface AppSettings {
   readonly background: boolean;
   /** Whether this process executes the runs. */
   readonly isInProcess: boolean;
-  readonly config: ClusterConfig;
+  readonly config: ResolvedClusterOptions;
+  /** The `cluster` option with the app's own options added, which reaches its peers and gateways. */
+  readonly cluster: ClusterConfig | undefined;
 }
 
 const optionNames: OptionNames<AppOptions> = {
@@ -72,12 +76,15 @@ const optionNames: OptionNames<AppOptions> = {
 /** Throws `InvalidArgument`, naming the option. */
 export function resolveAppSettings(options: AppOptions<object>): AppSettings {
   checkAppOptions(options);
-  const { name = "app", background = true, cluster } = options;
-  const separate = cluster?.options ?? workersFromEnvironment();
+  const { name = "app" } = options;
+  const background = backgroundFromEnvironment() !== false && options.background !== false;
+  const separate = options.cluster?.options ?? workersFromEnvironment();
   // An app's own workers are added when it opens.
   const base: ClusterOptions = separate ?? { topology: "coordinator-worker", workers: ["in-process"] };
-  const config = new ClusterConfig({ ...base, ...pickClusterOptions(options, base) });
-  return { options, name, background, isInProcess: !separate, config };
+  const merged = { ...base, ...pickClusterOptions(options, base) };
+  const cluster = options.cluster?.withOptions(merged);
+  const config = cluster ?? resolveClusterOptions(merged);
+  return { options, name, background, isInProcess: !separate, config, cluster };
 }
 
 function checkAppOptions(options: AppOptions<object>): void {
@@ -88,7 +95,7 @@ function checkAppOptions(options: AppOptions<object>): void {
     throw invalid("graphs", "must be an object of graphs and agents, such as { support, invoice }");
   if (store !== undefined && !(typeof store === "string" ? store !== "" : typeof store?.claim === "function"))
     throw invalid("store", 'must be a URL such as "sqlite:./runs.db", or a saver such as new MemorySaver()');
-  if (cluster !== undefined && typeof cluster?.options !== "object")
+  if (cluster !== undefined && typeof cluster?.withOptions !== "function")
     throw invalid("cluster", "must be a ClusterConfig");
   if (typeof name !== "string" || name === "") throw invalid("name", "must be a non-empty string");
   if (typeof background !== "boolean") throw invalid("background", "must be true or false");

@@ -1,31 +1,48 @@
 /** Chooses and opens an app's store. */
 
+import { existsSync } from "node:fs";
+import { join, resolve } from "node:path";
+import process from "node:process";
 import { invalid } from "../../src/errors.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { environment } from "../host/config/environment.ts";
 import { defaultAppStoreFile } from "../host/config/exported-app.ts";
 import { openWorkerStore } from "../host/config/open-worker-store.ts";
-import { storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
+import { sqliteUrl, storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
 import type { Runtime } from "../host/create-runtime.ts";
 import type { AppSettings } from "./app-options.ts";
 
 export type Store = Saver | string;
 
-const defaultStoreUrl = `sqlite:./${defaultAppStoreFile}`;
+/** Next.js runs its standalone server in this folder, and deletes the folder at each build. */
+const standaloneFolder = /[\\/]\.next[\\/]standalone([\\/].*)?$/;
 
 export function chooseStore({ options }: AppSettings): Store {
-  return options.store ?? storeUrlFromEnv(environment()) ?? defaultStoreUrl;
+  return options.store ?? storeUrlFromEnv(environment()) ?? sqliteUrl(defaultStoreFile());
 }
 
 export async function openAppStore(settings: AppSettings, runtime: Pick<Runtime, "env" | "ports">): Promise<Saver> {
   const warn = (message: string) => runtime.ports.logger.log("warn", message);
   const chosen = settings.options.store ?? storeUrlFromEnv(runtime.env, warn);
-  const saver = await openWorkerStore(runtime, chosen ?? defaultStoreUrl);
-  if (chosen === undefined && runtime.env.NODE_ENV === "production")
+  const store = chosen ?? sqliteUrl(defaultStoreFile());
+  const saver = await openWorkerStore(runtime, store);
+  const relativePath = typeof store === "string" ? /^sqlite:([^/?][^?]*)/.exec(store)?.[1] : undefined;
+  if (relativePath && standaloneFolder.test(resolve(relativePath)))
     warn(
-      "Runs are stored in ./agentmatic.db, which other replicas cannot see and a new container does not have. Set AGENTMATIC_STORE or the `store` option.",
+      `Runs are stored in ${resolve(relativePath)}, which the next "next build" deletes. Stop the server, move the file out of .next, and name its absolute path in AGENTMATIC_SQLITE_PATH.`,
+    );
+  else if (chosen === undefined && runtime.env.NODE_ENV === "production")
+    warn(
+      `Runs are stored in ${defaultStoreFile()}, which other replicas cannot see and a new container does not have. Set AGENTMATIC_STORE or the \`store\` option.`,
     );
   return saver;
+}
+
+/** A file that an earlier release has created in the standalone folder stays in use, because it has runs. */
+function defaultStoreFile(): string {
+  const [folder, file] = [process.cwd(), `./${defaultAppStoreFile}`];
+  if (!standaloneFolder.test(folder) || existsSync(file)) return file;
+  return join(folder.replace(standaloneFolder, "/"), file);
 }
 
 /** Throws `InvalidArgument` if the two are evidently different. Two savers of one kind need `checkSameStore`. */

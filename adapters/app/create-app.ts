@@ -10,7 +10,6 @@ import { resolvePorts } from "../cluster/cluster-options.ts";
 import { type AppDescription, appDescriptionKey } from "../host/config/exported-app.ts";
 import { graphOf } from "../host/config/exported-graphs.ts";
 import { defaultDrainMs } from "../host/config/worker-options.ts";
-import type { AppConnection } from "./app-connection.ts";
 import { type AppHandlerOptions, createAppHandler } from "./app-handler.ts";
 import { AppLifecycle, lifecycleKey } from "./app-lifecycle.ts";
 import { type AppOptions, type AppSettings, resolveAppSettings } from "./app-options.ts";
@@ -31,7 +30,7 @@ export interface App<Graphs extends object = Readonly<Record<string, object>>> e
    */
   start(): Promise<void>;
   /**
-   * Returns a fetch handler for the runs API, the console and `/metrics`.
+   * Returns a fetch handler for the runs API, the console, `/metrics`, and the probes `/healthz` and `/readyz`.
    *
    * @throws `InvalidArgument` for an invalid option, or without `access` if `NODE_ENV` is `production`.
    */
@@ -115,7 +114,7 @@ function createClusterBinding({ config }: AppSettings, lifecycle: AppLifecycle):
     defaultRule,
     defaultSaver: async () => (await lifecycle.open()).saver,
     // A graph asks for the store first, so the app is open by now.
-    runner: ({ graph }) => trackCallers(lifecycle.connection!, graph),
+    runner: ({ graph }) => trackCallers(lifecycle, graph),
     keepOpen: (read) => lifecycle.connection?.responses.track(read),
     onContinued: (listener) => lifecycle.connection?.coordinator?.onContinued(listener),
     get closed() {
@@ -125,9 +124,11 @@ function createClusterBinding({ config }: AppSettings, lifecycle: AppLifecycle):
 }
 
 /** A run that has a caller keeps the process alive, and `close` lets the caller receive its result. */
-function trackCallers(connection: AppConnection, graph: GraphRef): Runner {
+function trackCallers(lifecycle: AppLifecycle, graph: GraphRef): Runner {
+  const connection = lifecycle.connection!;
   const runner = connection.runner(graph);
   const hold = (handle: Promise<RunHandle>) => {
+    lifecycle.serveCallerDuringDrain();
     connection.responses.track(holdProcessUntil(handle.then(({ end }) => end)));
     return handle;
   };

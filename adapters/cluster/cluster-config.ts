@@ -5,28 +5,22 @@ import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { deployedVersion } from "../../src/run/graph-version.ts";
 import { checkCount } from "../../src/run/request/field-validators.ts";
 import { GatewayRouter } from "../../src/run/residency/cross-zone/gateway-router.ts";
-import { readDefaultRule } from "../../src/run/residency/environment-settings.ts";
-import { installOutboundGuard } from "../../src/run/residency/outbound/outbound-guard.ts";
-import { correctDeclaredRegion } from "../../src/run/residency/platform-location.ts";
 import { Zones, type ZoneTable } from "../../src/run/residency/zones.ts";
 import type { Runner } from "../../src/run/runner-interface.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
 import type { ClusterBinding } from "../../src/sdk/state-graph/compiled-graph.ts";
 import { withServiceErrors } from "../../src/server/runs-service/bind-caller-residency-rule.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
-import { auditKeyFrom } from "../host/config/audit-key.ts";
-import { environment } from "../host/config/environment.ts";
-import { zonesFrom } from "../host/config/residency-zones.ts";
 import { dnsDiscovery } from "../host/network/dns-discovery.ts";
 import { releaseReused, reuseAcrossReloads } from "../host/reuse-across-reloads.ts";
-import { type ClusterOptions, checkClusterOptions, type FromDnsOptions, resolvePorts } from "./cluster-options.ts";
+import { type ClusterOptions, type FromDnsOptions, resolvePorts } from "./cluster-options.ts";
 import { Coordinator } from "./coordinator.ts";
 import { openSaverFromEnv } from "./open-saver-from-env.ts";
 import { PeerApplicationClient } from "./peers/peer-application-client.ts";
+import { resolveClusterOptions } from "./resolve-cluster-options.ts";
 import { ResponseDrain } from "./response-drain.ts";
 import { connectRuns, type RunsClient } from "./runs-client.ts";
 import { StartupRecovery } from "./startup-recovery.ts";
-import { warnAboutServerlessPlatform } from "./warn-about-serverless-platform.ts";
 
 /**
  * Connects graphs to a cluster. Graphs and agents with the same config and store share one coordinator.
@@ -52,14 +46,11 @@ export class ClusterConfig implements ClusterBinding {
 
   /** @throws `InvalidArgument` for an unknown or invalid option. */
   constructor(options: ClusterOptions) {
-    checkClusterOptions(options);
-    if (options.topology !== "p2p") warnAboutServerlessPlatform();
+    const { region, zones, defaultRule } = resolveClusterOptions(options);
     this.options = options;
-    this.region = regionOf(options);
-    this.zones = options.zones ?? zonesFrom(environment());
-    this.defaultRule = readDefaultRule(options.residency);
-    installOutboundGuard();
-    auditKeyFrom(environment());
+    this.region = region;
+    this.zones = zones;
+    this.defaultRule = defaultRule;
     const { gateways, strict = false, tls, token, transport } = options;
     const clientOptions = {
       region: this.region,
@@ -141,6 +132,11 @@ export class ClusterConfig implements ClusterBinding {
     return coordinator;
   }
 
+  /** @internal Returns a config that has these options instead, and connections of its own. */
+  withOptions(options: ClusterOptions): ClusterConfig {
+    return new ClusterConfig(options);
+  }
+
   /** @internal */
   onCompiled(saver: Saver | undefined): void {
     this.#recovery.schedule(saver);
@@ -203,8 +199,4 @@ export class ClusterConfig implements ClusterBinding {
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
   }
-}
-
-function regionOf({ region = environment().AGENTMATIC_REGION ?? "", zones }: ClusterOptions): string {
-  return correctDeclaredRegion(region.trim(), zones);
 }

@@ -10,8 +10,9 @@ import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
 import { isBuilding } from "../host/config/build-phase.ts";
 import { startupRecoveryDisabled } from "../host/config/startup-recovery-switch.ts";
+import type { ClusterSettings } from "./base-coordinator.ts";
 import { resolvePorts } from "./cluster-options.ts";
-import { type ClusterSettings, Coordinator } from "./coordinator.ts";
+import { Coordinator } from "./coordinator.ts";
 import { createDialer } from "./transport/worker-dialer.ts";
 
 /** The first delay lets a short script finish, or connect by itself, before anything is opened. */

@@ -95,7 +95,7 @@ export async function serveWorker(
     throw invalid("store", "peers require a shared store: Postgres, Redis, S3, or SQLite on one host");
   const telemetry = await createTelemetry({
     env: runtime.env,
-    instance: resourceAttributes(options, runtime),
+    instance: resourceAttributes(options, runtime, slot),
     content: options.telemetry,
     logger: runtime.ports.logger,
   });
@@ -326,13 +326,13 @@ class Server implements WorkerServer {
   }
 }
 
-function resourceAttributes(options: ServeWorkerOptions, runtime: Runtime): Record<string, string> {
+function resourceAttributes(options: ServeWorkerOptions, runtime: Runtime, slot?: ProcessSlot): Record<string, string> {
   return {
     "service.name": workerServiceName,
     "service.version": packageVersion,
     "process.runtime.name": runtime.name,
     "process.runtime.version": runtime.version,
-    ...(options.name ? { "service.instance.id": options.name } : {}),
+    ...(options.name ? { "service.instance.id": slot ? `${options.name}/${slot.index}` : options.name } : {}),
     ...(options.region ? { "cloud.region": options.region } : {}),
   };
 }

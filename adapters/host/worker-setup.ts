@@ -99,18 +99,19 @@ export class WorkerMaintenance {
     this.#jobs = createRetentionJobs(saver, ports, settings);
   }
 
-  /** Does nothing if it has started. */
-  start(): void {
+  /** Does nothing if it has started. Alerts count workers by `agentmatic_info`, so a backend that is none omits it. */
+  start({ isWorker = true }: { readonly isWorker?: boolean } = {}): void {
     if (this.#hasStarted) return;
     this.#hasStarted = true;
     const { runtime, saver, telemetry } = this.#resources;
-    telemetry.metrics.gauge(metricNames.info, 1, {
-      version: packageVersion,
-      runtime: runtime.name,
-      runtime_version: runtime.version,
-      region: this.#region,
-      store: saver.kind,
-    });
+    if (isWorker)
+      telemetry.metrics.gauge(metricNames.info, 1, {
+        version: packageVersion,
+        runtime: runtime.name,
+        runtime_version: runtime.version,
+        region: this.#region,
+        store: saver.kind,
+      });
     this.#erasures.start();
     if (!runtime.ports.skipsPeriodicChecks) this.sampler.start();
     startJobs(this.#jobs, "worker");

@@ -1,4 +1,5 @@
 import { stripVTControlCharacters } from "node:util";
+import { explainVirtualModule } from "./framework-modules.ts";
 import { isProjectFile } from "./scan-imports.ts";
 
 /** Bun reports the location of parse and resolution errors in a field. */
@@ -19,5 +20,7 @@ export function describeLoadError(thrown: unknown): string {
   const frames = [...String(stack).matchAll(stackFrame)].map(([, frame = ""]) => frame);
   const location = position ? `${position.file}:${position.line}` : frames.find(isProjectFile);
   // The stack of a parse error leads to the importer, while its message names the broken file.
-  return location === undefined || /\.[cm]?[jt]sx?:\d/.test(reason) ? reason : `${reason} (${location})`;
+  const located = location === undefined || /\.[cm]?[jt]sx?:\d/.test(reason) ? reason : `${reason} (${location})`;
+  const fix = explainVirtualModule(reason);
+  return fix ? `${located}. ${fix}` : located;
 }

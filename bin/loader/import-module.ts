@@ -4,6 +4,7 @@ import { readFileSync, realpathSync } from "node:fs";
 import nodeModule from "node:module";
 import { pathToFileURL } from "node:url";
 import { installOutboundGuard, prepareChecksFor } from "../../src/run/residency/outbound/outbound-guard.ts";
+import { emptyServerOnly, serverOnly } from "./framework-modules.ts";
 import { hideTypelessPackageWarning } from "./hide-typeless-package-warning.ts";
 import { isProjectFile, readSource, resolveExactly, scanImports } from "./scan-imports.ts";
 
@@ -20,7 +21,7 @@ const commonJsDefinitionOrGuard = /\b(const|let|var|import|typeof)\s+(\{[^}]*)?\
 
 /**
  * Imports the JavaScript or TypeScript file at an absolute path. Supports extensionless imports, `.js` for `.ts`,
- * tsconfig `paths`, JSON imports, enums, parameter properties, unmarked type imports and CommonJS projects.
+ * tsconfig `paths`, JSON imports, enums, parameter properties, unmarked type imports, `server-only` and CommonJS projects.
  *
  * @throws The error that the module throws, or one that names the file that cannot be parsed or found.
  */
@@ -29,11 +30,14 @@ export async function importModule(path: string): Promise<ModuleExports> {
   installOutboundGuard();
   await prepareChecksFor(undefined);
   const url = pathToFileURL(path).href;
+  const resolvesServerOnly = emptyServerOnly();
   // Bun supports all of these styles itself.
   if ("Bun" in globalThis) return await import(url);
   hideTypelessPackageWarning();
   const file = realpathSync(path);
-  if (!isCommonJsTypeScript(file) && !(await mayFailAfterStart(file))) {
+  const lacksServerOnly =
+    !resolvesServerOnly && scanImports(file, resolveExactly).some(({ specifier }) => specifier === serverOnly);
+  if (!lacksServerOnly && !isCommonJsTypeScript(file) && !(await mayFailAfterStart(file))) {
     try {
       return await import(url);
     } catch (thrown) {

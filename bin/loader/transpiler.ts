@@ -3,6 +3,7 @@
 import { isBuiltin } from "node:module";
 import { fileURLToPath, pathToFileURL } from "node:url";
 import { createJiti, type Jiti, type JitiOptions } from "jiti";
+import { serverOnly } from "./framework-modules.ts";
 import { isAgentmaticFile, isProjectFile, type ModuleImport, scanImports } from "./scan-imports.ts";
 
 /** Lists the imports that `entry` reaches, resolved by TypeScript's rules. */
@@ -32,9 +33,9 @@ export function forgetProjectModules(entry: string): void {
 
 /** Transpiles the project's files in memory, keeping their line numbers. The runtime loads installed packages. */
 export async function importTranspiled(entry: string): Promise<Record<string, unknown>> {
-  const nativeModules = {};
+  const nativeModules = { [serverOnly]: {} };
   for (const found of resolveImports(entry)) {
-    const load = nativeLoaderFor(found);
+    const load = found.specifier !== serverOnly && nativeLoaderFor(found);
     if (!load) continue;
     const get = async () => ({ ...(await load()), __esModule: true });
     Object.defineProperty(nativeModules, found.specifier, { get, configurable: true });

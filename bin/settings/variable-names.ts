@@ -3,6 +3,7 @@
 /** A test compares this list with docs/reference/environment.md. */
 export const variableNames: readonly string[] = [
   "AGENTMATIC_AUDIT_KEY",
+  "AGENTMATIC_BACKGROUND",
   "AGENTMATIC_CAPTURE_MODEL_CALLS",
   "AGENTMATIC_COMPRESS_MIN_BYTES",
   "AGENTMATIC_DEFAULT_USER_ID",

@@ -14,6 +14,7 @@ const entries = [
   "bin/agentmatic-worker.ts",
   "bin/agentmatic-import.ts",
   "adapters/host/liveness/liveness-thread.ts",
+  "bin/loader/empty-module.ts",
   "src/mod.ts",
   "test/fixtures/graphs.ts",
   "test/e2e/cluster/graphs.ts",

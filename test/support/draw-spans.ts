@@ -1,5 +1,6 @@
 /** Draws a trace as an SVG waterfall, with one row per span and one colour per process. */
 import { escapeXml } from "../../src/engine/picture/label-text.ts";
+import { workerServiceName } from "../../src/run/telemetry/metrics/metric-definitions.ts";
 import type { CollectedSpan } from "./otlp-collector.ts";
 
 const lineHeight = 24;
@@ -78,7 +79,7 @@ function labelOf({ name, attributes }: CollectedSpan): string {
 }
 
 function processNameOf({ resource }: CollectedSpan): string {
-  return String(resource["service.instance.id"] ?? "coordinator");
+  return resource["service.name"] === workerServiceName ? String(resource["service.instance.id"]) : "coordinator";
 }
 
 function round(value: number): number {

@@ -1,14 +1,13 @@
 /** Serves a coordinator's runs API as a fetch handler, inside an existing web server. */
 
-import { AgentmaticError, checkNames, type OptionNames } from "../../../src/errors.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import type { Access } from "../../../src/run/auth/grant.ts";
 import { requiredActions } from "../../../src/run/auth/permissions.ts";
 import { type Principal, unauthenticatedError } from "../../../src/run/auth/principal.ts";
 import { clientApiPath } from "../../../src/sdk/url-client/protocol.ts";
-import { createRunsApp, type RunsAppOptions } from "../../../src/server/http/create-runs-app.ts";
+import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
 import { toErrorResponse } from "../../../src/server/http/error-response.ts";
-import { type HttpGuardOptions, withHttpGuard } from "../../../src/server/http/http-guard.ts";
+import { withHttpGuard } from "../../../src/server/http/http-guard.ts";
 import { prometheusContentType } from "../../../src/server/http/routes/health-and-metrics-routes.ts";
 import { withBasePath } from "../../../src/server/http/strip-base-path.ts";
 import { rpcFetch } from "../../../src/server/rpc/fetch-handler.ts";
@@ -18,25 +17,8 @@ import { endCallsOnRevocation } from "../../host/auth/end-calls-on-revocation.ts
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import { isConsolePath, serveConsoleFile } from "../../host/server/web-console-files.ts";
 import { clientApiFetch } from "./client-api-fetch-handler.ts";
+import { checkRunsFetchOptions, type RunsFetchOptions } from "./runs-fetch-options.ts";
 import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
-
-export interface RunsFetchOptions extends HttpGuardOptions, Pick<RunsAppOptions, "contextOf"> {
-  /** The path that the handler is served under, such as `/api/agents`. Default: the root. */
-  readonly basePath?: string;
-  /** Serves the web console at `/console` under `basePath`. Default: false. */
-  readonly console?: boolean;
-  /** Authenticates requests, as in `serveRuns`. Default: every request has full access. */
-  readonly access?: Access;
-}
-
-const fetchNames: OptionNames<RunsFetchOptions> = {
-  basePath: true,
-  console: true,
-  origins: true,
-  hosts: true,
-  access: true,
-  contextOf: true,
-};
 
 /**
  * Returns a fetch handler that serves the runs API over Connect, gRPC-web, and JSON with server-sent events.
@@ -51,18 +33,8 @@ export function runsFetch(
   coordinator: ServedRuns,
   options: RunsFetchOptions = {},
 ): (request: Request) => Promise<Response> {
-  checkNames("", options, fetchNames);
+  checkRunsFetchOptions(options);
   return createRunsFetch(coordinator, options);
-}
-
-/** Throws `InvalidArgument` for an invalid option, before there is a coordinator. */
-export function checkRunsFetchOptions(options: RunsFetchOptions): void {
-  checkNames("", options, fetchNames);
-  const { basePath, origins, hosts } = options;
-  withHttpGuard(
-    { origins, hosts },
-    withBasePath(basePath, async () => new Response()),
-  );
 }
 
 /** With `renderMetrics`, the handler also serves `/metrics`. */

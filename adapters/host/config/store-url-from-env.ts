@@ -31,7 +31,7 @@ function isOtherDatabase(url: string): boolean {
   return databaseFile.test(url) || (databaseUrl.test(url) && !storeLikeScheme.test(url));
 }
 
-function sqliteUrl(path: string): string {
+export function sqliteUrl(path: string): string {
   const encoded = encodeURIComponent(path).replaceAll("%2F", "/");
   return path.startsWith("/") ? `sqlite://${encoded}` : `sqlite:${encoded}`;
 }

@@ -2,6 +2,7 @@
  * Sets up process telemetry: Prometheus metrics, plus OTLP export of metrics and traces if the environment configures a
  * collector (https://opentelemetry.io/docs/specs/otel/protocol/exporter/).
  */
+import { randomUUID } from "node:crypto";
 import process from "node:process";
 import { context, type ProxyTracerProvider, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
@@ -12,6 +13,7 @@ import { type ContentOptions, createContentRecorder } from "../../../src/run/tel
 import { otelSpans } from "../../../src/run/telemetry/tracing/otel-spans.ts";
 import { installSpans, type Spans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
 import { type Env, environment } from "../config/environment.ts";
+import { isCommandProcess } from "../config/startup-recovery-switch.ts";
 import { processWarningLogger } from "../logging/process-warning-logger.ts";
 import { resolveContentOptions, setProcessContentOptions } from "./content-options.ts";
 import { isExportEnabled, warnOfUnsupportedProtocol } from "./otel-env.ts";
@@ -36,6 +38,8 @@ export interface TelemetryOptions {
   readonly instance: Readonly<Record<string, string>>;
   readonly content?: ContentOptions | undefined;
   readonly logger?: Logger;
+  /** Called if the process had no tracer provider, and now has this one. */
+  readonly onRegistered?: () => void;
 }
 
 const shutdownMs = 2000;
@@ -43,7 +47,8 @@ const shutdownMs = 2000;
 const warnIntervalMs = 60_000;
 
 /** Creates the metrics, tracer and exporters. Throws `InvalidArgument`, naming the option or variable. */
-export async function createTelemetry({ env, instance, content, logger }: TelemetryOptions): Promise<Telemetry> {
+export async function createTelemetry(options: TelemetryOptions): Promise<Telemetry> {
+  const { env, instance, content, logger } = options;
   const contentPolicy = createContentRecorder(resolveContentOptions(env, content));
   const [traces, metrics] = [isExportEnabled(env, "TRACES"), isExportEnabled(env, "METRICS")];
   const otlp = traces || metrics ? await import("./otlp-exporters.ts") : undefined;
@@ -54,6 +59,7 @@ export async function createTelemetry({ env, instance, content, logger }: Teleme
   const provider = otlp && traces ? otlp.tracerProvider(env, resource, onExportError) : undefined;
   // Registration fails if the application already has a provider, which then receives the spans.
   const registered = provider && trace.setGlobalTracerProvider(provider);
+  if (registered) options.onRegistered?.();
   if (registered) warnOfUnsupportedProtocol(env, "TRACES", logger);
   if (metrics) warnOfUnsupportedProtocol(env, "METRICS", logger);
   if (registered) context.setGlobalContextManager(new AsyncLocalStorageContextManager().enable());
@@ -107,12 +113,21 @@ export async function startTelemetry(content: ContentOptions = {}): Promise<Tele
 
 async function installTelemetry(content: ContentOptions): Promise<Telemetry> {
   const env = environment();
-  const telemetry = await createTelemetry({ env, instance: {}, content, logger: processWarningLogger });
+  const telemetry = await createTelemetry({ env, instance: {}, content, logger: processWarningLogger, onRegistered });
   installSpans(telemetry.spans);
   installMetrics(telemetry.metrics);
   if (isExportEnabled(env, "TRACES") || isExportEnabled(env, "METRICS"))
     process.once("beforeExit", () => void telemetry.close());
   return telemetry;
+}
+
+/** OpenTelemetry keeps the first provider, and ignores a later one without a message. A command has no later one. */
+function onRegistered(): void {
+  if (isCommandProcess()) return;
+  processWarningLogger.log(
+    "warn",
+    "agentmatic has registered the OpenTelemetry tracer provider. If your application has an SDK of its own, start that before the app, or it will be ignored.",
+  );
 }
 
 function exportErrorLogger(logger: Logger | undefined): OnExportError {
@@ -132,5 +147,7 @@ function exportErrorLogger(logger: Logger | undefined): OnExportError {
 /** OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES override the built-in attributes. */
 function resourceOf(instance: Readonly<Record<string, string>>) {
   const detected = detectResources({ detectors: [envDetector] });
-  return defaultResource().merge(resourceFromAttributes(instance)).merge(detected);
+  // A series may have only one writer, or the cumulative counters of replicas overwrite each other.
+  const attributes = { "service.instance.id": randomUUID(), ...instance };
+  return defaultResource().merge(resourceFromAttributes(attributes)).merge(detected);
 }

@@ -22,7 +22,8 @@ export function withBasePath(basePath: string | undefined, handler: FetchHandler
   };
 }
 
-function parseBasePath(basePath: string): string {
+/** Returns "", or a prefix that begins with a slash and ends without one. Throws `InvalidArgument`. */
+export function parseBasePath(basePath: string): string {
   if (typeof basePath !== "string" || /[?#*:]/.test(basePath))
     throw invalid("basePath", `must be a literal path such as "/api/agents", got ${JSON.stringify(basePath)}`);
   const segments = basePath.split("/").filter((segment) => segment !== "");

@@ -32,6 +32,10 @@ const routes = new Hono()
     const run = await define().graphs.ship.submit("late", { runId: "late" });
     return c.text(`paid ${(await app.runs.get(run.id)).runId}`);
   })
+  .post("/express", async (c) => {
+    await waitFor("paid");
+    return c.text(await app.graphs.ship.invoke("express", { threadId: "express" }));
+  })
   .onError((error, c) => c.text(AgentmaticError.from(error).code, 500));
 
 const server = serve({ fetch: routes.fetch, hostname: "127.0.0.1", port: 0 });

@@ -1,11 +1,13 @@
 /** `bootApp` in real processes. test/e2e/package has the real Next.js and SvelteKit. */
-import { writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, realpathSync, renameSync, writeFileSync } from "node:fs";
 import { connect, createServer, type Socket } from "node:net";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { freePort } from "../../support/free-port.ts";
+import { root } from "../../support/imports.ts";
+import { OtlpCollector } from "../../support/otlp-collector.ts";
 import { createDatabase } from "../../support/postgres.ts";
-import { start } from "../../support/process.ts";
+import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
@@ -78,6 +80,21 @@ test(
   timeoutMs,
 );
 
+test(
+  "a request that invokes a run after SIGTERM gets its result",
+  async () => {
+    const { child, send, finish, untilRefused } = await startShop({ HOST: "closeServer", DRAIN_MS: "600000" });
+    const answer = send("POST", "/express");
+    await child.line(/waiting for paid/);
+    child.signal("SIGTERM");
+    await untilRefused();
+    finish("paid");
+    expect(await answer).toBe("shipped");
+    expect(await child.exited).toEqual({ code: 0, signal: null });
+  },
+  timeoutMs,
+);
+
 test.each([
   { when: "drainMs has passed", env: { HOST: "closeServer", DRAIN_MS: "200" }, code: 0 },
   { when: "the host exits with a failure", env: { HOST: "fails" }, code: 7 },
@@ -120,6 +137,62 @@ test(
     await send("POST", "/orders/1");
     await child.line(/^shipped 1/);
     expect(await child.stop(timeoutMs)).toEqual({ code: 0, signal: null });
+  },
+  timeoutMs,
+);
+
+test(
+  "in Next.js's standalone folder, the default store is above .next, unless a file is already there",
+  async () => {
+    const project = realpathSync(createProject());
+    const standalone = join(project, ".next/standalone/apps/shop");
+    mkdirSync(standalone, { recursive: true });
+    const [above, inside] = [join(project, "agentmatic.db"), join(standalone, "agentmatic.db")];
+    const first = await startShop({ AGENTMATIC_STORE: "" }, standalone);
+    await first.child.stop(timeoutMs);
+    expect([existsSync(above), existsSync(inside)]).toEqual([true, false]);
+    renameSync(above, inside);
+    const second = await startShop({ AGENTMATIC_STORE: "" }, standalone);
+    expect(second.child.output).toContain(inside);
+    expect(existsSync(above)).toBe(false);
+  },
+  timeoutMs,
+);
+
+test(
+  "replicas export under identities of their own, and only one that executes runs counts as a worker",
+  async () => {
+    await using collector = await OtlpCollector.start();
+    const env = { OTEL_EXPORTER_OTLP_ENDPOINT: collector.url, DRAIN_MS: "0" };
+    const countsAsWorker = [];
+    for (const workers of ["", `127.0.0.1:${await freePort()}`]) {
+      const { child, send } = await startShop({ ...env, AGENTMATIC_WORKERS: workers });
+      await send("POST", "/orders/1");
+      countsAsWorker.push(/^agentmatic_info/m.test(await send("GET", "/agents/metrics")));
+      await child.stop(timeoutMs);
+      expect(child.output.match(/start that before the app/g)).toHaveLength(1);
+    }
+    expect(countsAsWorker).toEqual([true, false]);
+    expect(new Set(collector.spans.map(({ resource }) => resource["service.instance.id"])).size).toBe(2);
+  },
+  timeoutMs,
+);
+
+test(
+  "an app without workers or a handler loads no RPC, HTTP or sign-in library",
+  async () => {
+    const script = `import { registerHooks } from "node:module";
+      const urls = [];
+      registerHooks({ resolve: (name, context, next) => (urls.push(name), next(name, context)) });
+      const { workflow } = await import("./src/mod.ts");
+      const { createApp } = await import("./adapters/app/mod.ts");
+      const app = createApp({ graphs: { job: workflow("job", async () => 1) }, store: "memory:" });
+      await app.start();
+      await app.graphs.job.invoke(0, { threadId: "t" });
+      await app.close();
+      console.log(urls.filter((name) => /^(hono|jose|@connectrpc|@bufbuild)/.test(name)).join() || "none");`;
+    const { output } = await run(process.execPath, ["--input-type=module", "-e", script], { cwd: root, timeoutMs });
+    expect(output.trim()).toBe("none");
   },
   timeoutMs,
 );

@@ -32,12 +32,18 @@ const styles: Record<string, string> = {
   lazyRequire: 'export const load = () => require("./data.json");',
   evaluatedOnce: "globalThis.count = (globalThis.count ?? 6) + 1; export const value = __filename && globalThis.count;",
   missingBaseConfig: 'export { value } from "./lib/index.js";',
+  serverOnly: 'import "server-only"; export { value } from "./lib/index.ts";',
+  serverOnlyInstalled: 'import "server-only"; export { value } from "./lib/index.ts";',
+  serverOnlyTranspiled: 'import "server-only"; export { value } from "./lib";',
   singleCopy: `import "./lib"; import { AgentmaticError } from ${source("src/errors.ts")};
     export const value = AgentmaticError === globalThis.workerErrorClass ? 7 : "a second copy";`,
 };
 const brokenModules: Record<string, string> = {
   syntax: 'import "./bad.ts";',
   missing: 'import "./nowhere";',
+  svelteKit: 'import { KEY } from "$env/static/private"; export const value = KEY;',
+  nuxt: 'import { useRuntimeConfig } from "#imports"; export const value = useRuntimeConfig();',
+  astro: 'import { KEY } from "astro:env/server"; export const value = KEY;',
   throwsObject: "throw { message: 404 };",
   parsesJson: 'if (globalThis.hasRun) throw new Error("ran twice"); globalThis.hasRun = true; JSON.parse("{");',
   throws: 'import "./lib";\nenum Level { High }\nthrow new Error("no key");',
@@ -61,6 +67,8 @@ it.each(runtimes())("loads ordinary TypeScript on $name and reports error locati
   const cwd = createProject({
     ...Object.fromEntries(files),
     "missingBaseConfig/tsconfig.json": '{ "extends": "@tsconfig/not-installed" }',
+    "serverOnlyInstalled/node_modules/server-only/package.json": '{ "name": "server-only" }',
+    "serverOnlyInstalled/node_modules/server-only/index.js": 'throw new Error("Only for server components.");',
     "deno.json": JSON.stringify({
       nodeModulesDir: "manual",
       imports: { mapped: "./native/graphs.ts", jiti: join(root, "node_modules/jiti/lib/jiti.mjs") },
@@ -84,6 +92,9 @@ it.each(runtimes())("loads ordinary TypeScript on $name and reports error locati
     ...Object.fromEntries(Object.keys(working).map((style) => [style, 7])),
     syntax: expect.stringContaining("bad.ts:2"),
     missing: expect.stringMatching(/nowhere.*graphs\.ts/),
+    svelteKit: expect.stringMatching(/\$env.*process\.env/),
+    nuxt: expect.stringMatching(/#imports.*process\.env/),
+    astro: expect.stringMatching(/astro:env.*process\.env/),
     throwsObject: "404",
     parsesJson: expect.stringContaining("JSON"),
     throws: expect.stringMatching(/no key.*graphs\.ts:3/),

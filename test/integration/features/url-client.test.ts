@@ -4,7 +4,7 @@ import { exportJWK, generateKeyPair, SignJWT } from "jose";
 import { afterEach, beforeAll, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { ClusterConfig, jwtAccess, parseTokens, runsFetch, tokenAccess } from "../../../adapters/cluster/mod.ts";
-import type { RunsFetchOptions } from "../../../adapters/cluster/server/runs-fetch-handler.ts";
+import type { RunsFetchOptions } from "../../../adapters/cluster/server/runs-fetch-options.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { registerGraphsInCatalog } from "../../../src/cluster/worker/register-graphs-in-catalog.ts";
 import {

@@ -206,7 +206,7 @@ export const metricDefinitions: Readonly<Record<MetricName, MetricDefinition>> =
   },
   agentmatic_info: {
     kind: "gauge",
-    help: "Always 1. The labels describe the version and configuration of this process.",
+    help: "Always 1, in each process that executes runs. The labels describe its version and configuration.",
     labels: ["version", "runtime", "runtime_version", "region", "store"],
     shared: true,
   },

@@ -1,0 +1,31 @@
+import type { CoordinatorOptions } from "../../src/cluster/coordinator/options.ts";
+import { readDefaultRule } from "../../src/run/residency/environment-settings.ts";
+import { installOutboundGuard } from "../../src/run/residency/outbound/outbound-guard.ts";
+import { correctDeclaredRegion } from "../../src/run/residency/platform-location.ts";
+import type { ZoneTable } from "../../src/run/residency/zones.ts";
+import { auditKeyFrom } from "../host/config/audit-key.ts";
+import { environment } from "../host/config/environment.ts";
+import { zonesFrom } from "../host/config/residency-zones.ts";
+import { type ClusterOptions, checkClusterOptions } from "./cluster-options.ts";
+import { warnAboutServerlessPlatform } from "./warn-about-serverless-platform.ts";
+
+/** A cluster's options, with the defaults that come from the environment. */
+export interface ResolvedClusterOptions {
+  readonly options: ClusterOptions;
+  readonly region: string;
+  readonly zones: ZoneTable;
+  readonly defaultRule: CoordinatorOptions["defaultRule"];
+}
+
+/** Checks the options and the environment, and installs the outbound guard. Throws `InvalidArgument`. */
+export function resolveClusterOptions(options: ClusterOptions): ResolvedClusterOptions {
+  checkClusterOptions(options);
+  if (options.topology !== "p2p") warnAboutServerlessPlatform();
+  const declaredRegion = options.region ?? environment().AGENTMATIC_REGION ?? "";
+  const region = correctDeclaredRegion(declaredRegion.trim(), options.zones);
+  const zones = options.zones ?? zonesFrom(environment());
+  const defaultRule = readDefaultRule(options.residency);
+  installOutboundGuard();
+  auditKeyFrom(environment());
+  return { options, region, zones, defaultRule };
+}

@@ -1,0 +1,31 @@
+import { checkNames, type OptionNames } from "../../../src/errors.ts";
+import type { Access } from "../../../src/run/auth/grant.ts";
+import type { RunsAppOptions } from "../../../src/server/http/create-runs-app.ts";
+import { createHttpGuard, type HttpGuardOptions } from "../../../src/server/http/http-guard.ts";
+import { parseBasePath } from "../../../src/server/http/strip-base-path.ts";
+
+export interface RunsFetchOptions extends HttpGuardOptions, Pick<RunsAppOptions, "contextOf"> {
+  /** The path that the handler is served under, such as `/api/agents`. Default: the root. */
+  readonly basePath?: string;
+  /** Serves the web console at `/console` under `basePath`. Default: false. */
+  readonly console?: boolean;
+  /** Authenticates requests, as in `serveRuns`. Default: every request has full access. */
+  readonly access?: Access;
+}
+
+const fetchNames: OptionNames<RunsFetchOptions> = {
+  basePath: true,
+  console: true,
+  origins: true,
+  hosts: true,
+  access: true,
+  contextOf: true,
+};
+
+/** Throws `InvalidArgument` for an invalid option, before there is a coordinator. */
+export function checkRunsFetchOptions(options: RunsFetchOptions): void {
+  checkNames("", options, fetchNames);
+  const { basePath, origins, hosts } = options;
+  parseBasePath(basePath ?? "");
+  createHttpGuard({ origins, hosts });
+}

@@ -1,0 +1,2 @@
+/** Stands in for `server-only`. See framework-modules.ts. */
+export {};
