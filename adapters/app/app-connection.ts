@@ -177,7 +177,8 @@ export async function addOwnWorker(
     slots: workerSettings.slots ?? maxTunedSlots,
     tokenWindowMs: 0,
   };
-  const worker = createWorker(resources, { ...workerSettings, ...untuned, ...prepared, readUsage });
+  const logging = { isInApp: true, logErrors: settings.options.logErrors === true };
+  const worker = createWorker(resources, { ...workerSettings, ...logging, ...untuned, ...prepared, readUsage });
   await workers.add(coordinator!, { worker, evaluation });
 }
 

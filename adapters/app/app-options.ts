@@ -2,7 +2,7 @@
 
 import { isDeepStrictEqual } from "node:util";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import { checkCount, checkObject, isPlainObject } from "../../src/run/request/field-validators.ts";
+import { checkBoolean, checkCount, checkObject, isPlainObject } from "../../src/run/request/field-validators.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { checkDurationMs } from "../../src/storage/retention/expiry/periodic-sweep.ts";
 import type { ClusterConfig } from "../cluster/cluster-config.ts";
@@ -43,6 +43,11 @@ export interface AppOptions<Graphs extends object = Readonly<Record<string, obje
   readonly cluster?: ClusterConfig | undefined;
   /** Distinguishes the apps of one process. A second app of one name is a reload of the first. Default: `app`. */
   readonly name?: string;
+  /**
+   * Logs the message and stack of each run that fails in this process, unless it has a residency rule. A message may quote user data,
+   * so this is meant for development. Default: false.
+   */
+  readonly logErrors?: boolean;
   /** A fixed limit on concurrent runs in this process. Default: between 16 and 1,000, by event-loop and memory headroom. */
   readonly slots?: number;
   /** With false, the app needs no `start()`, executes only its own runs, and lets a script exit. AGENTMATIC_BACKGROUND=false has the same effect. Default: true. */
@@ -67,6 +72,7 @@ const optionNames: OptionNames<AppOptions> = {
   cluster: true,
   name: true,
   slots: true,
+  logErrors: true,
   background: true,
   threadTtlMs: true,
   runTtlMs: true,
@@ -99,6 +105,7 @@ function checkAppOptions(options: AppOptions<object>): void {
     throw invalid("cluster", "must be a ClusterConfig");
   if (typeof name !== "string" || name === "") throw invalid("name", "must be a non-empty string");
   if (typeof background !== "boolean") throw invalid("background", "must be true or false");
+  if (options.logErrors !== undefined) checkBoolean("logErrors", options.logErrors);
   if (slots !== undefined) checkCount("slots", slots, 1, 100_000);
   if (options.ports !== undefined && typeof options.ports?.clock?.monotonicMs !== "function")
     throw invalid("ports", "must have a clock, timers, ids, random and a logger");

@@ -80,7 +80,8 @@ export function createApp<Graphs extends object>(options: AppOptions<Graphs>): A
     [Symbol.asyncDispose]: () => close(),
   };
   const { isInProcess, config } = settings;
-  const description: AppDescription = { store: options.store, isInProcess, region: config.region, zones: config.zones };
+  const { region, zones, defaultRule } = config;
+  const description: AppDescription = { store: options.store, isInProcess, region, zones, defaultRule };
   return Object.defineProperties(app, {
     [appDescriptionKey]: { value: description },
     [lifecycleKey]: { value: lifecycle },

@@ -4,6 +4,7 @@ import { invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { retryOnTokenExpiry } from "../../src/run/auth/retry-on-token-expiry.ts";
+import { checkOneOf } from "../../src/run/request/field-validators.ts";
 import { inheritInRunsApi } from "../../src/run/residency/inherit-in-runs-api.ts";
 import { runClient } from "../../src/server/rpc/runs/client.ts";
 import { createFailoverRuns } from "../../src/server/rpc/runs/failover-runs-client.ts";
@@ -22,7 +23,8 @@ export interface RunsClient extends RunsApi, AsyncDisposable {
 /**
  * Creates a client for the runs API at `address`. It connects lazily and reconnects as needed. Waits and event streams
  * continue when a server restarts. With several addresses, calls also fail over to the next one. A URL with a path
- * names the `basePath` of a `runsFetch` handler, which is called with Connect over HTTP/1.1.
+ * names the `basePath` of a `runsFetch` handler, which is called with Connect over HTTP/1.1. For a handler at the root, set
+ * `httpVersion: "1.1"`.
  *
  * @throws `InvalidArgument` for an invalid address or option.
  *
@@ -31,13 +33,17 @@ export interface RunsClient extends RunsApi, AsyncDisposable {
  */
 export function connectRuns(
   address: string | readonly string[],
-  options: Partial<Pick<DialOptions, "transport" | "tls" | "token" | "region">> = {},
+  options: Partial<Pick<DialOptions, "transport" | "tls" | "token" | "region">> & {
+    readonly httpVersion?: "1.1" | undefined;
+  } = {},
 ): RunsClient & Required<RunsApi> {
+  checkOneOf("httpVersion", options.httpVersion, ["1.1"]);
   const timeouts = typeof address === "string" ? {} : failoverTimeouts;
   const open = createConnectionFactory({ transport: "grpc", ...options, ...timeouts });
   const disconnects: (() => void)[] = [];
   const createClient = (target: string) => {
-    if (isMountedService(target)) return runClient(createMountedServiceTransport(target, options));
+    if (options.httpVersion === "1.1" || isMountedService(target))
+      return runClient(createMountedServiceTransport(target, options));
     const { transport, retired, disconnect } = open(target);
     disconnects.push(disconnect);
     return runClient(transport, { ...systemPorts, turn: yieldToIo, retired });

@@ -1,5 +1,6 @@
 /** Everything that a worker needs apart from ports. `serveWorker` and `createApp` share it. */
 
+import type { FailureLogOptions } from "../../src/cluster/worker/execution/log-run-failure.ts";
 import type { ResourceUsage } from "../../src/cluster/worker/slot-tuner.ts";
 import { Worker } from "../../src/cluster/worker/worker.ts";
 import type { Plan } from "../../src/engine/graph/execution-plan.ts";
@@ -57,10 +58,10 @@ export function prepareWorker({ env }: Pick<Runtime, "env">, settings: WorkerSet
 /** Creates a worker that has not started. */
 export function createWorker(
   { runtime, saver, telemetry }: WorkerResources,
-  options: WorkerSettings & PreparedWorker & { readonly readUsage: () => ResourceUsage },
+  options: WorkerSettings & PreparedWorker & FailureLogOptions & { readonly readUsage: () => ResourceUsage },
 ): Worker {
-  const { name, region, labels, slots, heartbeatMs, leaseMs, pinVersions } = options;
-  const given = Object.entries({ name, region, labels, slots, heartbeatMs, leaseMs, pinVersions });
+  const { name, region, labels, slots, heartbeatMs, leaseMs, pinVersions, logErrors, isInApp } = options;
+  const given = Object.entries({ name, region, labels, slots, heartbeatMs, leaseMs, pinVersions, logErrors, isInApp });
   const worker = new Worker({
     // Undefined options are omitted, so that the worker's defaults apply.
     ...Object.fromEntries(given.filter(([, value]) => value !== undefined)),

@@ -5,6 +5,7 @@ import type { Command } from "commander";
 import { escapeControls, escapeLine } from "../../adapters/host/logging/escape-controls.ts";
 
 export interface Output {
+  readonly isJson: boolean;
   /** Prints `value` with --json and the formatted text otherwise. Control characters are escaped in both. */
   print(value: unknown, format: () => string): void;
   /** Prints text for people to stderr, except with --json. */
@@ -14,6 +15,7 @@ export interface Output {
 export function outputFor(command: Command): Output {
   const { json } = command.optsWithGlobals<{ json?: boolean }>();
   return {
+    isJson: json === true,
     print: (value, format) => {
       const text = json ? JSON.stringify(value) : format();
       if (text !== "") process.stdout.write(`${escapeControls(text)}\n`);
@@ -50,4 +52,9 @@ export function formatAge(atMs: number, nowMs: number): string {
 export function previewJson(value: unknown, maxChars = 100): string {
   const text = JSON.stringify(value) ?? "";
   return text.length > maxChars ? `${text.slice(0, maxChars)}…` : text;
+}
+
+/** Quotes an argument of a suggested command for a POSIX shell, since IDs and names come from users. */
+export function quoteArgument(text: string): string {
+  return /^[\w@%+:,./][\w@%+=:,./~-]*$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
 }

@@ -27,13 +27,15 @@ import { addServe } from "./serve.ts";
 
 const examples = `
 Most commands call a runs API, which is served by \`agentmatic serve\` or \`dev\`,
-by peers, or by an application that calls serveRuns.
+by peers, or by an application that calls serveRuns. For an app without a server,
+add --app or --store URL to the runs and schedules commands.
 
 Environment variables, also read from ./.env:
   AGENTMATIC_SERVER                default for --server
   AGENTMATIC_TOKEN                 bearer token for the server
   AGENTMATIC_TOKEN_FILE            a file with that token instead; reloaded on change
   AGENTMATIC_TLS_CERT, _KEY, _CA   client certificate, its key, and the server's CA
+  AGENTMATIC_REGION                where this command runs; hides data that must stay elsewhere
   AGENTMATIC_STORE                 store URL for audit, erase, export, keys and residency
   AGENTMATIC_ENCRYPTION_KEYS       the store's encryption keys
   AGENTMATIC_AUDIT_KEY             verifies residency records

@@ -9,7 +9,7 @@ import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
 import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
 import { findStoreVariable, storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
-import { findConfigFile, flagError, loadGraphs } from "../loader/load-graphs.ts";
+import { findConfigFile, findDefaultModule, flagError, loadGraphs } from "../loader/load-graphs.ts";
 
 /** The value of --store, or a store that the command has chosen itself. */
 interface StoreChoice {
@@ -21,9 +21,17 @@ export async function withConfiguredStore<T>(
   flags: StoreChoice,
   work: (store: Saver, bare: Saver) => Promise<T>,
 ): Promise<T> {
-  const wrap = await loadSaverWrapper(environment());
   const setting = await storeSetting(flags, environment(), process.cwd());
-  const field = storeSettingName(flags, setting);
+  return await withStore(setting, storeSettingName(flags, setting), work);
+}
+
+/** Like `withConfiguredStore`, for a store that has been chosen. Errors about its URL name `field`. */
+export async function withStore<T>(
+  setting: Saver | string,
+  field: string,
+  work: (store: Saver, bare: Saver) => Promise<T>,
+): Promise<T> {
+  const wrap = await loadSaverWrapper(environment());
   const bare = typeof setting === "string" ? await openStore(setting, { field }) : setting;
   const store = wrap(bare);
   try {
@@ -58,6 +66,22 @@ export async function findStore(flags: StoreChoice, env: Env, folder: string): P
 export async function findConfiguredApp(folder: string): Promise<AppDescription | undefined> {
   const config = findConfigFile(folder);
   return config === undefined ? undefined : findExportedApp(await loadGraphs(config, folder));
+}
+
+/** Returns the exported app, with the store that it would open itself. Throws `InvalidArgument` if there is no such app or file. */
+export async function findAppStore(env: Env, folder: string): Promise<AppDescription & { store: Saver | string }> {
+  const module = findDefaultModule(env, folder);
+  const app = module === undefined ? undefined : findExportedApp(await loadGraphs(module, folder));
+  if (!app)
+    throw flagError(
+      "--app",
+      "needs agentmatic.config.ts or AGENTMATIC_GRAPHS to export one app; or else use --store URL",
+    );
+  const store = app.store ?? storeUrlFromEnv(env);
+  if (store) return { ...app, store };
+  const file = resolve(folder, defaultAppStoreFile);
+  if (existsSync(file)) return { ...app, store: `sqlite://${pathToFileURL(file).pathname}` };
+  throw flagError("--app", `found no store: ${file} does not exist. Start the app once, or set AGENTMATIC_STORE`);
 }
 
 /** Returns the flag or variable that an error about `store` should name. */

@@ -26,7 +26,7 @@ export function createMountedServiceTransport(
 ): Transport {
   const { tls } = options;
   const origin = originOf(address, tls !== undefined);
-  const path = address.slice(findPath(address));
+  const path = isMountedService(address) ? address.slice(findPath(address)) : "";
   if (/[?#]/.test(path)) throw invalid("address", `the path after "${origin}" must have no query or fragment`);
   return createConnectTransport({
     httpVersion: "1.1",

@@ -1,6 +1,7 @@
 /** Finds the app that a module exports, so that commands can act on the same store and setup as the app. */
 
 import type { ZoneTable } from "../../../src/run/residency/zones.ts";
+import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 
 /** The file in which an app stores its runs if neither its options nor the environment name a store. */
@@ -16,6 +17,8 @@ export interface AppDescription {
   readonly isInProcess: boolean;
   /** The app's region, or "". */
   readonly region: string;
+  /** The residency rule of all its runs, signals and schedules. */
+  readonly defaultRule?: ResidencyRule | undefined;
   /** The app's custom zones. Absent before release 0.6. */
   readonly zones?: ZoneTable | undefined;
 }

@@ -32,5 +32,8 @@ export function explainTlsError(address: string, error: AgentmaticError): string
   const explanation = explanations.find(([pattern]) => pattern.test(text))?.[1];
   if (explanation) return `Cannot connect to ${address}. ${explanation}`;
   if (error.details.reason !== undefined || !closedConnection.test(text)) return undefined;
-  return `The connection to ${address} closed (${error.message}). If it uses TLS, set AGENTMATIC_TLS_CA, and AGENTMATIC_TLS_CERT and _KEY if it requires a client certificate.`;
+  const http1 = address.includes("://")
+    ? "If it is a web backend, add the path at which app.handler() is served."
+    : `If it is a web backend that speaks HTTP/1.1, pass its URL, such as http://${address}.`;
+  return `The connection to ${address} closed (${error.message}). ${http1} If it uses TLS, set AGENTMATIC_TLS_CA, and AGENTMATIC_TLS_CERT and _KEY if it requires a client certificate.`;
 }

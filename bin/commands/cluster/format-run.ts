@@ -1,25 +1,50 @@
 /** Formats runs, their events and their results for the terminal. */
 
+import { labelRun } from "../../../src/run/api/run-labels.ts";
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
-import { type RunAnswer, terminalStatuses } from "../../../src/run/run-record.ts";
-import { formatAge, previewJson } from "../output.ts";
+import { type AttemptRecord, type RunAnswer, terminalStatuses } from "../../../src/run/run-record.ts";
+import { formatAge, previewJson, quoteArgument } from "../output.ts";
 
 const maxQuestionChars = 2_000;
+const maxOutputChars = 2_000;
 
-export function formatRun(run: RunView): string {
+/** Says what the latest run of a chain is doing, and how to move it on. `storeFlag` ends the commands that are suggested. */
+export function formatPresent(run: RunView, result: RunResult | undefined, storeFlag: string): string {
+  const { threadId, waiting, error } = run;
+  const suggest = (verb: string, command: string, ...args: string[]) =>
+    `${verb} with: agentmatic runs ${command} ${args.map(quoteArgument).join(" ")}${storeFlag}`;
+  const questions = result?.interrupts.filter(({ value }) => !isWait(value)) ?? [];
+  const answer = questions.length > 1 ? '{"<id>": <json>}' : "<json>";
+  const output = result?.output ?? null;
+  const task = error?.details?.task;
+  const lines = [
+    labelRun(run, Date.now()) + (task === undefined ? "" : ` in the task "${task}"`),
+    waiting && `reason  ${waiting.reason}: ${waiting.message}`,
+    ...questions.map(({ id, value }) => `asks ${id}: ${previewJson(value, maxQuestionChars)}`),
+    questions.length > 0 && suggest("answer", "resume", threadId, answer),
+    waiting?.signal !== undefined && suggest("send it", "signal", threadId, waiting.signal, "<json>"),
+    error && `${error.code}: ${error.message}`,
+    ...formatCauses(run),
+    error && !run.superseded && suggest("preview a retry", "retry --dry-run", run.runId),
+    output !== null && `output  ${previewJson(output, maxOutputChars)}`,
+  ];
+  return lines.filter(Boolean).join("\n");
+}
+
+export function formatRun(run: RunView, latest: RunView): string {
   const rows: [string, string | undefined][] = [
     ["run", run.runId],
     [
       "status",
       run.cancelRequested && !terminalStatuses.has(run.status) ? `${run.status}, to be cancelled` : formatStatus(run),
     ],
-    ["waits for", run.waiting && `${run.waiting.reason}: ${run.waiting.message}`],
     ["submitted as", run.submittedRunId],
     ["child of", run.parentRunId],
     ["answered", run.answer && formatAnswer(run.answer)],
     ["continued by", run.nextRunId],
+    ["latest run", latest.runId === run.runId ? undefined : latest.runId],
     ["graph", `${run.graph.name} ${run.graph.version}`],
     ["thread", run.threadId],
     ["accepted", new Date(run.createdAtMs).toISOString()],
@@ -27,15 +52,16 @@ export function formatRun(run: RunView): string {
     ["worker", run.workerId],
     ["caller", run.caller],
     ["correlation id", run.correlationId],
-    ["error", run.error && `${run.error.code}: ${run.error.message}`],
-    ...run.history.map(({ attempt, worker, reason, atMs, nextVersion }): [string, string] => [
-      `attempt ${attempt}`,
-      `${reason} ${reason === "moved" ? `to version ${nextVersion}` : `on ${worker || "no worker"}`}, ${new Date(atMs).toISOString()}`,
-    ]),
+    ...run.history.map((handoff): [string, string] => [`attempt ${handoff.attempt}`, formatHandoff(handoff)]),
   ];
   const present = rows.filter((row): row is [string, string] => row[1] !== undefined && row[1] !== "");
   const width = Math.max(...present.map(([name]) => name.length));
-  return [...present.map(([name, value]) => `${name.padEnd(width)}  ${value}`), ...formatCauses(run)].join("\n");
+  return present.map(([name, value]) => `${name.padEnd(width)}  ${value}`).join("\n");
+}
+
+export function formatHandoff({ worker, reason, atMs, nextVersion }: AttemptRecord): string {
+  const where = reason === "moved" ? `to version ${nextVersion}` : `on ${worker || "no worker"}`;
+  return `${reason} ${where}, ${new Date(atMs).toISOString()}`;
 }
 
 export function formatStatus({ status, superseded }: RunView): string {

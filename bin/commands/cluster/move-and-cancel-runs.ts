@@ -1,13 +1,14 @@
 /** `agentmatic runs move` and `runs cancel`: for one run, or for all that are stranded on a version that no worker serves. */
+
 import process from "node:process";
 import type { Command } from "commander";
-import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError, type ErrorValue, errorValue, invalid } from "../../../src/errors.ts";
 import { moveRun } from "../../../src/run/api/move-run-to-version.ts";
-import type { RunView } from "../../../src/run/api/runs-api.ts";
+import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { servesVersion } from "../../../src/run/graph-version.ts";
 import { formatTable } from "../output.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
+import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 
 interface Options {
   readonly stranded?: boolean;
@@ -17,7 +18,7 @@ interface Options {
   readonly dryRun?: boolean;
 }
 
-type Action = (client: RunsClient, runId: string, options: Options) => Promise<RunView>;
+type Action = (client: RunsApi, runId: string, options: Options) => Promise<RunView>;
 
 interface Result {
   readonly run: RunView;
@@ -25,7 +26,7 @@ interface Result {
 }
 
 export function addMoveAndCancel(runs: Command): void {
-  const cancel = runs.command("cancel [run]").description("cancel a run, or all stranded runs");
+  const cancel = addStoreFlags(runs.command("cancel [run]")).description("cancel a run, or all stranded runs");
   addAction(cancel, (client, runId) => client.cancel(runId));
 
   const move = runs
@@ -43,6 +44,8 @@ function addAction(command: Command, action: Action): void {
     .option("--dry-run", "with --stranded: list the runs without changing them")
     .action(async (runId: string | undefined, options: Options) => {
       checkSelection(runId, options);
+      if (options.stranded && storeFlagOf(command))
+        throw invalid("--stranded", "needs a server, which knows the versions that workers serve");
       await withRunsClient(command, async (client, output) => {
         if (runId !== undefined) {
           const run = await action(client, runId, options);
@@ -67,7 +70,7 @@ function checkSelection(runId: string | undefined, { stranded, graph, from, dryR
 }
 
 /** A run that fails does not stop the others. */
-async function applyToStranded(client: RunsClient, action: Action, options: Options): Promise<readonly Result[]> {
+async function applyToStranded(client: RunsApi, action: Action, options: Options): Promise<readonly Result[]> {
   const results: Result[] = [];
   for await (const run of listStranded(client, options)) {
     try {
@@ -79,7 +82,7 @@ async function applyToStranded(client: RunsClient, action: Action, options: Opti
   return results;
 }
 
-async function* listStranded(client: RunsClient, { graph, from }: Options): AsyncGenerator<RunView> {
+async function* listStranded(client: RunsApi, { graph, from }: Options): AsyncGenerator<RunView> {
   const query = { statuses: ["queued"] as const, limit: maxPageSize, ...(graph === undefined ? {} : { graph }) };
   let after: string | undefined;
   do {

@@ -1,14 +1,17 @@
 /** `agentmatic runs retry`: for one run, or for all failed runs that match some filters. */
+
 import process from "node:process";
 import { type Command, Option } from "commander";
-import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError, type ErrorValue, errorCodes, errorValue, invalid } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
-import type { RunView } from "../../../src/run/api/runs-api.ts";
+import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { isAnswerRejection } from "../../../src/run/classify-run-end.ts";
+import { formatCount } from "../format-count.ts";
 import { formatTable, type Output } from "../output.ts";
+import { type OneRunFlags, previewPlainRetry, retryOneRun } from "./retry-one-run.ts";
 import { parseTime } from "./search.ts";
 import { withRunsClient } from "./server-connection.ts";
+import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 
 interface Selection {
   readonly status?: readonly ("failed" | "dead")[];
@@ -17,6 +20,7 @@ interface Selection {
   readonly since?: string;
   readonly until?: string;
   readonly children?: boolean;
+  readonly skipCleanedUp?: boolean;
   readonly dryRun?: boolean;
 }
 
@@ -24,18 +28,35 @@ interface Result {
   readonly run: RunView;
   /** Why the run was not retried. */
   readonly skipped?: string | undefined;
+  /** Set if its cleanup handler has run, which a retry does not undo. */
+  readonly cleanedUp?: true;
   readonly retryRunId?: string;
   readonly error?: ErrorValue;
 }
 
+const finalFailure = "final failure";
 const pageSize = 200;
 const progressIntervalMs = 1_000;
 
 export function addRetry(runs: Command): void {
-  runs
-    .command("retry [run]")
+  addStoreFlags(runs.command("retry [run]"))
     .description("continue a failed, cancelled or dead run as a new run, or all failed runs that match the filters")
     .option("--follow", "with a run ID: try once more if an earlier retry has failed too")
+    .option(
+      "--from <task>",
+      "run a workflow's task again and discard the calls after it: a name, or JSON as in the API",
+    )
+    .option("--id <id>", "with --from: the ID that the task was given")
+    .option("--index <n>", "with --from: the number of a repeated task without an ID, from 0", Number)
+    .option("--within <task>", "with --from: the task that encloses it")
+    .addOption(
+      new Option("--siblings <choice>", "with --from: what to do with later calls that may not depend on it").choices([
+        "keep",
+        "rerun",
+      ]),
+    )
+    .option("--yes", "with --from: discard finished work without asking")
+    .option("--confirm <value>", "with --from: discard what the --dry-run that printed this value has shown")
     .addOption(
       new Option("--status <status...>", "select runs by status (default: failed)").choices(["failed", "dead"]),
     )
@@ -46,39 +67,44 @@ export function addRetry(runs: Command): void {
     .option("--since <time>", "select runs created at or after this ISO date, or this long ago, such as 2h")
     .option("--until <time>", "select runs created before this ISO date, or this long ago")
     .option("--children", "also select child runs, unless their parent is retried")
-    .option("--dry-run", "list the selected runs without retrying them")
-    .action(async (runId: string | undefined, flags: Selection & { follow?: boolean }, command: Command) => {
-      const { follow, ...selection } = flags;
-      checkSelection(runId, selection, follow);
-      await withRunsClient(command, async (client, output) => {
-        if (runId === undefined) return await retrySelected(client, output, selection);
-        const run = await client.retry(runId, { follow });
-        output.print(run, () => `${run.runId} ${run.status}`);
-      });
+    .option("--skip-cleaned-up", "skip selected runs whose cleanup handler has run")
+    .option("--dry-run", "show what would be retried or discarded, and change nothing")
+    .action(async (runId: string | undefined, flags: Selection & OneRunFlags, command: Command) => {
+      checkSelection(runId, flags);
+      await withRunsClient(command, (client, output) =>
+        runId === undefined
+          ? retrySelected(client, output, flags)
+          : retryOneRun(client, output, runId, { ...flags, storeFlag: storeFlagOf(command) }),
+      );
     });
 }
 
-function checkSelection(runId: string | undefined, selection: Selection, follow: boolean | undefined): void {
-  const { status, graph, errorCode, since, until } = selection;
-  if (runId !== undefined && Object.keys(selection).length > 0)
-    throw invalid("run", "cannot be combined with filters or --dry-run");
-  if (runId === undefined && (status ?? graph ?? errorCode ?? since ?? until) === undefined)
+function checkSelection(runId: string | undefined, flags: Selection & OneRunFlags): void {
+  const { status, graph, errorCode, since, until, children, skipCleanedUp } = flags;
+  const filter = status ?? graph ?? errorCode ?? since ?? until;
+  if (runId !== undefined) {
+    if ((filter ?? children ?? skipCleanedUp) !== undefined) throw invalid("run", "cannot be combined with filters");
+    return;
+  }
+  if (filter === undefined)
     throw invalid("run", "is required unless --status, --graph, --error-code, --since or --until selects runs");
-  if (runId === undefined && follow) throw invalid("--follow", "requires a run ID");
+  for (const name of ["follow", "from", "id", "index", "within", "siblings", "confirm"] as const)
+    if (flags[name] !== undefined) throw invalid(`--${name}`, "requires a run ID");
 }
 
 /** A run that cannot be retried does not stop the others. Repeating the command retries only what is left. */
-async function retrySelected(client: RunsClient, output: Output, selection: Selection): Promise<void> {
+async function retrySelected(client: Required<RunsApi>, output: Output, selection: Selection): Promise<void> {
   const results = markSkipped(await findRuns(client, selection));
   const pending = [...results.entries()].filter(([, { skipped }]) => skipped === undefined);
-  let reportedMs = Number.NEGATIVE_INFINITY;
+  let reportedMs = selection.dryRun ? performance.now() : Number.NEGATIVE_INFINITY;
   try {
-    for (const [done, [index, { run }]] of selection.dryRun ? [] : pending.entries()) {
+    for (const [done, [index, { run }]] of pending.entries()) {
       if (performance.now() - reportedMs >= progressIntervalMs) {
         reportedMs = performance.now();
-        output.note(`retrying ${done + 1} of ${pending.length}`);
+        output.note(`${selection.dryRun ? "checking" : "retrying"} ${done + 1} of ${pending.length}`);
       }
-      results[index] = await retryOne(client, run);
+      const checked = await checkOne(client, run, selection);
+      results[index] = checked.skipped || selection.dryRun ? checked : { ...checked, ...(await retryOne(client, run)) };
     }
   } finally {
     output.print({ results }, () => formatResults(results, selection));
@@ -87,7 +113,7 @@ async function retrySelected(client: RunsClient, output: Output, selection: Sele
 }
 
 /** Returns the matches, oldest first. It reads them all before any retry, which could otherwise fail and match again. */
-async function findRuns(client: RunsClient, selection: Selection): Promise<RunView[]> {
+async function findRuns(client: Required<RunsApi>, selection: Selection): Promise<RunView[]> {
   const { status: statuses = ["failed"], graph, errorCode, since, until, children } = selection;
   const times = { sinceMs: parseTime("--since", since), untilMs: parseTime("--until", until) };
   const request = { statuses, graph, ...times, excludeChildren: !children, limit: pageSize };
@@ -112,8 +138,16 @@ function markSkipped(runs: readonly RunView[]): Result[] {
   return runs.map((run) => ({ run, skipped: findReason(run) }));
 }
 
+async function checkOne(client: Required<RunsApi>, run: RunView, { skipCleanedUp }: Selection): Promise<Result> {
+  const preview = await previewPlainRetry(client, run.runId);
+  const result = { run, ...(preview?.cleanedUp && { cleanedUp: true as const }) };
+  if (preview?.finalFailure) return { ...result, skipped: finalFailure };
+  if (!skipCleanedUp || preview?.cleanedUp === false) return result;
+  return { ...result, skipped: preview ? "cleaned up" : "no preview of its cleanup" };
+}
+
 /** Throws only the errors that every other retry would get too. */
-async function retryOne(client: RunsClient, run: RunView): Promise<Result> {
+async function retryOne(client: Required<RunsApi>, run: RunView): Promise<Result> {
   try {
     return { run, retryRunId: (await client.retry(run.runId)).runId };
   } catch (thrown) {
@@ -124,10 +158,11 @@ async function retryOne(client: RunsClient, run: RunView): Promise<Result> {
 
 function formatResults(results: readonly Result[], { dryRun }: Selection): string {
   if (results.length === 0) return "no matching runs";
-  const describe = ({ skipped, retryRunId, error }: Result) => {
+  const describe = ({ skipped, retryRunId, error, cleanedUp }: Result) => {
     if (skipped) return `skipped: ${skipped}`;
     if (error) return `${error.code}: ${error.message}`;
-    return retryRunId ? `retried as ${retryRunId}` : dryRun ? "would be retried" : "not retried";
+    const outcome = retryRunId ? `retried as ${retryRunId}` : dryRun ? "would be retried" : "not retried";
+    return cleanedUp ? `${outcome}, after its cleanup` : outcome;
   };
   const rows = results.map((each) => [each.run.runId, each.run.graph.name, each.run.error?.code ?? "", describe(each)]);
   const skipped = results.filter((result) => result.skipped).length;
@@ -136,5 +171,25 @@ function formatResults(results: readonly Result[], { dryRun }: Selection): strin
   const summary = dryRun
     ? `${left} would be retried, ${skipped} skipped`
     : `${retried} retried, ${skipped} skipped, ${left} not retried`;
-  return `${formatTable(["RUN", "GRAPH", "ERROR", "RESULT"], rows)}\n${summary}`;
+  return [formatTable(["RUN", "GRAPH", "ERROR", "RESULT"], rows), summary, ...describeRisks(results, dryRun)].join(
+    "\n",
+  );
+}
+
+function describeRisks(results: readonly Result[], dryRun: boolean | undefined): string[] {
+  const count = (isCounted: (result: Result) => unknown, text: string) => {
+    const { length } = results.filter(isCounted);
+    return length > 0 ? [`${formatCount(length, "run")} ${text}`] : [];
+  };
+  return [
+    ...count(
+      ({ skipped }) => skipped === finalFailure,
+      "skipped for a final failure, which needs: runs retry RUN --from TASK",
+    ),
+    ...count(({ cleanedUp, skipped }) => cleanedUp && skipped && skipped !== finalFailure, "skipped after a cleanup"),
+    ...count(
+      ({ cleanedUp, skipped, retryRunId }) => cleanedUp && (dryRun ? !skipped : retryRunId),
+      `${dryRun ? "would be " : ""}retried after a cleanup, which is not undone; --skip-cleaned-up skips such runs`,
+    ),
+  ];
 }

@@ -3,23 +3,23 @@
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { type Command, Option } from "commander";
-import type { RunsClient } from "../../../adapters/cluster/runs-client.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
-import { type ListTasksRequest, maxTasksPerPage, type TasksPage } from "../../../src/run/api/run-tasks-api.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { SignalOptions } from "../../../src/run/request/signal-request.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/run-record.ts";
 import { durationOption, integerOption } from "../../settings/option-parsers.ts";
 import { requireTime } from "../../settings/parse-time.ts";
 import { formatTable, type Output } from "../output.ts";
 import { type ContextFlags, parseContextFlags } from "./context-flags.ts";
-import { formatFrame, formatQuestions, formatRun, formatRunRow } from "./format-run.ts";
-import { formatTasks } from "./format-tasks.ts";
+import { formatFrame, formatQuestions, formatRunRow } from "./format-run.ts";
 import { parseJson, parseMetadata } from "./json-arguments.ts";
 import { addMoveAndCancel } from "./move-and-cancel-runs.ts";
 import { addRetry } from "./retry-runs.ts";
 import { addRunSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
+import { addShow } from "./show-run.ts";
+import { addStoreFlags } from "./store-connection.ts";
 
 /** Exit codes for a followed run that did not succeed. */
 const exitCodes: Partial<Record<RunStatus, number>> = { failed: 3, cancelled: 3, dead: 3, interrupted: 4 };
@@ -64,8 +64,7 @@ export function addRuns(program: Command): void {
       });
     });
 
-  runs
-    .command("list")
+  addStoreFlags(runs.command("list"))
     .description("list runs in ID order; `runs search` shows the newest first")
     .addOption(new Option("--status <status...>", "filter by status").choices(runStatuses))
     .option("--thread <id>", "filter by thread")
@@ -90,22 +89,7 @@ export function addRuns(program: Command): void {
       });
     });
 
-  runs
-    .command("show <run>")
-    .description("show a run's status, attempt history, input and tasks")
-    .option("--follow", "show the latest run after waits, answers and retries")
-    .option("--after <cursor>", "continue an earlier list of tasks")
-    .addOption(integerOption("--limit <n>", "maximum number of tasks", maxTasksPerPage).default(50))
-    .action(async (runId: string, { follow, after, limit }: ShowOptions, command: Command) => {
-      await withRunsClient(command, async (client, output) => {
-        const run = await client.get(runId, { follow });
-        const waitsFor = run.waiting?.message;
-        const page = await readTasks(client, { runId: run.runId, after, limit });
-        const blocks = page ? formatTasks(page) : [];
-        const shown = { ...run, ...(waitsFor ? { waitsFor } : {}), ...(blocks.length > 0 && page) };
-        output.print(shown, () => [formatRun(run), ...blocks].join("\n\n"));
-      });
-    });
+  addShow(runs);
 
   runs
     .command("watch <run>")
@@ -119,8 +103,7 @@ export function addRuns(program: Command): void {
   addMoveAndCancel(runs);
   addRetry(runs);
 
-  runs
-    .command("signal <thread> <name> [payload]")
+  addStoreFlags(runs.command("signal <thread> <name> [payload]"))
     .description("send a signal to a thread, with an optional JSON payload")
     .option("--idempotency-key <key>", "ignore the signal if one with this name and key was already sent")
     .action(
@@ -138,12 +121,11 @@ export function addRuns(program: Command): void {
       },
     );
 
-  runs
-    .command("resume <thread> [answer]")
+  addStoreFlags(runs.command("resume <thread> [answer]"))
     .description("resume a thread, optionally with a JSON value for its pending interrupt")
     .option("--context <json>", "replace the context of the paused or failed run (default: keep it)")
     .option("--user <name>", "the person who answers")
-    .option("--wait", "stream events until the run ends")
+    .addOption(new Option("--wait", "stream events until the run ends").conflicts(["store", "app"]))
     .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
     .action(
       async (threadId: string, answer: string | undefined, options: WatchOptions & ContextFlags, command: Command) => {
@@ -167,8 +149,6 @@ interface WatchOptions {
   readonly follow?: boolean;
 }
 
-interface ShowOptions extends WatchOptions, Pick<ListTasksRequest, "after" | "limit"> {}
-
 interface SubmitOptions extends WatchOptions, ContextFlags {
   readonly input: string;
   readonly thread?: string;
@@ -187,22 +167,12 @@ interface ListOptions {
   readonly limit: number;
 }
 
-/** Returns undefined if the server is too old to list tasks, or if the caller may see the run's status but not its content. */
-async function readTasks(client: RunsClient, request: ListTasksRequest): Promise<TasksPage | undefined> {
-  try {
-    return await dataApiOf(client).listTasks(request);
-  } catch (thrown) {
-    if (AgentmaticError.is(thrown, "Unsupported", "ResidencyViolation")) return undefined;
-    throw thrown;
-  }
-}
-
 /** Reconnection limits for an unreachable coordinator. */
 const maxAttempts = 60;
 const retryDelayMs = 500;
 
 /** Prints a run's events. After a lost connection, resumes from the last printed event. */
-async function watch(client: RunsClient, output: Output, runId: string, { follow }: WatchOptions): Promise<void> {
+async function watch(client: RunsApi, output: Output, runId: string, { follow }: WatchOptions): Promise<void> {
   const isTerminal = process.stdout.isTTY === true;
   let after: string | undefined;
   for (let attempts = 1; ; attempts++) {

@@ -1,4 +1,5 @@
 /** `agentmatic schedules …`: manages scheduled runs. */
+
 import { type Command, Option } from "commander";
 import type { ScheduleView } from "../../../src/run/api/runs-api.ts";
 import { setSchedulePaused } from "../../../src/run/api/set-schedule-paused.ts";
@@ -7,6 +8,7 @@ import { formatTable } from "../output.ts";
 import { type ContextFlags, parseContextFlags } from "./context-flags.ts";
 import { parseJson } from "./json-arguments.ts";
 import { withRunsClient } from "./server-connection.ts";
+import { addStoreFlags } from "./store-connection.ts";
 
 interface PutOptions extends ContextFlags {
   readonly cron?: string;
@@ -20,8 +22,7 @@ interface PutOptions extends ContextFlags {
 export function addSchedules(program: Command): void {
   const schedules = program.command("schedules").description("manage scheduled runs");
 
-  schedules
-    .command("list")
+  addStoreFlags(schedules.command("list"))
     .description("list schedules and their next run times")
     .action(async (_options: object, command: Command) => {
       await withRunsClient(command, async (client, output) => {
@@ -32,8 +33,7 @@ export function addSchedules(program: Command): void {
       });
     });
 
-  schedules
-    .command("put <id> <graph>")
+  addStoreFlags(schedules.command("put <id> <graph>"))
     .description("create or update a schedule")
     .option("--cron <pattern>", "cron expression, such as '0 7 * * 1-5'")
     .option("--zone <name>", "time zone of --cron or --at, such as Europe/Berlin (default: UTC for --cron)")
@@ -70,22 +70,19 @@ export function addSchedules(program: Command): void {
       });
     });
 
-  schedules
-    .command("pause <id>")
+  addStoreFlags(schedules.command("pause <id>"))
     .description("start no more runs until the schedule is resumed")
     .action(async (scheduleId: string, _options: object, command: Command) => {
       await withRunsClient(command, (client) => setSchedulePaused(client, scheduleId, true));
     });
 
-  schedules
-    .command("resume <id>")
+  addStoreFlags(schedules.command("resume <id>"))
     .description("continue a paused schedule with its next tick")
     .action(async (scheduleId: string, _options: object, command: Command) => {
       await withRunsClient(command, (client) => setSchedulePaused(client, scheduleId, false));
     });
 
-  schedules
-    .command("delete <id>")
+  addStoreFlags(schedules.command("delete <id>"))
     .description("delete a schedule; runs that have started continue")
     .action(async (scheduleId: string, _options: object, command: Command) => {
       await withRunsClient(command, (client) => client.deleteSchedule(scheduleId));

@@ -1,4 +1,5 @@
 /** `agentmatic runs search` and `agentmatic threads search`. */
+
 import { type Command, Option } from "commander";
 import { invalid } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
@@ -15,6 +16,7 @@ import { formatAge, formatTable, previewJson } from "../output.ts";
 import { formatStatus } from "./format-run.ts";
 import { parseMetadata } from "./json-arguments.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
+import { addStoreFlags, type StoreFlags } from "./store-connection.ts";
 
 interface SearchFlags<Status> extends Pick<SearchRequest<Status>, "graph" | "tenant" | "after" | "limit"> {
   readonly status?: readonly Status[];
@@ -27,7 +29,7 @@ interface SearchFlags<Status> extends Pick<SearchRequest<Status>, "graph" | "ten
 const unitMs: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
 
 export function addRunSearch(runs: Command): void {
-  searchCommand(runs, runStatuses)
+  addStoreFlags(searchCommand(runs, runStatuses))
     .option("--thread <id>", "filter by thread")
     .action(async (flags: SearchFlags<RunStatus>, command: Command) => {
       await withRunsClient(command, async (client, output) => {
@@ -66,8 +68,10 @@ function toRequest<Status>({
   metadata = "{}",
   since,
   until,
+  store: _store,
+  app: _app,
   ...others
-}: SearchFlags<Status>): SearchRequest<Status> {
+}: SearchFlags<Status> & StoreFlags): SearchRequest<Status> {
   const times = { sinceMs: parseTime("--since", since), untilMs: parseTime("--until", until) };
   return { ...others, ...times, statuses: status, threadId: thread, metadata: parseMetadata(metadata) };
 }

@@ -11,9 +11,10 @@ import type { RunSpec } from "../../run/run-record.ts";
 import type { Metrics } from "../../run/telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { FailureLogOptions } from "./execution/log-run-failure.ts";
 import type { ResourceUsage } from "./slot-tuner.ts";
 
-export interface WorkerOptions {
+export interface WorkerOptions extends FailureLogOptions {
   readonly graphs: readonly Plan[];
   readonly saver: Saver;
   readonly ports: Ports;

@@ -4,6 +4,7 @@ import { AgentmaticError, type ErrorValue, invalid, isErrorCode } from "../../er
 import { sleep, systemPorts } from "../../ports.ts";
 import { heartbeatIntervalMs } from "../../util/stream-keepalive.ts";
 import { hasEnded, type RunSnapshot } from "../run-handle/submitted-run.ts";
+import { type ConnectionBudget, connectionBudgetOf } from "./connection-budget.ts";
 import { readEvents } from "./read-events.ts";
 
 /** What a page knows of a run. Values are JSON, so a date is a string. */
@@ -40,11 +41,15 @@ export interface RunStoreOptions {
 
 const minRetryMs = 250;
 const maxRetryMs = 5_000;
+/** A store without a stream polls less often the longer nothing has changed, within these bounds. */
+const minPollMs = 250;
+const maxPollMs = 5_000;
 /** A connection without even a heartbeat for this long is dead, as after a change of network. */
 const maxSilenceMs = 3 * heartbeatIntervalMs;
 
 /**
- * Follows a run through `runHandler`, and reconnects by itself. It connects to nothing before its first listener.
+ * Follows a run through `runHandler`, and reconnects by itself. It connects to nothing before its first listener. If a page
+ * follows more runs than its browser has connections for, the others poll.
  *
  * @throws `InvalidArgument` without `api` or `id`.
  * @example
@@ -64,33 +69,34 @@ export function createRunStore<Output = unknown, Progress = unknown>(
   const post = async (action: string, body: object) => {
     const headers = { "content-type": "application/json" };
     const response = await send(action, { method: "POST", headers, body: JSON.stringify(body) });
-    if (response.ok) return;
+    if (response.ok) return follower?.hurry();
     const { code, message, details = {} } = await readError(response);
     throw new AgentmaticError(code, message, { details });
   };
   const loading: State = { status: "loading", interrupts: [], isReconnecting: false };
   const listeners = new Set<{ readonly listener: () => void }>();
   let state = loading;
-  let following: AbortController | undefined;
+  let follower: RunFollower<State> | undefined;
   const update = (change: (state: State) => State) => {
     const next = change(state);
-    if (JSON.stringify(next) === JSON.stringify(state)) return;
+    if (JSON.stringify(next) === JSON.stringify(state)) return false;
     state = next;
     // A listener that throws must not look like a lost connection.
     for (const { listener } of listeners) queueMicrotask(listener);
+    return true;
   };
   return {
     subscribe(listener) {
       const entry = { listener };
       listeners.add(entry);
-      if (!following && !hasEnded(state.status)) {
-        following = new AbortController();
-        void follow<State>((signal) => send("watch", { signal }), update, following.signal);
+      if (!follower && !hasEnded(state.status)) {
+        follower = new RunFollower<State>(send, update);
+        void follower.follow(connectionBudgetOf(options.api));
       }
       return () => {
         if (!listeners.delete(entry) || listeners.size > 0) return;
-        following?.abort();
-        following = undefined;
+        follower?.stop();
+        follower = undefined;
       };
     },
     getSnapshot: () => state,
@@ -100,52 +106,106 @@ export function createRunStore<Output = unknown, Progress = unknown>(
   };
 }
 
-/** Reconnects until the run has ended, the server refuses the page, or `stop` aborts. */
-async function follow<State extends RunStoreState>(
-  connect: (signal: AbortSignal) => Promise<Response>,
-  update: (change: (state: State) => State) => void,
-  stop: AbortSignal,
-): Promise<void> {
-  const { timers, random } = systemPorts;
-  for (let failures = 0; !stop.aborted; failures++) {
+type Send = (action: string, init: RequestInit) => Promise<Response>;
+/** Returns whether the state has changed. */
+type Update<State> = (change: (state: State) => State) => boolean;
+
+/** Streams or polls one run, until it has ended, the server refuses the page, or `stop` is called. */
+class RunFollower<State extends RunStoreState> {
+  readonly #send: Send;
+  readonly #update: Update<State>;
+  #isOver = false;
+  /** Aborts the current request or pause. */
+  #current: AbortController = new AbortController();
+  #isPausing = false;
+  /** The connections in a row that have brought no snapshot. */
+  #failures = 0;
+  #pollMs = minPollMs;
+
+  constructor(send: Send, update: Update<State>) {
+    this.#send = send;
+    this.#update = update;
+  }
+
+  async follow(budget: ConnectionBudget): Promise<void> {
+    const { timers, random } = systemPorts;
+    while (!this.#isOver) {
+      const action = await budget.use(
+        () => this.#read("watch"),
+        () => this.#read("status"),
+      );
+      if (this.#isOver) return;
+      // The server ends each stream after a while, which is not worth showing.
+      if (this.#failures > 0) this.#update((state) => ({ ...state, isReconnecting: true }));
+      const isPolling = action === "status" && this.#failures === 0;
+      const delayMs = isPolling ? this.#pollMs : Math.min(maxRetryMs, minRetryMs * 2 ** this.#failures);
+      this.#pollMs = Math.min(maxPollMs, this.#pollMs * 1.5);
+      this.#current = new AbortController();
+      this.#isPausing = true;
+      await sleep(timers, delayMs * (0.5 + random.next() / 2), this.#current.signal).catch(() => undefined);
+      this.#isPausing = false;
+    }
+  }
+
+  /** Polls at once and often, because the page has just changed the run. */
+  hurry(): void {
+    this.#pollMs = minPollMs;
+    if (this.#isPausing) this.#current.abort();
+  }
+
+  stop(): void {
+    this.#isOver = true;
+    this.#current.abort();
+  }
+
+  /** Makes one request, and never rejects. */
+  async #read<Action extends "watch" | "status">(action: Action): Promise<Action> {
+    if (this.#isOver) return action;
     const connection = new AbortController();
-    const disconnect = () => connection.abort();
-    stop.addEventListener("abort", disconnect);
-    let cancelWatchdog = timers.after(maxSilenceMs, disconnect);
+    const watchSilence = () => systemPorts.timers.after(maxSilenceMs, () => connection.abort());
+    let cancelWatchdog = watchSilence();
+    this.#current = connection;
+    this.#failures++;
     try {
-      const response = await connect(connection.signal);
-      if (isRefusal(response)) {
+      const response = await this.#send(action, { signal: connection.signal });
+      if (isRefusal(response, action === "watch" ? "text/event-stream" : "application/json")) {
         const error = await readError(response);
-        if (!stop.aborted) update((state) => ({ ...state, status: "unavailable", error, isReconnecting: false }));
-        return;
-      }
-      const events = response.ok ? readEvents(response) : undefined;
-      for (let event = await events?.next(); event && !stop.aborted; event = await events?.next()) {
-        cancelWatchdog();
-        cancelWatchdog = timers.after(maxSilenceMs, disconnect);
-        if (!event.startsWith("data: ")) continue;
-        const next = { ...JSON.parse(event.slice("data: ".length)), isReconnecting: false } as State;
-        update(() => next);
-        if (hasEnded(next.status)) return;
-        failures = 0;
+        this.#show((state) => ({ ...state, status: "unavailable", error, isReconnecting: false }), true);
+      } else if (response.ok && action === "status") this.#showSnapshot(await response.json());
+      else if (response.ok) {
+        const events = readEvents(response);
+        for (let event = await events.next(); event; event = await events.next()) {
+          cancelWatchdog();
+          cancelWatchdog = watchSilence();
+          if (event.startsWith("data: ")) this.#showSnapshot(JSON.parse(event.slice("data: ".length)));
+          if (this.#isOver) break;
+        }
       }
     } catch {
       // The next connection starts with the whole snapshot, so nothing is lost.
     } finally {
       cancelWatchdog();
-      stop.removeEventListener("abort", disconnect);
-      disconnect();
+      connection.abort();
     }
-    // The server ends each stream after a while, which is not worth showing.
-    if (failures > 0 && !stop.aborted) update((state) => ({ ...state, isReconnecting: true }));
-    const delayMs = Math.min(maxRetryMs, minRetryMs * 2 ** failures) * (0.5 + random.next() / 2);
-    await sleep(timers, delayMs, stop).catch(() => undefined);
+    return action;
+  }
+
+  #showSnapshot(snapshot: unknown): void {
+    const next = { ...(snapshot as State), isReconnecting: false };
+    this.#failures = 0;
+    this.#show(() => next, hasEnded(next.status));
+  }
+
+  #show(change: (state: State) => State, isLast: boolean): void {
+    if (this.#isOver) return;
+    if (this.#update(change)) this.#pollMs = minPollMs;
+    this.#isOver = isLast;
   }
 }
 
 /** A successful response of another type is usually a sign-in page. */
-function isRefusal({ ok, status, headers }: Response): boolean {
-  if (ok) return !headers.get("content-type")?.startsWith("text/event-stream");
+function isRefusal({ ok, status, headers }: Response, expectedType: string): boolean {
+  if (ok) return !headers.get("content-type")?.startsWith(expectedType);
   return status < 500 && status !== 408 && status !== 429;
 }
 

@@ -141,7 +141,7 @@ export class AttemptExecutor {
       if (spec.residency) await enforcer.restoreThreadRule(spec, threadRule);
       const claimed = { plan, claim, lease, cancellation, residency, slot };
       const end = await this.#runGraph(dispatch, publisher, startMs, claimed);
-      if (end.status === "failed" && end.error) logRunFailure(ports.logger, spec, residency, end.error);
+      if (end.status === "failed" && end.error) logRunFailure(ports.logger, spec, residency, end.error, this.#options);
       if (end.error?.code === "FencedOut") this.#metrics.add(metricNames.fencedOut, 1);
       const need = findPatchNeed(plan.name, end.error);
       if (end.status === "queued" && (need || this.#worker.draining)) await this.#handOff(dispatch, need);

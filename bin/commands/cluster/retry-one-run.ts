@@ -1,0 +1,116 @@
+/** `agentmatic runs retry RUN`: retries one run, plainly or from a task, and asks before it discards finished work. */
+import process from "node:process";
+import { createInterface } from "node:readline/promises";
+import { AgentmaticError, invalid } from "../../../src/errors.ts";
+import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
+import type { RetryFrom, RetryOptions, RetryPreview } from "../../../src/run/api/retry-api.ts";
+import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import { refuseRetry } from "../../../src/run/errors/retry-refusals.ts";
+import { type Output, quoteArgument } from "../output.ts";
+import { parseJson } from "./json-arguments.ts";
+
+export interface OneRunFlags extends Pick<RetryOptions, "siblings" | "confirm"> {
+  readonly follow?: boolean;
+  readonly from?: string;
+  readonly id?: string;
+  readonly index?: number;
+  readonly within?: string;
+  readonly yes?: boolean;
+  readonly dryRun?: boolean;
+}
+
+/** `storeFlag` ends the commands that are suggested. */
+export async function retryOneRun(
+  runs: Required<RunsApi>,
+  output: Output,
+  runId: string,
+  flags: OneRunFlags & { readonly storeFlag: string },
+): Promise<void> {
+  const { follow, siblings, confirm, dryRun, storeFlag } = flags;
+  const from = parseFrom(flags);
+  const describe = (preview: RetryPreview) => {
+    const start = preview.finalFailure?.from;
+    const advice = start ? [`agentmatic runs retry ${quoteArgument(runId)} ${formatFrom(start)}${storeFlag}`] : [];
+    return [...describeRetryPreview(preview), ...advice].join("\n");
+  };
+  if (dryRun) {
+    const preview = await runs.previewRetry(runId, { from, siblings });
+    const token = from ? `\nconfirm with: --confirm ${preview.confirm}` : "";
+    return output.print(preview, () => (describe(preview) || "A plain retry continues where the run stopped.") + token);
+  }
+  let options: RetryOptions = { from, siblings, confirm };
+  if (!from) {
+    const preview = await previewPlainRetry(runs, runId);
+    output.note(preview && describe(preview));
+  } else if (confirm === undefined) options = await decide(runs, output, runId, options, flags.yes === true);
+  const run = await runs.retry(runId, { follow, ...options });
+  output.print(run, () => `${run.runId} ${run.status}`);
+}
+
+/** Returns undefined if the server is too old, if the caller may not see the run's content, or if the retry will be refused anyway. */
+export async function previewPlainRetry(runs: Required<RunsApi>, runId: string): Promise<RetryPreview | undefined> {
+  try {
+    return await runs.previewRetry(runId);
+  } catch (thrown) {
+    if (AgentmaticError.is(thrown, "Unavailable", "Unauthenticated")) throw thrown;
+    return undefined;
+  }
+}
+
+function formatFrom(from: RetryFrom): string {
+  const { name, id, index, within } = from;
+  if (within || name.startsWith("{")) return `--from ${quoteArgument(JSON.stringify(from))}`;
+  const item = id !== undefined ? ` --id ${quoteArgument(id)}` : index === undefined ? "" : ` --index ${index}`;
+  return `--from ${quoteArgument(name)}${item}`;
+}
+
+function parseFrom({ from, id, index, within, siblings, confirm }: OneRunFlags): RetryFrom | undefined {
+  if (from !== undefined) {
+    const outer = within === undefined ? undefined : parseTask("--within", within);
+    const task = parseTask("--from", from);
+    return { ...task, id: id ?? task.id, index: index ?? task.index, within: outer ?? task.within };
+  }
+  if ((id ?? index ?? within ?? siblings ?? confirm) === undefined) return undefined;
+  throw invalid("--from", "is required with --id, --index, --within, --siblings or --confirm");
+}
+
+function parseTask(flag: string, text: string): RetryFrom {
+  return text.startsWith("{") ? (parseJson(flag, text) as unknown as RetryFrom) : { name: text };
+}
+
+/** Shows the preview, and returns the options with the choices that it asks for. Without a terminal, flags must make them. */
+async function decide(
+  runs: Required<RunsApi>,
+  output: Output,
+  runId: string,
+  options: RetryOptions,
+  isConfirmed: boolean,
+): Promise<RetryOptions> {
+  const canAsk = process.stdin.isTTY === true && process.stderr.isTTY === true && !output.isJson;
+  const preview = await runs.previewRetry(runId, options);
+  output.note(describeRetryPreview(preview).join("\n"));
+  if (preview.siblingCount > 0 && !options.siblings) {
+    const siblings = canAsk ? await ask("Keep the results of those calls, or rerun them? [keep/rerun]") : "";
+    if (siblings !== "keep" && siblings !== "rerun")
+      throw refuseRetry(
+        "needs-siblings",
+        "some later calls may not depend on it. Add --siblings keep or --siblings rerun",
+      );
+    return await decide(runs, output, runId, { ...options, siblings }, isConfirmed);
+  }
+  const losesWork = preview.discarded.some(({ status }) => status === "finished");
+  if (!isConfirmed && (preview.needsConfirm || (canAsk && losesWork))) {
+    const answer = canAsk ? await ask("Retry from this task? [y/N]") : "";
+    if (answer !== "y" && answer !== "yes")
+      throw refuseRetry("needs-confirm", `it was not confirmed. Add --yes, or --confirm ${preview.confirm}`);
+  }
+  return { ...options, confirm: preview.confirm };
+}
+
+/** Returns "" if the input ends first. */
+async function ask(question: string): Promise<string> {
+  const terminal = createInterface({ input: process.stdin, output: process.stderr });
+  const answer = await terminal.question(`${question} `).catch(() => "");
+  terminal.close();
+  return answer.trim().toLowerCase();
+}

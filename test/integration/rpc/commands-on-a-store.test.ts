@@ -1,0 +1,174 @@
+/** The `runs` and `schedules` commands for an app: through its store, and through its handler on a web server. */
+import { once } from "node:events";
+import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import process from "node:process";
+import { expect, onTestFinished, test } from "vitest";
+import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
+import { toNodeHandler } from "../../../adapters/node/mod.ts";
+import { type SubmittedRun, workflow } from "../../../src/mod.ts";
+import { bundled } from "../../support/bundle.ts";
+import { run } from "../../support/process.ts";
+import { until } from "../../support/wait.ts";
+
+const moduleUrl = (path: string) => JSON.stringify(new URL(`../../../${path}`, import.meta.url));
+const eu = { region: "eu-west-1", residency: "eu" };
+
+function createProject(options: Partial<AppOptions> = {}) {
+  const cwd = mkdtempSync(join(tmpdir(), "agentmatic-commands-"));
+  onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
+  const store = `sqlite:${join(cwd, "runs.db")}${options.region ? `?region=${options.region}` : ""}`;
+  writeFileSync(
+    join(cwd, "agentmatic.config.mjs"),
+    `import { createApp } from ${moduleUrl("adapters/app/mod.ts")};
+    import { workflow } from ${moduleUrl("src/mod.ts")};
+    const invoice = workflow("invoice", () => console.log("the command executed a run"));
+    export const app = createApp({ graphs: { invoice }, ...${JSON.stringify({ ...options, store })} });`,
+  );
+  const world = { isBroken: true, charges: 0, logs: [] as string[] };
+  const check = (value: string) => {
+    if (value === "unreadable") throw new Error("private-error");
+    return value;
+  };
+  const read = () => (world.isBroken ? "unreadable" : "private-total");
+  const invoice = workflow("invoice", async (_input: string, ctx) => {
+    await ctx.task("charge", () => ++world.charges);
+    const total = await ctx.task("extract", read);
+    await ctx.task("notify", () => "sent");
+    await ctx.task({ name: "book", retry: { maxAttempts: 2, initialInterval: 1 } }, () => check(total));
+    return [ctx.interrupt("Pay it?"), await ctx.waitForSignal("paid"), total];
+  });
+  const ship = workflow("ship", async (_input: string, ctx) => {
+    try {
+      return await ctx.task("ship it", () => check(read()));
+    } catch (error) {
+      await ctx.task("mark failed", () => {});
+      throw error;
+    }
+  });
+  const seat = workflow({ name: "seat", cleanup: () => {} }, (_input: string, ctx) =>
+    ctx.task("ticket", () => check(read())),
+  );
+  const start = async () => {
+    const logger = { log: (...line: unknown[]) => void world.logs.push(JSON.stringify(line)) };
+    const app = createApp({ graphs: { invoice, ship, seat }, store, logger, takeoverMs: 600, ...options });
+    onTestFinished(() => app.close({ drainMs: 0 }));
+    await app.start();
+    return app;
+  };
+  const cli = (args: string, env: Record<string, string> = {}) =>
+    run(process.execPath, [bundled("bin/agentmatic.ts"), ...args.split(" ")], { cwd, env });
+  return { store, world, start, cli };
+}
+
+const reach = (handle: SubmittedRun, status: string, kind?: string) =>
+  until(
+    async () => {
+      const snapshot = await handle.get();
+      return snapshot.status === status && snapshot.interrupts[0]?.wait?.kind === kind;
+    },
+    { what: status },
+  );
+
+test("repairs a run from a task, answers it and signals it, while only the app executes it", async () => {
+  const { store, world, start, cli } = createProject();
+  const first = await start();
+  await reach(await first.graphs.invoice.submit("in", { runId: "r" }), "failed");
+  await first.close();
+  expect(world.logs.join()).toMatch(/runs show RUN --app/);
+  expect(world.logs.join()).not.toContain("private-error");
+
+  const failed = (await cli(`runs show r --store ${store}`)).output;
+  expect(failed).toMatch(/^Failed in the task "book"\n.*private-error\nCaused by .*\n +at .*commands-on-a-store/);
+  expect(failed).toMatch(/^book +- +failed +2 .*\n +attempt 1 +failed .*private-error\n +attempt 2 +failed/m);
+  const unconfirmed = await cli("runs retry r --from extract --app");
+  expect(unconfirmed).toMatchObject({ code: 1, output: expect.stringMatching(/"extract", "notify".*--yes/s) });
+  const retried = await cli("runs retry r --from extract --yes --app");
+  expect(retried.output).toContain("r~retry queued");
+  expect(retried.output).not.toContain("executed");
+  expect((await cli(`runs list --status queued --store ${store}`)).output).toContain("r~retry");
+
+  world.isBroken = false;
+  const handle = (await start()).graphs.invoice.run("r");
+  await reach(handle, "interrupted");
+  const asking = (await cli("runs show r --app")).output;
+  expect(asking).toMatch(
+    /^Waiting for an answer\nasks .*"Pay it\?"\nanswer with: agentmatic runs resume r '<json>' --app/,
+  );
+  expect(asking).toMatch(/^extract +- +discarded/m);
+  await cli(`runs resume r true --store ${store}`);
+  await reach(handle, "interrupted", "signal");
+  expect((await cli(`runs show r --store ${store}`)).output).toMatch(/^Waiting for the signal paid\n/);
+  await cli(`runs signal r paid 40 --store ${store}`);
+  expect(await handle.result()).toEqual([true, 40, "private-total"]);
+  const done = (await cli(`runs show r --store ${store}`)).output;
+  expect(done).toMatch(/^Succeeded\noutput +\[true,40,"private-total"\]/);
+  expect(done).toMatch(/received an answer .*\n.*received the signal paid .*40/);
+  expect(world.charges).toBe(1);
+}, 120_000);
+
+test("a bulk retry skips final failures, and counts or skips the runs that were cleaned up", async () => {
+  const { store, world, start, cli } = createProject();
+  const app = await start();
+  for (const name of ["ship", "seat"] as const)
+    await reach(await app.graphs[name].submit("in", { runId: name }), "failed");
+  world.isBroken = false;
+  const retry = async (args: string) => (await cli(`runs retry ${args} --store ${store}`)).output;
+  const preview = await retry("--since 1h --dry-run");
+  expect(preview).toMatch(
+    /1 would be retried, 1 skipped\n1 run skipped for a final failure.*\n1 run would be retried after a cleanup/,
+  );
+  expect(await retry("--since 1h --skip-cleaned-up")).toMatch(/0 retried, 2 skipped.*1 run skipped after a cleanup/s);
+  expect(await retry("--since 1h")).toMatch(/^seat .* retried as seat~retry, after its cleanup$/m);
+  expect(await retry("ship")).toContain("agentmatic runs retry ship --from 'ship it' --store URL");
+  expect(await app.graphs.seat.run("seat").result()).toBe("private-total");
+}, 120_000);
+
+test("cancels a waiting run, and manages schedules under the app's residency rule", async () => {
+  const { world, start, cli } = createProject(eu);
+  world.isBroken = false;
+  const app = await start();
+  const handle = await app.graphs.invoice.submit("in", { runId: "r" });
+  await reach(handle, "interrupted");
+  expect((await cli("runs search --app")).output).toMatch(/^r +interrupted/m);
+  await cli("runs cancel r --app");
+  await reach(handle, "cancelled");
+  expect((await cli("schedules put later invoice --at 2999-01-01T00:00:00Z --app")).code).toBe(0);
+  expect(await app.runs.schedules()).toMatchObject([{ run: { context: { residency: expect.anything() } } }]);
+}, 120_000);
+
+test("shows no content outside a run's regions, from the store or from a handler at a server's root", async () => {
+  const { store, world, start, cli } = createProject({ ...eu, logErrors: true });
+  const app = await start();
+  await reach(await app.graphs.invoice.submit("private-input", { runId: "r" }), "failed");
+  expect(world.logs.join()).not.toContain("private");
+  const server = createServer(toNodeHandler(app.handler())).listen(0, "127.0.0.1");
+  onTestFinished(() => void server.close());
+  await once(server, "listening");
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  expect((await cli(`runs show r --server ${url}`, { AGENTMATIC_REGION: "eu-central-1" })).output).toContain(
+    "private-input",
+  );
+  const abroad = { AGENTMATIC_REGION: "us-east-1" };
+  for (const source of [`--server ${url}`, "--app"]) {
+    const { output } = await cli(`runs show r ${source}`, abroad);
+    expect(output).toMatch(/^Failed\n.*residency/s);
+    expect(output).not.toMatch(/private|book/);
+  }
+  // Without a region, the command is outside every rule.
+  const refused = await cli(`runs retry r --from extract --dry-run --store ${store}`);
+  expect(refused).toMatchObject({ code: 1, output: expect.stringContaining("no known region") });
+}, 120_000);
+
+test("logErrors logs the message and stack of a run without a residency rule", async () => {
+  const { world, start } = createProject({ logErrors: true });
+  await reach(await (await start()).graphs.invoice.submit("in"), "failed");
+  const line = await until(() => world.logs.find((each) => each.includes("Run failed")), { what: "the log" });
+  expect(JSON.parse(line)[2]).toMatchObject({
+    errorMessage: expect.stringContaining("private-error"),
+    stack: expect.stringContaining("commands-on-a-store"),
+  });
+});
