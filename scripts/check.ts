@@ -9,6 +9,7 @@ import { allOf, command, type Outcome, root } from "./command.ts";
 import { checkGenerated } from "./gen.ts";
 import { checkLicences } from "./licences.ts";
 import { checkPackage } from "./package.ts";
+import { checkSiteTypes } from "./site.ts";
 import { runStages, type Stage } from "./stages.ts";
 import { exampleNames, installAll } from "./tools.ts";
 
@@ -28,6 +29,7 @@ export const sourceChecks: readonly Stage[] = [
 export const packageChecks: readonly Stage[] = [
   { name: "install tools and examples", work: installAll },
   { name: "types of the console", work: checkConsoleTypes },
+  { name: "types of the site", work: checkSiteTypes },
   { name: "build the console", work: buildConsole },
   { name: "build", work: buildIfNeeded },
   { name: "types of the examples", work: checkExamples },
