@@ -171,6 +171,18 @@ export class ChildLogWriter {
     return this.#started.has(key);
   }
 
+  /**
+   * Takes the children at one call site of a step that this attempt has created, and returns its own. The others were started by a
+   * step that the store has lost (P32), and are released so that no replay has to repeat them.
+   */
+  releaseLostChildren(log: ChildLog, children: readonly Child[]): Child[] {
+    const lost = children.filter(({ start }) => !this.hasStarted(start.key));
+    const entries = lost.map((child) => ({ type: "released", ...currentTry(child) }) as const);
+    // A store failure ends the run attempt anyway.
+    if (entries.length > 0) this.#appendSilently(log, entries).catch(() => undefined);
+    return children.filter(({ start }) => this.hasStarted(start.key));
+  }
+
   /** Stores the request for a child. Throws `ResourceExhausted` beyond the limits. */
   async start(
     scope: RunScope,
@@ -330,9 +342,12 @@ export class ChildLogWriter {
     );
   }
 
-  /** Call this if the store has rejected the attempt's writes, before it is handed off. Never rejects. */
+  /** Call this before a hand-off, if the store has rejected the attempt's writes or its log has lost entries. Never rejects. */
   async onClaimLost(error: AgentmaticError): Promise<void> {
     this.#claimLoss = error;
+    const { journal } = this.#options.scope;
+    // An empty write checks the claim, and stores any lost result again.
+    if (journal.durable) await this.#uncommitted.restoreBeforeHandOff(() => journal.save([])).catch(() => undefined);
     await this.#uncommitted.releaseCalls().catch(() => undefined);
   }
 

@@ -41,17 +41,20 @@ export class UncommittedEntries {
    * rely on a sent signal. Only this attempt starts children, so each child gets the same position as before.
    */
   async restoreIfLost(isCommitStored: () => Promise<boolean>): Promise<void> {
-    for (const [log, { entries, payloads }] of [...this.#byLog]) {
+    for (const [log, { entries }] of [...this.#byLog]) {
       const count = entries.length;
       await log.refresh();
-      if (log.isObsolete && (await isCommitStored())) {
-        const current = await ChildLog.open(this.#store, log.parent, this.#ports);
-        await current.setTimer();
-        for (const [payload, json] of payloads) await current.restorePayload(payload, json);
-        await current.append(entries);
-      }
+      if (log.isObsolete && (await isCommitStored())) await this.#restore(log);
       if (entries.length === count) this.#byLog.delete(log);
     }
+  }
+
+  /**
+   * Appends lost entries again before a hand-off, because a replay skips the calls whose results are stored. `checkClaim` must reject
+   * unless the attempt still has its claim and all its results, from which the entries' inputs may come.
+   */
+  async restoreBeforeHandOff(checkClaim: () => Promise<void>): Promise<void> {
+    for (const log of this.#byLog.keys()) if (log.isObsolete) await checkClaim().then(() => this.#restore(log));
   }
 
   /** Frees the next attempt from repeating this one's calls, whose inputs may come from results that were lost. */
@@ -61,6 +64,14 @@ export class UncommittedEntries {
       const started = entries.flatMap((entry) => (entry.type === "start" && log.state.byKey.get(entry.key)) || []);
       await log.append(started.map((child) => ({ type: "released", ...currentTry(child) })));
     }
+  }
+
+  async #restore(log: ChildLog): Promise<void> {
+    const { entries, payloads } = this.#of(log);
+    const current = await ChildLog.open(this.#store, log.parent, this.#ports);
+    await current.setTimer();
+    for (const [payload, json] of payloads) await current.restorePayload(payload, json);
+    await current.append(entries);
   }
 
   #of(log: ChildLog): Appended {

@@ -16,58 +16,65 @@ const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], defau
 /** Differs in every execution, which shows whether a result was computed from a lost one. */
 const draw = (ctx: NodeContext) => ctx.ports.ids.next();
 
-const listener = entrypoint("listener", async (_: unknown, ctx) => {
-  const first = await ctx.task("draw", () => draw(ctx));
-  const copy = await ctx.task("copy", () => first);
-  await ctx.sleep(1_200);
-  const received = [];
-  while (received.length < 3) received.push(await ctx.waitForSignal("tick"));
-  const answer = ctx.interrupt("ok?", { timeoutMs: 1_200, onTimeout: "expired" });
-  return { isConsistent: first === copy, received, answer };
-});
+const modes = { named: { replay: "named" }, positional: {} } as const;
+type Mode = keyof typeof modes;
 
-const fan = new StateGraph({ token: Annotation<string>(), copies: list() })
-  .addNode("draw", (_, ctx) => ({ token: draw(ctx) }))
-  .addNode<string>("copy", (token) => ({ copies: [token] }))
-  .addNode("nap", (_, ctx) => ctx.sleep(1_600))
-  .addEdge(START, "draw")
-  .addConditionalEdges("draw", ({ token }) => [new Send("copy", token), new Send("copy", token), "nap"], [
-    "copy",
-    "nap",
-  ])
-  .compile({ name: "fan" });
+function createPlans(mode: (typeof modes)[Mode]) {
+  const listener = entrypoint({ name: "listener", ...mode }, async (_: unknown, ctx) => {
+    const first = await ctx.task("draw", () => draw(ctx));
+    const copy = await ctx.task("copy", () => first);
+    await ctx.sleep(1_200);
+    const received = [];
+    while (received.length < 3) received.push(await ctx.waitForSignal("tick"));
+    const answer = ctx.interrupt("ok?", { timeoutMs: 1_200, onTimeout: "expired" });
+    return { isConsistent: first === copy, received, answer };
+  });
 
-const echo = entrypoint("echo", async (text: string, ctx) => {
-  if (text.startsWith("slow")) await ctx.sleep(1_600);
-  return text === "signal" ? await ctx.waitForSignal("text") : text;
-});
+  const fan = new StateGraph({ token: Annotation<string>(), copies: list() })
+    .addNode("draw", (_, ctx) => ({ token: draw(ctx) }))
+    .addNode<string>("copy", (token) => ({ copies: [token] }))
+    .addNode("nap", (_, ctx) => ctx.sleep(1_600))
+    .addEdge(START, "draw")
+    .addConditionalEdges("draw", ({ token }) => [new Send("copy", token), new Send("copy", token), "nap"], [
+      "copy",
+      "nap",
+    ])
+    .compile({ name: "fan", ...mode });
 
-/** Returns whether each child gave back what it was given. */
-const parent = entrypoint("parent", async (_: unknown, ctx) => {
-  const call = async (prefix: string) => {
-    const text = prefix + (await ctx.task("draw", () => draw(ctx)));
-    return (await ctx.runChild(echo, text)) === text;
-  };
-  const results = [await call("quick"), await call("slow"), await call("large".repeat(1_000))];
-  const handle = await ctx.startChild(echo, "signal");
-  await ctx.sleep(1_600);
-  await ctx.signalChild(handle, "text", "sent");
-  return [...results, (await ctx.waitForChild(handle)) === "sent"];
-});
+  const echo = entrypoint({ name: "echo", ...mode }, async (text: string, ctx) => {
+    if (text.startsWith("slow")) await ctx.sleep(1_600);
+    return text === "signal" ? await ctx.waitForSignal("text") : text;
+  });
 
-const jobs = new StateGraph({ job: Annotation<number>(), log: list() })
-  .addNode("open", ({ job }) => ({ log: [`open ${job}`] }))
-  .addNode("close", async ({ job }, ctx) => {
-    for (let naps = 0; naps < job % 3; naps++) await ctx.sleep(1_600);
-    return { log: [`close ${job}`] };
-  })
-  .addEdge(START, "open")
-  .addEdge("open", "close")
-  .compile({ name: "jobs" });
+  /** Returns whether each child gave back what it was given. */
+  const parent = entrypoint({ name: "parent", ...mode }, async (_: unknown, ctx) => {
+    const call = async (prefix: string) => {
+      const text = prefix + (await ctx.task("draw", () => draw(ctx)));
+      return (await ctx.runChild(echo, text)) === text;
+    };
+    const results = [await call("quick"), await call("slow"), await call("large".repeat(1_000))];
+    const handle = await ctx.startChild(echo, "signal");
+    await ctx.sleep(1_600);
+    await ctx.signalChild(handle, "text", "sent");
+    return [...results, (await ctx.waitForChild(handle)) === "sent"];
+  });
 
-function start(seed: number) {
+  const jobs = new StateGraph({ job: Annotation<number>(), log: list() })
+    .addNode("open", ({ job }) => ({ log: [`open ${job}`] }))
+    .addNode("close", async ({ job }, ctx) => {
+      for (let naps = 0; naps < job % 3; naps++) await ctx.sleep(1_600);
+      return { log: [`close ${job}`] };
+    })
+    .addEdge(START, "open")
+    .addEdge("open", "close")
+    .compile({ name: "jobs", ...mode });
+
+  return [listener, fan, echo, parent, jobs].map(({ plan }) => plan);
+}
+
+function start(seed: number, mode: Mode) {
   const sim = new Simulator(generator(seed));
-  const cluster = new ChaoticCluster(sim, { graphs: [listener, fan, echo, parent, jobs].map(({ plan }) => plan) });
+  const cluster = new ChaoticCluster(sim, { graphs: createPlans(modes[mode]) });
   const { store } = cluster.world;
   const failovers = new StoreFailovers(cluster.world, failoversMs);
   const saver = new MemorySaver({ store });
@@ -106,12 +113,38 @@ function start(seed: number) {
   return { sim, store, saver, send, submit, finish, succeeded, valuesOf };
 }
 
+async function checkParents(seed: number, mode: Mode): Promise<void> {
+  const { sim, submit, finish, succeeded, valuesOf } = start(seed, mode);
+  const runIds = ["a", "b"];
+  for (const [index, runId] of runIds.entries())
+    sim.after(index * 5_000, () => void submit({ graph: "parent", runId }));
+
+  expect(await finish(runIds)).toEqual(succeeded(runIds));
+  for (const runId of runIds) expect(await valuesOf(runId)).toEqual([true, true, true, true]);
+}
+
 const replayed = givenSeed();
 const seeds = replayed === undefined ? Array.from({ length: isLong ? 300 : 4 }, (_, index) => index + 1) : [replayed];
 
-describe.each(seeds)("seed %i", (seed) => {
+const cases = seeds.flatMap((seed) =>
+  (seed % 4 === 0 || replayed !== undefined ? (["named", "positional"] as const) : (["named"] as const)).map(
+    (mode) => [seed, mode] as const,
+  ),
+);
+
+test.each<[string, number, Mode]>([
+  ["loses a large result and its entry while the parent reads it", 13, "positional"],
+  ["does so to the second parent", 40, "positional"],
+  ["loses a large result that its writer then stores again", 2, "named"],
+  ["loses the parent's admission, whose worker still starts a child", 31, "positional"],
+  ["loses a signal whose call the parent then stores as finished", 15, "named"],
+  ["loses the parent's first commit, before another makes it replay", 11, "positional"],
+  ["loses a child's admission twice", 148, "positional"],
+])("parents continue after a failover that %s", (_title, seed, mode) => checkParents(seed, mode));
+
+describe.each(cases)("seed %i under %s replay", (seed, mode) => {
   test("every wait ends, and every signal that survived arrives once and in order", async () => {
-    const { sim, store, saver, send, submit, finish, succeeded, valuesOf } = start(seed);
+    const { sim, store, saver, send, submit, finish, succeeded, valuesOf } = start(seed, mode);
     const threadIds = ["a", "b"];
     void Promise.all(
       threadIds.map(async (threadId) => {
@@ -134,7 +167,7 @@ describe.each(seeds)("seed %i", (seed) => {
   });
 
   test("no task's result outlives the state that it was computed from", async () => {
-    const { sim, submit, finish, succeeded, valuesOf } = start(seed);
+    const { sim, submit, finish, succeeded, valuesOf } = start(seed, mode);
     const runIds = ["a", "b", "c", "d", "e", "f"];
     for (const [index, runId] of runIds.entries()) sim.after(index * 2_000, () => void submit({ graph: "fan", runId }));
 
@@ -145,18 +178,10 @@ describe.each(seeds)("seed %i", (seed) => {
     }
   });
 
-  test("every parent gets the results of its own children", async () => {
-    const { sim, submit, finish, succeeded, valuesOf } = start(seed);
-    const runIds = ["a", "b"];
-    for (const [index, runId] of runIds.entries())
-      sim.after(index * 5_000, () => void submit({ graph: "parent", runId }));
-
-    expect(await finish(runIds)).toEqual(succeeded(runIds));
-    for (const runId of runIds) expect(await valuesOf(runId)).toEqual([true, true, true, true]);
-  });
+  test("every parent gets the results of its own children", () => checkParents(seed, mode));
 
   test("every held run gets its turn, once and in order", async () => {
-    const { sim, submit, finish, succeeded, valuesOf } = start(seed);
+    const { sim, submit, finish, succeeded, valuesOf } = start(seed, mode);
     const numbers = [1, 2, 3, 4, 5, 6];
     void (async () => {
       for (const job of numbers) {

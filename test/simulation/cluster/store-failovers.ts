@@ -5,6 +5,7 @@ import type { SimCluster } from "./simulated-cluster.ts";
 const maxLagMs = 1_000;
 /** The protocol assumes that one operation meets at most one failover. */
 const minGapMs = 1_500;
+const firstByMs = 10_000;
 
 /** Returns a function that takes the store back to its current state. */
 export function snapshotStore({ threads, runs, members, documents }: MemoryStore): () => void {
@@ -63,7 +64,8 @@ export class StoreFailovers {
               isWrite(key) &&
               sim.nowMs >= this.#nextAtMs &&
               sim.nowMs < untilMs &&
-              sim.chance(0.08)
+              // A short scenario has few writes, and must not end without any failover.
+              (sim.chance(0.08) || (this.count === 0 && sim.nowMs > firstByMs))
             )
               this.#stopReplication();
             return value.apply(target, args);

@@ -7,7 +7,7 @@
  */
 
 import { AgentmaticError } from "../../../errors.ts";
-import type { Ports } from "../../../ports.ts";
+import { type Ports, sleep } from "../../../ports.ts";
 import type { ParentRef } from "../../../run/run-record.ts";
 import { type DocumentKey, type DocumentWrite, writeDocument } from "../../../run/store/collections.ts";
 import { storeOf, type ZonedDocuments } from "../../../run/store/document-index.ts";
@@ -39,7 +39,7 @@ import {
 import type { LogEntry, Payload } from "./child-log-entries.ts";
 import { type Child, ChildLogState } from "./child-log-state.ts";
 
-type LogPorts = Pick<Ports, "clock" | "ids">;
+type LogPorts = Pick<Ports, "clock" | "ids" | "timers">;
 
 interface SegmentRef extends Pick<StoredDocument, "key" | "version"> {
   /** Unlike the version, this survives re-encryption. */
@@ -54,6 +54,8 @@ interface Segment extends SegmentRef {
 export const minCheckIntervalMs = 5_000;
 const maxInlineChars = 2_000;
 const concurrentPayloads = 32;
+/** The pauses between reads of a missing payload, which give its writer five seconds to store it again. */
+const payloadRetriesMs = [20, 80, 400, 1_500, 3_000];
 const pageSize = 100;
 const maxCachedLogs = 64;
 const maxIdleMs = 60_000;
@@ -179,20 +181,22 @@ export class ChildLog {
     if (typeof payload !== "string") await this.#restorePayload(payload.id, encoder.encode(json));
   }
 
-  /** Returns the value as the state codec encodes it. */
+  /**
+   * Returns the value as the state codec encodes it. A failover can lose a payload together with its entry, or just before the entry
+   * is appended. In the second case the writer is about to store it again.
+   *
+   * @throws `Conflict` if this copy is obsolete, and `DataLoss` if the payload stays missing.
+   */
   async readEncoded(payload: Payload): Promise<Uint8Array> {
     if (typeof payload === "string") return encodeJson(payload, "child run");
-    return await this.#limitPayloadCalls(async () => {
-      const decoder = new TextDecoder();
-      let json = "";
-      for (let part = 0; part < payload.parts; part++) {
-        const key = this.#payloadKey(payload.id, part);
-        const document = await this.#store.getDocument(key);
-        if (!document) throw damagedDocument(key);
-        json += decoder.decode(decodeChildDocument(document).body, { stream: true });
-      }
-      return encodeJson(json, "child run");
-    });
+    for (let retries = 0; ; retries++) {
+      const json = await this.#limitPayloadCalls(() => this.#readParts(payload));
+      if (json !== undefined) return encodeJson(json, "child run");
+      if (!(await this.#confirm(this.#last))) throw logChangedError(this.parent);
+      const delayMs = payloadRetriesMs[retries];
+      if (delayMs === undefined) throw payloadLostError(this.parent);
+      await sleep(this.#ports.timers, delayMs);
+    }
   }
 
   async readPayload<Value>(payload: Payload): Promise<Value> {
@@ -337,6 +341,18 @@ export class ChildLog {
     }
   }
 
+  /** Returns undefined if a part is missing. */
+  async #readParts({ id, parts }: Exclude<Payload, string>): Promise<string | undefined> {
+    const decoder = new TextDecoder();
+    let json = "";
+    for (let part = 0; part < parts; part++) {
+      const document = await this.#store.getDocument(this.#payloadKey(id, part));
+      if (!document) return undefined;
+      json += decoder.decode(decodeChildDocument(document).body, { stream: true });
+    }
+    return json;
+  }
+
   async #restorePayload(id: string, bytes: Uint8Array): Promise<void> {
     for (const part of this.#payloadParts(id, bytes))
       if ((await readDocumentVersion(this.#store, part.key)) === undefined) await putIfAbsent(this.#store, part);
@@ -369,6 +385,11 @@ export class ChildLog {
 export function logChangedError({ runId }: ParentRef): AgentmaticError {
   const text = `The store no longer has all child runs of run ${runId} that this process has seen, as after a failover.`;
   return new AgentmaticError("Conflict", text);
+}
+
+function payloadLostError({ runId }: ParentRef): AgentmaticError {
+  const text = `A large input, signal or result of a child of run ${runId} is missing from the store, as after a failover. Submit the parent's input again.`;
+  return new AgentmaticError("DataLoss", text, { details: { reason: "child-value-lost" } });
 }
 
 function toSegmentRef(document: StoredDocument): SegmentRef {

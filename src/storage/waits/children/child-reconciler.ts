@@ -8,6 +8,7 @@ import { isTerminal, keyOf, type ResidencyRule, type RunRecord, type RunSpec } f
 import type { SpecSummary } from "../../../run/run-summary.ts";
 import type { GraphRef, RunEnd } from "../../../run/worker-protocol-types.ts";
 import { loadRunResult } from "../../checkpoint/load-run-result.ts";
+import { mayRollBack } from "../../checkpoint/may-roll-back.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
 import { executeCommand } from "./child-commands.ts";
 import type { ChildHost } from "./child-host.ts";
@@ -31,6 +32,7 @@ const batchSize = 64;
 const maxAdmissionsPerPass = 256;
 /** How long a child is tried while no connected worker could take it, as happens during a deploy. */
 const placementGraceMs = 10_000;
+const readmissionGraceMs = 1_000;
 
 export class ChildReconciler {
   readonly #host: ChildHost;
@@ -49,6 +51,8 @@ export class ChildReconciler {
   #admitted: Pick<RunSpec, "runId" | "threadId" | "parent">[] = [];
   /** The positions of the children whose runs have not been read since their admission was logged. */
   readonly #unconfirmed: Set<number> = new Set();
+  /** When each admitted child's run was first found missing, by position. */
+  readonly #missingSinceMs: Map<number, number> = new Map();
   #errors: unknown[] = [];
   #refusals = 0;
   /** Whether the last pass left a child waiting for room in the queue. */
@@ -161,14 +165,20 @@ export class ChildReconciler {
       if (run && run.spec.runId !== child.retryOf) await this.#observe(child, run, isAnswerPending);
       else if (child.cancelError) await this.#fail(child, fromErrorValue(child.cancelError));
       else if (child.cancelled) await this.#fail(child, new AgentmaticError("Cancelled", "the run was cancelled"));
-      else if (child.isAdmitted && !this.#unconfirmed.has(child.index))
-        await this.#fail(
-          child,
-          new AgentmaticError("Cancelled", "the run's thread was deleted, or lost in a store failover"),
-        );
+      else if (child.isAdmitted && !this.#unconfirmed.has(child.index)) return await this.#failIfStillMissing(child);
       else if (!(await this.#admit(child, run))) return;
     }
     this.#checked.set(current, phaseOf(child));
+  }
+
+  /** After a failover, the supervisor that logged the admission may be about to repeat it (P32). */
+  async #failIfStillMissing(child: Child): Promise<void> {
+    const nowMs = this.#host.ports.clock.monotonicMs();
+    const sinceMs = this.#missingSinceMs.get(child.index) ?? nowMs;
+    this.#missingSinceMs.set(child.index, sinceMs);
+    if (mayRollBack(this.#host.saver) && nowMs - sinceMs < readmissionGraceMs) return void this.#block();
+    const text = "the run's thread was deleted, or lost in a store failover";
+    await this.#fail(child, new AgentmaticError("Cancelled", text));
   }
 
   /**
@@ -324,7 +334,11 @@ export class ChildReconciler {
       if (!(await host.saver.getRun(retryOf ? retryRunId(retryOf) : log.idOf(current)))) {
         const failed = retryOf ? await host.saver.getRun(retryOf) : undefined;
         // Without the run that it retries, the child's thread really has been deleted.
-        if ((failed || !retryOf) && !(await this.#admit({ ...current }, failed))) return;
+        if (failed || !retryOf) {
+          // The repeated admission needs the same check.
+          this.#mustAppend = true;
+          return void (await this.#admit({ ...current }, failed));
+        }
       }
     }
     this.#unconfirmed.delete(index);

@@ -283,7 +283,7 @@ export class ChildCalls {
     const due = [undefined, ...causes.filter((cause) => cause !== pauseTurn)].map(unrepeatedIn);
     return due
       .filter(({ children }) => children.size > 0)
-      .map((unrepeated) => (unrepeated.checked ??= this.#checkReplay(unrepeated, graph)));
+      .map((unrepeated) => (unrepeated.checked ??= this.#checkReplay(log, unrepeated, graph)));
   }
 
   /** Without `install()`, release 0.3 took a call that a task made after an `await` for one of the node's own. */
@@ -317,7 +317,9 @@ export class ChildCalls {
   /** A child that failed the task, or has been retried, may lead the replay along another path. */
   #unrepeatedAt(log: ChildLog, site: string): Unrepeated {
     if (!this.#unrepeated.has(site)) {
-      const earlier = log.state.bySite.get(site) ?? [];
+      const { fresh } = this.#attempt.outermost.options.location;
+      const logged = log.state.bySite.get(site) ?? [];
+      const earlier = fresh ? this.#writer.releaseLostChildren(log, logged) : logged;
       const mayDiverge = earlier.some(({ retries, uncaughtTicket }) => retries > 0 || uncaughtTicket !== undefined);
       this.#unrepeated.set(site, { children: new Set(mayDiverge ? [] : earlier), emptied: Promise.withResolvers() });
     }
@@ -328,12 +330,15 @@ export class ChildCalls {
    * Delays a new child until the replay has repeated the calls of the previous execution, and fails if it never does.
    * An input that changes in each replay would otherwise start another child every time.
    */
-  async #checkReplay({ children, emptied }: Unrepeated, graph: string): Promise<void> {
+  async #checkReplay(log: ChildLog, { children, emptied }: Unrepeated, graph: string): Promise<void> {
     const { timers } = this.#attempt.options.scope.ports;
     for (let before = Number.POSITIVE_INFINITY; children.size < before; ) {
       before = children.size;
       if (await orTimeout(emptied.promise, timers, replayGraceMs)) return;
     }
+    // An attempt whose claim a failover has lost may have released its children since this one read the log.
+    await this.#writer.refresh(log);
+    if ([...children].every((child) => !log.state.bySite.get(child.start.site!)?.includes(child))) return;
     const text = `Nondeterministic replay: a child run of graph "${graph}" was given a different input than in the previous execution. Compute the input in ctx.task(), or pass an id. ${addedIdCaution}`;
     const error = new AgentmaticError("FailedPrecondition", text, {
       details: { reason: "input-changed", call: graph },
