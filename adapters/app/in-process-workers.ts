@@ -62,7 +62,7 @@ export class InProcessWorkers implements Dialer {
   /** Lets the runs finish within `drainMs`, and hands off the rest. */
   async close(drainMs: number): Promise<void> {
     await Promise.all(
-      [...this.#byAddress.values()].map(({ worker }) => worker.drain(drainMs).finally(() => this.#stop(worker))),
+      [...this.#byAddress.values()].map(({ worker }) => worker.shutDown(drainMs).finally(() => this.#stop(worker))),
     );
   }
 

@@ -179,7 +179,7 @@ class Server implements WorkerServer {
   close({ drainMs = this.#options.drainMs ?? defaultDrainMs }: { drainMs?: number } = {}): Promise<void> {
     this.#closed ??= (async () => {
       this.#peer?.retire();
-      const drained = this.#worker.drain(drainMs);
+      const drained = this.#worker.shutDown(drainMs);
       // Behind a load balancer, GOAWAY makes clients reconnect to a worker that is still ready.
       this.#rpc?.retire();
       await drained;

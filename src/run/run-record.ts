@@ -160,6 +160,13 @@ export interface AttemptRecord {
   readonly nextVersion?: string;
   /** What the code of the next attempt must have, because of the run's patches. Later entries repeat it. */
   readonly needs?: readonly PatchNeed[];
+  /** Marks an entry that a worker stored when it began to shut down. Its attempt has not been handed off yet (P14). */
+  readonly isDraining?: true;
+}
+
+/** Returns the attempts that have been handed off. */
+export function pastAttempts({ history }: Pick<RunState, "history">): readonly AttemptRecord[] {
+  return history.filter(({ isDraining }) => !isDraining);
 }
 
 /** `patch:GRAPH:ID` asks for code that lists the patch, and `!retired-patch:GRAPH:ID` for code that has not retired it. */

@@ -309,6 +309,15 @@ export class RunExecutionSlots {
     );
   }
 
+  /**
+   * Drains a worker whose process is about to exit. Docker and Cloud Run kill it after 10 seconds, which may be before `graceMs`,
+   * and that must not count as a crash of its runs (P14).
+   */
+  async shutDown(graceMs: number): Promise<void> {
+    const dispatches = [...this.#active.values()].map(({ dispatch }) => dispatch);
+    await Promise.all([graceMs > 0 && this.#executor.recordShutdown(dispatches), this.drain(graceMs)]);
+  }
+
   async close(): Promise<void> {
     this.#draining = true;
     this.drainPolicy.start(0);

@@ -3,16 +3,20 @@
 import type { Clock } from "../../ports.ts";
 import type { ModelCallSink, ObservedModelCall } from "../../run/api/model-call.ts";
 import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/api/timeline-and-graph-api.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import { genAi } from "../../run/telemetry/tracing/gen-ai-attributes.ts";
 import type { Attributes } from "../../run/telemetry/tracing/tracing-interface.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
 import {
+  type AttemptUsage,
   type StoredSpan,
   type StoredSpanDetails,
   type StoredTimeline,
   type TimelineTail,
   timelineTailTaskId,
+  type UsageWrite,
+  usageTaskPrefix,
 } from "../../storage/checkpoint/stored-timing-spans.ts";
 import { raisedWaits } from "../../storage/waits/pending-waits.ts";
 import type { CallSpan } from "../graph/nodes/node-context.ts";
@@ -56,11 +60,15 @@ export class TimelineRecorder {
   /** The model calls in progress that would be captured, each with a function that returns its request. */
   readonly #openCalls: Map<EndSpan, ModelCallDetails["observe"]> = new Map();
   #taskNumber = 0;
+  #usage: AttemptUsage;
+  /** The number of model calls that the store is known to have. */
+  #storedCalls = 0;
 
   constructor(clock: Clock, attempt: Omit<TimelineAttempt, "startMs">, modelCalls?: ModelCallSink) {
     this.#modelCalls = modelCalls;
     this.#clock = clock;
     this.#attempt = { ...attempt, startMs: clock.wallMs() };
+    this.#usage = { attempt: attempt.attempt, calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
   }
 
   /** Starts a span, which is recorded only if the returned function is called. */
@@ -68,6 +76,7 @@ export class TimelineRecorder {
     const subgraph = location?.ns ? { ns: location.ns, graph: location.plan.name } : undefined;
     const startMs = this.#clock.wallMs();
     return (outcome, inputTokens = 0, outputTokens = 0, call) => {
+      if (kind === "model") this.#countCall(inputTokens, outputTokens, call?.cost ?? 0);
       const isFull = this.#spans.length >= maxSpansPerCommit;
       if (isFull && kind !== "model") return;
       const durationMs = Math.max(0, this.#clock.wallMs() - startMs);
@@ -82,6 +91,34 @@ export class TimelineRecorder {
           callId: call && this.#modelCalls?.capture(call.observe),
         });
     };
+  }
+
+  #countCall(inputTokens: number, outputTokens: number, cost: number): void {
+    const sum = this.#usage;
+    this.#usage = {
+      attempt: sum.attempt,
+      calls: sum.calls + 1,
+      inputTokens: sum.inputTokens + inputTokens,
+      outputTokens: sum.outputTokens + outputTokens,
+      cost: sum.cost + cost,
+    };
+  }
+
+  /** Saves pending writes, together with the usage of the model calls whose results may be among them. */
+  saveWithUsage(
+    writes: readonly TaskWrites[],
+    { spec: { runId }, ticket }: RunRecord,
+    save: (writes: readonly TaskWrites[]) => Promise<void>,
+  ): Promise<void> {
+    if (this.#usage.calls === this.#storedCalls || !writes[0]) return save(writes);
+    const usage: UsageWrite = { ...this.#usage, runId };
+    const { ns, checkpointId } = writes[0];
+    // Concurrent requests may be stored in any order, so none replaces another's write.
+    const taskId = `${usageTaskPrefix}${ticket}_${usage.attempt}_${this.nextTaskNumber()}__`;
+    const write: TaskWrites = { ns, checkpointId, taskId, path: taskId, kind: "error", data: encodeValue(usage) };
+    return save([write, ...writes]).then(() => {
+      this.#storedCalls = Math.max(this.#storedCalls, usage.calls);
+    });
   }
 
   /** Like `start`, but the call is also recorded if the run stops first, as it does when a model hangs. */
@@ -145,10 +182,13 @@ export class TimelineRecorder {
   drain(atMs: number, ns = ""): StoredTimeline | undefined {
     const attempt = this.#attempt;
     const spans = this.#spans.map((span) => toStoredSpan(span, atMs, ns));
+    const usage = this.#spans.some(({ kind }) => kind === "model") && { usage: this.#usage };
     this.#attempt = undefined;
     this.#spans = [];
-    if (attempt) return { attempt, spans };
-    return spans.length > 0 ? { spans } : undefined;
+    // A subgraph's commit may be overtaken by the writes of other tasks.
+    if (usage && ns === "") this.#storedCalls = this.#usage.calls;
+    if (attempt) return { attempt, spans, ...usage };
+    return spans.length > 0 ? { spans, ...usage } : undefined;
   }
 
   /** Adds the remaining spans to the pending writes with which a run fails or is interrupted. */

@@ -95,7 +95,9 @@ export class StoreJournal implements Journal {
   }
 
   save(writes: readonly TaskWrites[]): Promise<void> {
-    return (this.#chain?.append(writes) ?? this.#putWrites({ writes })).catch((thrown: unknown) => {
+    const { timeline, claim } = this.options;
+    const send = (writes: readonly TaskWrites[]) => this.#chain?.append(writes) ?? this.#putWrites({ writes });
+    return (timeline?.saveWithUsage(writes, claim.record, send) ?? send(writes)).catch((thrown: unknown) => {
       throw new InfrastructureError(thrown);
     });
   }

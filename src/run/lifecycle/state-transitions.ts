@@ -6,11 +6,13 @@
 import { AgentmaticError } from "../../errors.ts";
 import {
   type AttemptRecord,
+  anyone,
   type HandoffReason,
   historyMax,
   isTerminal,
   movedVersion,
   type PatchNeed,
+  pastAttempts,
   type RunOutcome,
   type RunRecord,
   type RunState,
@@ -60,7 +62,7 @@ const failureReasons: ReadonlySet<HandoffReason> = new Set(["lost", "silent", "r
 
 /**
  * Queues the run's next attempt. Only an attempt that claimed the thread and failed without progress counts towards
- * `maxAttempts` (P14).
+ * `maxAttempts`, unless its worker was lost while it was shutting down (P14).
  */
 export function handOff(
   record: RunRecord,
@@ -74,7 +76,7 @@ export function handOff(
   const progressed = state.claimSeq === null || record.headSeq > state.claimSeq;
   const claimed = state.status === "running";
   // An expired lease (`recovered`) also counts as a lost worker.
-  const lost = failureReasons.has(reason);
+  const lost = failureReasons.has(reason) && (reason === "broken" || !isDraining(state));
   const poison = lost && claimed && !progressed ? state.poison + 1 : progressed ? 0 : state.poison;
   const worker = (claimed && state.owner) || "";
   const nextVersion = movedVersion(state);
@@ -95,8 +97,24 @@ export function handOff(
     attempt: state.attempt + 1,
     poison,
     coordinator,
-    history: [...state.history, entry].slice(-historyMax),
+    history: [...pastAttempts(state), entry].slice(-historyMax),
   };
+}
+
+/**
+ * Records that the worker of a running attempt has begun to shut down, so that a kill before its hand-off counts as no crash.
+ * Returns undefined if the attempt would not count anyway.
+ */
+export function startDraining(record: RunRecord, atMs: number): RunState | undefined {
+  const { state } = record;
+  if (isDraining(state) || record.headSeq > state.claimSeq!) return undefined;
+  const entry = handOff(record, anyone, "drained", atMs).history.at(-1)!;
+  return { ...state, revision: state.revision + 1, history: [...state.history, { ...entry, isDraining: true }] };
+}
+
+function isDraining({ attempt, history }: RunState): boolean {
+  const last = history.at(-1);
+  return last?.isDraining === true && last.attempt === attempt;
 }
 
 /** Hands a queued run off to an attempt on another version of its graph. */

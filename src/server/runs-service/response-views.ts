@@ -7,7 +7,7 @@ import { omitOptionsFromState } from "../../run/call-options.ts";
 import { linkKindOf, submittedRunId } from "../../run/chain-links.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
-import { currentGraph } from "../../run/run-record.ts";
+import { currentGraph, pastAttempts } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { decodeBody, selectOutputValues, sendTargets } from "../../storage/checkpoint/checkpoint-body.ts";
@@ -34,7 +34,7 @@ export function runView({ spec, state, active }: RunSummary): RunView {
     cancelRequested: state.cancelRequested,
     createdAtMs: spec.createdAtMs,
     correlationId: spec.correlationId,
-    history: state.history,
+    history: pastAttempts(state),
     ...(linkKindOf(spec) && { submittedRunId: submittedRunId(spec) }),
     ...(spec.parent && { parentRunId: spec.parent.runId }),
     ...(spec.caller === undefined ? {} : { caller: spec.caller }),

@@ -17,7 +17,7 @@ import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readChain } from "../../storage/waits/chain/read-chain.ts";
 import { Semaphore } from "../../util/semaphore.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
-import { readTimeline } from "./operations/read-timeline.ts";
+import { readUsage } from "./operations/read-usage.ts";
 
 /** The argument of `onRunEnd`. */
 export interface EndedRun {
@@ -126,21 +126,4 @@ async function readRunsSinceLastEnding(saver: Saver, run: RunRecord): Promise<re
   const isRepeated = linkKindOf(run.spec) === "wake" && earlier.at(-1)?.state.status === "cancelled";
   if (chain.length === 0 || isRepeated) return [];
   return [...earlier.slice(earlier.findLastIndex(({ state }) => isEnding(state.status)) + 1), run];
-}
-
-async function readUsage(saver: Saver, runs: readonly RunRecord[]): Promise<EndedRun["usage"]> {
-  const usage = { calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
-  for (const run of runs) {
-    for (let after = 0, hasMore = true; hasMore; ) {
-      const { steps, cursor, progress } = await readTimeline(saver, run, after);
-      for (const span of steps.flatMap(({ spans }) => spans).filter(({ kind }) => kind === "model")) {
-        usage.calls++;
-        usage.inputTokens += span.inputTokens;
-        usage.outputTokens += span.outputTokens;
-        usage.cost += span.cost ?? 0;
-      }
-      [after, hasMore] = [cursor, progress === "more"];
-    }
-  }
-  return usage;
 }

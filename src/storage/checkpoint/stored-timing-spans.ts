@@ -22,7 +22,25 @@ export type StoredSpanDetails = Pick<TimelineSpan, "ns" | "graph" | "node" | "co
 export interface StoredTimeline {
   readonly attempt?: TimelineAttempt;
   readonly spans: readonly StoredSpan[];
+  /** Present if `spans` has model calls, unless a release before 0.6 stored them. */
+  readonly usage?: AttemptUsage;
 }
+
+/** The model calls of one attempt so far. Each copy includes all earlier ones, so the one with the most calls counts. */
+export interface AttemptUsage {
+  readonly attempt: number;
+  readonly calls: number;
+  readonly inputTokens: number;
+  readonly outputTokens: number;
+  readonly cost: number;
+}
+
+/** A pending write that accompanies the results of model calls, whose spans a crash or hand-off would lose. */
+export interface UsageWrite extends AttemptUsage {
+  readonly runId: string;
+}
+
+export const usageTaskPrefix = "__usage_";
 
 /** The timing of a run's last superstep if it left no checkpoint. It is stored as a pending write. */
 export interface TimelineTail extends StoredTimeline {

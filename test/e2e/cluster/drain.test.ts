@@ -21,6 +21,31 @@ function gatedRunPid(cluster: Cluster): number | undefined {
 }
 
 describe.concurrent("drain", () => {
+  test("a SIGKILL after SIGTERM does not count as a crash", async () => {
+    await using cluster = await Cluster.open("sqlite");
+    const workers = await cluster.startWorkers(3);
+    const coordinator = cluster.coordinator(workers.map(({ address }) => address));
+    await cluster.ready(coordinator, workers.length);
+    const gate = join(cluster.folder, "gate");
+    const { end } = await startGated(cluster, coordinator, "held", gate);
+    const workerOf = (nth: number) => {
+      const start = () => cluster.starts("held").filter(({ node }) => node === "long")[nth];
+      return until(() => workers.find(({ pid }) => pid === start()?.pid), { what: "the step" });
+    };
+    // The first attempt has made progress, so only the second could count.
+    await (await workerOf(0)).child.kill();
+    const { child } = await workerOf(1);
+    const readState = async () => (await cluster.saver.getRun("held"))!.state;
+    child.signal("SIGTERM");
+    await until(async () => (await readState()).history.at(-1)?.isDraining, { what: "the recorded shutdown" });
+    await child.kill();
+    await workerOf(2);
+
+    expect(await readState()).toMatchObject({ attempt: 3, poison: 0 });
+    writeFileSync(gate, "");
+    expect(await end).toMatchObject({ status: "succeeded" });
+  });
+
   test.each(storeKinds)(
     "%s: on SIGTERM a worker fails readiness, hands off its runs at the next checkpoint and exits with 0",
     async (kind) => {

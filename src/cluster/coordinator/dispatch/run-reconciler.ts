@@ -7,6 +7,7 @@
  */
 
 import { AgentmaticError, errorValue } from "../../../errors.ts";
+import { logDeadLetter } from "../../../run/lifecycle/log-dead-letter.ts";
 import { adopt, deadState, end as endState, handOff, isPoison } from "../../../run/lifecycle/state-transitions.ts";
 import {
   anyone,
@@ -216,9 +217,7 @@ export class RunReconciler implements UnplacedRunHandler {
     if (isPoison(next, record.spec.maxAttempts)) {
       const code = reason === "broken" ? tracked.lastErrorCode : undefined;
       if (await needsCleanup(saver, record)) await storeTimerTask(saver, record.spec, { kind: "cleanup" }, ports);
-      const dead = await auditWriter.update(record, deadState(record, next.poison, next.history, code));
-      tracked.isEndedHere = true;
-      return await this.completeFromRecord(tracked, dead);
+      return await this.#endRun(tracked, record, deadState(record, next.poison, next.history, code));
     }
     tracked.updateRecord(await saver.updateRun(tracked.runId, next));
     void auditWriter.record(tracked.record);
@@ -301,10 +300,16 @@ export class RunReconciler implements UnplacedRunHandler {
   /** Records the cancellation of a run that has no worker left to do so. */
   async #recordCancellation(tracked: TrackedRun, record: RunRecord): Promise<void> {
     const error = { code: "Cancelled", message: "the run was cancelled" } as const;
-    const next = endState(record, "cancelled", { checkpointId: null, error });
-    const cancelled = await this.#options.auditWriter.update(record, next);
+    await this.#endRun(tracked, record, endState(record, "cancelled", { checkpointId: null, error }));
+  }
+
+  /** Also takes the run over, because only its owner reports its end, and the previous one may be dead. */
+  async #endRun(tracked: TrackedRun, record: RunRecord, next: RunState): Promise<void> {
+    const { auditWriter, coordinatorId, ports } = this.#options;
+    const ended = await auditWriter.update(record, { ...next, coordinator: coordinatorId });
     tracked.isEndedHere = true;
-    await this.completeFromRecord(tracked, cancelled);
+    if (next.status === "dead") logDeadLetter(ports.logger, ended);
+    await this.completeFromRecord(tracked, ended);
   }
 
   /** Changes a run's record by compare-and-set. If that ends the run, this coordinator counts it. */

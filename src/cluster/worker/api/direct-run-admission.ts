@@ -5,6 +5,7 @@ import { AgentmaticError, errorValue, invalid } from "../../../errors.ts";
 import { sleep } from "../../../ports.ts";
 import { graphRefOf } from "../../../run/graph-version.ts";
 import { StallDetector } from "../../../run/lifecycle/heartbeat-stall-detector.ts";
+import { logDeadLetter } from "../../../run/lifecycle/log-dead-letter.ts";
 import { deadState, end as endState, handOff, isPoison } from "../../../run/lifecycle/state-transitions.ts";
 import { buildRunSpec, type SpecFields } from "../../../run/request/build-run-spec.ts";
 import { checkPinnedRegions } from "../../../run/residency/pinned-admission.ts";
@@ -126,7 +127,8 @@ async function takeOver(
   const next = { ...handOff(record, id, "recovered", ports.clock.wallMs()), coordinator: null };
   const { runId, maxAttempts } = record.spec;
   if (isPoison(next, maxAttempts)) {
-    await enforcer.auditWriter.update(record, deadState(record, next.poison, next.history));
+    const dead = await enforcer.auditWriter.update(record, deadState(record, next.poison, next.history));
+    logDeadLetter(ports.logger, dead);
     return undefined;
   }
   return dispatchOf(await saver.updateRun(runId, next), run);

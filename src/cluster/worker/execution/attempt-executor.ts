@@ -8,13 +8,21 @@ import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { LeaseKeeper } from "../../../engine/persistence/lease-keeper.ts";
 import { AgentmaticError, type ErrorValue, errorValue } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import { handOff } from "../../../run/lifecycle/state-transitions.ts";
+import { handOff, startDraining } from "../../../run/lifecycle/state-transitions.ts";
 import { findPatchNeed } from "../../../run/patch-needs.ts";
 import { buildRunSpec } from "../../../run/request/build-run-spec.ts";
 import { checkPinnedRegions } from "../../../run/residency/pinned-admission.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
 import { Zones } from "../../../run/residency/zones.ts";
-import { isTerminal, logNames, type PatchNeed, type ResidencyRule, type RunState } from "../../../run/run-record.ts";
+import {
+  isTerminal,
+  logNames,
+  type PatchNeed,
+  type ResidencyRule,
+  type RunRecord,
+  type RunState,
+} from "../../../run/run-record.ts";
+import { updateRunRecord } from "../../../run/store/update-run-record.ts";
 import { metricNames } from "../../../run/telemetry/metrics/metric-definitions.ts";
 import { type Metrics, noMetrics } from "../../../run/telemetry/metrics/metrics-interface.ts";
 import { noSpans } from "../../../run/telemetry/tracing/tracing-interface.ts";
@@ -64,6 +72,7 @@ export class AttemptExecutor {
   readonly #metrics: Metrics;
   readonly #leases: LeaseKeeper;
   readonly #checkpointCache: CheckpointCache = new CheckpointCache();
+  #isShuttingDown = false;
 
   constructor(worker: ExecutingWorker, quarantine: CrashQuarantine, options: WorkerOptions, onChange: () => void) {
     this.#worker = worker;
@@ -129,6 +138,7 @@ export class AttemptExecutor {
       return stoppedFrame(dispatch, AgentmaticError.from(thrown));
     }
     const lease = this.heldWrites.guard(this.#leases.hold(claim, startMs, cancellation), cancellation);
+    if (this.#isShuttingDown) void this.#recordDrain(dispatch);
     try {
       // Check residency against the stored record, rather than trusting the dispatch.
       const plan = plans.get(graph.name)!;
@@ -222,6 +232,20 @@ export class AttemptExecutor {
     return record.state;
   }
 
+  /** Notes in these runs' records, and in those that are claimed later, that the process may now be killed. Never rejects. */
+  async recordShutdown(dispatches: readonly Dispatch[]): Promise<void> {
+    this.#isShuttingDown = true;
+    await Promise.all(dispatches.map((dispatch) => this.#recordDrain(dispatch)));
+  }
+
+  #recordDrain(dispatch: Dispatch): Promise<boolean> {
+    return this.#updateOwnRun(
+      dispatch,
+      (record) => startDraining(record, this.#worker.ports.clock.wallMs()),
+      "Failed to record the shutdown; a kill would count as a crash of this run",
+    );
+  }
+
   /** Hands a run off mid-superstep and notifies its coordinator. A broken stream would count as a failed attempt. */
   async forceHandOff(dispatch: Dispatch, publisher: RunEventPublisher): Promise<void> {
     await this.#handOff(dispatch);
@@ -230,24 +254,38 @@ export class AttemptExecutor {
   }
 
   /** Queues the run's next attempt, for its coordinator to place. */
-  async #handOff({ runId, context }: Dispatch, need?: PatchNeed): Promise<void> {
+  async #handOff(dispatch: Dispatch, need?: PatchNeed): Promise<void> {
     const reason = need ? "refused" : "drained";
-    try {
-      const record = await this.#worker.saver.getRun(runId);
-      if (!record || isTerminal(record.state.status) || record.state.owner !== this.#worker.id) return;
-      if (record.state.status !== "running") return;
-      const coordinator = record.state.coordinator ?? "";
-      await this.#worker.saver.updateRun(runId, {
-        ...handOff(record, coordinator, reason, this.#worker.ports.clock.wallMs(), need),
+    const { ports } = this.#worker;
+    const isHandedOff = await this.#updateOwnRun(
+      dispatch,
+      (record) => ({
+        ...handOff(record, "", reason, ports.clock.wallMs(), need),
         coordinator: record.state.coordinator,
+      }),
+      "Failed to hand off a run; it will be recovered when its lease expires",
+    );
+    if (isHandedOff) this.#metrics.add(metricNames.handoffs, 1, { reason });
+  }
+
+  /** Changes a run's record while this worker has its claim, and returns whether it did. A failure is only logged. */
+  async #updateOwnRun(
+    { runId, context }: Dispatch,
+    decide: (record: RunRecord) => RunState | undefined,
+    warning: string,
+  ): Promise<boolean> {
+    const { saver, ports, id } = this.#worker;
+    let next: RunState | undefined;
+    try {
+      const { state } = await updateRunRecord(saver, runId, (record) => {
+        next = record.state.status === "running" && record.state.owner === id ? decide(record) : undefined;
+        return next;
       });
-      this.#metrics.add(metricNames.handoffs, 1, { reason });
+      return next !== undefined && !isTerminal(state.status);
     } catch (thrown) {
-      const error = AgentmaticError.from(thrown);
-      this.#worker.ports.logger.log("warn", "Failed to hand off a run; it will be recovered when its lease expires", {
-        ...logNames({ runId, ...context }),
-        code: error.code,
-      });
+      const { code } = AgentmaticError.from(thrown);
+      if (code !== "NotFound") ports.logger.log("warn", warning, { ...logNames({ runId, ...context }), code });
+      return false;
     }
   }
 }

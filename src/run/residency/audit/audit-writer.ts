@@ -11,6 +11,7 @@ import { type Ports, sleep } from "../../../ports.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../util/backoff.ts";
 import {
   isTerminal,
+  pastAttempts,
   type ResidencyRule,
   type RunRecord,
   type RunSpec,
@@ -200,7 +201,7 @@ export class AuditWriter {
       const delayMs = exponentialDelayMs(retryBackoff, retries);
       try {
         const auditEvent = await this.#buildEvent(runId, attempt, details ?? { event: "handed-off" });
-        const past = history.map(({ worker, reason, ...rest }): AuditEvent => {
+        const past = pastAttempts({ history }).map(({ worker, reason, ...rest }): AuditEvent => {
           return { ...auditEvent, ...rest, event: "handed-off", worker, reason, gate: "" };
         });
         return await this.#records.append(runId, details ? [...past, auditEvent] : past);

@@ -75,3 +75,34 @@ test("an append to a deleted log leaves nothing behind", async () => {
   await expect(log.append(start("late", payload))).rejects.toMatchObject({ code: "NotFound" });
   expect([...store.documents.keys()]).toEqual([]);
 });
+
+test("a reader whose copy has a lost entry is told so when it misses that entry's large value", async () => {
+  const { store, open } = setup();
+  const log = await open();
+  await log.append(start("kept"));
+  const rollBack = snapshotStore(store);
+  const payload = await log.writePayload(JSON.stringify("x".repeat(10_000)));
+  await log.append(start("lost", payload));
+  rollBack();
+
+  await expect(log.readPayload(payload)).rejects.toMatchObject({ code: "Conflict" });
+  expect(log.isObsolete).toBe(true);
+});
+
+test("a reader waits for a lost value to be stored again, and otherwise reports the loss", async () => {
+  const { store, saver, open } = setup();
+  const [log, json] = [await open(), JSON.stringify("x".repeat(10_000))];
+  const rollBack = snapshotStore(store);
+  const payload = await log.writePayload(json);
+  rollBack();
+  const readWith = async (onPause: () => unknown) => {
+    const after = (_delayMs: number, run: () => void) => {
+      void Promise.resolve(onPause()).then(run);
+      return () => {};
+    };
+    return await (await ChildLog.read(saver, parent, { ...systemPorts, timers: { after } })).readPayload(payload);
+  };
+
+  await expect(readWith(() => {})).rejects.toMatchObject({ code: "DataLoss", details: { reason: "child-value-lost" } });
+  expect(await readWith(() => log.restorePayload(payload, json))).toBe(JSON.parse(json));
+});
