@@ -23,6 +23,7 @@ export async function buildApiReference(output: string): Promise<void> {
     excludeExternals: true,
     disableSources: true,
     hideGenerator: true,
+    useFirstParagraphOfCommentAsSummary: true,
     // The project's own compiler checks the types.
     skipErrorChecking: true,
     validation: false,

@@ -48,6 +48,8 @@ const workloads: Readonly<Record<string, Workload>> = {
     systems: {
       streamtext: { app: "streamText", provider: true, protocol: "ui" },
       "usechat-app": { ...app, provider: true, protocol: "ui" },
+      "turn-app": { app: "turn", provider: true, protocol: "ui" },
+      turn: { app: "turn", workers: 2, provider: true, protocol: "ui" },
       ...stockClients,
       "dev-v1": { app: "dev", provider: true, protocol: "v1" },
       "dev-v2": { app: "dev", provider: true, protocol: "v2" },

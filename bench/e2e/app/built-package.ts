@@ -4,6 +4,7 @@ import type { Saver } from "../../../src/mod.ts";
 interface Entries {
   "": typeof import("../../../src/mod.ts");
   "/ai-sdk": typeof import("../../../src/sdk/ai-sdk/mod.ts");
+  "/ai-sdk/turn": typeof import("../../../src/sdk/ai-sdk/turn/mod.ts");
   "/app": typeof import("../../../adapters/app/mod.ts");
   "/cluster": typeof import("../../../adapters/cluster/mod.ts");
   "/langgraph": typeof import("../../../adapters/langgraph/mod.ts");

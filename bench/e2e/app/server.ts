@@ -30,6 +30,7 @@ const backends = {
   dbos: dbosBaseline,
   native,
   raft: native,
+  turn: async () => (await import("./turn-route.ts")).turnBackend(await connect()),
   workflows: async () => (await import("./long-workflows.ts")).workflowsBackend(await connect()),
   hosted: async () => (await import("./hosted-graphs.ts")).hostedBackend(await connect()),
 };

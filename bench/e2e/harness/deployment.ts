@@ -39,7 +39,11 @@ export interface Deployment extends AsyncDisposable {
 }
 
 const appFolder = join(import.meta.dirname, "../app");
-const graphModules: Partial<Record<System["app"], string>> = { hosted: "hosted-graphs.ts", serve: "langgraph.json" };
+const graphModules: Partial<Record<System["app"], string>> = {
+  hosted: "hosted-graphs.ts",
+  serve: "langgraph.json",
+  turn: "turn-route.ts",
+};
 const startTimeout = { timeoutMs: 120_000 };
 
 export async function deploy(

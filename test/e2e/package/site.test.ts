@@ -27,7 +27,7 @@ test("the site has a short sidebar, search, diagrams and the API, and loads noth
   await page.waitForSelector(".VPSwitchAppearance[title^=Switch]");
   await page.click(".DocSearch-Button");
   await page.fill("#localsearch-input", "continueAsNew");
-  await page.click(".VPLocalSearchBox a[href*='waits.html#loop-for-months']");
+  await page.click(".VPLocalSearchBox a.result[href*='waits.html#loop-for-months']");
   await page.waitForSelector("h2#loop-for-months");
 
   await page.goto(`${url}/concepts/architecture.html`);
