@@ -202,10 +202,13 @@ export {
   type EntrypointOptions,
   type EntrypointSnapshot,
   entrypoint,
+  type TypedWorkflow,
   type Workflow,
 } from "./sdk/functional/entrypoint.ts";
 export type { WorkflowContext } from "./sdk/functional/entrypoint-plan.ts";
+export type { JobOptions } from "./sdk/functional/job-options.ts";
 export { getConfig, getPreviousState, task } from "./sdk/functional/task.ts";
+export type { TypedWorkflowContext, TypedWorkflowRun } from "./sdk/functional/typed-workflow.ts";
 export { type WorkflowOptions, workflow } from "./sdk/functional/workflow.ts";
 export type {
   RetryableRun,

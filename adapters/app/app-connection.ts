@@ -1,5 +1,6 @@
 import process from "node:process";
 import { maxTunedSlots } from "../../src/cluster/worker/slot-tuner.ts";
+import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { shutdownError } from "../../src/run/errors/shutdown-error.ts";
@@ -16,6 +17,7 @@ import { ResponseDrain } from "../cluster/response-drain.ts";
 import type { RunsFetchOptions } from "../cluster/server/runs-fetch-options.ts";
 import type { ServedRuns } from "../cluster/server/runs-server-dependencies.ts";
 import { environment } from "../host/config/environment.ts";
+import { collectPlans } from "../host/config/exported-graphs.ts";
 import type { RuntimeName } from "../host/create-runtime.ts";
 import { createUsageReader } from "../host/liveness/resource-usage.ts";
 import { deduplicateRunMetrics } from "../host/telemetry/deduplicate-run-metrics.ts";
@@ -27,6 +29,7 @@ import {
   type WorkerResources,
   type WorkerSettings,
 } from "../host/worker-setup.ts";
+import { buildScheduleRequest } from "../host/workflow-schedules.ts";
 import { AppCoordinator } from "./app-coordinator.ts";
 import type { AppSettings } from "./app-options.ts";
 import { openAppStore } from "./app-store.ts";
@@ -49,6 +52,7 @@ export class AppConnection {
   readonly #settings: AppSettings;
   readonly #closed: AbortController = new AbortController();
   #drained: Promise<void> | undefined;
+  #declaringEvaluation = 0;
 
   static async open(settings: AppSettings): Promise<AppConnection> {
     const runtime = describeRuntime(toAppPorts(resolvePorts(settings.config.options)));
@@ -95,6 +99,26 @@ export class AppConnection {
     if (!background) return;
     this.coordinator?.startBackgroundJobs();
     this.maintenance.start({ isWorker: this.isInProcess });
+  }
+
+  /** Stores the schedules that the workflows declare. Those of the module's latest evaluation replace those of earlier ones. */
+  async declareSchedules({ options }: AppSettings, evaluation: number): Promise<void> {
+    if (evaluation < this.#declaringEvaluation) return;
+    this.#declaringEvaluation = evaluation;
+    const { coordinator, saver } = this;
+    const plans = collectPlans(Object.values(options.graphs)).filter(({ schedule }) => schedule);
+    if (!coordinator) {
+      const text =
+        "schedule: an app on a p2p cluster cannot fire a workflow's schedule; use app.runs.putSchedule instead";
+      if (plans.length > 0) throw new AgentmaticError("Unsupported", text, { details: { field: "schedule" } });
+      return;
+    }
+    await coordinator.connect();
+    // Separate workers may not have reported the workflows' residency rules yet.
+    for (const plan of plans) coordinator.enforcer.declareGraph(plan);
+    await coordinator.declareSchedules(
+      await Promise.all(plans.map((plan) => buildScheduleRequest(plan, saver, coordinator.ports))),
+    );
   }
 
   /** Aborts once the app accepts and follows no more runs. */

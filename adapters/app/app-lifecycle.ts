@@ -200,6 +200,8 @@ export class AppLifecycle {
       await checkSameStore(settings.name, shared.store as Saver, store);
     const isDraining = shared.stopping.signal.aborted && !shared.closed;
     if (connection.isInProcess && !isDraining) await addOwnWorker(connection, settings, this.#evaluation);
+    if (shared.isStarted && settings.background && !isDraining)
+      await connection.declareSchedules(settings, this.#evaluation);
     await connection.start(shared.isStarted === true && !isDraining);
     shared.connected = connection;
     return connection;

@@ -2,7 +2,13 @@
 
 import { isDeepStrictEqual } from "node:util";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
-import { checkBoolean, checkCount, checkObject, isPlainObject } from "../../src/run/request/field-validators.ts";
+import {
+  checkBoolean,
+  checkBooleanOptions,
+  checkCount,
+  checkObject,
+  isPlainObject,
+} from "../../src/run/request/field-validators.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { checkDurationMs } from "../../src/storage/retention/expiry/periodic-sweep.ts";
 import type { ClusterConfig } from "../cluster/cluster-config.ts";
@@ -104,8 +110,8 @@ function checkAppOptions(options: AppOptions<object>): void {
   if (cluster !== undefined && typeof cluster?.withOptions !== "function")
     throw invalid("cluster", "must be a ClusterConfig");
   if (typeof name !== "string" || name === "") throw invalid("name", "must be a non-empty string");
-  if (typeof background !== "boolean") throw invalid("background", "must be true or false");
-  if (options.logErrors !== undefined) checkBoolean("logErrors", options.logErrors);
+  checkBoolean("background", background);
+  checkBooleanOptions(options, ["expireInterrupted", "logErrors"]);
   if (slots !== undefined) checkCount("slots", slots, 1, 100_000);
   if (options.ports !== undefined && typeof options.ports?.clock?.monotonicMs !== "function")
     throw invalid("ports", "must have a clock, timers, ids, random and a logger");

@@ -4,7 +4,7 @@ import type { CoordinatorOptions } from "../../src/cluster/coordinator/options.t
 import { ClusterLimits } from "../../src/cluster/coordinator/queue/cluster-scope/cluster-limits.ts";
 import { resolveStrategy } from "../../src/cluster/placement/strategies.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import type { RuledRuns, RunsApi } from "../../src/run/api/runs-api.ts";
+import type { RuledRuns, RunsApi, ScheduleRequest } from "../../src/run/api/runs-api.ts";
 import { startPollers } from "../../src/run/api/runs-api.ts";
 import { baseVersion, deployedVersion } from "../../src/run/graph-version.ts";
 import { checkId } from "../../src/run/ids.ts";
@@ -129,6 +129,11 @@ export class BaseCoordinator extends CoordinatorCore {
   /** @internal Throws `ResidencyViolation` for a caller whose rule admits only the zone behind a gateway. */
   checkCallerIsLocal(rule: readonly string[]): void {
     this.#gateways?.checkCaller(rule, this.enforcer.region);
+  }
+
+  /** @internal See `RunsService.declareSchedules`. */
+  declareSchedules(requests: readonly ScheduleRequest[]): Promise<void> {
+    return this.#service().declareSchedules(requests);
   }
 
   /** Starts recovery, and polling for due timers, schedules and webhooks. Serving the runs API does this automatically. */

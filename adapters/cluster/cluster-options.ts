@@ -5,6 +5,7 @@ import { type LoadBalancing, resolveStrategy, type Strategy } from "../../src/cl
 import type { Discovery } from "../../src/cluster/placement/worker-discovery-interface.ts";
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { type Ports, systemPorts } from "../../src/ports.ts";
+import { checkBooleanOptions, isObject } from "../../src/run/request/field-validators.ts";
 import type { ZoneTable } from "../../src/run/residency/zones.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
 import type { OnRunEnd } from "../../src/server/runs-service/run-end-reporter.ts";
@@ -192,7 +193,8 @@ function checkWorkers(options: ClusterOptions): void {
   const { workers = discovery ? [] : undefined } = options;
   if (!discovery || (workers && workers.length > 0)) checkAddresses("workers", workers);
   resolveStrategy(loadBalancing);
-  if (typeof (options.recoverOnStart ?? true) !== "boolean") throw invalid("recoverOnStart", "must be true or false");
+  checkBooleanOptions(options, ["recoverOnStart", "strict"]);
+  if (!isObject(options.attested)) checkBooleanOptions(options, ["attested"]);
   checkQueue(options.queue ?? {});
   if (options.webhooks) {
     decodeWebhookSecret(options.webhooks.secret);

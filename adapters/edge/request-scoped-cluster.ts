@@ -122,7 +122,7 @@ export class RequestScopedCluster {
   readonly region: string;
   readonly saver: Saver;
   /** Starts runs at once, for a caller that reads their events in this request. */
-  readonly runner: Required<Runner>;
+  readonly runner: Required<Pick<Runner, "start" | "join" | "cancel">>;
   readonly #worker: TimeLimitedWorker | undefined;
   readonly #ports: Ports;
   readonly #store: Saver;

@@ -36,6 +36,7 @@ import { connectionQuota, type Listener, listen, type RpcListener } from "./serv
 import { yieldToIo } from "./server/yield-to-io.ts";
 import { createTelemetry, type Telemetry } from "./telemetry/telemetry.ts";
 import { createWorker, type PreparedWorker, prepareWorker, WorkerMaintenance } from "./worker-setup.ts";
+import { warnAboutUnstartedSchedules } from "./workflow-schedules.ts";
 
 /** A listening worker, returned by `serveWorker`. */
 export interface WorkerServer {
@@ -103,6 +104,7 @@ export async function serveWorker(
   const server = new Server(runtime, { ...options, ...prepared, readUsage }, saver, telemetry);
   try {
     await server.open(rpc, metrics, slot, peerOptions);
+    await warnAboutUnstartedSchedules(prepared.plans, saver, runtime.ports);
     return server;
   } catch (thrown) {
     await server.stop(0);

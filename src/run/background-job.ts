@@ -48,6 +48,8 @@ export const standaloneJobIntervalsMs = {
   quotaUpdate: 2_000,
   /** `ClusterLimits`, which deletes unused quotas. */
   quotaSweep: 60_000,
+  /** `DeclaredSchedules`, which renews the schedules of its app's workflows. */
+  declaredSchedules: 10_000,
   /** `ErasureWatcher`, which clears the caches of its process. */
   erasures: 5_000,
 } as const;

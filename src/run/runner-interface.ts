@@ -5,6 +5,7 @@ import type { EventKind, RunEvent } from "./events/run-event.ts";
 import type { RunControl } from "./lifecycle/graceful-stop-control.ts";
 import type { JsonObject } from "./request/json-types.ts";
 import type { ChainLink, DeletionMarkers, Priority, ResidencyRule, RunKind, RunParent } from "./run-record.ts";
+import type { Transaction } from "./store/run-store-interface.ts";
 import type { GraphRef, RunContext, RunEnd } from "./worker-protocol-types.ts";
 
 /**
@@ -54,6 +55,8 @@ export interface BoundRequest extends RunRequest {
   readonly within?: readonly ResidencyRule[];
   /** The name of the credentials that sent an answer. */
   readonly subject?: string;
+  /** Only for a runner with `admitsInTransactions`. The handle's `end` rejects if the transaction does not commit soon. */
+  readonly transaction?: Transaction;
   /** A URL that the runs service has validated. */
   readonly webhook?: string;
   /** Set for wake runs and retries. Admission links a caller's resume by itself. */
@@ -78,6 +81,8 @@ export interface RunHandle {
 }
 
 export interface Runner {
+  /** @internal Set if `start` accepts a request with a `transaction`. */
+  readonly admitsInTransactions?: true;
   /**
    * Resolves once the run's record is durable. `signal` cancels the run. `control` stops an in-process run between
    * supersteps.

@@ -1,5 +1,6 @@
 import { checkNames, type OptionNames } from "../../../src/errors.ts";
 import type { Access } from "../../../src/run/auth/grant.ts";
+import { checkBooleanOptions } from "../../../src/run/request/field-validators.ts";
 import type { RunsAppOptions } from "../../../src/server/http/create-runs-app.ts";
 import { createHttpGuard, type HttpGuardOptions } from "../../../src/server/http/http-guard.ts";
 import { parseBasePath } from "../../../src/server/http/strip-base-path.ts";
@@ -25,6 +26,7 @@ const fetchNames: OptionNames<RunsFetchOptions> = {
 /** Throws `InvalidArgument` for an invalid option, before there is a coordinator. */
 export function checkRunsFetchOptions(options: RunsFetchOptions): void {
   checkNames("", options, fetchNames);
+  checkBooleanOptions(options, ["console"]);
   const { basePath, origins, hosts } = options;
   parseBasePath(basePath ?? "");
   createHttpGuard({ origins, hosts });

@@ -3,6 +3,7 @@
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { Access } from "../../../src/run/auth/grant.ts";
+import { checkBooleanOptions } from "../../../src/run/request/field-validators.ts";
 import { clientApiPath } from "../../../src/sdk/url-client/protocol.ts";
 import { createRunsApp, type RunsAppOptions } from "../../../src/server/http/create-runs-app.ts";
 import type { HttpGuardOptions } from "../../../src/server/http/http-guard.ts";
@@ -79,6 +80,7 @@ export interface RunsServer {
  */
 export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> {
   checkNames("", options, serveNames);
+  checkBooleanOptions(options, ["console"]);
   const { listen: address, tls, coordinator, limits, origins, hosts, console, oidc, ...rest } = options;
   const { access = oidc && requireSignIn, mounts, probes, ...appOptions } = rest;
   const badPath = Object.keys(mounts ?? {}).find((path) => !/^\/[\w.-]+$/.test(path));

@@ -1,10 +1,12 @@
 /** Options and validation for a worker that runs as a peer, in a cluster with no separate coordinator. */
+
 import type { ConnectRouter } from "@connectrpc/connect";
 import type { QueueOptions } from "../../../src/cluster/coordinator/queue/limits.ts";
 import type { LoadBalancing, Strategy } from "../../../src/cluster/placement/strategies.ts";
 import { type AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import type { Principal } from "../../../src/run/auth/principal.ts";
+import { checkBooleanOptions, isObject } from "../../../src/run/request/field-validators.ts";
 import type { WebhookSettings } from "../../../src/server/runs-service/webhooks/webhook-settings.ts";
 import type { RegionResolver } from "../auth/caller-authorization.ts";
 import type { JwtIssuer } from "../auth/jwt.ts";
@@ -99,6 +101,8 @@ export interface PeerServer {
 /** Validates the options and finds this process in the peer list. Throws `InvalidArgument`. */
 export function resolvePeerOptions(options: PeerOptions, listen: string): ResolvedPeerOptions {
   const { peers, id, consensus = "raft" } = options;
+  checkBooleanOptions(options, ["newCluster", "console"], "peer.");
+  if (!isObject(options.attested)) checkBooleanOptions(options, ["attested"], "peer.");
   for (const [index, peer] of peers.entries()) {
     const { host, port } = parseAddress("peers", peer);
     if (port === 0 || host === "0.0.0.0")

@@ -2,6 +2,7 @@
 
 import { checkNames, type OptionNames } from "../../../src/errors.ts";
 import type { Access } from "../../../src/run/auth/grant.ts";
+import { checkBooleanOptions } from "../../../src/run/request/field-validators.ts";
 import type { ZoneTable } from "../../../src/run/residency/zones.ts";
 import type { ContentOptions } from "../../../src/run/telemetry/tracing/content-recorder.ts";
 import type { CorsOptions } from "../../../src/server/http/cors.ts";
@@ -128,4 +129,5 @@ const optionNames: OptionNames<ServeWorkerOptions> = {
 /** Throws `InvalidArgument` for an unknown option. A misspelt `access` would otherwise leave the port unprotected. */
 export function checkWorkerOptions(options: ServeWorkerOptions): void {
   checkNames("", options, optionNames);
+  checkBooleanOptions(options, ["pinVersions", "expireInterrupted", "captureModelCalls"]);
 }

@@ -25,6 +25,7 @@ import { nameRecordRow, toRecord } from "../sql/run-record-columns.ts";
 import { confirmRunFields, updateRunFields } from "../sql/runs.ts";
 import { checkText } from "../sql/validate-values.ts";
 import type { StoreContext } from "../store-context.ts";
+import { admitInTransaction } from "./admit-in-transaction.ts";
 
 /** The retry limit for a statement that was invalidated by a concurrent change. */
 export const maxRaceRetries = 64;
@@ -34,6 +35,7 @@ export async function admit(store: StoreContext, admits: AdmitBatcher, admission
   const { region } = await store.checkIds({ threadId, runId });
   checkStoreRegion(admission.spec.residency, region);
   const entry = admitEntry(admission);
+  if (admission.transaction) return await admitInTransaction(store, admission, entry);
   for (let tries = 0; tries < maxRaceRetries; tries++) {
     const answer = await admits.add(entry).catch(handleDuplicateKey);
     if (typeof answer === "object") return answer;

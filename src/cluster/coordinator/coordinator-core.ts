@@ -30,6 +30,7 @@ import {
 } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import type { BoundRequest, RunHandle, Runner, RunRequest } from "../../run/runner-interface.ts";
+import { storeOf } from "../../run/store/document-index.ts";
 import type { GraphCatalog } from "../../run/store/graph-version-catalog.ts";
 import type { Admitted } from "../../run/store/run-store-interface.ts";
 import { withStoreClock } from "../../run/store/store-clock.ts";
@@ -44,6 +45,7 @@ import { servedVersions } from "../placement/served-versions.ts";
 import { leastLoaded } from "../placement/strategies.ts";
 import { unplaceableError } from "../placement/worker-filters.ts";
 import type { CoordinatorEvent } from "./cluster-event-types.ts";
+import { awaitCommit } from "./dispatch/await-commit.ts";
 import { ConsensusClient } from "./dispatch/consensus-client.ts";
 import { Dispatcher } from "./dispatch/dispatcher.ts";
 import { hasBegunWork, needsCleanup } from "./dispatch/needs-cleanup.ts";
@@ -86,6 +88,8 @@ export class CoordinatorCore implements Runner {
   readonly enforcer: ResidencyEnforcer;
   /** @internal */
   readonly rejections: RejectionReporter;
+  /** @internal */
+  readonly admitsInTransactions = true;
   #closed = false;
 
   constructor(options: CoordinatorOptions) {
@@ -310,6 +314,7 @@ export class CoordinatorCore implements Runner {
    * execute the run, or all reject this coordinator.
    */
   async start(request: BoundRequest, signal?: AbortSignal): Promise<AcceptedRun> {
+    if (request.transaction) return await this.#startOnCommit(request);
     const { record, created } = await this.#admit(request, this.id);
     const { spec } = record;
     // The abort listener lasts as long as the run, so it must not capture `spec`.
@@ -331,6 +336,26 @@ export class CoordinatorCore implements Runner {
   /** Like `start`, but stores the run unassigned. The first coordinator to join it dispatches it. */
   async accept(request: BoundRequest): Promise<RunRecord> {
     return (await this.#admit(request, anyone)).record;
+  }
+
+  /** The run is stored unassigned, so that any coordinator adopts it if this one does not see the commit. */
+  async #startOnCommit(request: BoundRequest): Promise<AcceptedRun> {
+    const { kind } = storeOf<Saver>(this.saver, request.threadId);
+    if (kind !== "postgres") {
+      const text = `transaction: needs a Postgres store, but this one is ${kind}. Submit with a runId after the commit instead.`;
+      throw new AgentmaticError("Unsupported", text, { details: { field: "transaction" } });
+    }
+    const { record, created } = await this.#admit(request, anyone);
+    const { runId } = record.spec;
+    const key = keyOf(record.spec);
+    // Without a place in the queue until its commit, one transaction could exceed every limit.
+    this.#dispatcher.backlog.enter(key);
+    const end = awaitCommit(this.saver, runId, this.ports, () => this.#closed)
+      .then(() => this.subscribe(runId))
+      .finally(() => this.#dispatcher.backlog.leave(key))
+      .then((handle) => handle.end);
+    end.catch(() => undefined);
+    return { runId, events: (async function* () {})(), end, created, record };
   }
 
   #admit(request: BoundRequest, coordinator: string): Promise<Admitted> {
@@ -457,12 +482,27 @@ export class CoordinatorCore implements Runner {
       else if (waitsForCode(record) && tracked?.phase !== "queued") record = await this.#release(runId);
       if (!tracked && this.#starting && record.state.status === "queued" && record.state.coordinator === anyone)
         await this.#dispatcher.adoptRuns([runId]);
+      // The cancellation is stored, so a failure here only delays the cleanup.
+      else if (this.#starting) await this.#takeOverIfParked(record).catch(() => undefined);
     }
     if (endsRun && record.state.coordinator === anyone) for (const listener of this.#cancelListeners) listener(runId);
     if (!tracked) return;
     if (isTerminal(record.state.status)) await this.#dispatcher.reconciler.completeFromRecord(tracked, record);
     else if (waitsForCode(record) && tracked.phase === "queued") this.#dispatcher.requeue(record);
-    else tracked.link?.cancel(runId);
+    else {
+      this.#dispatcher.placer.skipPermit(tracked);
+      tracked.link?.cancel(runId);
+    }
+  }
+
+  /** A coordinator does not reread a run that waits for its workflow's limit, so it would put off the cleanup until a permit is free. */
+  async #takeOverIfParked(record: RunRecord): Promise<void> {
+    const { placer, reconciler } = this.#dispatcher;
+    if (!this.enforcer.isInside(record.spec.residency) || !(await placer.parked.readLimitOf(record))) return;
+    await reconciler.changeRecord(record.spec.runId, (current) =>
+      current.state.status === "queued" ? handOff(current, this.id, "recovered", this.ports.clock.wallMs()) : undefined,
+    );
+    await this.#dispatcher.adoptRuns([record.spec.runId]);
   }
 
   /** Takes a queued run from its coordinator, which waits for code with the run's patch and would not notice a cancellation. */
@@ -482,8 +522,10 @@ export class CoordinatorCore implements Runner {
   async explainWait(record: RunRecord): Promise<RunWait> {
     await this.connect();
     const { placer, planner } = this.#dispatcher;
+    const tracked = this.#dispatcher.find(record.spec.runId);
     return await explainWait(record, {
-      run: placer.placeable(this.#dispatcher.find(record.spec.runId) ?? record),
+      run: placer.placeable(tracked ?? record),
+      workflowLimit: placer.parked.limitOf(tracked) ?? (await placer.parked.readLimitOf(record)),
       workers: this.workers(),
       problems: this.#fleet.connectionProblems(),
       planner,

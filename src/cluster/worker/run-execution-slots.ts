@@ -272,7 +272,10 @@ export class RunExecutionSlots {
     const publisher = new RunEventPublisher(this.eventLogs.open(dispatch));
     if (subscriber) publisher.subscribe(subscriber, dispatch.events);
     const cancellation = new CancellationScope();
-    const slot = this.#parents.createSlot(dispatch, (isWaiting) =>
+    // A limited parent that stayed in memory would keep the permit that its child may need.
+    const hasConcurrencyLimit =
+      dispatch.hasConcurrencyLimit || this.plans.get(dispatch.graph.name)!.concurrency !== undefined;
+    const slot = this.#parents.createSlot({ hasConcurrencyLimit }, (isWaiting) =>
       publisher.waitingChanged(dispatch.attempt, isWaiting),
     );
     const end = this.#executor.execute(dispatch, publisher, cancellation, slot);

@@ -28,7 +28,10 @@ export class WaitingParents {
   }
 
   /** Returns the slot of one attempt. Call `remove` when that ends. `report` is called for waits for children only. */
-  createSlot({ hasConcurrencyLimit = false }: Dispatch, report: (isWaiting: boolean) => void): RunSlot {
+  createSlot(
+    { hasConcurrencyLimit = false }: Pick<Dispatch, "hasConcurrencyLimit">,
+    report: (isWaiting: boolean) => void,
+  ): RunSlot {
     let waitsForChildren = false;
     let limitWaits = 0;
     const isFull = () => !this.#waiting.has(slot) && !this.#continued.has(slot) && this.size >= maxWaitingParents;

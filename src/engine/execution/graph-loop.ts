@@ -41,6 +41,7 @@ import { createEntryTask } from "../subgraphs/namespaces.ts";
 import { planTasks, type Task } from "../tasks/plan-superstep-tasks.ts";
 import { runEntryEdges } from "../tasks/run-task.ts";
 import { emptyResult, type TaskOutcome, type TaskResult } from "../tasks/task-result.ts";
+import { findPermitWait } from "../waits/permit-wait.ts";
 import { needsAgentContext, withAgentContext } from "./agent-context.ts";
 import type { Waiter } from "./cancellation-scope.ts";
 import { EventLoopYielder } from "./event-loop-yielder.ts";
@@ -287,6 +288,11 @@ export class GraphLoop implements Waiter {
       }
       // Pause as at a breakpoint: the thread is released, and `invoke(null)` continues from here.
       if (scope.control?.stopsHere()) return await this.#stop("interrupted", []);
+      if (this.#plan.concurrency) {
+        const round = { isRoot: this.isRoot, isLaterRound: this.#stepsTaken > 0 };
+        const wait = findPermitWait(this.#plan, scope, this.#snapshot, round);
+        if (wait) return await this.pauseAt(wait);
+      }
       const backpressure = scope.backpressure();
       if (backpressure) scope.parentTask?.pauseIdleTimeout(backpressure);
       if (backpressure) await scope.cancellation.race(this, backpressure);

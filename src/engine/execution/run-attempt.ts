@@ -74,6 +74,7 @@ export interface RunAttemptOptions extends AmbientRunOptions {
   readonly children?: ChildRunListener | undefined;
   /** Absent if the number of concurrent runs is not limited. */
   readonly slot?: RunSlot | undefined;
+  readonly permit?: RunScope["permit"];
   readonly onStrictProblem?: RunScope["onStrictProblem"];
   /** Whether a run that needs other code because of a patch can wait for another worker. Otherwise it fails. */
   readonly canWaitForCode?: boolean;
@@ -209,6 +210,7 @@ class RunAttempt {
       checkLease: createLeaseCheck(lease, cancellation),
       holdWrite: lease.holdWrite,
       slot: options.slot,
+      permit: options.permit,
       draining: options.draining,
       drainLeftMs: options.drainLeftMs,
       excludableRegion,

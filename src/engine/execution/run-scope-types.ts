@@ -69,6 +69,8 @@ export interface RunScope extends ScopedRun {
   /** Returns `undefined` if a task may start now, or else a promise that rejects if the claim was lost (P5). */
   readonly checkLease: () => Promise<void> | undefined;
   readonly holdWrite?: HoldWrite | undefined;
+  /** Set on a worker for a workflow with `concurrency`: the key whose permit the run holds, if any. */
+  readonly permit?: { readonly key: string | undefined } | undefined;
   /** Absent if the number of concurrent runs is not limited. */
   readonly slot?: RunSlot | undefined;
   /** Whether the run should stop at the next superstep boundary so that another worker can continue it. */

@@ -193,6 +193,12 @@ export interface Plan {
   readonly contextSchema?: StandardSchema;
   readonly migrate?: Migrate;
   readonly cleanup?: CleanupHandler;
+  /** The signals that a workflow declares. Without it, the graph takes any signal. */
+  readonly signalSchemas?: ReadonlyMap<string, StandardSchema>;
+  readonly progressSchema?: StandardSchema;
+  /** A workflow's limit. `keyOf` takes the parsed input, and throws `InvalidArgument`. */
+  readonly concurrency?: { readonly limit: number; readonly keyOf?: (input: unknown) => string };
+  readonly schedule?: DeclaredSchedule;
   readonly versionSalt?: string;
   /** The IDs that `ctx.patched` may use. They are not part of the version. */
   readonly patches?: ReadonlyMap<string, PatchState>;
@@ -216,6 +222,18 @@ export interface Plan {
   readonly cache?: Cache;
   /** True for a functional entrypoint, whose input and output are the single values of the START and END channels. */
   readonly functional?: true;
+}
+
+/** The `schedule` option of a workflow. */
+export interface DeclaredSchedule<Input = unknown> {
+  /** A cron expression such as `0 7 * * 1-5`: minute, hour, day, month and weekday, optionally preceded by seconds. */
+  readonly cron: string;
+  /** The time zone of `cron`, such as `Europe/Berlin`. Default: UTC. */
+  readonly timeZone?: string;
+  /** The input of each run, which must be JSON. Default: `{}`. */
+  readonly input?: Input;
+  /** With `skip`, a tick starts no run while the previous one is queued, running or waiting. Default: `allow`. */
+  readonly overlap?: "allow" | "skip";
 }
 
 /** The default superstep limit per run, which matches LangGraph.js. */

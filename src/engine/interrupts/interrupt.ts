@@ -1,4 +1,5 @@
 /** Implements `interrupt()`. */
+
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import { type Plan, START } from "../graph/execution-plan.ts";
@@ -20,6 +21,8 @@ export interface InterruptLocation {
 
 export interface InterruptSite extends InterruptLocation {
   readonly node: string;
+  /** The graph of that node, which may be a subgraph. */
+  readonly plan: Plan;
   /** Called when the interrupt has a resume value, before that is validated. */
   readonly onResumed: () => void;
   /** See `Interrupt.schemaHash`. */

@@ -38,7 +38,9 @@ export function validateChannelUpdates(plan: Plan, updates: Updates, field: stri
 async function validateWithChannelSchemas(plan: Plan, updates: Updates, field: string): Promise<Updates> {
   const checked: [string, unknown][] = [];
   for (const [name, update] of updates) {
-    const check = (schema: StandardSchema, value: unknown) => parseWithSchema(schema, value, `${field}.${name}`);
+    // The START channel is the whole input of a workflow.
+    const path = name === START ? field : `${field}.${name}`;
+    const check = (schema: StandardSchema, value: unknown) => parseWithSchema(schema, value, path);
     checked.push([name, await validateUpdate(plan, name, update, check)]);
   }
   return checked;

@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { checkLangChainCalls } from "../../run/residency/langchain/check-langchain-calls.ts";
 import { Command, isOverwrite, isSend } from "../graph/command.ts";
-import type { Plan, PlanNode } from "../graph/execution-plan.ts";
+import { type Plan, type PlanNode, START } from "../graph/execution-plan.ts";
 import {
   asyncContext,
   GraphInterrupt,
@@ -179,7 +179,10 @@ async function validateResult(plan: Plan, node: string, result: TaskResult): Pro
   if (!hasSchema(plan, result.updates)) return result;
   const updates: [string, unknown][] = [];
   for (const [channel, value] of result.updates) {
-    const check = (schema: StandardSchema, update: unknown) => validateWrite(plan, node, channel, schema, update);
+    const check = (schema: StandardSchema, update: unknown) =>
+      channel === START
+        ? parseWithSchema(schema, update, "continueAsNew: input")
+        : validateWrite(plan, node, channel, schema, update);
     updates.push([channel, await validateUpdate(plan, channel, value, check)]);
   }
   return { ...result, updates };

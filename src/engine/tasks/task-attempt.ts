@@ -441,7 +441,7 @@ export class TaskAttempt<Context extends NodeContext = NodeContext> {
     const persisting = this.failures.persist();
     if (persisting) void this.trackChild(persisting);
     const onResumed = () => this.#countResume();
-    return { ...location, node: this.options.task.node.name, onResumed };
+    return { ...location, node: this.options.task.node.name, plan: this.options.location.plan, onResumed };
   }
 
   #countResume(): void {

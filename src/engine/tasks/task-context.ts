@@ -21,6 +21,7 @@ import { runIdAttributes } from "../events/tracing-span-attributes.ts";
 import { contextOf } from "../execution/agent-context.ts";
 import type { BackgroundChildContext, ChildRunMethod, RunScope, TaskLocation } from "../execution/run-scope-types.ts";
 import type { WorkerAccess } from "../execution/worker-access-for-adapters.ts";
+import { parseProgress } from "../graph/declared-schemas.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import type { ChildRunContext } from "../graph/nodes/child-runs.ts";
 import { parseTaskOptions } from "../graph/nodes/durable-task-options.ts";
@@ -188,7 +189,7 @@ export class TaskContext implements NodeContext, ChildRunContext, ProgressContex
     return (data) => this.#stream(data);
   }
   get progress(): ProgressContext["progress"] {
-    return (value) => this.#reportProgress(copyProgressValue(value));
+    return (value) => this.#reportProgress(copyProgressValue(parseProgress(this.#options.location.plan, value)));
   }
   get patched(): PatchContext["patched"] {
     return (id) => {

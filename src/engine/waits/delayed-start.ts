@@ -2,6 +2,8 @@
  * A delayed run commits its input and then sleeps before its first node. It thus has a handle at once, and can be signalled,
  * cancelled or replaced like any waiting run.
  */
+import type { Clock } from "../../ports.ts";
+import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { pendingWaits } from "../../storage/waits/pending-waits.ts";
@@ -14,7 +16,10 @@ export function findStartWait(scope: RunScope, spec: RunSpec, checkpointId: stri
   if (spec.kind === "input" && !scope.settings.start) return undefined;
   const id = `${checkpointId}|${START}!0`;
   // Later runs of the chain ignore the setting, because an operator may have ended the wait early.
-  const untilMs = spec.kind === "input" ? findFutureStartMs(scope, spec) : scope.waits?.find(id)?.wait.untilMs;
+  const untilMs =
+    spec.kind === "input"
+      ? findFutureStartMs(spec, scope.settings, scope.ports.clock)
+      : scope.waits?.find(id)?.wait.untilMs;
   if (untilMs === undefined || scope.resumeValues.has(id)) return undefined;
   return { id, node: START, value: { type: "start", untilMs }, wait: { kind: "sleep", untilMs } };
 }
@@ -24,9 +29,10 @@ export function awaitsStart(head: StoredCheckpoint): boolean {
   return pendingWaits(head).some(({ node }) => node === START);
 }
 
-function findFutureStartMs({ settings, ports }: RunScope, { chain, createdAtMs }: RunSpec): number | undefined {
-  const start = settings.start!;
+/** Returns when a run that has yet to apply its input may start, unless that time has come. */
+export function findFutureStartMs(spec: RunSpec, { start }: RunSettings, clock: Clock): number | undefined {
+  if (spec.kind !== "input" || !start) return undefined;
   // A run that was held behind another gets its input in a wake run, which must not start the delay again.
-  const startMs = "atMs" in start ? start.atMs : (chain?.startedAtMs ?? createdAtMs) + start.delayMs;
-  return startMs > ports.clock.wallMs() ? startMs : undefined;
+  const startMs = "atMs" in start ? start.atMs : (spec.chain?.startedAtMs ?? spec.createdAtMs) + start.delayMs;
+  return startMs > clock.wallMs() ? startMs : undefined;
 }

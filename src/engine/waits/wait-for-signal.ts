@@ -1,7 +1,9 @@
 /** Implements `ctx.waitForSignal` as an interrupt that a signal or a timer resumes. */
+
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { checkObject } from "../../run/request/field-validators.ts";
 import { checkSignalName } from "../../run/request/signal-request.ts";
+import { findSignalSchema } from "../graph/declared-schemas.ts";
 import { GraphInterrupt, type WaitForSignalOptions } from "../graph/nodes/node-context.ts";
 import { isStandardSchema } from "../graph/standard-schema.ts";
 import { describeSchema } from "../interrupts/describe-schema.ts";
@@ -18,7 +20,8 @@ export async function waitForSignalDurably<Payload>(
   options: WaitForSignalOptions<Payload> = {},
 ): Promise<Payload | undefined> {
   checkSignalArguments(name, options);
-  const { timeoutMs, schema } = options;
+  const declared = findSignalSchema(site.plan, name) as typeof options.schema;
+  const { timeoutMs, schema = declared } = options;
   const { waits, resumeValues, ports, runId } = site.scope;
   if (!waits) throw invalid("checkpointer", "is required by waitForSignal(); use compile({ checkpointer })");
   let untilMs = timeoutMs === undefined ? undefined : wakeTimeAfter("waitForSignal: timeoutMs", timeoutMs, ports.clock);

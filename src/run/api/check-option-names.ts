@@ -1,12 +1,12 @@
 /** Keeps the runs API from silently ignoring an option, above all one that `invoke` or LangGraph spells differently. */
-import { invalid } from "../../errors.ts";
+import { invalid, type OptionNames } from "../../errors.ts";
 import { emitWarning } from "../../util/optional-runtime-apis.ts";
 import { checkCount, isObject } from "../request/field-validators.ts";
 import { contextFieldNames } from "../request/normalize-run-context.ts";
 import { runOptionNames, runSettingNames } from "../request/run-options.ts";
 import { type Call, type CallRequest, forward, forwardStream, interceptCalls } from "./middleware.ts";
 import type { OperationName } from "./operations.ts";
-import type { RunsApi } from "./runs-api.ts";
+import type { RunsApi, ScheduleView } from "./runs-api.ts";
 
 const delivery = ["events", "output", "mergeTokens"];
 const newRun = [
@@ -23,6 +23,24 @@ const newRun = [
 ];
 const submit = [...newRun, "input", "checkpointId", "encoded", "subject", "startAt", "delayMs"];
 const observe = ["runId", "follow", "onDisconnect", "encoded", "after", "awaited", ...delivery];
+
+/** A caller may put back a schedule that it has listed. */
+const scheduleFields = Object.keys({
+  scheduleId: true,
+  cron: true,
+  timeZone: true,
+  atMs: true,
+  overlap: true,
+  untilMs: true,
+  isCancelled: true,
+  run: true,
+  nextMs: true,
+  lastRunId: true,
+  problem: true,
+  skippedMs: true,
+  isPaused: true,
+  declared: true,
+} satisfies OptionNames<ScheduleView>);
 
 /** The other operations often get an earlier response as their request. */
 const optionNames: Partial<Record<OperationName, readonly string[]>> = {
@@ -85,6 +103,7 @@ export function withCheckedOptionNames(runs: RunsApi): Required<RunsApi> {
  */
 export function checkOptionNames(call: Call): Call {
   const { signal, ...request } = call.request;
+  if (call.name === "putSchedule") checkScheduleNames(request);
   if (call.name === "putSchedule" && isObject(request.run))
     return {
       ...call,
@@ -97,6 +116,22 @@ export function checkOptionNames(call: Call): Call {
     request: checkRequest("", request, names),
     signal: call.signal ?? (signal as AbortSignal | undefined),
   };
+}
+
+/** Returns where an option belongs that a schedule must not ignore, because its runs would have another region, owner or time. */
+export function placeOfScheduleOption(name: string): string | undefined {
+  if (scheduleFields.includes(name)) return undefined;
+  if (resembles(name, "timeZone")) return "timeZone";
+  const field = ["residency", "user"].find((each) => resembles(name, each));
+  return field && `run.context.${field}`;
+}
+
+function checkScheduleNames(request: CallRequest): void {
+  for (const name of unknownNames(request, scheduleFields)) {
+    const place = placeOfScheduleOption(name);
+    if (place) throw invalid(name, `is not an option of a schedule; use ${place}`);
+    reportUnknownKey("", name, "an option of a schedule; the options of its runs go in run");
+  }
 }
 
 function checkRequest(prefix: string, request: CallRequest, names: readonly string[]): CallRequest {

@@ -58,7 +58,7 @@ export type Supersession = "recovered" | "retried" | "replaced";
  * - `moving`: no worker serves its version, and it is about to move to another one.
  * - `version`: no worker serves its version, and it cannot move automatically. The run is stranded.
  * - `residency`: no available worker is in its zone or allowed regions.
- * - `limit`: its queue key has reached a concurrency or rate limit.
+ * - `limit`: its queue key has reached a concurrency or rate limit, or its workflow has reached its `concurrency`.
  * - `capacity`: all suitable workers are busy.
  * - `consensus`: the answering peer has no quorum.
  * - `dispatch`: a worker is available and has not claimed the run yet.

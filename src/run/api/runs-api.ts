@@ -338,6 +338,8 @@ export interface ScheduleView extends ScheduleRequest {
   readonly problem?: string;
   /** The Unix time of the last tick that was skipped, unless a run has started since. */
   readonly skippedMs?: number;
+  /** @internal Stored if a workflow declares the schedule: a hash of the declaration, and when an app last renewed it. */
+  readonly declared?: { readonly hash: string; readonly atMs: number };
   /** True from `pauseSchedule` until `resumeSchedule`. */
   readonly isPaused?: boolean;
 }

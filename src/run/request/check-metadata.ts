@@ -24,7 +24,8 @@ export function checkJsonObject(field: string, value: unknown, maxBytes: number)
   if (bytes > maxBytes) throw invalid(field, `is ${bytes} bytes, which exceeds the limit of ${maxBytes}`);
 }
 
-function checkJson(path: string, value: unknown, depth: number): void {
+/** Throws `InvalidArgument`, naming the part that JSON cannot represent. */
+export function checkJson(path: string, value: unknown, depth = 0): void {
   if (depth >= maxJsonDepth) throw invalid(path, `must be nested fewer than ${maxJsonDepth} levels deep`);
   if (Array.isArray(value)) {
     for (const [index, item] of value.entries()) checkJson(`${path}[${index}]`, item, depth + 1);

@@ -81,6 +81,15 @@ export function checkBoolean(field: string, value: unknown): void {
   if (typeof value !== "boolean") throw invalid(field, "must be true or false");
 }
 
+/** Throws `InvalidArgument` for an option that is set to anything else, such as the text "false" from an environment variable. */
+export function checkBooleanOptions<Options extends object>(
+  options: Options,
+  names: readonly (keyof Options & string)[],
+  prefix = "",
+): void {
+  for (const name of names) checkBoolean(prefix + name, options[name] ?? false);
+}
+
 export function checkObject(field: string, value: unknown): void {
   if (!isObject(value)) throw invalid(field, "must be an object");
 }

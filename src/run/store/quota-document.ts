@@ -1,4 +1,4 @@
-/** The document in which coordinators share one queue key's use of its limits. It exists only while the key is in use. */
+/** The document that holds the use of a queue key's limits, or of a workflow's `concurrency`. It exists only while the key is in use. */
 
 import type { Ids } from "../../ports.ts";
 import { hashJson } from "../request/metadata.ts";
@@ -13,8 +13,8 @@ export interface Quota {
   readonly permits: Map<string, number>;
   /** Each coordinator's number of waiting runs, and when it last changed. */
   readonly waiting: Map<string, { readonly count: number; readonly atMs: number }>;
-  /** The coordinators that a limit keeps from starting a run. An entry expires unless it is renewed. */
-  readonly blocked: Map<string, { readonly sinceMs: number; readonly untilMs: number }>;
+  /** The coordinators that a limit keeps from starting a run. An entry expires unless it is renewed. A workflow's has its `limit`. */
+  readonly blocked: Map<string, { readonly sinceMs: number; readonly untilMs: number; readonly limit?: number }>;
   /** When the rate limit's token bucket is full again, or 0 if it is full. */
   fullMs: number;
 }

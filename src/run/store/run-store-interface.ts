@@ -14,7 +14,12 @@ export interface Admission {
   readonly whenBusy: "reject" | "enqueue";
   /** Also claims the thread for the first attempt, atomically, if the run becomes active at once. */
   readonly claimer?: Claimer;
+  /** Executes the admission in the application's transaction, on a thread of its own. Only a store of kind `postgres` gets this. */
+  readonly transaction?: Transaction;
 }
+
+/** Executes one SQL statement, which has no parameters and returns no rows, in an open transaction of the application. */
+export type Transaction = (text: string) => PromiseLike<unknown>;
 
 export interface Admitted {
   /** The stored record. Its `spec` may be the same object that was passed in. */

@@ -4,6 +4,7 @@ import type { Command } from "../../engine/graph/command.ts";
 import type { EntrypointFinal } from "../../engine/graph/nodes/entrypoint-result.ts";
 import type { NodeRunContext, PatchContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
 import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
+import type { StandardSchema } from "../../engine/graph/standard-schema.ts";
 import type { ChannelSpec } from "../../engine/graph/state/channels.ts";
 import { invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
@@ -16,7 +17,9 @@ import { type ClusterBinding, CompiledGraph } from "../state-graph/compiled-grap
 import type { HistoryOptions, InvokeConfig, SubmitOptions, ThreadConfig } from "../state-graph/invoke-config.ts";
 import type { CheckpointConfig, StateSnapshot } from "../state-graph/state-snapshot.ts";
 import type { StreamChunk, StreamData, StreamModes, TypedStreamConfig } from "../state-graph/stream-chunk-types.ts";
-import { buildEntrypointPlan, type FunctionalOptions } from "./entrypoint-plan.ts";
+import { buildEntrypointPlan, type EntrypointFunction, type FunctionalOptions } from "./entrypoint-plan.ts";
+import { buildJobPlan, type JobOptions } from "./job-options.ts";
+import type { IsUntyped, SchemaInput, SchemaOutput, SignalSchemas, TypedWorkflowRun } from "./typed-workflow.ts";
 
 /** Options for `entrypoint`. */
 export interface EntrypointOptions extends FunctionalOptions {
@@ -74,34 +77,52 @@ export interface Workflow<Input, Output> extends EntrypointGraph<Input, Output> 
   run<Progress = unknown>(id: string, options?: RunOwnerOptions): RetryableRun<Output, Progress>;
 }
 
-/** The type of the `entrypoint` function. */
+/** What `workflow` returns if it has `signals` or `progress` schemas. */
+export interface TypedWorkflow<Input, Output, Signals = SignalSchemas, Progress = StandardSchema>
+  extends EntrypointGraph<Input, Output> {
+  /** Starts a run in the background, and resolves with its handle once it is stored. See {@link CompiledGraph.submit}. */
+  submit(input: Input, options?: SubmitOptions): Promise<TypedWorkflowRun<Output, Signals, Progress>>;
+  /** Returns the handle of a run that any process has submitted. See {@link CompiledGraph.run}. */
+  run(id: string, options?: RunOwnerOptions): TypedWorkflowRun<Output, Signals, Progress>;
+}
+
+export type WorkflowOf<Input, Output, Signals, Progress> =
+  IsUntyped<Signals, Progress> extends true ? Workflow<Input, Output> : TypedWorkflow<Input, Output, Signals, Progress>;
+
+/** The type of the `entrypoint` function. With `replay: "named"`, it takes the options of a job too. */
 export interface Entrypoint {
-  <Input, Returned>(
-    nameOrOptions: string | EntrypointOptions,
-    run: (input: Input, context: NodeRunContext & ProgressContext & PatchContext) => Returned | Promise<Returned>,
-  ): Workflow<Input, ValueOf<Returned>>;
+  // The type parameters must equal those of `workflow`, or a program could not call `(named ? workflow : entrypoint)(…)`.
+  <
+    Input,
+    Returned,
+    Schema extends StandardSchema = StandardSchema,
+    Signals extends SignalSchemas = SignalSchemas,
+    Progress extends StandardSchema = StandardSchema,
+  >(
+    nameOrOptions: string | (EntrypointOptions & JobOptions<NoInfer<Input>, Schema, Signals, Progress>),
+    run: (
+      input: SchemaOutput<Schema, Input>,
+      context: NodeRunContext & ProgressContext & PatchContext,
+    ) => Returned | Promise<Returned>,
+  ): WorkflowOf<SchemaInput<Schema, Input>, ValueOf<Returned>, Signals, Progress>;
   /** Returns `value` to the caller and saves `save` as `ctx.previous` for the thread's next run. */
   final<Value = undefined, Save = undefined>(result: { value?: Value; save?: Save }): EntrypointFinal<Value, Save>;
 }
 
-function createEntrypoint<Input, Returned>(
-  nameOrOptions: string | EntrypointOptions,
-  run: (input: Input, context: NodeRunContext & ProgressContext & PatchContext) => Returned | Promise<Returned>,
-): Workflow<Input, ValueOf<Returned>> {
+function createEntrypoint(nameOrOptions: string | EntrypointOptions, run: EntrypointFunction): CompiledGraph {
   const options = typeof nameOrOptions === "string" ? { name: nameOrOptions } : nameOrOptions;
   if (typeof options !== "object" || options === null)
     throw invalid("entrypoint", "the first argument must be a name, or an options object with a name");
   const { checkpointer, cluster, region, zones, ports, ...planOptions } = options;
-  const plan = buildEntrypointPlan(planOptions, run);
+  const plan = buildJobPlan(planOptions, (others) => buildEntrypointPlan(others, run));
   const ownZones = zones ?? cluster?.zones ?? {};
-  const graph = new CompiledGraph(Object.keys(ownZones).length > 0 ? { ...plan, zones: ownZones } : plan, {
+  return new CompiledGraph(Object.keys(ownZones).length > 0 ? { ...plan, zones: ownZones } : plan, {
     ...(checkpointer === undefined ? {} : { checkpointer }),
     ...(cluster ? { cluster } : {}),
     ...(region === undefined ? {} : { region }),
     ...(zones ? { zones } : {}),
     ...(ports ? { ports } : {}),
   });
-  return graph as unknown as Workflow<Input, ValueOf<Returned>>;
 }
 
 /**
@@ -118,7 +139,7 @@ function createEntrypoint<Input, Returned>(
  * await double.invoke(21, { threadId: "t1" }); // 42
  * ```
  */
-export const entrypoint: Entrypoint = Object.assign(createEntrypoint, {
+export const entrypoint: Entrypoint = Object.assign(createEntrypoint as unknown as Entrypoint, {
   final<Value = undefined, Save = undefined>({
     value,
     save,

@@ -1,14 +1,23 @@
+import type { StandardSchema } from "../../engine/graph/standard-schema.ts";
 import { invalid } from "../../errors.ts";
-import { type EntrypointOptions, entrypoint, type ValueOf, type Workflow } from "./entrypoint.ts";
-import { checkFunction, type WorkflowContext } from "./entrypoint-plan.ts";
+import { type EntrypointOptions, entrypoint, type ValueOf, type WorkflowOf } from "./entrypoint.ts";
+import { checkFunction } from "./entrypoint-plan.ts";
+import type { JobOptions } from "./job-options.ts";
+import type { SchemaInput, SchemaOutput, SignalSchemas, TypedWorkflowContext } from "./typed-workflow.ts";
 
-/** Options for `workflow`. */
-export interface WorkflowOptions extends Omit<EntrypointOptions, "replay"> {}
+/** Options for `workflow`. The type arguments are those of `JobOptions`. */
+export interface WorkflowOptions<
+  Input = unknown,
+  Schema = StandardSchema,
+  Signals = SignalSchemas,
+  Progress = StandardSchema,
+> extends Omit<EntrypointOptions, "replay">,
+    JobOptions<Input, Schema, Signals, Progress> {}
 
 /**
  * Creates a durable function: an `entrypoint` with `replay: "named"`, which needs no `install()`. After a crash or a pause the
  * function runs again, and each finished call returns its stored result. A call is identified by its name and `id`, so a deploy
- * may add, remove and reorder calls. See docs/reference/replay.md.
+ * may add, remove and reorder calls. See docs/reference/replay.md, and docs/guides/jobs.md for schemas, limits and schedules.
  *
  * @throws `InvalidArgument` if an option is invalid.
  * @example
@@ -19,18 +28,27 @@ export interface WorkflowOptions extends Omit<EntrypointOptions, "replay"> {}
  * });
  * ```
  */
-export function workflow<Input, Returned>(
-  nameOrOptions: string | WorkflowOptions,
-  run: (input: Input, context: WorkflowContext<NoInfer<Input>>) => Returned | Promise<Returned>,
-): Workflow<Input, ValueOf<Returned>> {
+export function workflow<
+  Input,
+  Returned,
+  Schema extends StandardSchema = StandardSchema,
+  Signals extends SignalSchemas = SignalSchemas,
+  Progress extends StandardSchema = StandardSchema,
+>(
+  nameOrOptions: string | WorkflowOptions<NoInfer<Input>, Schema, Signals, Progress>,
+  run: (
+    input: SchemaOutput<Schema, Input>,
+    context: TypedWorkflowContext<NoInfer<SchemaInput<Schema, Input>>, Signals, Progress>,
+  ) => Returned | Promise<Returned>,
+): WorkflowOf<SchemaInput<Schema, Input>, ValueOf<Returned>, Signals, Progress> {
   const options = typeof nameOrOptions === "string" ? { name: nameOrOptions } : nameOrOptions;
   if (typeof options !== "object" || options === null)
     throw invalid("workflow", "the first argument must be a name, or an options object with a name");
   if (((options as EntrypointOptions).replay ?? "named") !== "named")
     throw invalid("replay", "is always named in a workflow; use entrypoint() for another mode");
   checkFunction("workflow", options.name, run);
-  return entrypoint(
+  return entrypoint<Input, Returned, Schema, Signals, Progress>(
     { ...options, replay: "named" },
-    run as (input: Input, context: object) => Returned | Promise<Returned>,
+    run as (input: SchemaOutput<Schema, Input>, context: object) => Returned | Promise<Returned>,
   );
 }

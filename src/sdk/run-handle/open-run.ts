@@ -99,6 +99,13 @@ export function checkSubmission(options: Owned, isResume: boolean): void {
   if (isResume) throw invalid("input", "cannot be null or a Command; continue a run with answer() of its handle");
   const refused = invokeOnlyOptions.find((name) => (options as Record<string, unknown>)[name] !== undefined);
   if (refused) throw invalid(refused, "is an option of invoke() only; use the methods of the run's handle instead");
+  const { transaction, threadId, whenBusy } = options as Record<string, unknown>;
+  if (transaction === undefined) return;
+  if (typeof transaction !== "function")
+    throw invalid("transaction", "must be a function that executes a statement, such as (text) => client.query(text)");
+  // The transaction would hold the lock of a thread that a worker may be writing to (P19).
+  if (threadId !== undefined || whenBusy !== undefined)
+    throw invalid("transaction", "starts a thread of its own; pass a runId instead of threadId and whenBusy");
 }
 
 /** Returns the owner for the handle of a run that has just been submitted. */

@@ -1,6 +1,7 @@
 import { type EphemeralRunOptions, runEphemeral } from "../../engine/execution/ephemeral-run.ts";
 import { type Command, isCommand } from "../../engine/graph/command.ts";
-import type { Plan } from "../../engine/graph/execution-plan.ts";
+import { checkSignalPayload } from "../../engine/graph/declared-schemas.ts";
+import { type Plan, START } from "../../engine/graph/execution-plan.ts";
 import type { Settings } from "../../engine/graph/nodes/function-types.ts";
 import {
   currentContextOrNone,
@@ -9,6 +10,7 @@ import {
   outsideNode,
   type SubgraphState,
 } from "../../engine/graph/nodes/node-context.ts";
+import { parseWithSchema } from "../../engine/graph/standard-schema.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../../engine/graph/state/channels.ts";
 import { EventBuffer } from "../../engine/local/event-buffer.ts";
 import type { LocalRunner } from "../../engine/local/local-runner.ts";
@@ -302,15 +304,18 @@ export class CompiledGraph<
     options: SubmitOptions & { context?: Context } = {},
   ): Promise<RetryableRun<Output, Progress>> {
     checkSubmission(options, input === null || isCommand(input));
-    const { startAt: _startAt, delayMs: _delayMs, ...invokeOptions } = options;
+    const { startAt: _startAt, delayMs: _delayMs, transaction, ...invokeOptions } = options;
     const start = parseStartTime(options);
     if (!this.#hasCheckpointer) await this.#requireSaver();
+    // The run stores the raw input and parses it again, so that a transform applies once.
+    const schema = this.plan.channels.get(START)?.schema;
+    if (schema) await parseWithSchema(schema, input, "input");
     const parent = await ambientRun()?.resolveOwner();
     const owner = toHandleOwner(parent ? inheritOwner(parent, options, options.threadId) : options);
     const { tenant = "" } = owner;
     // A tenant's prefix lets its credentials address the run.
     const { threadId, runId = newRunId(this.#ports.ids, threadId ?? `${tenant}/`, tenant) } = options;
-    const config = { ...invokeOptions, threadId: threadId ?? runId, runId, [submission]: { start } };
+    const config = { ...invokeOptions, threadId: threadId ?? runId, runId, [submission]: { start, transaction } };
     await this.start(input, config, [], { output: false });
     if (options.runId !== undefined)
       await (await loadStoredRuns()).checkSubmitter(await this.#requireSaver(), runId, owner);
@@ -438,7 +443,8 @@ export class CompiledGraph<
    * even if the thread has not started yet. Without a cluster, a thread that is waiting for it continues in this process.
    *
    * @throws `ResourceExhausted` if the thread would have over 100 unconsumed signals, or over 48 KiB of them;
-   * `InvalidArgument` without a checkpointer; `ResidencyViolation` if this process is outside the thread's regions.
+   * `InvalidArgument` without a checkpointer, or if a workflow's `signals` do not allow it; `ResidencyViolation` if this process is
+   * outside the thread's regions.
    * @example
    * ```ts
    * await graph.signal("order-7", "payment", { amount: 40 }, { idempotencyKey: event.id });
@@ -446,6 +452,7 @@ export class CompiledGraph<
    */
   async signal(threadId: string, name: string, payload?: unknown, options: SignalOptions = {}): Promise<SignalReceipt> {
     checkId("threadId", threadId);
+    if (this.plan.signalSchemas) await checkSignalPayload(this.plan, name, payload);
     const saver = await this.#saverForReading(threadId);
     // A thread that has not started has no rule yet, but the graph's rule already covers the payload.
     const rule = resolveLocalResidency({}, this.plan, this.#location);
@@ -607,6 +614,8 @@ export class CompiledGraph<
     return await withoutAmbientRun(async () => {
       const runner = this.#runner ?? (await this.#openRunner());
       if (this.#cluster && this.#ports.clock.monotonicMs() >= this.#nextAgentCheckMs) void this.#checkAgents();
+      const transaction = config[submission]?.transaction;
+      if (transaction) return outsideNode(() => startInTransaction(runner, { ...owned, transaction }));
       // A run that gives the thread its ID is the thread's first.
       if (submission in config && owned.threadId !== owned.runId)
         await (await loadStoredRuns()).refuseWaitingThread(this, owned);
@@ -877,6 +886,12 @@ export const loadStoredRuns: LazyModule<typeof import("./stored-runs.ts")> = laz
 
 const openChildRuns: NonNullable<EphemeralRunOptions["openChildRuns"]> = async (scope, region) =>
   (await loadStoredRuns()).openEphemeralChildren(scope, region);
+
+function startInTransaction(runner: Runner, request: BoundRequest): Promise<RunHandle> {
+  if (runner.admitsInTransactions) return runner.start({ ...request, whenBusy: "reject" });
+  const text = "transaction: needs an app or a coordinator-worker cluster whose store is Postgres";
+  throw new AgentmaticError("Unsupported", text, { details: { field: "transaction" } });
+}
 
 /** Makes `signal` end the call's following of a wait too. */
 function leavingOn(signal: AbortSignal, config: InvokeConfig & { [callerLeft]?: AbortSignal }): typeof config {

@@ -9,6 +9,7 @@ import type { StartOptions, StartTime } from "../../run/request/start-time.ts";
 import type { Residency } from "../../run/residency/rule.ts";
 import type { Priority } from "../../run/run-record.ts";
 import type { WhenBusy } from "../../run/runner-interface.ts";
+import type { Transaction } from "../../run/store/run-store-interface.ts";
 import type { RunContext } from "../../run/worker-protocol-types.ts";
 import type { invokeOnlyOptions } from "../run-handle/submitted-run.ts";
 
@@ -98,7 +99,13 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
 }
 
 /** Options for `submit`. Without a `threadId`, the run gets a thread of its own. A `runId` makes the call idempotent. */
-export interface SubmitOptions extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number]>, StartOptions {}
+export interface SubmitOptions extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number]>, StartOptions {
+  /**
+   * Stores the run in your open transaction on the store's Postgres database, so that it exists only if that commits. The function
+   * must execute one statement without parameters, as in `(text) => client.query(text)`. It cannot be combined with `threadId`.
+   */
+  transaction?: Transaction | undefined;
+}
 
 /** Marks a signal in a call's options that ends its following of a durable wait, without cancelling the work. */
 export const callerLeft: unique symbol = Symbol("callerLeft");
@@ -110,7 +117,7 @@ export const callerSubject: unique symbol = Symbol("callerSubject");
 export const submission: unique symbol = Symbol("submission");
 
 export interface SubmittedConfig extends InvokeConfig {
-  readonly [submission]?: { readonly start: StartTime | undefined };
+  readonly [submission]?: { readonly start: StartTime | undefined; readonly transaction: Transaction | undefined };
 }
 
 export interface WithSubject {

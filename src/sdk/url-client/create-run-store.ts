@@ -39,6 +39,14 @@ export interface RunStoreOptions {
   readonly fetch?: (url: string, init: RequestInit) => Promise<Response>;
 }
 
+/** A workflow or graph, as in `createRunStore<typeof invoice>`. */
+interface HasRuns<Output = unknown, Progress = unknown> {
+  run(id: string): { get(): Promise<RunSnapshot<Output, Progress>> };
+}
+
+/** Leaves a call with no type argument or any other, including `any`, to the next overload. */
+type OnlyIfDefinition<Definition> = unknown extends Definition ? never : Definition extends HasRuns ? unknown : never;
+
 const minRetryMs = 250;
 const maxRetryMs = 5_000;
 /** A store without a stream polls less often the longer nothing has changed, within these bounds. */
@@ -54,13 +62,18 @@ const maxSilenceMs = 3 * heartbeatIntervalMs;
  * @throws `InvalidArgument` without `api` or `id`.
  * @example
  * ```ts
- * const store = useMemo(() => createRunStore({ api: "/api/runs", id }), [id]);
+ * const store = useMemo(() => createRunStore<typeof invoice>({ api: "/api/runs", id }), [id]);
  * const { status, progress } = useSyncExternalStore(store.subscribe, store.getSnapshot, store.getServerSnapshot);
  * ```
  */
+export function createRunStore<Definition = never>(
+  options: RunStoreOptions & OnlyIfDefinition<Definition>,
+): Definition extends HasRuns<infer Output, infer Progress> ? RunStore<Output, Progress> : never;
+/** Creates a store for a run whose output and progress have these types. */
 export function createRunStore<Output = unknown, Progress = unknown>(
   options: RunStoreOptions,
-): RunStore<Output, Progress> {
+): RunStore<Output, Progress>;
+export function createRunStore<Output, Progress>(options: RunStoreOptions): RunStore<Output, Progress> {
   type State = RunStoreState<Output, Progress>;
   for (const field of ["api", "id"] as const)
     if (typeof options?.[field] !== "string" || !options[field]) throw invalid(field, "must be a non-empty string");

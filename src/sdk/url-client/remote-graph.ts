@@ -44,6 +44,11 @@ export class RemoteGraph {
 
   async submit(input: unknown, options: SubmitOptions = {}): Promise<RetryableRun> {
     checkSubmission(options, input === null || isCommand(input));
+    if (options.transaction) {
+      const text =
+        "transaction: a URL client cannot write to the store. Use an app, or submit with a runId after the commit.";
+      throw new AgentmaticError("Unsupported", text, { details: { field: "transaction" } });
+    }
     const runId = options.runId ?? newRunId(systemPorts.ids, options.threadId, options.tenant);
     await lastValue(this.#run("submit", input, { ...options, runId }));
     const parent = await ambientRun()?.resolveOwner();

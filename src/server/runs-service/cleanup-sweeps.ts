@@ -1,7 +1,12 @@
 /** The work of the cleanup jobs. It is loaded when something is due, so an edge worker starts without it. */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { updateQuota } from "../../cluster/coordinator/queue/cluster-scope/update-quota.ts";
+import type { Ports } from "../../ports.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
+import type { DocumentKey } from "../../run/store/collections.ts";
+import { sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
+import { quotaPrefix, reclaimPermits } from "../../run/store/quota-document.ts";
 import type { SweepProgress } from "../../run/store/sweep-progress.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { sweepItems } from "../../storage/long-term-store/delete-expired-items.ts";
@@ -27,6 +32,7 @@ export async function sweepItemsAndThreads(
   const { clock, logger } = coordinator.ports;
   const saver = abortableSaver(store, signal);
   await finishThreadDeletions(saver, clock.wallMs());
+  await sweepQuotas(saver, coordinator.ports);
   // The sweep fetches every memory, whatever its residency rule.
   if (await isInStoreZone(coordinator.enforcer, store)) await sweepItems(saver, clock.wallMs(), progress);
   else if (earlierSweeps === 0)
@@ -39,4 +45,11 @@ export async function sweepItemsAndThreads(
 
 export function sweepScheduleMarkers(store: Saver, nowMs: number, signal: AbortSignal): Promise<void> {
   return expireUnscheduledMarkers(abortableSaver(store, signal), nowMs);
+}
+
+/** A dead process can leave the quota of a concurrency key that no later run has. */
+export function sweepQuotas(saver: Saver, ports: Ports): Promise<void> {
+  return sweepDocuments(saver, quotaPrefix, ({ key }) =>
+    updateQuota({ saver, ports }, key as DocumentKey, (quota) => reclaimPermits(saver, quota)),
+  );
 }

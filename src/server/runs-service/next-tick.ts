@@ -18,3 +18,17 @@ export async function nextTickMs(
     throw invalid("cron", `"${cron}" in ${timeZone}: ${AgentmaticError.from(thrown).message}`);
   }
 }
+
+/** Like `nextTickMs` for a new schedule, whose fields are unchecked and which must have a next time. */
+export async function firstTickMs(times: Parameters<typeof nextTickMs>[0], afterMs: number): Promise<number> {
+  checkTimeZone(times.timeZone);
+  const nextMs = await nextTickMs(times, afterMs);
+  if (nextMs === neverMs) throw invalid("cron", `"${times.cron}" matches no future time`);
+  return nextMs;
+}
+
+/** Croner treats a number as a UTC offset, and a huge offset makes it loop forever. */
+export function checkTimeZone(timeZone: unknown): void {
+  if (timeZone !== undefined && typeof timeZone !== "string")
+    throw invalid("timeZone", 'must be an IANA time zone name, such as "Europe/Berlin"');
+}

@@ -5,6 +5,7 @@
  */
 
 import type { AcceptedRun, CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { servedVersions } from "../../cluster/placement/served-versions.ts";
 import { type ResumeValues, toResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { encodeRunRequest } from "../../engine/persistence/encode-run-request.ts";
 import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
@@ -478,11 +479,28 @@ export class RunsService implements RunsApi {
   async putSchedule(request: ScheduleRequest, _signal?: AbortSignal, callerRule?: CallerRule): Promise<ScheduleView> {
     const { run } = request;
     if (run?.webhook !== undefined) this.#webhooks?.checkUrl(run.webhook);
-    if (!callerRule) return await this.#schedules.put(request);
+    if (!callerRule) return await this.#putSchedule(request);
     // The caller's rule is stored with the schedule, because the caller is unknown when it fires.
     const given = normalizeRunContext(run?.context ?? {});
     const context = { ...given, residency: this.#coordinator.enforcer.resolveRule(given.residency, callerRule) };
-    return await this.#schedules.put({ ...request, run: { ...run, context } });
+    return await this.#putSchedule({ ...request, run: { ...run, context } });
+  }
+
+  /** An unknown graph is only worth a warning, because its workers may be deployed before the first tick. */
+  async #putSchedule(request: ScheduleRequest): Promise<ScheduleView> {
+    const coordinator = this.#coordinator;
+    const schedule = await this.#schedules.put(request);
+    const { scheduleId, run } = schedule;
+    if (servedVersions(coordinator.workers(), run.graph).length > 0) return schedule;
+    const catalog = await coordinator.catalog(run.graph, scheduleId).catch(() => undefined);
+    const text = "No worker has served the graph of a new schedule; check its name, or start its workers";
+    if (catalog?.length === 0) coordinator.ports.logger.log("warn", text, { scheduleId, graph: run.graph });
+    return schedule;
+  }
+
+  /** Replaces the schedules that this process's workflows declare. */
+  declareSchedules(requests: readonly ScheduleRequest[]): Promise<void> {
+    return this.#schedules.declare(requests);
   }
 
   deleteSchedule(scheduleId: string): Promise<void> {

@@ -5,6 +5,7 @@
 
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
+import { placeOfScheduleOption } from "../../run/api/check-option-names.ts";
 import type { RunsApi, ScheduleHints, ScheduleRequest, ScheduleView, SubmitRequest } from "../../run/api/runs-api.ts";
 import { type BackgroundJob, jobIntervalsMs, type ProcessRole } from "../../run/background-job.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
@@ -17,7 +18,7 @@ import { parseStartTime } from "../../run/request/start-time.ts";
 import type { BackgroundReader } from "../../run/residency/background-reader.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import { whenBusyNames } from "../../run/runner-interface.ts";
-import { storeOf } from "../../run/store/document-index.ts";
+import { storeOf, zoneStores } from "../../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, documentConflict, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
@@ -33,8 +34,9 @@ import { findDocument, findLinkedDocuments } from "../../storage/retention/colle
 import { DueDocuments } from "../../storage/retention/collections/due-documents.ts";
 import { IndexRepair } from "../../storage/retention/collections/index-repair.ts";
 import { oneOffTickId } from "../../storage/retention/schedule-ticks/unscheduled-threads.ts";
+import { DeclaredSchedules } from "./declared-schedules.ts";
 import { DocumentCollection, type DocumentEntry } from "./document-collection.ts";
-import { nextTickMs } from "./next-tick.ts";
+import { checkTimeZone, firstTickMs, nextTickMs } from "./next-tick.ts";
 import { validateEncodedRun } from "./operations/validate-encoded-run.ts";
 
 type SubmitTick = (request: SubmitRequest) => Promise<unknown>;
@@ -59,6 +61,8 @@ export interface SchedulesOptions {
 
 /** The largest timestamp that a `Date` can hold. */
 const maxDateMs = 8_640_000_000_000_000;
+/** Bounds the work at startup for an application with a schedule for each user. */
+const maxSchedulesToCompare = 1_000;
 
 export class Schedules implements BackgroundJob {
   readonly #options: SchedulesOptions;
@@ -66,6 +70,7 @@ export class Schedules implements BackgroundJob {
   readonly #due: DueDocuments;
   /** The repair that requests wait for, which must not load other owners' schedules. */
   readonly #repair: IndexRepair;
+  readonly #declared: DeclaredSchedules;
   #recordsRejections = false;
 
   constructor(options: SchedulesOptions) {
@@ -75,6 +80,12 @@ export class Schedules implements BackgroundJob {
       isValid: ({ scheduleId, nextMs, run }) =>
         typeof scheduleId === "string" && typeof nextMs === "number" && typeof run?.graph === "string",
       logger: ports.logger,
+    });
+    this.#declared = new DeclaredSchedules({
+      collection: this.#collection,
+      ports,
+      put: (request, declared) => this.put(request, declared),
+      onWritten: (nextMs) => this.#due.onWritten(nextMs),
     });
     this.#repair = new IndexRepair(schedulePrefix, ports, { onlyUnindexed: true });
     this.#due = new DueDocuments({
@@ -97,22 +108,43 @@ export class Schedules implements BackgroundJob {
 
   async close(): Promise<void> {
     this.#repair.close();
-    await this.#due.close();
+    await Promise.all([this.#due.close(), this.#declared.close()]);
+  }
+
+  /** Replaces the schedules that this process's workflows declare. */
+  async declare(requests: readonly ScheduleRequest[]): Promise<void> {
+    await this.#declared.declare(requests);
+    if (requests.length > 0) await this.#warnAboutOtherCrons(new Set(requests.map(({ run }) => run.graph)));
+  }
+
+  /** A job that was scheduled with `putSchedule` before its workflow declared a schedule would now run twice. */
+  async #warnAboutOtherCrons(graphs: Set<string>): Promise<void> {
+    const { documents, reader, ports } = this.#options;
+    for (const store of zoneStores(documents)) {
+      if (reader && !(await reader.mayScan(store))) continue;
+      let count = 0;
+      const stored = eachDocument(store, schedulePrefix, { strict: false });
+      for await (const { scheduleId, cron, run, declared } of this.#collection.decodeEach(stored)) {
+        if (cron !== undefined && !declared && graphs.delete(run.graph)) {
+          const text =
+            "A workflow with a schedule option has another cron schedule too; delete that if it is the same job";
+          ports.logger.log("warn", text, { graph: run.graph, scheduleId });
+        }
+        if (++count === maxSchedulesToCompare) break;
+      }
+    }
   }
 
   /** Creates or replaces a schedule. Throws `InvalidArgument` for an invalid field. */
-  async put(request: ScheduleRequest): Promise<ScheduleView> {
+  async put(request: ScheduleRequest, declared?: ScheduleView["declared"]): Promise<ScheduleView> {
     const { scheduleId, cron, timeZone, atMs, run } = request;
     checkId("scheduleId", scheduleId);
     if ((cron === undefined) === (atMs === undefined)) throw invalid("cron", "set exactly one of cron and atMs");
-    // Croner treats a number as a UTC offset, and a huge offset makes it loop forever.
-    if (timeZone !== undefined && typeof timeZone !== "string")
-      throw invalid("timeZone", 'must be an IANA time zone name, such as "Europe/Berlin"');
+    checkTimeZone(timeZone);
     if (atMs !== undefined) checkCount("atMs", atMs, 0, maxDateMs);
     checkOneOf("overlap", request.overlap, ["allow", "skip"]);
     checkScheduledRun(run);
-    const nextMs = atMs ?? (await nextTickMs({ cron: cron!, timeZone }, this.#options.ports.clock.wallMs()));
-    if (nextMs === neverMs) throw invalid("cron", `"${cron}" matches no future time`);
+    const nextMs = atMs ?? (await firstTickMs({ cron: cron!, timeZone }, this.#options.ports.clock.wallMs()));
     // Invalid IDs are rejected now, so that they do not fail every tick.
     checkId("scheduleId", scheduledRunId(scheduleId, nextMs));
     if (run.threadId !== undefined) checkId("run.threadId", run.threadId);
@@ -120,8 +152,13 @@ export class Schedules implements BackgroundJob {
       throw invalid("scheduleId", "must have the same zone prefix as run.threadId");
     }
     // A caller may send back what it has listed.
-    const { isPaused: _paused, skippedMs: _skipped, ...fields } = request as ScheduleView;
-    const view: ScheduleView = { ...fields, run: normalizeScheduledRun(packResume(run)), nextMs };
+    const { isPaused: _paused, skippedMs: _skipped, declared: _declared, ...fields } = request as ScheduleView;
+    const view: ScheduleView = {
+      ...fields,
+      ...(declared && { declared }),
+      run: normalizeScheduledRun(packResume(run)),
+      nextMs,
+    };
     checkContext(view.run.context ?? {});
     await this.#options.beforePut?.(view);
     const stored = await retryOnConflict(async () => {
@@ -134,7 +171,8 @@ export class Schedules implements BackgroundJob {
       if (!entry) throw documentConflict(schedulePrefix + scheduleId);
       return entry.value;
     });
-    this.#recordsRejections = true;
+    // Declaring a schedule must not make a process reject the ticks of graphs that only another one has.
+    this.#recordsRejections ||= !declared;
     if (!this.#options.onlyStores) this.#due.onWritten(stored.nextMs);
     return withoutResume(stored);
   }
@@ -190,7 +228,7 @@ export class Schedules implements BackgroundJob {
   async list(hints: ScheduleHints = {}): Promise<readonly ScheduleView[]> {
     const views: ScheduleView[] = [];
     for await (const stored of this.#collection.decodeEach(this.#find(hints))) {
-      const view = withoutResume(upgradeSchedule(stored));
+      const view = this.#declared.describe(withoutMisplacedOptions(withoutResume(upgradeSchedule(stored))));
       const { input: _input, settings: _settings, ...run } = view.run;
       views.push(hints.omitInput ? { ...view, run } : view);
     }
@@ -214,7 +252,7 @@ export class Schedules implements BackgroundJob {
   async #tick(entry: DocumentEntry<ScheduleView>): Promise<void> {
     const { runs, ports, prepareTick, documents, reader } = this.#options;
     const { scheduleId, nextMs: dueMs, cron, timeZone, run } = entry.value;
-    if (await this.#skipIfOverlapping(entry)) return;
+    if ((await this.#declared.leavesTick(entry)) || (await this.#skipIfOverlapping(entry))) return;
     const { problem: before, ...view } = entry.value;
     const runId = scheduledRunId(scheduleId, dueMs);
     const tickId = cron === undefined ? oneOffTickId(runId, entry.document) : runId;
@@ -233,7 +271,7 @@ export class Schedules implements BackgroundJob {
       await submitTick();
     } catch (thrown) {
       // The next poll retries the submission.
-      if (isInfrastructureError(thrown) || !this.#recordsRejections) return;
+      if (isInfrastructureError(thrown) || !(this.#recordsRejections || view.declared)) return;
       problem = AgentmaticError.from(thrown).message;
       // The schedule stays due, because another coordinator may be in an allowed region.
       const staysDue = AgentmaticError.is(thrown, "ResidencyViolation");
@@ -288,6 +326,11 @@ export class Schedules implements BackgroundJob {
     this.#due.onWritten(nextMs);
     return true;
   }
+}
+
+/** Earlier releases stored these and ignored them. A listing must not show them as if they applied, and `put` would refuse them. */
+function withoutMisplacedOptions(view: ScheduleView): ScheduleView {
+  return Object.fromEntries(Object.entries(view).filter(([name]) => !placeOfScheduleOption(name))) as ScheduleView;
 }
 
 function scheduleNotFound(scheduleId: string): AgentmaticError {

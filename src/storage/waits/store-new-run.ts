@@ -42,7 +42,7 @@ export interface NewRunAdmission extends Pick<AdmissionRequest, "spec" | "coordi
 export async function storeNewRun(host: AdmissionHost, admission: NewRunAdmission): Promise<Admitted> {
   const { saver, ports, enforcer } = host;
   const { request, within, checkRule, prepare, cancelWait, withQueuePlace, coordinator, claimer } = admission;
-  const { whenBusy = "enqueue" } = request;
+  const { whenBusy = "enqueue", transaction } = request;
   let { spec } = admission;
   if (within.length > 0 || enforcer.mayHaveRule(spec)) spec = await enforcer.bind(spec, within, checkRule);
   if (continuesWork(spec)) spec = await linkRun(saver, spec, request, ports);
@@ -51,7 +51,8 @@ export async function storeNewRun(host: AdmissionHost, admission: NewRunAdmissio
     await cancelDisplacedWait(saver, spec, cancelWait);
   const writing = admission.beforeWrite?.();
   if (writing) await writing;
-  const store = () => writeRun(host, { spec, coordinator, whenBusy, ...(claimer && { claimer }) });
+  const store = () =>
+    writeRun(host, { spec, coordinator, whenBusy, ...(claimer && { claimer }), ...(transaction && { transaction }) });
   try {
     return await (withQueuePlace ? withQueuePlace(spec, store) : store());
   } catch (thrown) {

@@ -14,9 +14,9 @@ export interface Deployment {
   start<Graphs extends object>(graphs: Graphs, options?: Partial<AppOptions<Graphs>>): Promise<App<Graphs>>;
 }
 
-export function createDeployment(): Deployment {
+export function createDeployment(region?: string): Deployment {
   const [store, ports, warnings] = [new MemoryStore(), virtualPorts(), [] as string[]];
-  const openStore = () => new MemorySaver({ store });
+  const openStore = () => new MemorySaver({ store, ...(region && { region }) });
   const logger = {
     log(level: string, message: string) {
       if (level === "warn" || level === "error") warnings.push(message);
@@ -27,7 +27,15 @@ export function createDeployment(): Deployment {
     warnings,
     openStore,
     async start(graphs, options) {
-      const app = createApp({ name: crypto.randomUUID(), graphs, store: openStore(), ports, logger, ...options });
+      const app = createApp({
+        name: crypto.randomUUID(),
+        graphs,
+        store: openStore(),
+        ports,
+        logger,
+        ...(region && { region }),
+        ...options,
+      });
       onTestFinished(() => app.close({ drainMs: 0 }));
       await app.start();
       return app;

@@ -1,7 +1,11 @@
 /** Requests that cannot have their effect are refused, so that none is accepted and then lost. */
-import { describe, expect, it } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
+import { createApp } from "../../../adapters/app/mod.ts";
+import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
+import { serveWorker } from "../../../adapters/node/mod.ts";
 import { workflow } from "../../../src/mod.ts";
-import { errorWith } from "../../support/error-matchers.ts";
+import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
 const order = workflow("order", async (plan: string, ctx) => {
@@ -67,5 +71,57 @@ describe.each([{}, { threadId: "t" }])("a signal to an ended run with %o", (opti
     expect(await ports.settle(run.result())).toBe(40);
     expect(await run.signal("paid", 40, { idempotencyKey: "b" })).toEqual({ duplicate: true });
     await expect(run.signal("unused", 1, { idempotencyKey: "a" })).rejects.toEqual(errorWith("FailedPrecondition"));
+  });
+});
+
+describe("putSchedule", () => {
+  const digest = { scheduleId: "digest", cron: "0 7 * * *", run: { graph: "order", input: "sales" } };
+
+  it.each(["residency", "user", "timezone", "time_zone"])("refuses a top-level %s", async (name) => {
+    const { runs } = await createDeployment().start({ order });
+    await expect(runs.putSchedule({ ...digest, [name]: "eu" })).rejects.toEqual(invalidField(name));
+    expect(await runs.schedules()).toEqual([]);
+  });
+
+  it("takes back a listed schedule, even one that an earlier release stored with such an option", async () => {
+    const { start, openStore, ports } = createDeployment();
+    const stored = { ...digest, residency: "eu", nextMs: ports.clock.wallMs() + 1e9, lastRunId: "r" };
+    await new DocumentCollection(openStore(), ports, "schedule").put("digest", stored, null);
+    const { runs } = await start({ order });
+    const [listed] = await runs.schedules();
+    expect(listed).not.toHaveProperty("residency");
+    expect(await runs.putSchedule(listed!)).toMatchObject(digest);
+  });
+
+  it("warns about other unknown names, and about a graph that nothing serves", async () => {
+    const emitWarning = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
+    onTestFinished(() => emitWarning.mockRestore());
+    const { start, warnings } = createDeployment();
+    const { runs } = await start({ order });
+    await runs.putSchedule({ ...digest, jitter: 5 } as typeof digest);
+    expect([emitWarning.mock.calls.map(([text]) => text), warnings]).toEqual([[expect.stringContaining("jitter")], []]);
+    await runs.putSchedule({ ...digest, run: { graph: "oder" } });
+    expect(warnings).toEqual([expect.stringContaining("No worker has served")]);
+  });
+});
+
+describe("a boolean option that is given as text", () => {
+  it.each(["expireInterrupted", "background"])("is refused by createApp: %s", (name) => {
+    expect(() => createApp({ graphs: { order }, [name]: "false" })).toThrow(invalidField(name));
+  });
+
+  it.each(["strict", "attested", "recoverOnStart"])("is refused by ClusterConfig: %s", (name) => {
+    const options = { topology: "coordinator-worker", workers: ["worker:9090"], [name]: "false" } as const;
+    expect(() => new ClusterConfig(options)).toThrow(invalidField(name));
+  });
+
+  it.each(["expireInterrupted", "pinVersions", "captureModelCalls"])("is refused by serveWorker: %s", async (name) => {
+    const options = { graphs: [order], listen: "127.0.0.1:0", store: "memory:", [name]: "false" };
+    await expect(serveWorker(options)).rejects.toEqual(invalidField(name));
+  });
+
+  it("is refused by an app's handler", async () => {
+    const app = await createDeployment().start({ order });
+    expect(() => app.handler({ console: "false" as never })).toThrow(invalidField("console"));
   });
 });

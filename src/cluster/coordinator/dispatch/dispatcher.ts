@@ -11,6 +11,7 @@ import type { PeerProcess } from "../../../run/peer-ownership-interface.ts";
 import { BackgroundReader } from "../../../run/residency/background-reader.ts";
 import { type HandoffReason, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import type { RunHandle } from "../../../run/runner-interface.ts";
+import { readFullQuota } from "../../../run/store/workflow-quota.ts";
 import type { RunEnd, ToCoordinator } from "../../../run/worker-protocol-types.ts";
 import type { StoreIdentity } from "../../../storage/checkpoint/saver.ts";
 import { isChildAdmission } from "../../../storage/waits/children/late-admissions.ts";
@@ -367,6 +368,11 @@ export class Dispatcher {
 
   /** Handles an attempt that ended without ending its run. */
   #onAttemptStopped(tracked: TrackedRun, link: WorkerLink, end: RunEnd): void {
+    const fullQuota = readFullQuota(end.error);
+    if (fullQuota) {
+      this.placer.park(tracked, fullQuota);
+      return;
+    }
     const code = end.error?.code;
     const fenced = code === "FencedOut" || code === "StaleAttempt";
     // An error that every attempt would hit counts towards `maxAttempts`, so that the run eventually ends (P14).

@@ -9,6 +9,7 @@ import { listPatchNeeds } from "../../../run/patch-needs.ts";
 import { checkWireLimits } from "../../../run/request/build-run-spec.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../../run/run-record.ts";
 import type { StartableRuns } from "../../../run/store/queue-depth-reports.ts";
+import type { FullQuota } from "../../../run/store/workflow-quota.ts";
 import { hasCapability, requiredCapabilities, storedNeeds } from "../../../run/worker-capabilities.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { exponentialDelayMs, withJitter } from "../../../util/backoff.ts";
@@ -20,6 +21,7 @@ import type { KeyQuota } from "../queue/cluster-scope/key-quota.ts";
 import { consensusWait, explainPlacement, threadWait } from "../queue/explain-wait.ts";
 import { RunQueue } from "../queue/run-queue.ts";
 import { summarizeStartableRuns } from "../queue/summarize-startable-runs.ts";
+import { ParkedRuns } from "../queue/workflow-limits/parked-runs.ts";
 import type { Fleet } from "../workers/fleet.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
 import type { ConsensusClient } from "./consensus-client.ts";
@@ -66,9 +68,12 @@ export interface UnplacedRunHandler {
 const warningIntervalMs = 30_000;
 
 export class Placer {
+  readonly parked: ParkedRuns;
   readonly #options: PlacerOptions;
   readonly #queue: RunQueue<TrackedRun>;
   readonly #sender: DispatchSender;
+  /** Runs that were cancelled or have timed out. A worker cleans them up without a permit of their workflow. */
+  readonly #ending: WeakSet<TrackedRun> = new WeakSet();
   /** Runs that are in the middle of cancelling the runs they displace. */
   readonly #displacing: Set<TrackedRun> = new Set();
   /** The latest call of `#checkOlderWorker` for each run, until the run is queued again. */
@@ -84,16 +89,22 @@ export class Placer {
     this.#options = options;
     this.#queue = new RunQueue(options.queue, (key) => this.#quota(key)?.isThrottled);
     this.#sender = new DispatchSender(options);
+    this.parked = new ParkedRuns({
+      ...options,
+      isThrottled: (key) => this.isThrottled(key),
+      enqueue: (tracked) => this.enqueue(tracked),
+    });
   }
 
   close(): void {
     this.#closed = true;
     this.#queue.close();
+    this.parked.close();
     this.#wakeTimer?.cancel();
   }
 
   get queueDepth(): number {
-    return this.#queue.size;
+    return this.#queue.size + this.parked.size;
   }
 
   /** The number of runs that wait because all permits are used. */
@@ -124,8 +135,31 @@ export class Placer {
 
   /** Removes the run from the queue and from its key's concurrency count. */
   remove(tracked: TrackedRun): void {
+    this.parked.remove(tracked);
     this.#queue.remove(tracked);
     this.#quota(tracked.key)?.forget(tracked);
+  }
+
+  /** Sets aside a run for which its worker had no permit of the workflow. */
+  park(tracked: TrackedRun, quota: FullQuota): void {
+    const { clock } = this.#options.ports;
+    if (this.#closed || this.#ending.has(tracked) || tracked.remainingMs(clock) <= 0) {
+      this.enqueue(tracked, placementBackoff.initialMs);
+      return;
+    }
+    this.remove(tracked);
+    tracked.enqueue(clock.monotonicMs());
+    tracked.releasePayload();
+    this.#quota(tracked.key)?.refresh();
+    this.parked.add(tracked, quota);
+    this.#options.onBacklog();
+    this.placeQueued();
+  }
+
+  /** Call this for a run that only has to be cleaned up, which must not wait for its workflow's limit. */
+  skipPermit(tracked: TrackedRun): void {
+    this.#ending.add(tracked);
+    if (this.parked.limitOf(tracked) !== undefined) this.enqueue(tracked);
   }
 
   #quota(key: string): KeyQuota | undefined {
@@ -246,6 +280,7 @@ export class Placer {
     const { clock, random } = this.#options.ports;
     this.#quota(tracked.key)?.refresh();
     this.#checks.delete(tracked);
+    this.parked.remove(tracked);
     tracked.enqueue(clock.monotonicMs());
     if (tracked.phase === "waiting" && tracked.record.spec.displaces) void this.#cancelDisplaced(tracked);
     if (tracked.remainingMs(clock) <= 0) void this.#expire(tracked);
@@ -287,6 +322,7 @@ export class Placer {
       workers: fleet.views(),
       problems: fleet.connectionProblems(),
       isThrottled: this.isThrottled(key),
+      workflowLimit: this.parked.limitOf(tracked),
     });
   }
 
@@ -429,7 +465,7 @@ export class Placer {
     // Workers do not start a crash suspect after its deadline, so that has to end here.
     if (hasBegunWork(tracked.record) && retryModeOf(tracked.record) === "normal") {
       // If the catalog cannot be read, the worker that takes the run enforces the deadline.
-      if (await needsCleanup(this.#options.saver, tracked.record).catch(() => true)) return;
+      if (await needsCleanup(this.#options.saver, tracked.record).catch(() => true)) return this.skipPermit(tracked);
       if (tracked.phase !== "queued" && tracked.phase !== "waiting") return;
     }
     const { spec } = tracked.record;

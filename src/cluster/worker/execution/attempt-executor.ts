@@ -40,6 +40,7 @@ import { logRunFailure } from "./log-run-failure.ts";
 import type { RunEventPublisher } from "./run-event-publisher.ts";
 import { StoreContactMonitor } from "./store-contact-monitor.ts";
 import { watchThreadRule } from "./thread-rule-watcher.ts";
+import { type WorkflowPermit, WorkflowPermits } from "./workflow-permits.ts";
 
 /** The parts of a worker that its attempts use. */
 export interface ExecutingWorker {
@@ -59,7 +60,7 @@ export interface ExecutingWorker {
 
 type ClaimedAttempt = Pick<
   Parameters<typeof executeRun>[0],
-  "plan" | "claim" | "lease" | "cancellation" | "residency" | "slot"
+  "plan" | "claim" | "lease" | "cancellation" | "residency" | "slot" | "permit"
 >;
 
 export class AttemptExecutor {
@@ -71,6 +72,7 @@ export class AttemptExecutor {
   readonly #zones: Zones;
   readonly #metrics: Metrics;
   readonly #leases: LeaseKeeper;
+  readonly #permits: WorkflowPermits;
   readonly #checkpointCache: CheckpointCache = new CheckpointCache();
   #isShuttingDown = false;
 
@@ -81,6 +83,7 @@ export class AttemptExecutor {
     this.#zones = options.zones ?? new Zones();
     this.#metrics = options.metrics ?? noMetrics;
     const { saver, ports, leaseMs } = worker;
+    this.#permits = new WorkflowPermits(saver, ports);
     this.storeContact = new StoreContactMonitor(saver, ports, leaseMs / 3);
     const renew: Saver["renew"] = (batch) => this.storeContact.watch(saver.renew(batch));
     this.#leases = new LeaseKeeper({ renew }, ports, { leaseMs });
@@ -107,7 +110,9 @@ export class AttemptExecutor {
     const { saver, ports, id, plans, enforcer } = this.#worker;
     const { runId, threadId, attempt, graph } = dispatch;
     const startMs = ports.clock.monotonicMs();
+    const plan = plans.get(graph.name)!;
     let claim: Claim;
+    let permit: WorkflowPermit | undefined;
     let threadRule: ResidencyRule | undefined;
     try {
       const syncing = ports.clock.sync?.();
@@ -116,10 +121,10 @@ export class AttemptExecutor {
       // The run already finished while the coordinator was disconnected.
       if (inline && isTerminal(inline.status)) return await loadRunResult(saver, runId, threadId, inline);
       const claimAttempt = inline?.attempt ?? attempt;
-      const checkThread = () =>
-        this.storeContact.watchRead(enforcer.checkThread(threadId, plans.get(graph.name)!.residency));
+      const checkThread = () => this.storeContact.watchRead(enforcer.checkThread(threadId, plan.residency));
       threadRule = await checkThread();
       checkPinnedRegions(this.#worker.served().pinnedRegions, [dispatch.context.residency, threadRule]);
+      if (plan.concurrency) permit = await this.#permits.take(plan, dispatch);
       const waited = attempt > 1 && (await this.#quarantine.waitForTurn(dispatch, cancellation));
       // The thread's residency rule may have narrowed during the wait.
       if (waited) threadRule = await checkThread();
@@ -141,7 +146,6 @@ export class AttemptExecutor {
     if (this.#isShuttingDown) void this.#recordDrain(dispatch);
     try {
       // Check residency against the stored record, rather than trusting the dispatch.
-      const plan = plans.get(graph.name)!;
       const { auditWriter } = enforcer;
       if (plan.residency && threadRule && !claim.record.spec.residency)
         claim = { ...claim, record: await auditWriter.admitLate(claim.record, threadRule) };
@@ -149,8 +153,10 @@ export class AttemptExecutor {
       const check = () => enforcer.checkClaim(spec, plan.residency, threadRule);
       const residency = await auditWriter.recordClaim(claim.record, id, check);
       if (spec.residency) await enforcer.restoreThreadRule(spec, threadRule);
-      const claimed = { plan, claim, lease, cancellation, residency, slot };
+      const claimed = { plan, claim, lease, cancellation, residency, slot, permit };
       const end = await this.#runGraph(dispatch, publisher, startMs, claimed);
+      // A run keeps its permit through a hand-off, so that nothing overtakes it.
+      if (permit && isTerminal(end.status)) await permit.release();
       if (end.status === "failed" && end.error) logRunFailure(ports.logger, spec, residency, end.error, this.#options);
       if (end.error?.code === "FencedOut") this.#metrics.add(metricNames.fencedOut, 1);
       const need = findPatchNeed(plan.name, end.error);
@@ -168,7 +174,7 @@ export class AttemptExecutor {
     dispatch: Dispatch,
     publisher: RunEventPublisher,
     startMs: number,
-    { plan, claim, lease, cancellation, residency, slot }: ClaimedAttempt,
+    { plan, claim, lease, cancellation, residency, slot, permit }: ClaimedAttempt,
   ): Promise<RunEnd> {
     const { saver, ports, enforcer, id } = this.#worker;
     const ruleWatcher = watchThreadRule(saver, enforcer, dispatch.threadId);
@@ -191,6 +197,7 @@ export class AttemptExecutor {
       emit: (event) => publisher.emit(event),
       packsTokens: true,
       slot,
+      permit,
       // A record that was built from the dispatch is in a store that no coordinator can read.
       children:
         saver.shared || claim.record.state.coordinator !== null

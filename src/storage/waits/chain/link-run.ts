@@ -27,7 +27,7 @@ interface Resume {
   readonly redirects: boolean;
 }
 
-export type LinkRequest = SpecFields & Pick<BoundRequest, "subject" | "whenBusy">;
+export type LinkRequest = SpecFields & Pick<BoundRequest, "subject" | "whenBusy" | "transaction">;
 type Continuation = Partial<SpecFields>;
 
 /** A deferred cancellation is due at once, so it is among the first timers. */

@@ -14,7 +14,7 @@ export interface QuotaStore {
 
 /** Like `changeQuota`, but first drops the entries that have expired. */
 export function updateQuota<T>(
-  { saver, ports }: QuotaStore,
+  { saver, ports }: Pick<QuotaStore, "saver" | "ports">,
   key: DocumentKey,
   change: (quota: Quota) => Promise<T>,
 ): Promise<T> {

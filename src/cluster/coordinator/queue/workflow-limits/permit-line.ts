@@ -1,0 +1,149 @@
+/**
+ * The runs that workers have refused because one quota of a workflow was full. They wait here until a permit looks free. Only
+ * workers take permits, so a wrong guess costs a dispatch and never exceeds the limit (P35).
+ */
+import type { Ports } from "../../../../ports.ts";
+import type { DocumentKey } from "../../../../run/store/collections.ts";
+import { type Quota, reclaimPermits } from "../../../../run/store/quota-document.ts";
+import type { Saver } from "../../../../storage/checkpoint/saver.ts";
+import { Poller } from "../../../../util/poller.ts";
+import type { TrackedRun } from "../../dispatch/tracked-run.ts";
+import { updateQuota } from "../cluster-scope/update-quota.ts";
+import type { QueueOptions } from "../limits.ts";
+import { RunQueue } from "../run-queue.ts";
+
+export interface PermitLineOptions {
+  /** The store of the runs' zone. */
+  readonly saver: Saver;
+  readonly ports: Ports;
+  readonly coordinatorId: string;
+  readonly queue: QueueOptions;
+  readonly key: DocumentKey;
+  /** Whether a queue key has reached its own concurrency or rate limit. */
+  readonly isThrottled: (queueKey: string) => boolean;
+  /** Returns a run to the run queue. */
+  readonly enqueue: (tracked: TrackedRun) => void;
+  /** Called when the line has closed itself because no run is left. */
+  readonly onEmpty: () => void;
+}
+
+/** A line polls less often the longer it has stood still, because a workflow with long runs may have thousands of full keys. */
+const minPollMs = 100;
+const maxPollMs = 1_500;
+const reclaimIntervalMs = 2_000;
+/** Other coordinators leave a permit to one that has been blocked for this long. */
+const yieldAfterMs = 1_000;
+const blockedExpiryMs = 4 * maxPollMs;
+
+export class PermitLine {
+  readonly #options: PermitLineOptions;
+  /** Orders the runs by priority and fair share. */
+  readonly #queue: RunQueue<TrackedRun>;
+  readonly #poller: Poller;
+  /** The runs that have left for the run queue, and have neither ended nor come back. */
+  readonly #released: Set<TrackedRun> = new Set();
+  /** The queue keys that the last pass skipped. */
+  readonly #throttledKeys: Set<string> = new Set();
+  #limit = 0;
+  #movedAtMs: number;
+  #nextReclaimMs = 0;
+
+  constructor(options: PermitLineOptions) {
+    const { ports, queue, isThrottled } = options;
+    this.#options = options;
+    this.#movedAtMs = ports.clock.monotonicMs();
+    // With this scope the queue counts no limits of its own, and asks the function instead.
+    this.#queue = new RunQueue({ ...queue, scope: "cluster" }, (key) => {
+      if (isThrottled(key)) this.#throttledKeys.add(key);
+      return this.#throttledKeys.has(key);
+    });
+    const poll = () => this.#poll();
+    this.#poller = new Poller({ ports, intervalMs: maxPollMs, subject: "a workflow's permits", poll });
+  }
+
+  /** The limit in the latest refusal. */
+  get limit(): number {
+    return this.#limit;
+  }
+
+  add(tracked: TrackedRun, limit: number): void {
+    const { priority = "normal", createdAtMs: sinceMs } = tracked.record.spec;
+    this.#limit = limit;
+    this.#released.delete(tracked);
+    this.#queue.add(tracked, { key: tracked.key, priority, needs: "", sinceMs, hasStarted: false, notBeforeMs: 0 });
+  }
+
+  remove(tracked: TrackedRun): void {
+    this.#queue.remove(tracked);
+  }
+
+  /** Call this after the first run was added. */
+  start(): void {
+    // Polling at once could repeat a refusal without a pause, if the worker has a store of its own.
+    this.#options.ports.timers.after(minPollMs / 2, () => this.#poller.pollNow());
+  }
+
+  close(): void {
+    void this.#poller.close();
+  }
+
+  async #poll(): Promise<number | undefined> {
+    const { ports, key, onEmpty } = this.#options;
+    const free = await updateQuota(this.#options, key, (quota) => this.#countFree(quota));
+    if (this.#queue.size === 0) {
+      this.close();
+      return void onEmpty();
+    }
+    if (free > 0) this.#release(free);
+    return Math.max(minPollMs, (ports.clock.monotonicMs() - this.#movedAtMs) / 10);
+  }
+
+  #release(count: number): void {
+    const { ports, enqueue } = this.#options;
+    const throttledKeys = [...this.#throttledKeys];
+    this.#throttledKeys.clear();
+    for (const queueKey of throttledKeys) this.#queue.resume(queueKey);
+    const next: TrackedRun[] = [];
+    this.#queue.drain(0, (tracked) => {
+      if (next.length === count) return "stop";
+      next.push(tracked);
+      return "done";
+    });
+    for (const tracked of next) {
+      const onEnd = () => this.#released.delete(tracked) && this.#poller.pollNow();
+      this.#movedAtMs = ports.clock.monotonicMs();
+      this.#released.add(tracked);
+      tracked.end.then(onEnd, onEnd);
+      enqueue(tracked);
+    }
+  }
+
+  /** Also records in the quota whether this coordinator is blocked, so that coordinators take turns. */
+  async #countFree(quota: Quota): Promise<number> {
+    const { saver, ports, coordinatorId } = this.#options;
+    const { permits, blocked } = quota;
+    const nowMs = ports.clock.wallMs();
+    if (nowMs >= this.#nextReclaimMs) {
+      this.#nextReclaimMs = nowMs + reclaimIntervalMs;
+      await reclaimPermits(saver, quota);
+    }
+    let free = this.#limit - permits.size - this.#countOnTheirWay(permits);
+    // The entries are in the order in which their coordinators were blocked.
+    for (const [id, { sinceMs }] of blocked) {
+      if (id === coordinatorId) break;
+      if (nowMs - sinceMs >= yieldAfterMs) free--;
+    }
+    const { sinceMs = nowMs, untilMs = 0 } = blocked.get(coordinatorId) ?? {};
+    if (free > 0 || this.#queue.size === 0) blocked.delete(coordinatorId);
+    else if (untilMs - nowMs < blockedExpiryMs / 2)
+      blocked.set(coordinatorId, { sinceMs, untilMs: nowMs + blockedExpiryMs, limit: this.#limit });
+    return free;
+  }
+
+  /** Counts the released runs that are about to take a permit. One that its tenant's limit holds back must not keep others out. */
+  #countOnTheirWay(permits: Quota["permits"]): number {
+    const isMoving = ({ phase, key }: TrackedRun) =>
+      phase === "queued" ? !this.#options.isThrottled(key) : phase === "placed" || phase === "proposed";
+    return [...this.#released].filter((tracked) => !permits.has(tracked.runId) && isMoving(tracked)).length;
+  }
+}

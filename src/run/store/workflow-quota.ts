@@ -1,0 +1,39 @@
+/** Names the quota of a workflow's `concurrency`, and carries a worker's refusal to the coordinator. */
+
+import { AgentmaticError, type ErrorValue } from "../../errors.ts";
+import { hashJson } from "../request/metadata.ts";
+import type { DocumentKey } from "./collections.ts";
+import { quotaPrefix } from "./quota-document.ts";
+
+/** A quota that had no permit for a run. */
+export interface FullQuota {
+  readonly key: DocumentKey;
+  readonly limit: number;
+}
+
+const refusalReason = "workflow-concurrency";
+
+/** All quotas of one workflow start with this. The dash keeps them apart from those of queue keys. */
+export function workflowQuotaPrefix(graph: string): DocumentKey {
+  return `${quotaPrefix}${hashJson(graph, 16)}-`;
+}
+
+/** A concurrency key may be a person's name, so only its hash is stored. */
+export function workflowQuotaKey(graph: string, key: string): DocumentKey {
+  return `${workflowQuotaPrefix(graph)}${hashJson([graph, key], 32)}`;
+}
+
+export function describeWorkflowLimit(graph: string, limit: number): string {
+  return `Workflow "${graph}" has reached its concurrency limit of ${limit}.`;
+}
+
+/** A coordinator of an earlier release takes this for a full worker, and tries again after a delay. */
+export function fullQuotaError(graph: string, { key, limit }: FullQuota): AgentmaticError {
+  const details = { reason: refusalReason, quota: key, limit };
+  return new AgentmaticError("ResourceExhausted", describeWorkflowLimit(graph, limit), { details });
+}
+
+export function readFullQuota(error: ErrorValue | undefined): FullQuota | undefined {
+  const { reason, quota, limit } = error?.details ?? {};
+  return reason === refusalReason ? { key: quota as DocumentKey, limit: Number(limit) } : undefined;
+}

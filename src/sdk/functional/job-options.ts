@@ -1,0 +1,116 @@
+/** What a workflow declares beside its name: its schemas, its limit and its schedule. None of these is part of its version. */
+
+import { type DeclaredSchedule, type Plan, START } from "../../engine/graph/execution-plan.ts";
+import { isStandardSchema, type StandardSchema } from "../../engine/graph/standard-schema.ts";
+import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
+import { checkJson } from "../../run/request/check-metadata.ts";
+import { checkCount, checkObject, checkOneOf, isObject, isPlainObject } from "../../run/request/field-validators.ts";
+import { checkSignalName } from "../../run/request/signal-request.ts";
+import { emitWarning } from "../../util/optional-runtime-apis.ts";
+import type { FunctionalOptions } from "./entrypoint-plan.ts";
+import type { SchemaInput, SchemaOutput, SignalSchemas } from "./typed-workflow.ts";
+
+/** The options that make a workflow a job. `Input` is its function's parameter, and the other types are those of the schemas. */
+export interface JobOptions<
+  Input = unknown,
+  Schema = StandardSchema,
+  Signals = SignalSchemas,
+  Progress = StandardSchema,
+> {
+  /** Validates the input of each run and round. The function gets the schema's output. */
+  input?: Schema;
+  /** The schema of each signal that the workflow takes. Use `z.null()` for one without a payload. Default: any signal. */
+  signals?: Signals;
+  /** A synchronous schema for the values of `ctx.progress`. */
+  progress?: Progress;
+  /**
+   * The most runs that execute at once over all replicas, from 1 to 500: in total, or for each `key` of an input. A run that waits
+   * does not count. It needs an app or a cluster. Default: no limit.
+   */
+  concurrency?: number | { readonly limit: number; key?(input: NoInfer<SchemaOutput<Schema, Input>>): string };
+  /** Starts runs on a cron pattern, for as long as a started app lists the workflow. The schedule's ID is `workflow.NAME`. */
+  schedule?: DeclaredSchedule<NoInfer<SchemaInput<Schema>>>;
+}
+
+/** The permits of one key must fit in one document. */
+const maxPermits = 500;
+/** Options of `addNode` that earlier releases accepted here, although a function's only node has no use for them. */
+const ignoredOptions = ["input", "errorHandler", "ends", "writes", "defer", "subgraphs"];
+
+/** Calls `buildPlan` with the other options, and adds the job's to its plan. Throws `InvalidArgument`, naming the option. */
+export function buildJobPlan(
+  options: FunctionalOptions & JobOptions,
+  buildPlan: (options: FunctionalOptions) => Plan,
+): Plan {
+  const { input, ...withoutInput } = options;
+  const hasSchema = isStandardSchema(input);
+  const given = hasSchema ? withoutInput : options;
+  const { signals, progress, concurrency, schedule, ...others } = given;
+  // Without named replay, the builder refuses all but `input` as unknown options.
+  const plan = buildPlan(options.replay === "named" ? others : given);
+  warnAboutIgnoredOptions(plan.name, given);
+  return {
+    ...plan,
+    ...(hasSchema && { channels: new Map(plan.channels).set(START, { ...plan.channels.get(START)!, schema: input }) }),
+    ...(signals !== undefined && { signalSchemas: parseSignals(signals) }),
+    ...(progress !== undefined && { progressSchema: requireSchema("progress", progress) }),
+    ...(concurrency !== undefined && { concurrency: parseConcurrency(concurrency) }),
+    ...(schedule !== undefined && { schedule: parseSchedule(schedule) }),
+  };
+}
+
+function parseSignals(signals: unknown): ReadonlyMap<string, StandardSchema> {
+  if (!isPlainObject(signals) || isStandardSchema(signals))
+    throw invalid("signals", "must have a schema for each signal's name, such as { paid: z.number() }");
+  for (const name of Object.keys(signals)) checkSignalName(name);
+  return new Map(Object.entries(signals).map(([name, schema]) => [name, requireSchema(`signals.${name}`, schema)]));
+}
+
+function requireSchema(field: string, schema: unknown): StandardSchema {
+  if (isStandardSchema(schema)) return schema;
+  throw invalid(field, "must be a Standard Schema, such as a Zod schema");
+}
+
+function parseConcurrency(given: NonNullable<JobOptions["concurrency"]>): NonNullable<Plan["concurrency"]> {
+  const options = isObject(given) ? given : { limit: given };
+  checkNames("concurrency.", options, { limit: true, key: true });
+  const { limit, key } = options as Exclude<typeof given, number>;
+  checkCount(isObject(given) ? "concurrency.limit" : "concurrency", limit, 1, maxPermits);
+  if (key === undefined) return { limit };
+  if (typeof key !== "function")
+    throw invalid("concurrency.key", "must be a function of the input, such as (input) => input.account");
+  return { limit, keyOf: (input) => computeKey(key, input) };
+}
+
+function computeKey(key: (input: never) => unknown, input: unknown): string {
+  let value: unknown;
+  try {
+    value = key(input as never);
+  } catch (cause) {
+    const text = `concurrency.key: the function threw: ${AgentmaticError.from(cause).message}`;
+    throw new AgentmaticError("InvalidArgument", text, { cause, details: { field: "concurrency.key" } });
+  }
+  if (typeof value === "string") return value;
+  if (value instanceof Promise) value.catch(() => undefined);
+  throw invalid("concurrency.key", `must return a string synchronously, but returned a value of type ${typeof value}`);
+}
+
+/** The app checks the pattern and the input's schema when it starts, because both checks are asynchronous. */
+function parseSchedule(schedule: DeclaredSchedule): DeclaredSchedule {
+  if (typeof schedule === "string") throw invalid("schedule", `must be an object, such as { cron: "${schedule}" }`);
+  checkObject("schedule", schedule);
+  checkNames("schedule.", schedule, { cron: true, timeZone: true, input: true, overlap: true });
+  const { cron, input = {}, overlap } = schedule;
+  if (typeof cron !== "string") throw invalid("schedule.cron", 'must be a pattern such as "0 7 * * 1-5"');
+  checkOneOf("schedule.overlap", overlap, ["allow", "skip"]);
+  checkJson("schedule.input", input);
+  return { ...schedule, input };
+}
+
+function warnAboutIgnoredOptions(name: string, options: object): void {
+  for (const option of ignoredOptions) {
+    if (Reflect.get(options, option) === undefined) continue;
+    const advice = option === "input" ? "Pass a Standard Schema, such as a Zod schema." : "Remove it.";
+    emitWarning(`"${name}" ignores its option ${option}. ${advice}`);
+  }
+}

@@ -1,0 +1,155 @@
+/** `submit` inside the application's own Postgres transaction. */
+import postgres from "postgres";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
+import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
+import { MemorySaver, workflow } from "../../../src/mod.ts";
+import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
+import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { createDatabase } from "../../support/postgres.ts";
+import { replayable } from "../../support/seed.ts";
+
+const region = "eu-west-1";
+const echo = workflow("echo", (input: string, ctx) => ({ input, user: ctx.user, regions: ctx.residency?.regions }));
+let url: string;
+let sql: postgres.Sql;
+
+beforeAll(async () => {
+  url = await createDatabase();
+  sql = postgres(url, { onnotice() {} });
+});
+afterAll(() => sql.end());
+
+async function start(options: Partial<AppOptions> = {}, wrap = (saver: PostgresSaver): AppOptions["store"] => saver) {
+  const saver = new PostgresSaver({ url, region, connections: 4 });
+  const base = { name: crypto.randomUUID(), store: wrap(saver), region, takeoverMs: 600_000, logger: { log() {} } };
+  const app = createApp({ ...base, ...options, graphs: { echo } });
+  onTestFinished(() => app.close({ drainMs: 0 }).finally(() => saver.close()));
+  await app.start();
+  return app;
+}
+
+const within = (tx: postgres.TransactionSql) => ({ transaction: (text: string) => tx.unsafe(text) });
+const rollBack = () => Promise.reject(new Error("rolled back"));
+
+describe("a run that is submitted in a transaction", () => {
+  it("starts at the commit, encrypted and with its owner and residency, and never after a rollback", async () => {
+    const keys = KeyRing.parse(`k1:${Buffer.alloc(32, 7).toString("base64")}`);
+    const { graphs } = await start({}, (saver) => encrypted(saver, { keys }));
+    const submit = (tx: postgres.TransactionSql, id: string, input = "secret") =>
+      graphs.echo.submit(input, {
+        tenant: "acme",
+        user: "mia",
+        residency: [region],
+        runId: `acme/${id}`,
+        ...within(tx),
+      });
+    await expect(sql.begin((tx) => submit(tx, "lost").then(rollBack))).rejects.toThrow("rolled back");
+    await sql.begin(async (tx) => {
+      await tx.savepoint((inner) => submit(inner, "undone").then(rollBack)).catch(() => undefined);
+      await expect((await submit(tx, "kept")).get()).rejects.toEqual(errorWith("NotFound"));
+      await submit(tx, "kept");
+    });
+    const run = graphs.echo.run("acme/kept", { tenant: "acme", user: "mia" });
+    expect(await run.result()).toEqual({ input: "secret", user: "mia", regions: [region] });
+    await sql.begin((tx) => submit(tx, "kept").then(() => undefined));
+    await expect(sql.begin((tx) => submit(tx, "kept", "other"))).rejects.toEqual(errorWith("AlreadyExists"));
+    const stored =
+      await sql`select run_id, position('secret' in input) as at from agentmatic.specs where run_id like 'acme/%'`;
+    expect([...stored]).toEqual([{ run_id: "acme/kept", at: 0 }]);
+  });
+
+  it.each(["on", "off"])("keeps every value as data, with standard_conforming_strings %s", (setting) =>
+    replayable(async (random) => {
+      const { graphs, runs } = await start();
+      const parts = [
+        "'",
+        "''",
+        '"',
+        "\\",
+        "\\'",
+        "$$",
+        "$1",
+        "$&",
+        "?",
+        "{",
+        "}",
+        ",",
+        "NULL",
+        "--",
+        "/*",
+        ";",
+        "é",
+        "😀",
+      ];
+      const text = () => Array.from({ length: 8 }, () => parts[Math.floor(random() * parts.length)]).join("");
+      const jobs = Array.from({ length: 20 }, (_, n) => ({
+        input: `${text()}\u0000`,
+        options: { runId: `${setting}${n}${text()}`, user: text(), metadata: { [text()]: text() } },
+      }));
+      await sql.begin(async (tx) => {
+        await tx.unsafe(`set local standard_conforming_strings = ${setting}`);
+        const transaction = (statement: string) => {
+          expect(statement).not.toMatch(/[?\\]|\$\d|[^\n -~]/);
+          return tx.unsafe(statement);
+        };
+        for (const { input, options } of jobs) await graphs.echo.submit(input, { ...options, transaction });
+      });
+      for (const { input, options } of jobs) {
+        expect(await graphs.echo.run(options.runId).result()).toMatchObject({ input, user: options.user });
+        expect((await runs.get(options.runId)).metadata).toEqual(options.metadata);
+      }
+    }),
+  );
+
+  it("is adopted by another replica if its caller dies after the commit", async () => {
+    const caller = await start();
+    await sql.begin(async (tx) => {
+      await caller.graphs.echo.submit("orphan", { runId: "orphan", ...within(tx) });
+      await caller.close({ drainMs: 0 });
+    });
+    await start({ takeoverMs: 300 });
+    const isDone = async () =>
+      (await sql`select from agentmatic.runs where run_id = 'orphan' and status = 'succeeded'`).count;
+    await expect.poll(isDone, { timeout: 30_000 }).toBe(1);
+  });
+
+  it("counts against the queue before its commit", async () => {
+    const { graphs } = await start({ queue: { max: 3 } });
+    const submitting = sql.begin(async (tx) => {
+      for (let n = 0; n < 4; n++) await graphs.echo.submit("many", within(tx));
+    });
+    await expect(submitting).rejects.toEqual(errorWith("ResourceExhausted"));
+  });
+
+  it("fails its transaction instead of being dropped", async () => {
+    const { graphs } = await start();
+    const twice = sql.begin(async (tx) => {
+      for (const input of ["one", "two"]) await graphs.echo.submit(input, { runId: "twice", ...within(tx) });
+    });
+    await expect(twice).rejects.toThrow(/other input/);
+    const otherUrl = await createDatabase();
+    const [otherStore, otherSql] = [new PostgresSaver({ url: otherUrl }), postgres(otherUrl)];
+    onTestFinished(async () => void (await Promise.all([otherStore.close(), otherSql.end()])));
+    await otherStore.setup();
+    await expect(otherSql.begin((tx) => graphs.echo.submit("x", within(tx)))).rejects.toThrow(/not in the database/);
+  });
+
+  it("is refused where it could not keep that promise", async () => {
+    const app = await start();
+    const transaction = (text: string) => sql.unsafe(text);
+    for (const options of [{ transaction, threadId: "t" }, { transaction: sql.begin.length }, { transaction() {} }])
+      await expect(app.graphs.echo.submit("x", options as never)).rejects.toEqual(invalidField("transaction"));
+    const inMemory = await start({ store: new MemorySaver() });
+    const handler = inMemory.handler();
+    const fetch = (target: string | URL | Request, init?: RequestInit) => handler(new Request(target, init));
+    const others = [
+      inMemory.graphs.echo,
+      workflow({ name: "local", checkpointer: new MemorySaver() }, (input: string) => input),
+      await connectGraph<typeof echo>("echo", { url: "http://localhost", fetch }),
+    ];
+    for (const graph of others)
+      await expect(graph.submit("x", { transaction })).rejects.toEqual(errorWith("Unsupported"));
+  });
+});
