@@ -27,7 +27,7 @@ export interface PostgresSaverOptions {
   /** The schema that holds the tables. Defaults to `agentmatic`. */
   schema?: string;
   /**
-   * The maximum pool size, plus one connection for LISTEN and one for deleting large threads. Defaults to 6, or to 3
+   * The maximum pool size, plus one connection each for LISTEN, large reads and deleting large threads. Defaults to 6, or to 3
    * if the cluster already uses a fifth of the server's connections. On Cloudflare Workers it defaults to 2, without LISTEN.
    */
   connections?: number;
@@ -52,7 +52,7 @@ export interface PostgresSaverOptions {
   /**
    * The server-side statement timeout. Defaults to 2,000, below the 3,000 ms heartbeat timeout. With `pooler` it
    * defaults to 0, so set `statement_timeout` on the role instead. With 0, the client waits indefinitely, or 10 s
-   * behind a pooler.
+   * behind a pooler. A read of more than 1 MiB gets this time for each MiB, or 2,000 ms if it is 0.
    */
   statementTimeoutMs?: number;
   /** For tests only: accepts writes without checking their fence or expected head. */

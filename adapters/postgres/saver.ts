@@ -51,7 +51,12 @@ import { BatchedCommit, checkClaimer, checkWrite } from "./batching/statement-pa
 import { createWriteBatchers, failedCommit, maxQueued, type WriteBatchers } from "./batching/write-batchers.ts";
 import { driverOptions } from "./connection/driver-options.ts";
 import type { NotificationListener } from "./connection/notification-listener.ts";
-import { RetryingClient, type RetryingClientOptions, responseMarginMs } from "./connection/retrying-client.ts";
+import {
+  defaultStatementTimeoutMs,
+  RetryingClient,
+  type RetryingClientOptions,
+  responseMarginMs,
+} from "./connection/retrying-client.ts";
 import { parseUrl, urlFromEnv } from "./connection/url.ts";
 import { isWorkerd } from "./connection/workerd-socket.ts";
 import { commits, get, head, list, namespaces, threads } from "./operations/checkpoint-reads.ts";
@@ -74,7 +79,6 @@ const defaultConnections = 6;
 /** On workerd every request has its own pool. The second connection keeps lease renewals from waiting for a commit. */
 const connectionsPerRequest = 2;
 const defaultCommitConcurrency = 4;
-const defaultStatementTimeoutMs = 2_000;
 const poolerResponseTimeoutMs = 10_000;
 
 /**
@@ -253,11 +257,11 @@ export class PostgresSaver implements Saver {
   }
 
   putDocument(put: DocumentPut): Promise<void> {
-    return putDocument(this.#store, put);
+    return putDocument(this.#store, this.#batchers.documents, put);
   }
 
   deleteDocument(key: string, expected: string): Promise<void> {
-    return deleteDocument(this.#store, key, expected);
+    return deleteDocument(this.#store, this.#batchers.documents, key, expected);
   }
 
   async listDocuments(query: DocumentsQuery): Promise<readonly StoredDocument[]> {

@@ -8,9 +8,11 @@ import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-r
 import { ReadBatcher } from "./batching/read-batcher.ts";
 import { toSaverError } from "./connection/errors.ts";
 import type { Parameter, RetryingClient, StatementOptions } from "./connection/retrying-client.ts";
+import { LargeReads } from "./operations/large-reads.ts";
 import { warnOfAsynchronousStandby } from "./operations/replication-check.ts";
 import { setupSearch } from "./operations/search-setup.ts";
 import { format, setupStatement } from "./sql/migrations.ts";
+import { checkpointSize, type ResultSize, runSize } from "./sql/result-size.ts";
 import { nameRow, type Row, type Rows } from "./sql/rows.ts";
 import { identityFields, type Statements, statements } from "./sql/statements.ts";
 
@@ -50,6 +52,7 @@ export class StoreContext {
       ReadBatcher
     >
   >;
+  readonly largeReads: LargeReads;
   readonly #options: StoreContextOptions;
   #pendingIdentity: Promise<StoreIdentity> | undefined;
   #verifiedIdentity: StoreIdentity | undefined;
@@ -69,16 +72,21 @@ export class StoreContext {
     client.verifyStore = (query) => this.#verifyStore(query);
     this.statements = statements(options.schema, options.unfenced);
     const { getDocument, listDocuments, head, getRun, getCurrentSince } = this.statements;
-    const batched = (statement: string, rowBytes?: string) =>
-      new ReadBatcher((text, parameters) => this.client.run(text, parameters), statement, rowBytes);
+    const { run } = this.client;
+    this.largeReads = new LargeReads(this.client, options.logger);
+    const batched = (statement: string, rowBytes?: string) => new ReadBatcher(run, statement, rowBytes);
+    const batchedOrLarge = (statement: string, size: ResultSize) =>
+      new ReadBatcher(run, statement, size.rowBytes, (text, parameters) =>
+        this.largeReads.read(text, parameters, size),
+      );
     this.reads = {
       document: batched(getDocument, "length(value)"),
       documentRange: batched(listDocuments, "length(value)"),
       head: batched(head),
-      run: batched(getRun, "length(spec) + length(input)"),
+      run: batchedOrLarge(getRun, runSize),
       runWithoutInput: batched(this.statements.withoutInput.getRun, "length(spec)"),
-      currentCheckpoint: batched(getCurrentSince, "length(written) + coalesce(length(body), 0)"),
-      currentWaits: batched(this.statements.getWaitsSince, "length(written) + coalesce(length(body), 0)"),
+      currentCheckpoint: batchedOrLarge(getCurrentSince, checkpointSize),
+      currentWaits: batchedOrLarge(this.statements.getWaitsSince, checkpointSize),
     };
   }
 

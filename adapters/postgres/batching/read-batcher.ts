@@ -12,6 +12,7 @@ const maxResultBytes = 256 * 1024;
 
 export class ReadBatcher {
   readonly #run: Run;
+  readonly #runSingle: Run;
   readonly #single: string;
   readonly #batched: string;
   /** The batch that has not been sent yet. Joining one in flight could miss a write that the caller has seen. */
@@ -20,9 +21,11 @@ export class ReadBatcher {
   /**
    * @param statement One read, whose parameters are text or are cast.
    * @param rowBytes An expression for the size of one of its rows, if they can be large.
+   * @param runSingle Executes `statement` itself, whose result has no size limit.
    */
-  constructor(run: Run, statement: string, rowBytes = "0") {
+  constructor(run: Run, statement: string, rowBytes = "0", runSingle: Run = run) {
     this.#run = run;
+    this.#runSingle = runSingle;
     this.#single = statement;
     this.#batched = toBatchStatement(statement, rowBytes);
   }
@@ -37,13 +40,13 @@ export class ReadBatcher {
     const rows = await batch.rows;
     if (batch.reads.length === 1) return rows;
     const own = rows.filter(([at]) => Number(at) === position);
-    if (own.some(([, isLarge]) => isLarge)) return await this.#run(this.#single, parameters);
+    if (own.some(([, isLarge]) => isLarge)) return await this.#runSingle(this.#single, parameters);
     return own.map((row) => row.slice(2));
   }
 
   #send(reads: readonly (readonly string[])[]): Promise<readonly Row[]> {
     if (this.#open?.reads === reads) this.#open = undefined;
-    if (reads.length === 1) return this.#run(this.#single, reads[0]!);
+    if (reads.length === 1) return this.#runSingle(this.#single, reads[0]!);
     const columns = reads[0]!.map((_, column) => textArray(reads.map((read) => read[column]!)));
     return this.#run(this.#batched, columns);
   }

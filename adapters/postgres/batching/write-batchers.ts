@@ -1,4 +1,4 @@
-/** Creates the batchers for commits, pending writes, claims and admissions, and interprets their results. */
+/** Creates the batchers for commits, pending writes, claims, admissions and documents, and interprets their results. */
 
 import { AgentmaticError } from "../../../src/errors.ts";
 import { claimedState } from "../../../src/run/lifecycle/state-transitions.ts";
@@ -24,6 +24,7 @@ import { nameRecordRow, type RecordField, toRecord } from "../sql/run-record-col
 import { admitFields } from "../sql/runs.ts";
 import type { StoreContext } from "../store-context.ts";
 import { again, Batcher } from "./batcher.ts";
+import { type DocumentEntry, documentBytes, writeDocuments } from "./document-writes.ts";
 import { findLockedThreads } from "./find-locked-threads.ts";
 import {
   type AdmitEntry,
@@ -41,7 +42,7 @@ export const maxBatchEntries = 128;
 const maxBatchBytes = 1024 * 1024;
 /** The limit of each batcher's queue, and of the queue for connections. */
 export const maxQueued = 10_000;
-/** Claims and admissions arrive one at a time, so lower concurrency gives them larger, cheaper batches. */
+/** Claims, admissions and documents arrive one at a time, so lower concurrency gives them larger, cheaper batches. */
 const maxAdmissionConcurrency = 2;
 
 /** `known` means that the run ID already exists, and `busy` that the thread has an unfinished run. */
@@ -49,12 +50,16 @@ export type AdmitResult = Admitted | "known" | "busy";
 
 export type AdmitBatcher = Batcher<AdmitEntry, AdmitResult>;
 
+/** Each write resolves with false if it conflicts. */
+export type DocumentBatcher = Batcher<DocumentEntry, boolean>;
+
 export interface WriteBatchers {
   /** Each commit resolves with a one-element array, which `Saver.commit` can return directly. */
   readonly commits: Batcher<BatchedCommit, readonly WriteResult[]>;
   readonly writes: Batcher<TaskWritesRequest, WriteResult>;
   readonly claims: Batcher<ClaimRequest, Claim>;
   readonly admits: { readonly enqueue: AdmitBatcher; readonly reject: AdmitBatcher };
+  readonly documents: DocumentBatcher;
 }
 
 /**
@@ -75,6 +80,7 @@ export function createWriteBatchers(
       enqueue: admitBatcher(store, admissionConcurrency, "enqueue"),
       reject: admitBatcher(store, admissionConcurrency, "reject"),
     },
+    documents: documentBatcher(store, admissionConcurrency),
   };
 }
 
@@ -217,6 +223,17 @@ export function toTaken(
   row: NamedRow<"epoch" | "commitId" | "headSeq" | "checkpointId" | "headRunId">,
 ): Taken {
   return { fence: { threadId, epoch: Number(row.epoch), nonce }, head: toHead(row) };
+}
+
+/** A key takes the place of a thread, so the puts and deletions of one document keep their order. */
+function documentBatcher(store: StoreContext, concurrency: () => number): DocumentBatcher {
+  return new Batcher<DocumentEntry, boolean>({
+    ...commonOptions(concurrency),
+    threadId: ({ key }) => key,
+    bytes: documentBytes,
+    canCombine: () => false,
+    send: (entries) => writeDocuments(store, entries),
+  });
 }
 
 function byOrdinal<R extends NamedRow<"ordinal">>(rows: readonly R[]): Map<number, R> {

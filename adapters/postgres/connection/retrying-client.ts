@@ -16,7 +16,7 @@ import { NotificationListener } from "./notification-listener.ts";
 import type { SocketSettings } from "./open-socket.ts";
 import { Pool } from "./pool.ts";
 import { baseConnections, hasSpareConnectionsQuery } from "./pool-size.ts";
-import { sessionSettings } from "./session-settings.ts";
+import { raiseLocalTimeoutsSql, sessionSettings } from "./session-settings.ts";
 import { connectTimeoutMs, type Session } from "./single-connection-session.ts";
 import { StatementWatchdog } from "./statement-watchdog.ts";
 import { parseHosts } from "./url.ts";
@@ -34,6 +34,9 @@ const retryBackoff = { initialMs: 25, maxMs: 1_000 } as const;
 const maxContentionRetries = 5;
 /** How long past the server's statement timeout the client waits before it treats the connection as lost. */
 export const responseMarginMs = 1_000;
+export const defaultStatementTimeoutMs = 2_000;
+
+const maxLargeReadMs = 3_600_000;
 
 export interface RetryingClientOptions {
   readonly url: string | undefined;
@@ -70,6 +73,11 @@ export interface StatementOptions {
   readonly longRunning?: boolean;
   /** With `longRunning`: raises the server-side timeout, if this client sets one. */
   readonly timeoutMs?: number;
+  /**
+   * For a large read: multiplies the server's and the client's timeout. Such reads run one at a time, beside the pool's limit, so that
+   * each has the whole link and none delays a lease renewal.
+   */
+  readonly timeoutFactor?: number;
   /** Throws on lock contention instead of retrying, so that the caller can split the batch. */
   readonly batch?: boolean;
   /** The retry limit after a connection failure. Defaults to 8. */
@@ -86,6 +94,7 @@ export class RetryingClient {
   readonly #mayBeCached: boolean;
   readonly #slots: Semaphore;
   readonly #longRunningSlots: Semaphore;
+  readonly #largeReadSlots: Semaphore;
   readonly #watchdog: StatementWatchdog;
   readonly #closing: AbortController = new AbortController();
   /** When the application's pool is shared, this one serves only LISTEN and long-running statements. */
@@ -111,6 +120,11 @@ export class RetryingClient {
       permits: 1,
       maxWaiting: options.maxQueued,
       resource: "the Postgres connection for long-running statements",
+    });
+    this.#largeReadSlots = new Semaphore({
+      permits: 1,
+      maxWaiting: options.maxQueued,
+      resource: "the Postgres connection for large reads",
     });
     this.#watchdog = new StatementWatchdog(responseTimeoutMs, ports);
     this.#settings = sql?.options ?? resolveSettings(options);
@@ -140,12 +154,13 @@ export class RetryingClient {
     options: StatementOptions = {},
     explain?: (error: AgentmaticError) => Promise<void>,
   ): Promise<Rows> {
-    const { urgent = false, limitMs = this.#options.responseTimeoutMs } = options;
+    const { urgent = false, limitMs = this.#options.responseTimeoutMs, timeoutFactor } = options;
     const maxContentionFailures = options.batch ? 0 : maxContentionRetries;
     const maxConnectionFailures = options.connectionRetries ?? defaultConnectionRetries;
-    const slots = options.longRunning ? this.#longRunningSlots : this.#slots;
+    const slots = timeoutFactor ? this.#largeReadSlots : options.longRunning ? this.#longRunningSlots : this.#slots;
     const send = (): Promise<Rows> => {
       if (this.#closing.signal.aborted) throw closedError();
+      if (timeoutFactor) return this.#sendLargeRead(statement, parameters, timeoutFactor);
       return options.longRunning
         ? this.#sendLongRunning(limitMs, statement, parameters, options.timeoutMs)
         : this.#send(limitMs, statement, parameters);
@@ -274,13 +289,41 @@ export class RetryingClient {
     }
   }
 
+  /** A transaction raises the timeouts, because a pooler allows no session settings. It is read-only, so it locks no row (P19). */
+  async #sendLargeRead(statement: string, parameters: readonly Parameter[], timeoutFactor: number): Promise<Rows> {
+    const { statementTimeoutMs, responseTimeoutMs, prepare, ports } = this.#options;
+    const timeoutMs = Math.min(timeoutFactor * (statementTimeoutMs || defaultStatementTimeoutMs), maxLargeReadMs);
+    const session = this.#pool.take() ?? (await this.#open());
+    let hasTimedOut = false;
+    const onTimeout = () => {
+      hasTimedOut = true;
+      session.destroy();
+    };
+    const cancelTimeout =
+      responseTimeoutMs > 0 ? ports.timers.after(timeoutMs + responseTimeoutMs, onTimeout) : undefined;
+    try {
+      await session.sql.unsafe(`BEGIN READ ONLY; ${raiseLocalTimeoutsSql(timeoutMs)}`);
+      const text = this.#mayBeCached ? bypassQueryCache(statement) : statement;
+      const rows = await executeQuery(session.sql, text, parameters, { prepare, isSharedPool: false });
+      await session.sql.unsafe("COMMIT");
+      this.#pool.release(session);
+      return rows;
+    } catch (thrown) {
+      // The connection may still be in its transaction.
+      session.destroy();
+      throw hasTimedOut ? new AgentmaticError("DeadlineExceeded", "Postgres did not respond in time.") : thrown;
+    } finally {
+      cancelTimeout?.();
+    }
+  }
+
   async #open(overrides?: object): Promise<Session> {
     try {
       return await this.#pool.open(overrides);
     } catch (thrown) {
       // Fail the queued statements too, or each would wait for the same connect timeout in turn.
       if (isConnectTimeout(thrown))
-        for (const slots of [this.#slots, this.#longRunningSlots]) slots.rejectWaiting(thrown);
+        for (const slots of [this.#slots, this.#longRunningSlots, this.#largeReadSlots]) slots.rejectWaiting(thrown);
       throw thrown;
     }
   }

@@ -34,3 +34,9 @@ export function sessionSettings(
 function serverTimeouts(timeoutMs: number): Record<string, number> {
   return timeoutMs === 0 ? {} : { statement_timeout: timeoutMs, idle_in_transaction_session_timeout: timeoutMs };
 }
+
+/** Raises both timeouts until the end of the transaction. One that is off or already longer stays as it is. */
+export function raiseLocalTimeoutsSql(timeoutMs: number): string {
+  return `SELECT set_config(name, '${timeoutMs}', true) FROM unnest('{${Object.keys(serverTimeouts(timeoutMs))}}'::text[]) AS name
+    WHERE current_setting(name)::interval BETWEEN '1 ms' AND '${timeoutMs} ms'`;
+}

@@ -15,6 +15,7 @@ import {
 import { checkLimit } from "../../../src/storage/checkpoint/store-errors.ts";
 import { toCachedCommits, toCheckpoints } from "../sql/checkpoint-reads.ts";
 import { toCommits } from "../sql/list-commits.ts";
+import { checkpointSize } from "../sql/result-size.ts";
 import { nameRow, toHead } from "../sql/rows.ts";
 import { headFields } from "../sql/statements.ts";
 import { checkText, checkTexts } from "../sql/validate-values.ts";
@@ -37,19 +38,19 @@ export async function get(
 ): Promise<StoredCheckpoint | undefined> {
   await store.checkIds({ threadId });
   checkTexts({ ns, checkpointId: checkpointId ?? "" });
-  const { client, statements } = store;
+  const { largeReads, statements } = store;
   const named = checkpointId !== undefined;
   const parameters = named ? [threadId, ns, checkpointId] : [threadId, ns];
   if (ns !== "")
     return toCheckpoints(
       threadId,
       ns,
-      await client.run(named ? statements.getNamed : statements.getLatest, parameters),
+      await largeReads.read(named ? statements.getNamed : statements.getLatest, parameters, checkpointSize),
     )[0];
   const cached = cache.get(threadId);
   const since = [...parameters, String(cached?.seq ?? 0), cached?.rowVersion ?? ""];
   const rows = await (named
-    ? client.run(statements.getNamedSince, since)
+    ? largeReads.read(statements.getNamedSince, since, checkpointSize)
     : store.reads[hint?.waitsOnly ? "currentWaits" : "currentCheckpoint"].read(...since));
   cache.delete(threadId);
   const commits = toCachedCommits(rows, cached);
@@ -68,8 +69,12 @@ export async function list(
   checkLimit(limit, checkpointQueryMax);
   checkTexts({ ns, before: before ?? "", runId: runId ?? "" });
   const parameters = [threadId, ns, before ?? null, limit, runId ?? null];
-  const { client, statements } = store;
-  const rows = await client.run(ns === "" ? statements.listRoot : statements.listSubgraph, parameters);
+  const { largeReads, statements } = store;
+  const rows = await largeReads.read(
+    ns === "" ? statements.listRoot : statements.listSubgraph,
+    parameters,
+    checkpointSize,
+  );
   return toCheckpoints(threadId, ns, rows);
 }
 
@@ -91,7 +96,7 @@ export async function commits(
 ): Promise<readonly StoredCommit[]> {
   await store.checkIds({ threadId });
   checkLimit(limit, checkpointQueryMax);
-  return toCommits(await store.client.run(store.statements.commits, [threadId, afterSeq, limit]));
+  return toCommits(await store.largeReads.read(store.statements.commits, [threadId, afterSeq, limit], checkpointSize));
 }
 
 export async function threads(store: StoreContext, { after = "", limit }: ThreadsQuery): Promise<readonly string[]> {

@@ -1,4 +1,4 @@
-/** Document operations. Each compare-and-set is a single statement and therefore atomic. */
+/** Document operations. Each compare-and-set is atomic, and concurrent ones share a statement. */
 
 import { linkPrefix } from "../../../src/run/store/document-index.ts";
 import {
@@ -11,8 +11,9 @@ import {
   type StoredDocument,
 } from "../../../src/run/store/document-store-interface.ts";
 import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
-import type { Parameter } from "../connection/retrying-client.ts";
-import { byteLiteral, textArray } from "../sql/array-literals.ts";
+import type { SearchColumns } from "../batching/document-writes.ts";
+import type { DocumentBatcher } from "../batching/write-batchers.ts";
+import { textArray } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";
 import { storedTerms } from "../sql/search.ts";
 import { checkText, toTimestamp } from "../sql/validate-values.ts";
@@ -26,34 +27,32 @@ export async function getDocument(store: StoreContext, key: string): Promise<Sto
   return row && toDocument(row);
 }
 
-export async function putDocument(store: StoreContext, put: DocumentPut): Promise<void> {
+export async function putDocument(store: StoreContext, batcher: DocumentBatcher, put: DocumentPut): Promise<void> {
   checkDocument(put);
   const { key, version, expected, value } = put;
   checkText("version", expected ?? "");
   await store.ready();
-  const { insertDocument, updateDocument, insertIndexedDocument, updateIndexedDocument } = store.statements;
-  const indexed = searchColumns(put);
-  const given = [key, version, byteLiteral(value), ...(indexed ?? [])];
-  const writing =
-    expected === null
-      ? store.client.run(indexed ? insertIndexedDocument : insertDocument, given)
-      : store.client.run(indexed ? updateIndexedDocument : updateDocument, [...given, expected]);
-  if ((await writing.catch(explainMissingSearchSchema)).length === 0) throw documentConflict(key);
+  const writing = batcher.add({ key, expected, put: { version, value, search: searchColumns(put) } });
+  if (!(await writing.catch(explainMissingSearchSchema))) throw documentConflict(key);
 }
 
-function searchColumns({ index, embedding, extraEmbeddings = [] }: DocumentPut): Parameter[] | undefined {
+function searchColumns({ index, embedding, extraEmbeddings = [] }: DocumentPut): SearchColumns | undefined {
   if (index) return [toTimestamp(index.createdAtMs), textArray(storedTerms(index)), null];
   if (!embedding) return embedding === null ? [null, null, null] : undefined;
   const rows = [embedding, ...extraEmbeddings].map((vector) => `{${vector.map(Math.fround)}}`);
   return [null, null, rows.length === 1 ? rows[0]! : `{${rows}}`];
 }
 
-export async function deleteDocument(store: StoreContext, key: string, expected: string): Promise<void> {
+export async function deleteDocument(
+  store: StoreContext,
+  batcher: DocumentBatcher,
+  key: string,
+  expected: string,
+): Promise<void> {
   checkDocumentKey(key);
   checkText("version", expected);
   await store.ready();
-  const deleted = await store.client.run(store.statements.deleteDocument, [key, expected]);
-  if (deleted.length === 0 && (await getDocument(store, key))) throw documentConflict(key);
+  if (!(await batcher.add({ key, expected }))) throw documentConflict(key);
 }
 
 export async function listDocuments(store: StoreContext, query: DocumentsQuery): Promise<readonly StoredDocument[]> {

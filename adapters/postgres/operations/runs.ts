@@ -20,6 +20,7 @@ import {
 import { admitEntry } from "../batching/statement-parameters.ts";
 import { type AdmitBatcher, toTaken } from "../batching/write-batchers.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";
+import { runListSize } from "../sql/result-size.ts";
 import { encodeJson, type Row } from "../sql/rows.ts";
 import { nameRecordRow, toRecord } from "../sql/run-record-columns.ts";
 import { confirmRunFields, updateRunFields } from "../sql/runs.ts";
@@ -94,10 +95,13 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
     query.limit,
   ];
   const statements = query.omitInput ? store.statements.withoutInput : store.statements;
-  const rows =
+  const [statement, all] =
     threadId === undefined
-      ? await store.client.run(statements.listRuns, [...parameters, textArray(skipQueuedBy), before])
-      : await store.client.run(statements.listThreadRuns, [...parameters, threadId]);
+      ? [statements.listRuns, [...parameters, textArray(skipQueuedBy), before]]
+      : [statements.listThreadRuns, [...parameters, threadId]];
+  const rows = await (query.omitInput
+    ? store.client.run(statement, all)
+    : store.largeReads.read(statement, all, runListSize));
   return rows.map((row) => toRecord(nameRecordRow(row)));
 }
 

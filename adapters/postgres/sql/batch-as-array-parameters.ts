@@ -13,10 +13,10 @@ export type Columns = readonly (readonly [name: string, type: "text" | "bigint" 
 export type Value = string | number | Uint8Array | null;
 
 /**
- * Returns a query that yields the batch's rows with their ordinal `n`, sorted by `thread_id`. Its parameters start at
- * $1.
+ * Returns a query that yields the batch's rows with their ordinal `n`, sorted by the column `orderBy`. Its parameters
+ * start at $1.
  */
-export function batchTableSql(columns: Columns): string {
+export function batchTableSql(columns: Columns, orderBy = "thread_id"): string {
   const sent = arraysOf(columns);
   const arrays = sent.map(([, type], index) => `$${index + 1}::${type}[]`).join(", ");
   const values = columns.map(([name, type]) =>
@@ -24,7 +24,7 @@ export function batchTableSql(columns: Columns): string {
   );
   return `SELECT ${values.join(", ")}, n FROM (
       SELECT * FROM unnest(${arrays}) WITH ORDINALITY AS u (${sent.map(([name]) => name).join(", ")}, n)
-      ORDER BY u.thread_id COLLATE "C") u`;
+      ORDER BY u.${orderBy} COLLATE "C") u`;
 }
 
 /** Returns the number of the first parameter that `batchTableSql` does not use. */

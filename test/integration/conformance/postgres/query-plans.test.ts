@@ -18,7 +18,7 @@ interface Node {
 /** These tables are small enough to scan. */
 const small = new Set(["meta", "members"]);
 /** These statements take many entries at once. */
-const batches = new Set(["admit", "claim", "commit", "putWrites", "renew"]);
+const batches = new Set(["admit", "claim", "commit", "putWrites", "renew", "writeDocuments", "writeIndexedDocuments"]);
 
 test("statements planned on empty tables use an index condition on every table that grows", async () => {
   await using fixture = await PostgresFixture.open();

@@ -1,0 +1,18 @@
+/** Describes the results that can be large. The server knows a value's length without reading the value. */
+
+export interface ResultSize {
+  /** An expression for the size of one row. */
+  readonly rowBytes: string;
+  /** An aggregate expression for the run that the result belongs to. */
+  readonly runId: string;
+}
+
+/** Covers checkpoints and commits, whose part 0 has the run ID in `c`. The constant stands for a row's IDs and path. */
+export const checkpointSize: ResultSize = {
+  rowBytes: "100 + length(written) + coalesce(length(body), 0)",
+  runId: "max(c) FILTER (WHERE part = 0)",
+};
+
+export const runSize: ResultSize = { rowBytes: "length(spec) + length(input)", runId: "$1::text" };
+
+export const runListSize: ResultSize = { ...runSize, runId: "NULL::text" };

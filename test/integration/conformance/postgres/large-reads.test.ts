@@ -1,0 +1,98 @@
+// The statement timeout includes the transfer, so large reads get a longer one. Writes keep theirs (P19).
+import { connect, createServer, type Socket } from "node:net";
+import { Transform } from "node:stream";
+import { expect, test } from "vitest";
+import type { PostgresSaverOptions } from "../../../../adapters/postgres/mod.ts";
+import { type Saver, systemPorts, workflow } from "../../../../src/mod.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
+import { startPgBouncer } from "../../../support/pgbouncer.ts";
+import { until } from "../../../support/wait.ts";
+import { PostgresFixture } from "./fixture.ts";
+
+const mebibyte = 1024 * 1024;
+const timeoutMs = 1_000;
+
+/** A proxy that pauses for `stallMs` once it has passed on a mebibyte of a response, as a slow link would. */
+async function openSlowLink(target: string, stallMs: number) {
+  const url = new URL(target);
+  const [address, sockets] = [{ host: url.hostname, port: Number(url.port) }, [] as Socket[]];
+  const server = createServer((client) => {
+    const upstream = connect(address);
+    let bytes = 0;
+    client.on("data", () => {
+      bytes = 0;
+    });
+    const link = new Transform({
+      transform(chunk: Buffer, _encoding, done) {
+        const stalls = bytes < mebibyte && bytes + chunk.length >= mebibyte;
+        bytes += chunk.length;
+        if (stalls) setTimeout(done, stallMs, null, chunk).unref();
+        else done(null, chunk);
+      },
+    });
+    client.pipe(upstream).pipe(link).pipe(client);
+    for (const socket of [client, upstream])
+      socket.on("error", () => {}).on("close", () => [client.destroy(), upstream.destroy()]);
+    sockets.push(client);
+  });
+  await new Promise<void>((resolve) => server.listen(0, "127.0.0.1", resolve));
+  url.host = `127.0.0.1:${(server.address() as { port: number }).port}`;
+  const close = () => {
+    for (const socket of sockets) socket.destroy();
+    server.close();
+  };
+  return { url: url.href, [Symbol.dispose]: close };
+}
+
+/** Stores a paused workflow whose tasks have each returned a mebibyte. */
+async function storeResults(checkpointer: Saver, count: number): Promise<void> {
+  const scan = workflow({ name: "scan", checkpointer }, async (_: unknown, ctx) => {
+    for (let page = 0; page < count; page++) await ctx.task("download", () => "x".repeat(mebibyte));
+    ctx.interrupt("go on?");
+  });
+  await scan.invoke({}, { threadId: "t", runId: "r" });
+}
+
+const countLarge = (writes: readonly { readonly data: Uint8Array }[] = []) =>
+  writes.filter(({ data }) => data.length > mebibyte).length;
+
+test.concurrent.each(["directly", "through PgBouncer"])(
+  "reads that outlast both timeouts succeed %s",
+  async (route) => {
+    await using fixture = await PostgresFixture.open();
+    await storeResults(await fixture.saver({ statementTimeoutMs: 60_000 }), 16);
+    const database = new URL(fixture.url).pathname.slice(1);
+    for (const setting of ["statement_timeout", "idle_in_transaction_session_timeout"])
+      await fixture.query(`ALTER DATABASE "${database}" SET ${setting} = ${timeoutMs}`);
+    await using pooler = route === "directly" ? undefined : await startPgBouncer(fixture.url);
+    using link = await openSlowLink(pooler?.url ?? fixture.url, 2.5 * timeoutMs);
+    const options: PostgresSaverOptions = pooler ? { pooler: true } : { statementTimeoutMs: timeoutMs };
+    const saver = await fixture.saver({ url: link.url, connections: 1, ...options });
+
+    expect(countLarge((await saver.get("t", ""))?.writes)).toBe(16);
+    expect(countLarge((await saver.commits({ threadId: "t", afterSeq: 0, limit: 1 }))[0]?.writes)).toBe(16);
+
+    // The same connection has its short timeout again.
+    await fixture.lockHead("t");
+    await expect(saver.deleteThread("t")).rejects.toEqual(errorWith("DeadlineExceeded"));
+  },
+);
+
+test.concurrent("a large read that times out names its run and the fix, and delays no other statement", async () => {
+  await using fixture = await PostgresFixture.open();
+  await storeResults(await fixture.saver({ statementTimeoutMs: 60_000 }), 1);
+  using link = await openSlowLink(fixture.url, 600_000);
+  const logged: unknown[] = [];
+  const ports = { ...systemPorts, logger: { log: (...entry: unknown[]) => void logged.push(entry) } };
+  const saver = await fixture.saver({ url: link.url, connections: 1, statementTimeoutMs: timeoutMs, ports });
+
+  const failure = saver.get("t", "").catch((thrown: unknown) => thrown);
+  const isReading = `SELECT FROM pg_stat_activity WHERE datname = current_database() AND (state = 'idle in transaction' OR wait_event = 'ClientWrite')`;
+  await until(async () => (await fixture.query(isReading)).length > 0, { what: "the large read" });
+  expect(await Promise.race([saver.head("t"), failure])).toMatchObject({ runId: "r" });
+
+  expect(await failure).toMatchObject({ code: "DeadlineExceeded", details: { reason: "large-read" } });
+  expect(logged).toEqual([
+    ["warn", expect.stringContaining("statementTimeoutMs"), { runId: "r", bytes: expect.any(Number) }],
+  ]);
+});
