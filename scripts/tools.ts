@@ -163,6 +163,7 @@ const tools: Record<string, Tool> = {
   "postgres-v4": { label: "version 4 of the postgres driver", isAvailable: () => hasPackages("postgres-v4") },
   "langgraph-oldest": { label: "LangGraph.js 1.0", isAvailable: () => hasPackages("langgraph-oldest") },
   backends: { label: "Next.js and Hono", isAvailable: () => hasPackages("backends") },
+  sveltekit: { label: "SvelteKit", isAvailable: () => hasPackages("sveltekit") },
   "langgraph-server": { label: "LangGraph's development server", isAvailable: () => hasPackages("langgraph-server") },
   "langgraph-clients": {
     label: "LangGraph's React and AG-UI clients",

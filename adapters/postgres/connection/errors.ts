@@ -72,8 +72,8 @@ const byPooler: readonly [RegExp, ErrorCode, string][] = [
   [
     /startup parameter|RDS Proxy .* support (the option|command-line options)/,
     "FailedPrecondition",
-    "The Postgres connection pooler rejected the session settings. Set pooler: true, or agentmatic_pooler=true in the URL. " +
-      "Then set timeouts and other settings on the role, not in the URL or with statementTimeoutMs.",
+    "The Postgres connection pooler rejected the session settings. Set pooler: true, or agentmatic_pooler=true in AGENTMATIC_STORE. " +
+      "Then set timeouts and other settings on a role that only agentmatic uses, not in the URL or with statementTimeoutMs.",
   ],
   [
     /authentication failed|no such user|Tenant or user not found/,

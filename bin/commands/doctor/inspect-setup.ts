@@ -31,6 +31,7 @@ import {
   ok,
   type ReachedWorker,
 } from "./setup-checks.ts";
+import { checkSqliteVersion } from "./sqlite-version-check.ts";
 import { checkStoreWrites } from "./store-write-checks.ts";
 
 export interface SetupFlags {
@@ -111,6 +112,7 @@ async function identifyStore(
     await clock.sync?.();
     if (clock.sync) clocks.push({ name: "this host", ...describeSkew(clock) });
     storeChecks.push(...(await checkStoreWrites(bare)), ...(await checkKeys(saver, location)));
+    storeChecks.push(...(await checkSqliteVersion(bare)));
     return { id, zone, region, kind: saver.kind, shared: saver.shared };
   });
 }

@@ -1,11 +1,13 @@
 /** The commands of docs/tutorial/installation.md, with real package managers. They need the npm registry. */
 
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
 import { beforeAll, describe, expect, it } from "vitest";
 import { buildIfNeeded } from "../../../scripts/build.ts";
 import { pack } from "../../../scripts/package.ts";
 import { root } from "../../support/imports.ts";
 import { createProject } from "../../support/project.ts";
-import type { RuntimeName } from "../../support/runtimes.ts";
+import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 import { isLong } from "../../support/seed.ts";
 import { expectRefundToSurviveKill, shell } from "./starter-project.ts";
 
@@ -35,6 +37,22 @@ describe.runIf(isLong)("installs and runs a cluster from an empty folder", { tim
     await expectRefundToSurviveKill(cwd, runtime);
   });
 });
+
+it("Deno runs the worker of an npm project, which still works on Node", async () => {
+  const page = readFileSync(join(root, "docs/tutorial/installation.md"), "utf8");
+  const [, script] = /"worker:deno": "(.*)"/.exec(page)!;
+  const cwd = createProject({
+    "package.json": JSON.stringify({ type: "module", scripts: { "worker:deno": script } }),
+    "agentmatic.config.ts": `import { workflow } from "agentmatic";
+      import { createApp } from "agentmatic/app";
+      export const app = createApp({ graphs: { greet: workflow("greet", async () => "hi") }, store: "sqlite:./runs.db" });`,
+  });
+  // This installs Deno if necessary.
+  runtimes()[1]!.command([]);
+  await shell(cwd, `npm install --no-audit --prefer-offline "${await pack(createProject())}"`);
+  expect(await shell(cwd, "npm run worker:deno -- --migrate")).toContain("the sqlite store");
+  await shell(cwd, "node agentmatic.config.ts");
+}, 300_000);
 
 it("under Yarn 1, the CLI starts and spans reach an application that pins an older OpenTelemetry API", async () => {
   const cwd = createProject({

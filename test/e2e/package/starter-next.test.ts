@@ -22,6 +22,7 @@ import { type Child, run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { ConsolePage } from "../console/console-page.ts";
+import { checkoutRoute, expectCheckoutToOutlastSigterm } from "./checkout-during-sigterm.ts";
 import { expectRefundToResume, expectToFitWindow, linkPrograms, userEnv } from "./starter-project.ts";
 
 const timeoutMs = 400_000;
@@ -151,21 +152,30 @@ it(
 );
 
 it(
-  "in production, it builds without variables, a refund survives a kill, and the console needs its token",
+  "in production, it builds without variables, a refund survives a kill, the console needs its token, and SIGTERM cuts off no request",
   async () => {
     const [cwd, port] = [createNextProject(), await freePort()];
+    const sendReceipt = `after(async () => {
+      await setTimeout(200);
+      await app.graphs.support.invoke("Hello", { threadId: "receipt" });
+      console.log("receipt sent");
+    });`;
+    const imports = 'import { after } from "next/server"; import { app } from "../../src/app.ts";';
+    mkdirSync(join(cwd, "app/checkout"));
+    writeFileSync(join(cwd, "app/checkout/route.ts"), imports + checkoutRoute(sendReceipt));
     renameSync(join(cwd, ".env.local"), join(cwd, "settings"));
     // Next.js warns about every first build if CI is set.
     expect(await runScript(cwd, "build")).not.toMatch(/⚠(?! No build cache)/);
     expect(existsSync(join(cwd, "agentmatic.db"))).toBe(false);
     renameSync(join(cwd, "settings"), join(cwd, ".env.local"));
-    await expectRefundToSurviveKill(cwd, "start", port);
+    const server = await expectRefundToSurviveKill(cwd, "start", port);
 
     const runs = `http://127.0.0.1:${port}/agents/runs`;
     expect((await fetch(runs)).status).toBe(401);
     expect(await (await fetch(runs, { headers: { authorization: `Bearer ${consoleToken}` } })).text()).toContain(
       "support",
     );
+    await expectCheckoutToOutlastSigterm(server, cwd, port);
     // Only .env.local names the store.
     expect(await runScript(cwd, "worker", "--", "--migrate")).toContain("the sqlite store");
     expect(await runScript(cwd, "test")).toContain("pass 2");

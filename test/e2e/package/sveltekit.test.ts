@@ -1,0 +1,61 @@
+/** Builds and stops a SvelteKit site that has the files of docs/guides/integration/web-backends.md. */
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { expect, it, onTestFinished } from "vitest";
+import { buildIfNeeded } from "../../../scripts/build.ts";
+import { freePort } from "../../support/free-port.ts";
+import { root } from "../../support/imports.ts";
+import { run, start } from "../../support/process.ts";
+import { requirePackages } from "../../support/tools.ts";
+import { checkoutRoute, expectCheckoutToOutlastSigterm } from "./checkout-during-sigterm.ts";
+
+const timeoutMs = 240_000;
+const guide = readFileSync(join(root, "docs/guides/integration/web-backends.md"), "utf8");
+const files = {
+  ...Object.fromEntries(
+    [...guide.matchAll(/^```js file=(src\/\S+)\n(.*?)^```/gms)].map(([, name, code]) => [name, code]),
+  ),
+  "package.json": JSON.stringify({ type: "module", dependencies: { agentmatic: "*" } }),
+  "vite.config.js": `import adapter from "@sveltejs/adapter-node";
+    import { sveltekit } from "@sveltejs/kit/vite";
+    export default { plugins: [sveltekit({ adapter: adapter() })], ssr: { external: ["agentmatic"] } };`,
+  "src/app.html": "<html><head>%sveltekit.head%</head><body><div>%sveltekit.body%</div></body></html>",
+  "src/lib/agents.js": `import { workflow } from "agentmatic";
+    import { createApp } from "agentmatic/app";
+    export const app = createApp({ graphs: { support: workflow("support", async () => "noted") } });
+    export const agents = app.handler({ basePath: "/api/agents" });
+    process.on("sveltekit:shutdown", () => setTimeout(() => console.log("receipt sent"), 500));`,
+  // Prerendering calls the init hook during the build.
+  "src/routes/terms/+server.js": 'export const prerender = true; export const GET = () => new Response("Terms");',
+  "src/routes/checkout/+server.js": `import { app } from "../../lib/agents.js";${checkoutRoute()}`,
+};
+
+it(
+  "the build starts no app, and an open request and the site's own shutdown outlast SIGTERM",
+  async () => {
+    expect(await buildIfNeeded()).toMatchObject({ ok: true });
+    const packages = requirePackages("sveltekit");
+    const cwd = mkdtempSync(join(dirname(packages), ".project-"));
+    onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
+    for (const [name, text] of Object.entries(files)) {
+      mkdirSync(dirname(join(cwd, name)), { recursive: true });
+      writeFileSync(join(cwd, name), text);
+    }
+    mkdirSync(join(cwd, "node_modules"));
+    symlinkSync(root, join(cwd, "node_modules/agentmatic"));
+    const env = { npm_lifecycle_event: undefined, NODE_ENV: undefined, DATABASE_URL: undefined };
+    const build = await run(process.execPath, [join(packages, ".bin/vite"), "build"], { cwd, env, timeoutMs });
+    expect(build).toMatchObject({ code: 0, output: expect.stringContaining("this process is a build") });
+    expect(existsSync(join(cwd, "agentmatic.db"))).toBe(false);
+
+    const port = await freePort();
+    const url = `http://127.0.0.1:${port}`;
+    const address = { HOST: "127.0.0.1", PORT: String(port), ORIGIN: url };
+    await using server = await start(process.execPath, ["build"], { cwd, env: { ...env, ...address } });
+    await server.line(/Listening on/, { timeoutMs });
+    expect((await fetch(`${url}/api/agents/readyz`)).status).toBe(200);
+    await expectCheckoutToOutlastSigterm(server, cwd, port);
+    expect(server.exitStatus).toEqual({ code: 0, signal: null });
+  },
+  timeoutMs,
+);
