@@ -20,6 +20,7 @@ import { createRetentionJobs } from "../../src/server/runs-service/retention-job
 import { objectDeltasFromEnvironment } from "../../src/storage/checkpoint/deltas/object-delta-setting.ts";
 import { ErasureWatcher } from "../../src/storage/checkpoint/erasure-watcher.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
+import { turnFileMarker } from "../../src/storage/turn-files/turn-file-setting.ts";
 import { install } from "./async-context.ts";
 import { auditKeyFrom } from "./config/audit-key.ts";
 import { collectPlans } from "./config/exported-graphs.ts";
@@ -69,6 +70,7 @@ export function createWorker(
     tokenWindowMs: options.tokenWindowMs ?? defaultTokenWindowMs,
     readUsage: options.readUsage,
     objectDeltas: objectDeltasFromEnvironment() ?? "if-new-store",
+    allowsTurnFiles: turnFileMarker.readSetting() !== false,
     graphs: options.plans,
     saver: withStoreMetrics(saver, telemetry.metrics, runtime.ports),
     ports: runtime.ports,

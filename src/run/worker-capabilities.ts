@@ -37,6 +37,7 @@ export type Capability =
   | "steering"
   | "step-records"
   | "tool-fingerprint"
+  | "turn-files"
   | "stated-owner";
 
 const definitions: Record<Capability, CapabilityDefinition> = {
@@ -71,6 +72,8 @@ const definitions: Record<Capability, CapabilityDefinition> = {
   "step-records": {},
   /** Reads a dispatch's tool fingerprint from its own field, as well as from the version's suffix. */
   "tool-fingerprint": {},
+  /** Reads the files that a turn refers to. A store either has such files, or older workers. */
+  "turn-files": {},
   /** Chooses `ctx.store` by the run's owner. Older workers know only a tenant that prefixes the thread ID. */
   "stated-owner": {
     isNeededBy(spec) {

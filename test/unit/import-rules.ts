@@ -37,8 +37,13 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/storage/model-calls": {
     folders: ["src/run/residency", "src/storage/checkpoint", "src/run/telemetry", "src/run", ...base],
   },
+  "src/storage/turn-files": {
+    folders: ["src/run/residency", "src/storage/checkpoint", "src/run", ...base],
+    packages: ["@noble/hashes"],
+  },
   "src/storage/retention": {
     folders: [
+      "src/storage/turn-files",
       "src/storage/saver-wrappers",
       "src/storage/model-calls",
       "src/storage/long-term-store",
@@ -72,7 +77,14 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
     folders: ["src/storage/retention", "src/storage/saver-wrappers", "src/storage/checkpoint", "src/run", ...base],
   },
   "src/storage/transfer": {
-    folders: ["src/storage/waits", "src/run/residency", "src/storage/checkpoint", "src/run", ...base],
+    folders: [
+      "src/storage/turn-files",
+      "src/storage/waits",
+      "src/run/residency",
+      "src/storage/checkpoint",
+      "src/run",
+      ...base,
+    ],
   },
   "src/storage/saver-wrappers": {
     folders: [
@@ -168,6 +180,10 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/sdk/ai-sdk/turn": {
     folders: [
+      "src/server/http",
+      "src/engine/policy",
+      "src/storage/turn-files",
+      "src/run/residency",
       "src/sdk/ai-sdk/turn/caller",
       "src/sdk/ai-sdk/durable",
       "src/sdk/ai-sdk",
@@ -185,6 +201,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   // A server executes these calls without the package `ai`.
   "src/sdk/ai-sdk/turn/caller": {
     folders: [
+      "src/storage/turn-files",
       "src/sdk/ai-sdk/durable",
       "src/sdk/ai-sdk",
       "src/sdk/functional (types)",
@@ -241,6 +258,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/cluster/placement": { folders: ["src/run/residency", "src/run", ...base] },
   "src/cluster/coordinator": {
     folders: [
+      "src/storage/turn-files",
       "src/storage/retention",
       "src/storage/waits",
       "src/storage/feed",
@@ -274,6 +292,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/cluster/worker": {
     folders: [
+      "src/storage/turn-files",
       "src/storage/feed",
       "src/storage/waits",
       "src/run/residency",
@@ -293,6 +312,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/server/http": { folders: ["src/run/telemetry", "src/run", ...base], packages: ["hono"] },
   "src/server/langgraph-api": {
     folders: [
+      "src/run/auth",
       "src/storage/feed",
       "src/server/http",
       "src/server/runs-service",

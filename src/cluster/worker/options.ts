@@ -35,6 +35,8 @@ export interface WorkerOptions extends FailureLogOptions {
   readonly pinVersions?: boolean;
   /** Whether to store objects as deltas when the dispatch allows it. Default: false. */
   readonly objectDeltas?: boolean | "if-new-store";
+  /** @internal Whether to allow turn files in a store that has no runs yet. Default: false. */
+  readonly allowsTurnFiles?: boolean;
   readonly packageVersion?: string;
   readonly config?: Readonly<Record<string, unknown>>;
   readonly metrics?: Metrics;

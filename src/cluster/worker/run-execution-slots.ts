@@ -22,6 +22,7 @@ import {
   type ObjectDeltaGate,
 } from "../../storage/checkpoint/deltas/object-delta-setting.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { turnFileMarker } from "../../storage/turn-files/turn-file-setting.ts";
 import { DrainPolicy } from "./drain-policy.ts";
 import { AttemptExecutor } from "./execution/attempt-executor.ts";
 import { CrashQuarantine } from "./execution/crash-quarantine.ts";
@@ -144,6 +145,7 @@ export class RunExecutionSlots {
         ? !saver.zones && (await enableObjectDeltasIfNew(saver, this.ports.ids))
         : objectDeltas;
     if (writesDeltas) this.#objectDeltas = createObjectDeltaGate(saver, this.ports.ids, objectDeltas === true);
+    if (this.#options.allowsTurnFiles && !saver.zones) await turnFileMarker.allowIfNew(saver, this.ports.ids);
     this.#store = { id, kind: saver.kind, zone, region, shared: saver.shared };
     this.#notifyChange();
   }

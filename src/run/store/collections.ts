@@ -33,6 +33,7 @@ export type CollectionName =
   | "thread"
   | "threadsummary"
   | "timer"
+  | "turnfile"
   | "unscheduled"
   | "webhook";
 

@@ -20,7 +20,7 @@ export interface DocumentPut {
   readonly version: string;
   /** The version being replaced, or null if the document must not exist. */
   readonly expected: string | null;
-  /** At most 65,536 bytes, or 1 MiB for an item of the long-term store. */
+  /** At most 65,536 bytes, or 1 MiB for an item of the long-term store or a piece of a turn's file. */
   readonly value: Uint8Array;
   /** How to index a thread record. Savers without a `searchIndex` ignore this and `embedding`. */
   readonly index?: { readonly createdAtMs: number; readonly updatedAtMs?: number; readonly terms: readonly string[] };
@@ -61,6 +61,8 @@ export const maxDocumentsPerQuery = 1000;
 export const maxDocumentBytes = 65_536;
 /** The collection of the long-term store. */
 export const itemPrefix = "item/";
+/** The collection of the long strings in turns. */
+export const turnFilePrefix = "turnfile/";
 const maxItemBytes = 6 * 1024 * 1024;
 /** The allowance for bytes that wrappers such as encryption add to a value. */
 const maxOverheadBytes = 1_024;
@@ -76,7 +78,7 @@ export function checkDocumentKey(key: string): void {
 export function checkDocument({ key, version, value }: DocumentPut): void {
   checkDocumentKey(key);
   checkId("version", version);
-  const maxBytes = key.startsWith(itemPrefix) ? maxItemBytes : maxDocumentBytes;
+  const maxBytes = key.startsWith(itemPrefix) || key.startsWith(turnFilePrefix) ? maxItemBytes : maxDocumentBytes;
   if (value.length > maxBytes + maxOverheadBytes) {
     throw invalid("value", `document ${key} is ${value.length} bytes, which exceeds the limit of ${maxBytes}`);
   }

@@ -27,10 +27,10 @@ type RewrapPorts = Pick<Ports, "clock" | "ids">;
 
 /**
  * The other collections go with their thread or run, or mark work in progress, and the versions of some are signals that must not
- * change. Index entries and summaries follow their documents.
+ * change. New turns reuse a file, so it would keep its key for as long as its chat lasts. Index entries and summaries follow their documents.
  */
 export const rewrappedCollections: readonly CollectionName[] = [
-  ...(["schedule", "item", "evidence", "residency"] as const),
+  ...(["schedule", "item", "evidence", "residency", "turnfile"] as const),
   ...(["cache", "feature", "graph", "limit", "peers", "queue", "quota", "sweep"] as const),
 ];
 

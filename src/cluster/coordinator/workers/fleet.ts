@@ -9,6 +9,7 @@ import { type Capability, hasCapability } from "../../../run/worker-capabilities
 import type { Dialer, GraphRef, StoreRef, ToCoordinator, WorkerInfo } from "../../../run/worker-protocol-types.ts";
 import { blockObjectDeltas } from "../../../storage/checkpoint/deltas/object-delta-setting.ts";
 import type { Saver, StoreIdentity } from "../../../storage/checkpoint/saver.ts";
+import { turnFileMarker } from "../../../storage/turn-files/turn-file-setting.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { replacementsFor } from "../../placement/served-versions.ts";
 import type { Discovery } from "../../placement/worker-discovery-interface.ts";
@@ -338,7 +339,10 @@ export class Fleet {
       packageVersion,
       region: this.#options.region,
       waiting,
-      checkWorker: (info) => (hasCapability(info, "object-deltas") ? undefined : this.#admitOlderWorker(address, info)),
+      checkWorker: (info) =>
+        hasCapability(info, "object-deltas") && hasCapability(info, "turn-files")
+          ? undefined
+          : this.#admitOlderWorker(address, info),
       listener: {
         up: (up, isSameProcess) => {
           this.#onConnected(up);
@@ -365,11 +369,18 @@ export class Fleet {
   }
 
   /** Throws `FailedPrecondition` if the worker's store has data that it cannot read. */
-  async #admitOlderWorker(address: string, { store }: WorkerInfo): Promise<void> {
+  async #admitOlderWorker(address: string, info: WorkerInfo): Promise<void> {
     const { saver, ports } = this.#options;
-    if (!store.shared || (await blockObjectDeltas(saver.zones?.get(store.zone) ?? saver, ports.ids))) return;
-    const text = `Worker ${address} gets no runs: the store has object deltas, which agentmatic before 0.3 cannot read.`;
-    throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "outdated-worker" } });
+    if (!info.store.shared) return;
+    const store = saver.zones?.get(info.store.zone) ?? saver;
+    const refuse = (data: string, release: string) => {
+      const text = `Worker ${address} gets no runs: the store has ${data}, which agentmatic before ${release} cannot read.`;
+      return new AgentmaticError("FailedPrecondition", text, { details: { reason: "outdated-worker" } });
+    };
+    if (!hasCapability(info, "object-deltas") && !(await blockObjectDeltas(store, ports.ids)))
+      throw refuse("object deltas", "0.3");
+    if (!hasCapability(info, "turn-files") && !(await turnFileMarker.block(store, ports.ids)))
+      throw refuse("turn files", "0.6");
   }
 
   /** Workers learn ahead of time whether they are the last of their version, so a drain needs no round trip. */

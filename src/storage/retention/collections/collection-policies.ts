@@ -13,6 +13,8 @@ import { ownersOfItem, threadOfItem } from "../../long-term-store/item-owners.ts
 import { decodeItemRecord } from "../../long-term-store/item-record.ts";
 import { decodeCallDocument, toReadableContent } from "../../model-calls/call-documents.ts";
 import { deleteModelCalls } from "../../model-calls/delete-model-calls.ts";
+import { deleteUnusedFiles } from "../../turn-files/delete-unused-files.ts";
+import { decodeFileDocument, toExportedPiece } from "../../turn-files/file-documents.ts";
 import { decodeApprover, ownersOfApprover } from "../../waits/chain/approver-documents.ts";
 import { decodeChildDocument } from "../../waits/children/child-documents.ts";
 import { decodeInbox, filterInbox } from "../../waits/signal-inbox.ts";
@@ -85,6 +87,17 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
       return { threadId, owners, residency, usedAtMs: atMs };
     },
     deleteOfRuns: deleteModelCalls,
+  },
+  turnfile: {
+    owner: "history",
+    deletion: "after-thread",
+    expiry: "with-owner",
+    export: { type: "turn-file", read: toExportedPiece },
+    describe: (document) => {
+      const { threadId, owners, residency, atMs } = decodeFileDocument(document);
+      return { threadId, owners, residency, usedAtMs: atMs };
+    },
+    deleteOfRuns: deleteUnusedFiles,
   },
   held: { owner: "thread", deletion: "after-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },
   reader: { owner: "thread", deletion: "after-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },

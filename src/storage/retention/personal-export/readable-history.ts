@@ -8,6 +8,7 @@ import { hashJson } from "../../../run/request/metadata.ts";
 import { fromCompanionId, langgraphDetails } from "../../../run/store/langgraph-thread-ids.ts";
 import { toJson, valueToJson } from "../../checkpoint/codec/to-lossy-json.ts";
 import { decodeChannelValues } from "../../checkpoint/decode-channel-values.ts";
+import { eachCheckpoint } from "../../checkpoint/each-checkpoint.ts";
 import { withCompanionId } from "../../checkpoint/langgraph/companion-thread.ts";
 import { interpretCheckpoint } from "../../checkpoint/langgraph/interpret-checkpoint.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
@@ -17,8 +18,6 @@ export interface HistoryEntry {
   readonly type: "state" | "history";
   readonly data: object;
 }
-
-const commitsPerPage = 50;
 
 /** Yields the current state, then older checkpoints, subgraphs, and the checkpoints of a hosted LangGraph.js graph. */
 export async function* readableHistory(saver: Saver, threadId: string): AsyncGenerator<HistoryEntry, void> {
@@ -75,16 +74,4 @@ function describe({ checkpoint: { checkpointId, ns, atMs } }: StoredCheckpoint, 
     values,
     ...(tasks.length > 0 && { tasks }),
   };
-}
-
-async function* eachCheckpoint(saver: Saver, threadId: string): AsyncGenerator<StoredCheckpoint, void> {
-  for (let afterSeq = 0; ; ) {
-    const page = await saver.commits({ threadId, afterSeq, limit: commitsPerPage });
-    for (const { hollow, checkpoint } of page) {
-      const stored = !hollow && (await saver.get(threadId, checkpoint.ns, checkpoint.checkpointId));
-      if (stored) yield stored;
-    }
-    if (page.length < commitsPerPage) return;
-    afterSeq = page.at(-1)!.seq;
-  }
 }

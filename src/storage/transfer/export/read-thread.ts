@@ -8,6 +8,7 @@ import { maxRunsPerQuery, type RunQuery } from "../../../run/store/run-store-int
 import { callersOf, distinctOwners, ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver, ThreadHead } from "../../checkpoint/saver.ts";
 import { readHeadAndDocuments } from "../thread-metadata-and-signals.ts";
+import { readTurnFiles } from "../transfer-turn-files.ts";
 import type { ExportRecord } from "./export-record-types.ts";
 
 /** Pages are small enough to fit in memory when each commit or run holds a megabyte. */
@@ -23,6 +24,7 @@ const pageBytes = 8 * 1024 * 1024;
  */
 export async function* readThread(saver: Saver, threadId: string): AsyncGenerator<ExportRecord, void> {
   const { head, documents } = await readHeadAndDocuments(saver, threadId);
+  const files = await readTurnFiles(saver, threadId);
   if (!head) throw new AgentmaticError("NotFound", `Thread ${threadId} does not exist or has no checkpoints.`);
   const { checkpointId, seq: last, runId } = head;
   // Prefer the thread's rule to its last run's, because it may have been narrowed since that run.
@@ -44,7 +46,7 @@ export async function* readThread(saver: Saver, threadId: string): AsyncGenerato
     ...(residency ? { residency } : {}),
     ...callerFields,
     ...(owners.some(({ user, tenant, caller }) => user || tenant !== undefined || !callers.has(caller!)) && { owners }),
-    ...(documents && { documents }),
+    ...((documents ?? files) && { documents: { ...documents, ...files } }),
   };
   let commits = 0;
   let foundCurrent = checkpointId === null;

@@ -9,6 +9,7 @@ import { liveRuns } from "../../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../run/store/update-run-record.ts";
 import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
 import { rollBackThreadDocuments } from "../thread-metadata-and-signals.ts";
+import { rollBackTurnFiles } from "../transfer-turn-files.ts";
 
 export interface FailedImport {
   readonly saver: Saver;
@@ -36,6 +37,7 @@ export async function rollBackImport(failed: FailedImport, thrown: unknown): Pro
     const [first] = await saver.commits({ threadId, afterSeq: 0, limit: 1 });
     if (first?.checkpoint.runId !== runId) await discardEmptyImport(failed, error);
     else if (!(await takeOverImport(failed)) || !(await deletePartialThread(failed))) return;
+    await rollBackTurnFiles(failed, failed.documents);
     if (!(await rollBackThreadDocuments(failed, failed.documents))) return;
     // Remove the residency rule after the data, so that the data never exists without it.
     await new ThreadRuleStore(saver, ports.ids).rollBack(threadId, runId);
