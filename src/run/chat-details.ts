@@ -37,6 +37,16 @@ export interface StepDetails {
   readonly atMs: number;
 }
 
+/** The custom event that shows a page that a tool is running, although the response that calls it is not committed yet. */
+export interface ToolStartEvent {
+  readonly type: typeof toolStartEventType;
+  readonly toolCallId: string;
+  readonly toolName: string;
+  readonly input: unknown;
+}
+
+export const toolStartEventType = "agentmatic.tool-start";
+
 /** The custom event that brings a page a tool's output before its message is stored. */
 export interface ToolOutputEvent {
   readonly type: typeof toolOutputEventType;

@@ -30,6 +30,7 @@ export function withHeartbeats<T, Heartbeat>(
   source: AsyncIterable<T>,
   heartbeat: Heartbeat,
   timers: Timers,
+  intervalMs: number = heartbeatIntervalMs,
 ): AsyncIterableIterator<T | Heartbeat> {
   const iterator = source[Symbol.asyncIterator]();
   let pending: Promise<IteratorResult<T>> | undefined;
@@ -39,7 +40,7 @@ export function withHeartbeats<T, Heartbeat>(
     },
     async next() {
       pending ??= iterator.next();
-      const result = await orTimeout(pending, timers, heartbeatIntervalMs);
+      const result = await orTimeout(pending, timers, intervalMs);
       if (!result) return { done: false, value: heartbeat };
       pending = undefined;
       return result;

@@ -83,6 +83,7 @@ function catalogEntryOf(root: Plan, pinned: boolean): CatalogEntry {
       },
     }),
     ...(isMessagesChannel(root.channels.get("messages")) ? { messages: true } : {}),
+    ...(root.isTurn && { isTurn: true }),
     ...(root.cleanup ? { cleanup: true } : {}),
     ...(root.residency ? { residency: root.residency } : {}),
   };

@@ -244,7 +244,7 @@ class DurableCall {
     running?.add(execution, outermost);
     try {
       const result = await execution;
-      recordTaskContent(this.#span, scope, this.#callOptions.givenId, result);
+      if (!this.#options.location.plan.isTurn) recordTaskContent(this.#span, scope, this.#callOptions.givenId, result);
       this.#emitTaskEvent({ result: { [returnKey]: result }, interrupts: [], error: null });
       return result;
     } catch (thrown) {

@@ -333,6 +333,8 @@ export class Superstep implements DurableCalls {
     const span = scope.spans.start("agentmatic.node.execute", attributes, trace, scope.content);
     const input = () => getTaskInput(snapshot, task);
     const tracedInput = () => (task.send || !stateChanges ? input() : stateChanges.of(input() as Snapshot["values"]));
+    // Redaction paths match neither a turn's UI messages nor its response. Its model and tool spans have the content.
+    if (location.plan.isTurn) return span;
     span.recordContent("agentmatic.node.input", () => visibleInput(location, tracedInput()), []);
     return span;
   }
@@ -357,7 +359,8 @@ export class Superstep implements DurableCalls {
   #handleSuccess(task: Task, { result, preview }: NodeOutcome, span: Span, emitsEvents: boolean): void {
     const { scope, tasks } = this.#options;
     this.#running--;
-    if (scope.content) span.recordContent("agentmatic.node.output", () => visibleResult(result.updates), []);
+    if (scope.content && !this.#options.location.plan.isTurn)
+      span.recordContent("agentmatic.node.output", () => visibleResult(result.updates), []);
     span.end();
     scope.cancellation.throwIfStopped();
     const outcome = preview && tasks.length === 1 ? { task, result, preview } : { task, result };

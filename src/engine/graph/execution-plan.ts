@@ -222,6 +222,8 @@ export interface Plan {
   readonly cache?: Cache;
   /** True for a functional entrypoint, whose input and output are the single values of the START and END channels. */
   readonly functional?: true;
+  /** @internal True for a `durableTurn`, whose input is trusted, and whose input and output are no content for spans. */
+  readonly isTurn?: true;
 }
 
 /** The `schedule` option of a workflow. */

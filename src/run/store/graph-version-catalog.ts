@@ -65,6 +65,8 @@ export interface CatalogEntry {
   readonly cleanup?: true;
   /** Set if the graph or one of its subgraph nodes uses named replay. */
   readonly namedReplay?: true;
+  /** Set for a `durableTurn`, which end users must not call. */
+  readonly isTurn?: true;
   /** Set if the channel `messages` has the built-in reducer, so that stopped text can be appended to it. */
   readonly messages?: true;
   /** Set on a version that was registered before its deployment, until a worker serves it. */

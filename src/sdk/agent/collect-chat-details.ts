@@ -6,7 +6,9 @@ import {
   addCounts,
   type StepUsage,
   type ToolOutputEvent,
+  type ToolStartEvent,
   toolOutputEventType,
+  toolStartEventType,
   toPageJson,
 } from "../../run/chat-details.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
@@ -16,6 +18,12 @@ export function requestedChatDetails(context: NodeContext): RunSettings["chatDet
   return context.ns === ""
     ? (context as Partial<TaskContext>).taskAttempt?.options.scope.settings.chatDetails
     : undefined;
+}
+
+export function streamToolStart(context: NodeContext, event: Omit<ToolStartEvent, "type">): void {
+  const isChat = context.ns === "" && (context as Partial<TaskContext>).taskAttempt?.options.scope.settings.chat;
+  if (isChat || requestedChatDetails(context)?.toolResults)
+    context.stream({ ...event, type: toolStartEventType, input: toPageJson(event.input) });
 }
 
 export function streamToolOutput(context: NodeContext, event: Omit<ToolOutputEvent, "type">): void {

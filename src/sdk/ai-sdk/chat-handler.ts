@@ -1,12 +1,12 @@
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { toPageJson } from "../../run/chat-details.ts";
-import { checkId } from "../../run/ids.ts";
-import { checkCount, isObject, isPlainObject } from "../../run/request/field-validators.ts";
+import { checkCount } from "../../run/request/field-validators.ts";
 import type { FetchHandler } from "../../server/http/cors.ts";
 import { toErrorResponse } from "../../server/http/error-response.ts";
 import { type HttpGuardOptions, withHttpGuard } from "../../server/http/http-guard.ts";
 import { applyMessageMetadata } from "./apply-message-metadata.ts";
-import { type ChatAgent, type ChatConfig, configNames, graphOf, remoteGraphOf } from "./chat-agent.ts";
+import { type Authorization, checkAuthorizeOption, maskServerError, requireAccess } from "./chat-access.ts";
+import { type ChatAgent, type ChatConfig, graphOf, remoteGraphOf } from "./chat-agent.ts";
 import type { ChatCallExecutor } from "./chat-call-executor.ts";
 import { type ChatAction, type ChatCall, readChatRequest, toChatCall } from "./chat-request.ts";
 import { readChatSettings } from "./chat-settings.ts";
@@ -28,8 +28,6 @@ export interface ChatAccess {
   /** The unvalidated JSON body of a `send`, including the fields of `useChat`'s `body` option. Otherwise empty. */
   readonly body: Readonly<Record<string, unknown>>;
 }
-
-type Authorization = ChatConfig | boolean | null | undefined;
 
 /** Options for `chatHandler`. */
 export interface ChatHandlerOptions extends HttpGuardOptions, Omit<Visibility, "sendMetadataParts"> {
@@ -129,8 +127,7 @@ const defaultMaxBodyBytes = 16 * 1024 * 1024;
  * ```
  */
 export function chatHandler(agent: ChatAgent, options: ChatHandlerOptions): FetchHandler {
-  if (typeof options?.authorize !== "function")
-    throw invalid("authorize", "must be a function that decides who may use a chat; () => true allows everyone");
+  checkAuthorizeOption(options?.authorize);
   checkNames("", options, optionNames);
   const {
     authorize,
@@ -204,23 +201,4 @@ function createAnswerer(agent: ChatAgent, options: ChatHandlerOptions): Answerer
     }
     return await executor.execute(graph, call, config);
   };
-}
-
-function requireAccess(authorization: Authorization): ChatConfig {
-  if (authorization === true) return {};
-  if (!isObject(authorization)) throw new AgentmaticError("PermissionDenied", "You do not have access to this chat.");
-  // A returned `Response` or a misspelt `threadId` must not grant access to the thread that the client names.
-  if (!isPlainObject(authorization)) throw invalid("authorize", "must return a boolean or a plain object of options");
-  checkNames("authorize().", authorization, configNames);
-  if ("threadId" in authorization) checkId("authorize().threadId", authorization.threadId);
-  return authorization;
-}
-
-/** The errors of stores and workers name hosts and files, so clients get only their code. */
-function maskServerError(thrown: unknown, report: (error: unknown) => unknown): unknown {
-  if (AgentmaticError.is(thrown, "InvalidArgument", "AlreadyExists", "Conflict", "ThreadBusy", "ResourceExhausted"))
-    return thrown;
-  if (AgentmaticError.is(thrown) && thrown.details.field === "resume") return thrown;
-  report(thrown);
-  return new AgentmaticError(AgentmaticError.from(thrown).code, "The chat request failed. See the server's log.");
 }

@@ -68,12 +68,12 @@ export function readHistoryPage(query: URLSearchParams): HistoryPage {
 }
 
 /** Slashes are excluded, so that an application can safely prefix the ID with its owner. */
-function parseChatId(id: unknown): string {
+export function parseChatId(id: unknown): string {
   if (typeof id === "string" && /^[\w.:@-]{1,128}$/.test(id)) return id;
   throw invalid("id", "must be a chat ID of 1 to 128 letters, digits and _.:@-");
 }
 
-function decodeSegment(segment: string): string | undefined {
+export function decodeSegment(segment: string): string | undefined {
   try {
     return decodeURIComponent(segment);
   } catch {

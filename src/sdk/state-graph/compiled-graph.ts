@@ -82,7 +82,12 @@ import { checkNoSelfDeadlock, refuseSubgraphStream } from "./nested-call-refusal
 import { findParentContext, inRunOf, refuseIfCutOff, withCallOverrides } from "./nested-invoke-config.ts";
 import { encodeSettings, parseRunSettings } from "./parse-run-settings.ts";
 import { reportGap } from "./report-gap.ts";
-import { buildRunContext, type ProcessResidency, resolveLocalResidency } from "./resolve-run-residency.ts";
+import {
+  buildRunContext,
+  type ProcessResidency,
+  resolveLocalResidency,
+  resolveResidency,
+} from "./resolve-run-residency.ts";
 import { type CheckpointConfig, checkpointConfig, type StateSnapshot } from "./state-snapshot.ts";
 import type { StreamChunk, StreamData, StreamModes, TypedStreamConfig } from "./stream-chunk-types.ts";
 import {
@@ -596,6 +601,11 @@ export class CompiledGraph<
     const saver = await this.#saverForReading(threadId);
     const runner = this.#runner ?? (await this.#openRunner());
     return { saver, runner, waits: await this.#openWaits(), ports: this.#ports, cluster: this.#cluster };
+  }
+
+  /** @internal Returns the rule that a run with these options gets, for data that is stored before its admission. */
+  residencyOf(config: InvokeConfig): ResidencyRule | undefined {
+    return resolveResidency(config, this.plan, this.#location);
   }
 
   async #submitUpdate(config: InvokeConfig, edit: StateUpdateRequest, plan = this.plan): Promise<CheckpointConfig> {

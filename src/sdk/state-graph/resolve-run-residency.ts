@@ -24,7 +24,7 @@ export interface ProcessResidency {
  * Combines the residency rules of the graph, the caller, the process and the enclosing run, if any. Throws
  * `ResidencyViolation` if the caller's rule is wider than the graph's or the process's.
  */
-function resolveResidency(
+export function resolveResidency(
   config: InvokeConfig,
   plan: Plan,
   { zones, defaultRule }: ProcessResidency,

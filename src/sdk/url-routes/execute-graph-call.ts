@@ -42,6 +42,7 @@ export async function* executeGraphCall(graph: CompiledGraph, call: GraphCall): 
       return yield* executeTurnCall(graph, {
         action: args.action as TurnAction,
         input: args.input,
+        turnId: args.turnId as string | undefined,
         config: call.config,
         left: call.left,
       });

@@ -1,5 +1,6 @@
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
+import { checkEndUserGraph } from "../../run/auth/check-end-user-graph.ts";
 import { servesVersion } from "../../run/graph-version.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { checkNoIdentity } from "../../run/request/reject-identity-keys.ts";
@@ -69,6 +70,7 @@ export class StandInGraphs {
       parsesContext = matching.some(({ agent, interfaces }) => !agent && interfaces?.[0]?.hasContextSchema);
       isAgent = matching.some(({ agent }) => agent);
       const plan = buildStandInPlan(name, matching, version);
+      if (isEndUser) for (const entry of matching) checkEndUserGraph(name, entry);
       return isEndUser ? toEndUserPlan(plan, defaultEntry(matching)!) : plan;
     };
     const cluster: ClusterBinding = {

@@ -1,4 +1,4 @@
-/** A turn that version 0.5.0 left after its first step. */
+/** Turns that earlier versions have stored. */
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -6,16 +6,14 @@ import { gunzipSync } from "node:zlib";
 import { expect, onTestFinished, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { buildTurn } from "../../fixtures/durable-turn/turn.ts";
+import * as withFiles from "../../fixtures/turn-files/turn.ts";
 import { root } from "../../support/imports.ts";
 
 test("a stored turn is resumed from its start, and finishes without repeating a call", async () => {
-  const folder = mkdtempSync(join(tmpdir(), "agentmatic-turn-"));
-  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
-  const path = join(folder, "store.db");
-  writeFileSync(path, gunzipSync(readFileSync(join(root, "test/fixtures/durable-turn/store.db.gz"))));
+  const store = unpackStore("durable-turn");
   const [effects, resumed] = [[] as string[], Promise.withResolvers<void>()];
   const answer = buildTurn((_user, effect) => effects.push(effect) && resumed.promise);
-  await using app = createApp({ name: folder, graphs: { answer }, store: `sqlite://${path}`, logger: { log() {} } });
+  await using app = createApp({ name: store, graphs: { answer }, store, logger: { log() {} } });
   await app.start();
   const response = await app.graphs.answer.resume("chat", { user: "ann" });
   resumed.resolve();
@@ -23,3 +21,22 @@ test("a stored turn is resumed from its start, and finishes without repeating a 
   expect(text.match(/receipt of ann|done\.|\[DONE\]/g)).toEqual(["receipt of ann", "done.", "[DONE]"]);
   expect(effects).toEqual(["answering", "saved Title, receipt of ann, It is done."]);
 });
+
+test("a turn with a file finishes, and a response that exceeds one value is read whole", async () => {
+  const store = unpackStore("turn-files");
+  const answer = withFiles.buildTurn(() => undefined);
+  await using app = createApp({ name: store, graphs: { answer }, store, logger: { log() {} } });
+  await app.start();
+  const read = async (runId: string) => await (await app.graphs.answer.resume(runId, {}, { runId })).text();
+  expect(await read("file")).toContain('"delta":"whole"');
+  const large = await read("large");
+  expect([large.length > 2 * withFiles.largeResultChars, large.endsWith("[DONE]\n\n")]).toEqual([true, true]);
+});
+
+function unpackStore(fixture: string): string {
+  const folder = mkdtempSync(join(tmpdir(), "agentmatic-turn-"));
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  const path = join(folder, "store.db");
+  writeFileSync(path, gunzipSync(readFileSync(join(root, "test/fixtures", fixture, "store.db.gz"))));
+  return `sqlite://${path}`;
+}

@@ -16,6 +16,7 @@ import {
   systemPorts,
 } from "../../../src/mod.ts";
 import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
+import { durableTurn } from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { until } from "../../support/wait.ts";
@@ -224,6 +225,8 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
     await local.updateState({ threadId: `${tag}-local` }, { text: unique("update") });
     await local.signal(`${tag}-local-unstarted`, "early", unique("local-signal"), { tenant, user });
     await copyThread(saver, `${tag}-local`, { threadId: `${tag}-copy` });
+    const turn = durableTurn({ name: "turn", checkpointer: saver, region }, (_input: { file: string }) => null);
+    await turn({ file: unique("file").padEnd(20_000) }, { threadId: `${tag}-turn`, tenant, user });
     // A page that loads during an answer leaves a marker.
     const onCall = async (): Promise<void> => void (await chat(new Request(`${origin}/chat/${tag}-chat/messages`)));
     const agent = createReactAgent({

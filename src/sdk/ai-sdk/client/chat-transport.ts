@@ -1,7 +1,8 @@
 /** The transport of `connectChat`. It has the shape of the AI SDK's `ChatTransport`, on which this package does not depend. */
 import { AgentmaticError, type ErrorCode } from "../../../errors.ts";
 import { findPosted, reconnectHeader, type UIChunk, watchingClient } from "../ui-stream/ui-stream-protocol.ts";
-import { type Fetch, readEvents, reconnectingFetch } from "./reconnecting-fetch.ts";
+import { reconnectingFetch } from "./reconnecting-fetch.ts";
+import { type Fetch, readEvents } from "./reconnection.ts";
 
 interface RequestOptions {
   readonly chatId: string;

@@ -7,7 +7,7 @@ import { approvalsAreAnswered } from "./approvals-are-answered.ts";
 import { ChatTransport, chatUrl, requireSuccess } from "./chat-transport.ts";
 import { type ChatMessage, mergeHistory } from "./merge-history.ts";
 import { PollSchedule } from "./poll-schedule.ts";
-import { type Fetch, sendWithRetries, sendWithTimeout } from "./reconnecting-fetch.ts";
+import { type Fetch, sendWithRetries, sendWithTimeout } from "./reconnection.ts";
 
 /** Options for `connectChat`. It passes any others, such as `onData` and `onToolCall`, to the chat's constructor. */
 export interface ConnectChatOptions {

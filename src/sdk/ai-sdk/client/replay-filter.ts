@@ -5,7 +5,7 @@
 import type { UIChunk } from "../ui-stream/ui-stream-protocol.ts";
 
 /** The chunks that build a step. Tool results belong to earlier steps, and may be applied twice. */
-const stepChunkTypes = /^(text-|reasoning-|tool-input-|file$|reset-step$)/;
+const defaultStepChunkTypes = /^(text-|reasoning-|tool-input-|file$|reset-step$)/;
 const endTypes: readonly string[] = ["finish-step", "finish", "error"];
 const maxRememberedData = 10_000;
 
@@ -18,6 +18,11 @@ export class ReplayFilter {
   /** How often each transient data part has reached the page, and how often this connection has sent it. */
   readonly #dataCounts: Map<string, { shown: number; received: number }> = new Map();
   #skipsStepStart = false;
+  readonly #stepChunkTypes: RegExp;
+
+  constructor(stepChunkTypes: RegExp = defaultStepChunkTypes) {
+    this.#stepChunkTypes = stepChunkTypes;
+  }
 
   reconnected(): void {
     this.#skipsStepStart = this.#hasOpenStep;
@@ -29,12 +34,16 @@ export class ReplayFilter {
   /** Returns the chunks to pass on. */
   filter(chunk: UIChunk): UIChunk[] {
     if (chunk.transient) return this.#isRepeatedData(chunk) ? [] : [chunk];
-    if (stepChunkTypes.test(chunk.type)) return this.#filterStepChunk(chunk);
+    if (this.#stepChunkTypes.test(chunk.type)) return this.#filterStepChunk(chunk);
     if (chunk.type === "start-step" && this.#skipsStepStart) {
       this.#skipsStepStart = false;
       return [];
     }
-    if (chunk.type !== "start-step" && !endTypes.includes(chunk.type)) return [chunk];
+    if (chunk.type !== "start-step" && !endTypes.includes(chunk.type)) {
+      // A reset of the step would erase this result too.
+      if (this.#isBehind && chunk.type.startsWith("tool-")) this.#dropped.push(chunk);
+      return [chunk];
+    }
     const repair = this.#isBehind ? this.#replaceStep() : [];
     this.#hasOpenStep = chunk.type === "start-step";
     this.#shown = "";

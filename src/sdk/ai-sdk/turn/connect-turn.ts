@@ -3,6 +3,7 @@ import type { ServerOptions } from "../../url-client/server-connection.ts";
 import { checkUserOption } from "../durable/check-settings.ts";
 import { createTurnClient, type UserOption } from "./caller/create-turn-client.ts";
 import type { TurnClient } from "./caller/turn-client-interface.ts";
+import { checkSize } from "./caller/turn-input.ts";
 import type { TurnFrame } from "./caller/turn-protocol.ts";
 
 /** Options for `connectTurn`. */
@@ -27,5 +28,8 @@ export async function connectTurn<Deployed extends AnyTurn = (input: unknown) =>
   const { user, ...server } = options ?? {};
   checkUserOption(user);
   const graph = await openGraph(name, server as ServerOptions, "graph");
-  return createTurnClient((call) => graph.callTurn(call) as AsyncIterable<TurnFrame>, user) as never;
+  return createTurnClient((call) => {
+    checkSize("input", call.input, "A URL client sends its whole input, so pass the URLs of attachments instead");
+    return graph.callTurn(call) as AsyncIterable<TurnFrame>;
+  }, user) as never;
 }

@@ -9,13 +9,19 @@ import type { DurableOptions } from "../durable/durable.ts";
 import { createTurnClient, type UserOption } from "./caller/create-turn-client.ts";
 import { executeTurnCall } from "./caller/execute-turn-call.ts";
 import type { DurableTurn } from "./caller/turn-client-interface.ts";
-import { runTurn } from "./execution/run-turn.ts";
+import { recoveryRetryPolicy } from "./execution/recovery-retries.ts";
+import { runTurn, withUnpackedInput } from "./execution/run-turn.ts";
 import { requireSdk } from "./sdk/require-sdk.ts";
 
 /** Options for `durableTurn`. A value for `llmRegion` or `price` describes the `model` of every call in the turn. */
 export interface DurableTurnOptions<Input = never> extends Omit<DurableOptions, "user" | "replay">, UserOption<Input> {
   /** A turn is a workflow, so it has no other mode. */
   replay?: "named";
+  /**
+   * Whether the model calls that tools make, such as a sub-agent's, are stored too. A recovery then skips their finished tools and
+   * callbacks, so variables that those set are not restored. Default: false.
+   */
+  recordsInTools?: boolean;
 }
 
 const optionNames: OptionNames<DurableTurnOptions> = {
@@ -34,6 +40,7 @@ const optionNames: OptionNames<DurableTurnOptions> = {
   retiredPatches: true,
   cleanup: true,
   replay: true,
+  recordsInTools: true,
   ports: true,
 };
 
@@ -62,11 +69,19 @@ export function durableTurn<Input, Result>(
   checkFunction("durableTurn", options.name, body);
   checkModelOptions(options);
   checkUserOption(options.user);
-  const { llmRegion, price, budget, user, ...workflowOptions } = options;
-  const definition = { sdk: requireSdk(), models: { llmRegion, price, budget } };
+  const { llmRegion, price, budget, user, recordsInTools = false, cleanup, ...rest } = options;
+  if (typeof recordsInTools !== "boolean") throw invalid("recordsInTools", "must be true or false");
+  const definition = { sdk: requireSdk(), models: { llmRegion, price, budget }, recordsInTools };
+  const handler = typeof cleanup === "function" ? withUnpackedInput(cleanup) : cleanup;
+  const workflowOptions = {
+    ...rest,
+    retryPolicy: recoveryRetryPolicy,
+    ...(handler !== undefined && { cleanup: handler }),
+  };
   const graph = workflow(workflowOptions, (input: Input, context) =>
-    runTurn(definition, context, () => body(input, context)),
+    runTurn(definition, context, input, (unpacked: Input) => body(unpacked, context)),
   );
+  Object.assign(graph.plan, { isTurn: true });
   return defineTurn(graph as unknown as CompiledGraph, user) as DurableTurn<Input, Awaited<Result>>;
 }
 

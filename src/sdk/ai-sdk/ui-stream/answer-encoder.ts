@@ -1,6 +1,12 @@
 /** Converts a run's events and stored messages to the server-sent events of one assistant message. */
 
-import { isDataEvent, type ToolOutputEvent, toolOutputEventType } from "../../../run/chat-details.ts";
+import {
+  isDataEvent,
+  type ToolOutputEvent,
+  type ToolStartEvent,
+  toolOutputEventType,
+  toolStartEventType,
+} from "../../../run/chat-details.ts";
 import type { MessageChunk } from "../../../run/events/message-chunk-type.ts";
 import { textOfTokens, unpackTokens } from "../../../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../run/events/run-event.ts";
@@ -119,6 +125,8 @@ export class AnswerEncoder {
       else this.#write({ type, data, transient: true });
     } else if (isObject(event) && event.type === toolOutputEventType && this.#visibility.toolOutput === "result")
       this.writer.writeToolOutput(event as unknown as ToolOutputEvent);
+    else if (isObject(event) && event.type === toolStartEventType)
+      this.writer.writeToolStart(event as unknown as ToolStartEvent);
   }
 
   #complete(messages: readonly AgentMessage[]): void {

@@ -1,4 +1,4 @@
-import type { DataPart, StepDetails, ToolOutputEvent } from "../../../run/chat-details.ts";
+import type { DataPart, StepDetails, ToolOutputEvent, ToolStartEvent } from "../../../run/chat-details.ts";
 import { isChildQuestion } from "../../../run/child-ids.ts";
 import type { MessageChunk } from "../../../run/events/message-chunk-type.ts";
 import type { OpenInterrupt } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
@@ -38,6 +38,8 @@ export class UIMessageWriter {
   readonly #visibility: Visibility;
   /** The calls without a result, by ID. The client fails on a result for a call that it does not know. */
   readonly #openCalls: Map<string, { readonly toolName: string; hasApproval?: true }> = new Map();
+  /** A page that resumes gets the events of these calls after their stored results. */
+  readonly #closedCalls: Set<string> = new Set();
   /** The open calls that a later turn has taken over. */
   readonly #movedCalls: Set<string> = new Set();
   readonly #shownInterrupts: Set<string> = new Set();
@@ -82,13 +84,18 @@ export class UIMessageWriter {
       this.#write({ type: "tool-output-available", toolCallId, output, preliminary: true });
   }
 
-  /** A `durable` agent runs its tools before it commits the response that calls them, so the call may have to be shown first. */
+  /** A `durable` agent runs its tools before it commits the response that calls them, so such a call is shown early. */
+  writeToolStart({ toolCallId, toolName, input }: Omit<ToolStartEvent, "type">): void {
+    if (this.#openCalls.has(toolCallId) || this.#closedCalls.has(toolCallId)) return;
+    if (this.#openStep().earlyCalls.has(toolCallId)) return;
+    this.#openStep().earlyCalls.add(toolCallId);
+    this.#write({ type: "tool-input-available", toolCallId, toolName, input });
+  }
+
   writeToolOutput({ toolCallId, toolName, input, output, preliminary }: ToolOutputEvent): void {
-    if (!this.#openCalls.has(toolCallId) && !this.#openStep().earlyCalls.has(toolCallId)) {
-      this.#openStep().earlyCalls.add(toolCallId);
-      this.#write({ type: "tool-input-available", toolCallId, toolName, input });
-    }
-    this.#write({ type: "tool-output-available", toolCallId, output, ...(preliminary && { preliminary }) });
+    this.writeToolStart({ toolCallId, toolName, input });
+    if (this.#openCalls.has(toolCallId) || this.#step?.earlyCalls.has(toolCallId))
+      this.#write({ type: "tool-output-available", toolCallId, output, ...(preliminary && { preliminary }) });
   }
 
   /** A part arrives twice: when its tool sends it, and with the tool's stored result. */
@@ -264,6 +271,7 @@ export class UIMessageWriter {
     const call = this.#openCalls.get(toolCallId);
     if (!call) return;
     this.#openCalls.delete(toolCallId);
+    this.#closedCalls.add(toolCallId);
     if (outcome.state !== "output-denied") {
       const { state, ...fields } = outcome;
       this.#write({ type: `tool-${state}`, toolCallId, ...fields });

@@ -24,6 +24,16 @@ export interface HistoryUpdate<Message> {
   readonly isPending?: true;
 }
 
+/**
+ * In a turn's response: `<run> <thread>`, and `fixed` if its SDK cannot erase a step. In a request: `<run>`, and the number of steps that
+ * the page has, unless it wants the whole message. The IDs are percent-encoded where a header needs it.
+ */
+export const turnHeader = "x-agentmatic-turn";
+/** The ID of the first and last event of the message that a resumed turn continues. */
+export const continuedEventId = "continued";
+/** Ends a turn's response if the turn continues without it. */
+export const lostAnswerText = "The connection to the answer was lost.";
+
 export const doneEvent = "data: [DONE]\n\n";
 
 export function formatChunk(chunk: UIChunk, id?: string): string {

@@ -3,6 +3,7 @@
 import { toResumeValues } from "../../../engine/interrupts/resume-values.ts";
 import { invalid } from "../../../errors.ts";
 import type { EncodedRun, SubmitRequest } from "../../../run/api/runs-api.ts";
+import { checkEndUserGraph } from "../../../run/auth/check-end-user-graph.ts";
 import type { Json, JsonObject } from "../../../run/request/json-types.ts";
 import type { ResumeSettings, RunSettings } from "../../../run/request/run-settings.ts";
 import { whenBusyNames } from "../../../run/runner-interface.ts";
@@ -42,6 +43,7 @@ const reservedContextKeys = ["langgraph", "__langgraph__"];
 export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
   const { assistant, fields, metadata, streamModes, ordinal } = draft;
   const graph = requireGraph(call, assistant.graph_id);
+  if (isEndUser(call)) checkEndUserGraph(graph.plan.name, graph.plan);
   const config = mergeConfigs(new RequestFields(assistant.config, "config"), fields.nested("config"));
   const checkpoint = fields.nested("checkpoint");
   const strategy = fields.oneOf("multitask_strategy", whenBusyNames) ?? "enqueue";

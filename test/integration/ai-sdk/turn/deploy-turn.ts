@@ -1,5 +1,5 @@
 /** Runs turns in an app or on a cluster whose workers can be lost, and reads their responses as a page does. */
-import { AbstractChat, type ChatState, DefaultChatTransport, type UIMessage } from "ai";
+import { AbstractChat, type ChatOnToolCallCallback, type ChatState, DefaultChatTransport, type UIMessage } from "ai";
 import { onTestFinished } from "vitest";
 import { type App, type AppOptions, createApp } from "../../../../adapters/app/mod.ts";
 import { AgentmaticError, MemorySaver, MemoryStore, type NodeContext, type Saver } from "../../../../src/mod.ts";
@@ -28,10 +28,14 @@ export async function startApp(
 /** Says for each write of a worker whether the worker is lost, and if so whether the write has reached the store. */
 export type Fault = () => "before" | "after" | undefined;
 
-export async function startCluster(body: Body, fault: Fault): Promise<{ answer: Answer; saver: Saver }> {
+export async function startCluster(
+  body: Body,
+  fault: Fault,
+  turnOptions: Partial<DurableTurnOptions<Wire>> = {},
+): Promise<{ answer: Answer; saver: Saver }> {
   const store = new MemoryStore();
   const perWorker = [0, 1].map(() => ({ saver: losingSaver(store, fault) }));
-  const { plan } = durableTurn({ name: "chat" }, body).graph;
+  const { plan } = durableTurn({ name: "chat", ...turnOptions }, body).graph;
   const cluster = await InProcessCluster.start([plan], { saver: () => new MemorySaver({ store }), perWorker });
   onTestFinished(() => cluster[Symbol.asyncDispose]());
   const binding = { checkpointer: cluster.saver, cluster: { runner: () => cluster.coordinator } };
@@ -88,7 +92,11 @@ export function routesOf(answer: Pick<Answer, "resume"> & ((...args: Wire[]) => 
 
 /** The AI SDK's own chat client, which `useChat` wraps. */
 export class Page extends AbstractChat<UIMessage> {
-  constructor(routes: Routes, messages: UIMessage[] = []) {
+  constructor(
+    routes: Routes | { fetch: (...args: Wire[]) => Promise<Response> },
+    messages: UIMessage[] = [],
+    onToolCall?: ChatOnToolCallCallback,
+  ) {
     const state: ChatState<UIMessage> = {
       status: "ready",
       error: undefined,
@@ -98,11 +106,15 @@ export class Page extends AbstractChat<UIMessage> {
       replaceMessage: (index, message) => void state.messages.splice(index, 1, structuredClone(message)),
       snapshot: (value) => structuredClone(value),
     };
-    const fetch = (_url: unknown, init?: RequestInit) =>
-      init?.method === "GET" ? routes.resume!() : routes.post(JSON.parse(init!.body as string).messages);
+    const fetch =
+      "fetch" in routes
+        ? routes.fetch
+        : (_url: unknown, init?: RequestInit) =>
+            init?.method === "GET" ? routes.resume!() : routes.post(JSON.parse(init!.body as string).messages);
     let count = messages.length * 100;
     super({
       state,
+      ...(onToolCall && { onToolCall }),
       transport: new DefaultChatTransport({ fetch: fetch as never }),
       generateId: () => `page-${count++}`,
     });

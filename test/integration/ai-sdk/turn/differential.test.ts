@@ -56,7 +56,13 @@ async function converse({ log, saved }: GeneratedRoute, routes: Routes) {
   const responses: Wire[] = [];
   const observe = (response: Response) => {
     const { status, headers } = response;
-    responses.push(chunksOf(response.clone()).then((chunks) => ({ status, headers: [...headers], ...split(chunks) })));
+    responses.push(
+      chunksOf(response.clone()).then((chunks) => ({
+        status,
+        headers: [...headers].filter(([name]) => name !== "x-agentmatic-turn"),
+        ...split(chunks),
+      })),
+    );
     return response;
   };
   const page = new Page({ ...routes, post: (messages) => routes.post(messages).then(observe) });

@@ -4,7 +4,7 @@ import * as ai from "ai";
 import { describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { dataApiOf } from "../../../../adapters/cluster/mod.ts";
-import { MemorySaver, MemoryStore, type NodeContext } from "../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver, MemoryStore, type NodeContext } from "../../../../src/mod.ts";
 import { sleep, systemPorts } from "../../../../src/ports.ts";
 import { durable, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import {
@@ -308,8 +308,39 @@ describe("a failure", () => {
     expect(log).toEqual(["charged", "paid", "paid | Done"]);
   });
 
+  const overspend = () => Promise.reject(new AgentmaticError("BudgetExceeded", "A nested agent has spent the budget."));
+  it.each<[string, (model: Wire) => Promise<unknown>, () => unknown, string[]]>([
+    ["a step", async () => {}, () => "ok", ["call failed", "page failed", "saved ok"]],
+    ["a tool", async () => {}, overspend, ["page failed", "call failed", "page failed", "saved output-error"]],
+    [
+      "a call before the stream",
+      (model) => generateText({ model, prompt }).then(() => generateText({ model, prompt })),
+      () => "ok",
+      ["page failed", "saved "],
+    ],
+  ])("of the budget in %s calls onError and onEnd, and fails the run", async (where, before, execute, expected) => {
+    const log: string[] = [];
+    const model = mockModel([[call("c1", "act")], [say("Done")]]);
+    const onError = () => {
+      log.push("page failed");
+      return "Sorry";
+    };
+    const start = async ({ writer }: Wire) => {
+      await before(model);
+      const tools = { act: toolOf(execute) };
+      const { stream } = streamText({ model, prompt, stopWhen, tools, onError: () => void log.push("call failed") });
+      writer.merge(ai.toUIMessageStream({ stream, onError }));
+    };
+    const onEnd = ({ responseMessage }: Wire) => void log.push(`saved ${summarize(responseMessage)}`);
+    const body = () =>
+      ai.createUIMessageStreamResponse({ stream: createUIMessageStream({ execute: start, onError, onEnd }) });
+    const { answer, app } = await startApp(body, where === "a tool" ? {} : { budget: { tokens: 5 } });
+    expect(await chunksOf(answer({}, { runId: "turn" }))).toContainEqual({ type: "error", errorText: "Sorry" });
+    expect((await app.runs.wait("turn")).run).toMatchObject({ status: "failed", error: { code: "BudgetExceeded" } });
+    expect([new Set(log), log.at(-1), model.requests.length]).toEqual([new Set(expected), expected.at(-1), 1]);
+  });
+
   it.each([
-    ["BudgetExceeded", { budget: { tokens: 5 } }, () => "ok"],
     ["ResidencyViolation", { residency: "eu", llmRegion: "us-east-1" }, () => "ok"],
     ["FailedPrecondition", {}, (options: Wire) => toolContext(options).interrupt("Sure?")],
   ])("with %s ends the run, although the SDK would swallow it", async (code, options, execute) => {

@@ -34,8 +34,15 @@ export interface RecorderOptions extends DurableModelOptions {
   readonly approvalThreadId?: string | undefined;
   /** What earlier turns leave out of their prompts. */
   readonly promptEdits?: PromptEdits | undefined;
+  /** Set if `BudgetExceeded` goes to the SDK like a provider's failure, so that the application's callbacks run. */
+  readonly softBudget?: SoftBudget;
   /** The steps before `nextStep` belong to earlier supersteps, whose durable calls the engine no longer has. */
   readonly committed?: { readonly nextStep: number; readonly outcomes: Fields };
+}
+
+/** Holds the first `BudgetExceeded` of some calls. It refuses their further requests, and their owner must fail with it. */
+export interface SoftBudget {
+  error?: AgentmaticError;
 }
 
 /** Identifies an outcome within its step. */
@@ -78,6 +85,8 @@ export class CallRecorder {
   storedApprovalModes: Fields | undefined;
   /** The approval mode that each repaired call of the current response had at its repair. See `wrap-approvals.ts`. */
   readonly repairedApprovalModes: Map<string, string> = new Map();
+  /** The tools that exist only to return their stored results. No model is offered them. */
+  hiddenTools: readonly string[] = [];
   /** What prompts leave out since the provider has rejected one. */
   promptEdits: PromptEdits | undefined;
   /** What a chat page shows of the current node's tool calls, by call ID. */
@@ -313,6 +322,14 @@ export class CallRecorder {
     if (!this.#isClosed) await this.#failures.onThrown(error);
   }
 
+  /** Returns whether the error is one that the SDK gets because of `softBudget`. */
+  defersFailure(thrown: unknown): boolean {
+    const { softBudget } = this.options;
+    if (!softBudget || !AgentmaticError.is(thrown, "BudgetExceeded")) return false;
+    softBudget.error ??= thrown;
+    return true;
+  }
+
   abort(reason: unknown): void {
     this.#abort.abort(reason);
   }
@@ -343,7 +360,9 @@ export class CallRecorder {
   }
 
   #runTask(name: string, id: string, run: (context: NodeContext) => Promise<unknown>): Promise<unknown> {
-    return this.#startTask(name, id, run).catch((thrown: unknown) => this.halt(thrown));
+    return this.#startTask(name, id, run).catch((thrown: unknown) =>
+      toolOfTask(name) !== undefined && this.defersFailure(thrown) ? toStored({ error: thrown }) : this.halt(thrown),
+    );
   }
 
   async #startTask(name: string, id: string, run: (context: NodeContext) => Promise<unknown>): Promise<unknown> {
@@ -389,5 +408,10 @@ export function parseOutcomeKey(key: string): OutcomeKey {
 
 /** Returns the tool's name if this is the key of a tool's result. */
 function toolOfKey(key: string): string | undefined {
-  return /^tool (.*)/.exec(parseOutcomeKey(key).name)?.[1];
+  return toolOfTask(parseOutcomeKey(key).name);
+}
+
+/** Returns the tool's name if this is the name of a tool's task. */
+export function toolOfTask(name: string): string | undefined {
+  return /^tool (.*)/.exec(name)?.[1];
 }

@@ -69,9 +69,17 @@ export class ModelRecorder {
       modelId,
       // The prompt of a stored step is not sent, so its files need not be downloaded.
       supportedUrls: this.#recorder.isCommitted ? { "*/*": [/^/] } : supportedUrls,
-      doGenerate: (options) => this.#generate(target, options),
-      doStream: (options) => this.#stream(target, options),
+      doGenerate: (options) => this.#generate(target, this.#hideTools(options)),
+      doStream: (options) => this.#stream(target, this.#hideTools(options)),
     };
+  }
+
+  #hideTools(options: LanguageModelV4CallOptions): LanguageModelV4CallOptions {
+    const { hiddenTools } = this.#recorder;
+    if (hiddenTools.length === 0) return options;
+    const { tools: all = [], toolChoice: _choice, ...withoutTools } = options;
+    const tools = all.filter(({ name }) => !hiddenTools.includes(name));
+    return tools.length > 0 ? { ...options, tools } : withoutTools;
   }
 
   #resolve(selected: unknown): Target {
@@ -192,7 +200,9 @@ export class ModelRecorder {
       recorder.startAttempt();
       const budget = recorder.isCommitted
         ? undefined
-        : await this.#admit(target, options).catch((thrown) => recorder.halt(thrown));
+        : await this.#admit(target, options).catch((thrown) =>
+            recorder.defersFailure(thrown) ? Promise.reject(thrown) : recorder.halt(thrown),
+          );
       const outcome = await recorder.attempt("model", "", send, { select });
       if ("value" in outcome) {
         const { approvalModes, promptEdits } = outcome.value as { approvalModes?: Fields; promptEdits?: PromptEdits };
@@ -221,6 +231,7 @@ export class ModelRecorder {
 
   async #admit({ client, region, price }: Target, { tools = [] }: LanguageModelV4CallOptions): Promise<TurnUsage> {
     const { context, runUsage, options, step } = this.#recorder;
+    if (options.softBudget?.error) throw options.softBudget.error;
     if (context.residency) {
       checkModelRegion(client, region, context);
       // A provider's search or sandbox need not run where its model does.

@@ -2,7 +2,7 @@
 import type { FlexibleSchema } from "ai";
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import type { CallDetails } from "../../../../run/chat-details.ts";
-import { streamToolOutput } from "../../../agent/collect-chat-details.ts";
+import { streamToolOutput, streamToolStart } from "../../../agent/collect-chat-details.ts";
 import { executeWithPolicies } from "../../../agent/tools/execute-with-policies.ts";
 import { readPolicies, type Tool, type ToolPolicies } from "../../../agent/tools/tool.ts";
 import { type CallRecord, ToolCallContext } from "../../../agent/tools/tool-call-context.ts";
@@ -21,6 +21,7 @@ type CallOptions = Fields & { readonly toolCallId: string; readonly abortSignal?
 type ToolFunction = (input: unknown, options: CallOptions) => unknown;
 
 interface SdkTool extends ToolPolicies {
+  readonly type?: string;
   readonly inputSchema?: FlexibleSchema;
   readonly isProviderExecuted?: boolean;
   readonly execute?: ToolFunction;
@@ -38,6 +39,9 @@ export interface ToolRecord {
   /** Whether the model may see the result only through the tool's `toModelOutput`. */
   readonly hasModelOutput: boolean;
   readonly details?: CallDetails;
+  /** With these, a direct call can replay the result after the tool has gone. Absent before release 0.6. */
+  readonly callKey?: string;
+  readonly isDynamic?: boolean;
 }
 
 /** The SDK replaces the `execute` of `toolSearch()`, and finds a custom search under this key. */
@@ -85,18 +89,27 @@ function wrapExecute(name: string, tool: SdkTool, recorder: CallRecorder): ToolF
     const outcome = await settle(() => executeWithPolicies(policyTool, input, toolContext, context), context);
     const hasModelOutput = tool.toModelOutput !== undefined;
     if (hasModelOutput && recorder.isAgent && "value" in outcome) toolContext.keepResult(outcome.value);
-    return { input, outcome, usage: tracker.close(), hasModelOutput, ...(call.details && { details: call.details }) };
+    const origin = !recorder.isAgent && { callKey: recorder.options.id, isDynamic: tool.type === "dynamic" };
+    return {
+      input,
+      outcome,
+      usage: tracker.close(),
+      hasModelOutput,
+      ...origin,
+      ...(call.details && { details: call.details }),
+    };
   };
 
   const record = async (input: unknown, options: CallOptions, onOutput?: (output: unknown) => void) => {
     const { toolCallId } = options;
     // Parallel calls start in any order, so only their input tells apart those that share an ID.
     const id = recorder.repeatedCallIds.has(toolCallId) ? JSON.stringify([toolCallId, toStored(input)]) : toolCallId;
+    const isNew = recorder.isAgent && !recorder.isCommitted;
+    if (isNew) streamToolStart(recorder.context, { toolCallId, toolName: name, input });
     const result: ToolRecord = await recorder.record(`tool ${name}`, id, (context) =>
       run(input, options, context, onOutput),
     );
     if (result.usage) recorder.addUsage(result.usage);
-    const isNew = recorder.isAgent && !recorder.isCommitted;
     if (isNew && result.details) recorder.callDetails.set(toolCallId, result.details);
     const output = unwrap(result.outcome);
     // The step is committed only after its slowest tool.

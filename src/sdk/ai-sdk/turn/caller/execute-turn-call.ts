@@ -1,19 +1,25 @@
 /** Starts, resumes and stops turns next to the store: in an app, or in the server of a URL client. */
 import { AgentmaticError, invalid } from "../../../../errors.ts";
-import { type Owned, tenantOf } from "../../../../run/owner.ts";
+import { checkId } from "../../../../run/ids.ts";
+import { type Owned, ownerOf, tenantOf } from "../../../../run/owner.ts";
 import { canonicalJson } from "../../../../run/request/metadata.ts";
-import type { RunRecord } from "../../../../run/run-record.ts";
+import { isTerminal, type RunRecord } from "../../../../run/run-record.ts";
 import type { RunHandle, Runner } from "../../../../run/runner-interface.ts";
+import { storeOf } from "../../../../run/store/document-index.ts";
 import { liveRuns } from "../../../../run/store/run-store-interface.ts";
 import { decodeValue, stringifyTagged } from "../../../../storage/checkpoint/codec/state-codec.ts";
+import { TurnFiles } from "../../../../storage/turn-files/turn-files.ts";
 import type { CompiledGraph, OpenThread } from "../../../state-graph/compiled-graph.ts";
 import type { InvokeConfig } from "../../../state-graph/invoke-config.ts";
 import { TurnFollower } from "./turn-follower.ts";
+import { checkPackedSize } from "./turn-input.ts";
 import type { TurnAction, TurnFrame } from "./turn-protocol.ts";
 
 export interface TurnCall {
   readonly action: TurnAction;
   readonly input?: unknown;
+  /** The run of the only turn to resume or stop. */
+  readonly turnId?: string | undefined;
   readonly config: InvokeConfig & { readonly threadId: string };
   /** Aborts when the reader has gone. The turn continues. */
   readonly left: AbortSignal;
@@ -32,14 +38,43 @@ export async function* executeTurnCall(graph: CompiledGraph, call: TurnCall): As
   const follow = (handle: RunHandle, isNew: boolean) =>
     new TurnFollower({ handle, isNew, thread, threadId: config.threadId, plan: graph.plan, left }).frames;
   if (action === "start") {
-    const [handle, isNew] = await startOrJoin(graph, thread, call);
-    if (config.runId !== undefined) await checkOwner(handle, thread, config);
-    return yield* follow(handle, isNew && config.runId === undefined);
+    const attribution = { threadId: config.threadId, owners: [ownerOf(config)], residency: graph.residencyOf(config) };
+    const files = new TurnFiles(thread.saver, thread.ports, attribution);
+    const [handle, isNew] = await startWithFiles(graph, thread, call, files);
+    const frames = follow(handle, isNew && config.runId === undefined);
+    // The run has been accepted, and reports a file that it lacks.
+    await files.confirm(handle.runId).catch(() => undefined);
+    return yield* frames;
   }
-  const turns = await listUnfinished(graph, thread, config);
+  const turns = await (call.turnId === undefined
+    ? listUnfinished(graph, thread, config)
+    : findTurn(graph, thread, call));
   // The newest goes first, so that none starts when the one before it ends.
-  if (action === "stop") for (const { spec } of turns.toReversed()) await thread.runner.cancel(spec.runId);
-  else if (turns[0]) yield* follow(await thread.runner.join(turns[0].spec.runId, eventKinds), false);
+  if (action === "stop") {
+    for (const { spec, state } of turns.toReversed())
+      if (!isTerminal(state.status)) await thread.runner.cancel(spec.runId);
+  } else if (turns[0]) yield* follow(await thread.runner.join(turns[0].spec.runId, eventKinds), false);
+}
+
+async function startWithFiles(
+  graph: CompiledGraph,
+  thread: TurnThread,
+  call: TurnCall,
+  files: TurnFiles,
+): Promise<[handle: RunHandle, isNew: boolean]> {
+  try {
+    const input = await files.pack(call.input);
+    const started = await startOrJoin(graph, thread, { ...call, input }).catch((thrown: unknown) => {
+      if (AgentmaticError.is(thrown, "StateNotSerializable")) checkPackedSize("input", input);
+      throw thrown;
+    });
+    if (call.config.runId !== undefined) await checkOwner(started[0], thread, call.config);
+    return started;
+  } catch (thrown) {
+    // Erasure and thread expiry also find the files that this leaves behind.
+    await files.discard().catch(() => undefined);
+    throw thrown;
+  }
 }
 
 /** The store admits only one of two simultaneous calls to an idle thread, so the other finds it. */
@@ -81,6 +116,19 @@ async function listUnfinished(
   for await (const run of liveRuns(saver, config.threadId, needsInput ? {} : { omitInput: true }))
     if (run.spec.graph.name === name && !run.state.cancelRequested && isSameOwner(run.spec, config)) turns.push(run);
   return turns.sort((a, b) => a.ticket - b.ticket);
+}
+
+/** A page supplies the run's ID, so its thread, graph and owner must all match. */
+async function findTurn(
+  { name }: CompiledGraph,
+  { saver }: TurnThread,
+  { turnId, config }: TurnCall,
+): Promise<RunRecord[]> {
+  checkId("runId", turnId);
+  const run = await storeOf(saver, config.threadId).getRun(turnId, { omitInput: true });
+  const matches =
+    run?.spec.threadId === config.threadId && run.spec.graph.name === name && isSameOwner(run.spec, config);
+  return matches ? [run] : [];
 }
 
 function isSameOwner(a: Owned, b: Owned): boolean {

@@ -10,6 +10,14 @@ export type TurnRunOptions = DurableRunOptions & {
 /** Who asks to resume or stop. Only the turns that were started with the same names are found. */
 export type TurnOwner = Pick<DurableRunOptions, "user" | "tenant" | "caller">;
 
+/** Names one turn of a thread, which may have ended. `turnHandler` reads it from the page's request. */
+export interface TurnPosition {
+  /** The turn's run. Default: the unfinished turns of the thread. */
+  readonly runId?: string | undefined;
+  /** How many finished steps of that run the page already has. Default: it gets the whole message. */
+  readonly steps?: number | undefined;
+}
+
 /** Starts, resumes and stops the turns of one definition. */
 export interface TurnClient<Input, Result> {
   /**
@@ -19,10 +27,10 @@ export interface TurnClient<Input, Result> {
    * @throws `InvalidArgument` with the path of a value that is not data, or the run's error if it ends before its body has returned.
    */
   (input: Input, options?: TurnRunOptions): Promise<Result>;
-  /** Returns the response of the owner's oldest unfinished turn from its start, or status 204. It serves `useChat`'s resume route. */
-  resume(threadId: string, owner?: TurnOwner): Promise<Response>;
-  /** Cancels the owner's unfinished turns on the thread. It does not wait for them to end. */
-  stop(threadId: string, owner?: TurnOwner): Promise<void>;
+  /** Returns the response of the owner's turn at `position`, or else of their oldest unfinished one. Without such a turn, its status is 204. */
+  resume(threadId: string, owner?: TurnOwner, position?: TurnPosition): Promise<Response>;
+  /** Cancels the owner's turn at `position`, or else their unfinished turns on the thread. It does not wait for them to end. */
+  stop(threadId: string, owner?: TurnOwner, position?: TurnPosition): Promise<void>;
 }
 
 /** The result of `durableTurn`. List it in `createApp`, or export it for workers to serve. */

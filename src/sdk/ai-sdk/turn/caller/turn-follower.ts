@@ -9,11 +9,11 @@ import { decodeValue } from "../../../../storage/checkpoint/codec/state-codec.ts
 import type { OpenThread } from "../../../state-graph/compiled-graph.ts";
 import { decodeRunResult, isInterrupted } from "../../../state-graph/invoke-result.ts";
 import { PushStream } from "../../durable/push-stream.ts";
+import { readSegment, readSegments, splitSegment } from "./stored-segments.ts";
 import {
   headKey,
   type Piece,
   type ResponseHead,
-  readSegments,
   responseTag,
   type StoredResponse,
   type TurnEvent,
@@ -103,7 +103,7 @@ export class TurnFollower {
   }
 
   #sendHead(head: ResponseHead): void {
-    if (!this.#hasHead) this.#output.push({ head });
+    if (!this.#hasHead) this.#output.push({ head, runId: this.#options.handle.runId });
     this.#hasHead = true;
   }
 
@@ -119,7 +119,7 @@ export class TurnFollower {
   }
 
   #send({ data, continued, ends }: Omit<Piece, "segment" | "index">): void {
-    this.#output.push({ data, continued });
+    for (const slice of splitSegment({ data, continued })) this.#output.push(slice);
     this.#index = ends ? 0 : this.#index + 1;
     if (ends) this.#segment++;
     this.#hasBody = ends === "body" || ends === "response";
@@ -145,7 +145,7 @@ export class TurnFollower {
     if (!this.#isClosed) this.#cancelPoll = this.#options.thread.ports.timers.after(delayMs, run);
   }
 
-  async #readStored(checkpointId?: string): Promise<StoredResponse | undefined> {
+  async #readStored(checkpointId?: string, lastKey?: string): Promise<StoredResponse | undefined> {
     const { thread, threadId, handle } = this.#options;
     const run = await thread.saver.getRun(handle.runId, { omitInput: true });
     if (!run || run.state.base === undefined) return undefined;
@@ -158,7 +158,8 @@ export class TurnFollower {
       return write && (decodeValue(write.data) as { readonly result: unknown }).result;
     };
     const head = read(headKey) as ResponseHead | undefined;
-    return head && { head, segments: readSegments(read) };
+    const last = lastKey === undefined ? undefined : readSegment(read, lastKey);
+    return head && { head, segments: readSegments(read).concat(last ?? []) };
   }
 
   async #finish(end: RunEnd): Promise<void> {
@@ -170,7 +171,11 @@ export class TurnFollower {
     const output = this.#decodeOutput(end);
     if (!isObject(output) || !(responseTag in output)) return this.#output.push({ value: output });
     if (this.#index > 0) throw lostResponseError();
-    this.#sendStored(output[responseTag] as StoredResponse);
+    const response = output[responseTag] as StoredResponse;
+    const { storedAt } = response;
+    const whole = storedAt ? await this.#readStored(storedAt.checkpointId, storedAt.lastKey) : response;
+    if (!whole) throw new AgentmaticError("NotFound", `The response of run ${end.runId} has been deleted.`);
+    this.#sendStored(whole);
   }
 
   #decodeOutput(end: RunEnd): unknown {

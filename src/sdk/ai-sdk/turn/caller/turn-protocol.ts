@@ -11,6 +11,8 @@ export interface ResponseHead {
   readonly status: number;
   readonly statusText: string;
   readonly headers: [string, string][];
+  /** Set if the SDK lacks the chunk `reset-step`, so that a page cannot erase a step. */
+  readonly isFixed?: boolean;
 }
 
 export interface Segment {
@@ -38,29 +40,26 @@ export const responseTag = "agentmatic.response";
 export interface StoredResponse {
   readonly head: ResponseHead;
   readonly segments: readonly Segment[];
+  /** Replaces `segments` if they are too large for one value. They are then among the turn's values, and the last has `lastKey`. */
+  readonly storedAt?: { readonly checkpointId: string; readonly lastKey: string };
 }
 
 /** What a caller gets: a head and then data, a single value, or nothing if there is no turn to resume. */
-export type TurnFrame = { readonly head: ResponseHead } | Segment | { readonly value: unknown };
+export type TurnFrame =
+  | { readonly head: ResponseHead; readonly runId?: string }
+  | Segment
+  | { readonly value: unknown };
 
 export type TurnAction = "start" | "resume" | "stop";
 
 export const headKey = "head";
 
+/** Matches the events before which a page that resumes needs a `start`, and the message that the turn continues. */
+export const openingEvent: RegExp = /^data: \{"type":"(start|start-step|text-start|tool-[a-z-]+)"/m;
+
 /** Returns the part of a stored value's ID that follows the ID of the turn's task. It has the form of a named call inside another. */
 export function valueSuffix(key: string): string {
   return `/${formatSlot(hashName(["turn"]))}/${formatSlot(hashName([key]))}`;
-}
-
-export function segmentKey(index: number): string {
-  return `segment-${index}`;
-}
-
-/** Returns the finished segments among a turn's stored values. */
-export function readSegments(read: (key: string) => unknown): Segment[] {
-  const segments: Segment[] = [];
-  for (let next = read(segmentKey(0)); next; next = read(segmentKey(segments.length))) segments.push(next as Segment);
-  return segments;
 }
 
 export function isUIStream({ headers }: ResponseHead): boolean {

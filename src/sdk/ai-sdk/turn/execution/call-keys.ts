@@ -1,6 +1,9 @@
-/** Identifies a turn's calls by the rule of named replay: by function and `id`, or else by their number among that function's. */
+/** Identifies a turn's calls by the rule of named replay: by function and `id`, or else by their request and their number among that function's. */
 import { refusal } from "../../../../engine/replay/named/problems.ts";
 import { invalid } from "../../../../errors.ts";
+import type { Fields } from "../../durable/fields.ts";
+import { hashRequest, signatureOf } from "./call-signatures.ts";
+import type { StoredCalls } from "./stored-calls.ts";
 
 /** The calls of one function that have no `id`. */
 interface Series {
@@ -13,11 +16,19 @@ interface Series {
 export class CallKeys {
   readonly #series: Map<string, Series> = new Map();
   readonly #claimed: Set<string> = new Set();
+  readonly #stored: StoredCalls | undefined;
+
+  /** @param stored Is undefined for the calls of a tool. Only an equal request gets a stored answer there, so they need no `id`. */
+  constructor(stored: StoredCalls | undefined) {
+    this.#stored = stored;
+  }
 
   /** Returns the key of a model call. Throws if a replay could confuse the call with another. */
-  claim(name: string, id: unknown): string {
-    if (id === undefined) return this.#claimNumber(name);
-    if (typeof id !== "string" || id === "") throw invalid(`${name}: id`, "must be a non-empty string");
+  claim(name: string, { id, ...request }: Fields): string {
+    if (id !== undefined && (typeof id !== "string" || id === ""))
+      throw invalid(`${name}: id`, "must be a non-empty string");
+    if (!this.#stored) return this.next(`${name}:${id ?? hashRequest(request)}`);
+    if (id === undefined) return this.#claimNumber(name, request, this.#stored);
     const key = `${name}:${id}`;
     if (this.#claimed.has(key))
       throw refusal("replay-duplicate-id", `${name}() was already called with this id in this turn. Use a new id.`);
@@ -35,13 +46,15 @@ export class CallKeys {
     return `${name}#${this.#seriesOf(name).count++}`;
   }
 
-  #claimNumber(name: string): string {
+  #claimNumber(name: string, request: Fields, stored: StoredCalls): string {
     const series = this.#seriesOf(name);
     if (series.unfinished.size > 0 && !series.isCalling) {
       const text = `${name}() is called while an earlier call of it is unfinished, so a replay could swap them. Give each an id: ${name}({ id: "title", … }).`;
       throw refusal("replay-needs-id", text);
     }
-    const key = this.next(name);
+    const number = stored.match(name, series.count, signatureOf(request));
+    const key = `${name}#${number}`;
+    series.count = Math.max(series.count, number + 1);
     series.unfinished.add(key);
     series.isCalling = true;
     queueMicrotask(() => {

@@ -3,12 +3,12 @@ import type { AiSdk } from "../../durable/load-ai-sdk.ts";
 import { formatChunk, type UIChunk } from "../../ui-stream/ui-stream-protocol.ts";
 import { isSdk6 } from "./adapt-to-sdk-6.ts";
 
-/** Returns the events from which the SDK builds this UI message, apart from its `start`. */
+/** Returns the events from which the SDK builds this UI message. */
 export function formatMessage(message: unknown, sdk: AiSdk): string {
-  const { parts, metadata } = message as { readonly parts: readonly UIChunk[]; readonly metadata?: unknown };
-  const first = metadata === undefined ? [] : [{ type: "message-metadata", messageMetadata: metadata }];
+  const { id, parts, metadata } = message as Fields & { readonly parts: readonly UIChunk[] };
+  const start = { type: "start", messageId: id, messageMetadata: metadata };
   const isKnown = ({ type }: UIChunk) => type !== "tool-approval-response" || !isSdk6(sdk);
-  return [...first, ...parts.flatMap(toPartChunks).filter(isKnown)].map((chunk) => formatChunk(chunk)).join("");
+  return [start, ...parts.flatMap(toPartChunks).filter(isKnown)].map((chunk) => formatChunk(chunk)).join("");
 }
 
 function toPartChunks(part: UIChunk, index: number): UIChunk[] {
@@ -31,7 +31,16 @@ function toToolChunks(part: UIChunk): UIChunk[] {
   const result = { ...common, providerMetadata: part.resultProviderMetadata };
   if (state === "output-error" && input === undefined)
     return [{ type: "tool-input-error", ...call, input: rawInput, errorText }];
-  const chunks: UIChunk[] = [{ type: "tool-input-available", ...call, input }];
+  // A page runs `onToolCall` for every `tool-input-available`, so an answered call gets its input as a delta.
+  const chunks: UIChunk[] =
+    state === "output-available" || state === "output-error"
+      ? [
+          { type: "tool-input-start", ...call },
+          { type: "tool-input-delta", toolCallId, inputTextDelta: JSON.stringify(input ?? {}) },
+        ]
+      : [{ type: "tool-input-available", ...call, input }];
+  // Only an output clears the `rawInput` that the delta has set.
+  if (state === "output-error") chunks.push({ type: "tool-output-available", ...common, output: null });
   if (part.approval) chunks.push(...toApprovalChunks(toolCallId, part.approval as Fields));
   if (state === "output-available") chunks.push({ type: "tool-output-available", ...result, output });
   if (state === "output-error") chunks.push({ type: "tool-output-error", ...result, errorText });

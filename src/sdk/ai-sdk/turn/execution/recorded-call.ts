@@ -11,13 +11,13 @@ import { wrapCallbacks } from "../../durable/recording/wrap-callbacks.ts";
 import { wrapSettings } from "../../durable/recording/wrap-settings.ts";
 import { mapValues } from "../../durable/stored-values.ts";
 import { adaptToSdk6, isSdk6 } from "./adapt-to-sdk-6.ts";
+import { findContinuedMessage } from "./find-continued-message.ts";
+import { restoreGoneTools } from "./restore-gone-tools.ts";
 import type { Turn, WrittenPart } from "./turn.ts";
+import { promptPrefix } from "./turn-values.ts";
 
 /** The recorder runs these outside any task. */
 const unstoredCallbacks = ["onChunk", "onInputDelta", "onError", "onAbort", "onWarning"];
-
-/** Starts the key under which a call's messages are stored. */
-export const promptPrefix = "prompt of ";
 
 export class RecordedCall {
   readonly recorder: CallRecorder;
@@ -27,14 +27,21 @@ export class RecordedCall {
   readonly #looseParts: WrittenPart[] = [];
 
   /** Throws, and fails the run, if the call needs an `id`. */
-  constructor(turn: Turn, name: string, { id, model }: Fields) {
-    const { context, definition, recorders } = turn;
+  constructor(turn: Turn, name: string, request: Fields) {
+    const { context, definition, recorders, budget } = turn;
     this.#turn = turn;
-    this.key = this.#haltOnError(() => turn.keys.claim(name, id));
+    this.key = this.#haltOnError(() => turn.keys.claim(name, request));
     const task = (options: { name: string; id: string }, work: () => unknown) =>
       turn.task(options.name, options.id, work, this.#looseParts);
     this.recorder = new CallRecorder(
-      { ...definition.models, sdk: definition.sdk, id: this.key, seed: this.#seed(), ownModel: model },
+      {
+        ...definition.models,
+        sdk: definition.sdk,
+        id: this.key,
+        seed: this.#seed(),
+        ownModel: request.model,
+        softBudget: budget,
+      },
       overrideMethods<NodeContext>(context, { task: task as never }),
       recorders.reduce((sum, recorder) => addUsage(sum, recorder.usage), initialUsage(context)),
     );
@@ -43,14 +50,18 @@ export class RecordedCall {
 
   /** Returns the settings to give to the SDK, with the messages of the first execution. */
   wrap(settings: Fields): Fields {
-    const { prompt, messages, tools } = settings;
+    const turn = this.#turn;
+    const gone = restoreGoneTools(settings, turn.findFinishedTools(this.key), turn.definition.sdk);
+    const tools = gone.settings.tools ?? settings.tools;
+    this.recorder.hiddenTools = gone.names;
     const own = {
       ...this.#nestCallbacks(settings),
-      ...this.#turn.keep(promptPrefix + this.key, { prompt, messages }),
+      ...gone.settings,
+      ...(!turn.isNested && this.#keepMessages(settings)),
       tools: tools && mapValues(tools as Record<string, Fields>, (tool) => this.#nestCallbacks(tool)),
     };
     const wrapped = this.#haltOnError(() => wrapSettings(own, this.recorder));
-    return isSdk6(this.#turn.definition.sdk) ? adaptToSdk6(wrapped, settings) : wrapped;
+    return isSdk6(turn.definition.sdk) ? adaptToSdk6(wrapped, settings) : wrapped;
   }
 
   /** Wraps only the callbacks, which an agent adds after it has prepared its other settings. */
@@ -97,6 +108,7 @@ export class RecordedCall {
       if ("error" in end) await Promise.race([recorder.halted, recorder.recordThrown(end.error)]);
       return unwrap(end);
     } catch (thrown) {
+      if (thrown === this.#turn.budget.error) throw thrown;
       throw isRunLevelError(thrown) || isNonRetryable(thrown) ? this.#turn.halt(thrown) : thrown;
     } finally {
       recorder.close();
@@ -116,6 +128,13 @@ export class RecordedCall {
       turn.run(() => controller.enqueue(part));
     };
     return new TransformStream({ transform, flush: end, cancel: end } as Transformer<StreamPart, StreamPart>);
+  }
+
+  #keepMessages({ prompt, messages }: Fields): Fields {
+    const turn = this.#turn;
+    const kept = turn.keep(promptPrefix + this.key, { prompt, messages });
+    turn.continuedMessage ??= findContinuedMessage(turn.input, kept.messages ?? kept.prompt);
+    return kept;
   }
 
   #nestCallbacks(settings: Fields): Fields {

@@ -2,18 +2,27 @@
 import { concatBytes } from "@noble/hashes/utils.js";
 import { AgentmaticError } from "../../../../errors.ts";
 import { emitWarning } from "../../../../util/optional-runtime-apis.ts";
+import { fitsInState } from "../../durable/stored-values.ts";
 import type { UIChunk } from "../../ui-stream/ui-stream-protocol.ts";
+import {
+  maxSliceChars,
+  readSegments,
+  segmentKey,
+  sizeOf,
+  splitSegment,
+  toSegmentValues,
+} from "../caller/stored-segments.ts";
 import {
   headKey,
   isUIStream,
+  openingEvent,
   type Piece,
   type ResponseHead,
-  readSegments,
   type Segment,
   type StoredResponse,
-  segmentKey,
   turnEventType,
 } from "../caller/turn-protocol.ts";
+import { isSdk6 } from "./adapt-to-sdk-6.ts";
 import { formatMessage } from "./format-message.ts";
 import type { Turn, TurnDefinition } from "./turn.ts";
 import { compactEvents, parseChunk, RepeatedChunks } from "./ui-segments.ts";
@@ -34,6 +43,7 @@ export class ResponseRecorder {
   /** The open segment of a UI stream. An event that is no chunk, such as `[DONE]`, is kept as text. */
   #events: (UIChunk | string)[] = [];
   #continued: string | undefined;
+  #hasSentContinued = false;
   /** The text that waits for the next piece. */
   #unsent = "";
   #pieceCount = 0;
@@ -54,14 +64,30 @@ export class ResponseRecorder {
     const { values } = this.#turn;
     const { status, statusText, headers, body } = this.#response;
     const stored = values.get(headKey) as ResponseHead | undefined;
-    const head = stored ?? { status, statusText, headers: [...headers] };
+    const head = stored ?? { status, statusText, headers: [...headers], isFixed: isSdk6(this.#turn.definition.sdk) };
     if (!stored) values.set(headKey, head);
     await values.saved;
     this.#emit({ head });
-    for (const [segment, stored] of this.#segments.entries())
-      this.#emit({ piece: { ...stored, segment, index: 0, ends: "segment" } });
+    for (const [index, segment] of this.#segments.entries()) this.#emitSlices(segment, index, 0, "segment");
     const last = await (isUIStream(head) ? this.#readUIStream(body) : this.#readBytes(body));
-    return { head, segments: [...this.#segments, last] };
+    const segments = [...this.#segments, last];
+    const isSmall = segments.reduce((sum, segment) => sum + sizeOf(segment), 0) <= maxSliceChars / 2;
+    return isSmall || fitsInState(segments) ? { head, segments } : await this.#storeApart(head, last);
+  }
+
+  /** Keeps a response that is too large for the run's output among the turn's values, where its other segments already are. */
+  async #storeApart(head: ResponseHead, last: Segment): Promise<StoredResponse> {
+    const { values, context } = this.#turn;
+    // An earlier execution may have stored another ending.
+    const lastKey = `last segment ${context.ports.ids.next()}`;
+    await this.#store(lastKey, last);
+    return { head, segments: [], storedAt: { checkpointId: values.checkpointId, lastKey } };
+  }
+
+  async #store(key: string, segment: Segment): Promise<void> {
+    const { values } = this.#turn;
+    for (const entry of toSegmentValues(key, segment)) values.set(...entry);
+    await values.saved;
   }
 
   async #readBytes(body: ReadableStream<Uint8Array> | null): Promise<Segment> {
@@ -137,7 +163,7 @@ export class ResponseRecorder {
     const { continuedMessage, keepsMessageId, context, definition } = this.#turn;
     if (chunk?.type === "start" && chunk.messageId && !keepsMessageId && !continuedMessage)
       this.#warnOnce(unrecordedId);
-    if (chunk?.type === "start" && continuedMessage && this.#segments.length === 0)
+    if (continuedMessage && this.#segments.length === 0 && openingEvent.test(text))
       this.#continued ??= formatMessage(continuedMessage, definition.sdk);
     if (chunk || !text.startsWith(":")) this.#events.push(chunk ?? text);
     const isScheduled = this.#unsent !== "";
@@ -151,11 +177,9 @@ export class ResponseRecorder {
 
   /** A reader may pass the end of a segment only once it is stored, since a replay could otherwise end it elsewhere. */
   async #endSegment(): Promise<void> {
-    const { values } = this.#turn;
     const [text, segment] = [this.#unsent, this.#takeSegment()];
     this.#unsent = "";
-    values.set(segmentKey(this.#segments.length), segment);
-    await values.saved;
+    await this.#store(segmentKey(this.#segments.length), segment);
     this.#unsent = text;
     this.#flush("segment");
     this.#segments.push(segment);
@@ -173,9 +197,20 @@ export class ResponseRecorder {
   }
 
   #emitPiece(data: Piece["data"], ends?: Piece["ends"]): void {
-    const continued = this.#continued && String(data).includes('{"type":"start"') ? this.#continued : undefined;
-    const position = { segment: this.#segments.length, index: this.#pieceCount++ };
-    this.#emit({ piece: { ...position, data, ...(ends && { ends }), ...(continued && { continued }) } });
+    const opens = this.#continued !== undefined && !this.#hasSentContinued && openingEvent.test(data as string);
+    this.#hasSentContinued ||= opens;
+    const piece = opens ? { data, continued: this.#continued } : { data };
+    this.#pieceCount += this.#emitSlices(piece, this.#segments.length, this.#pieceCount, ends);
+  }
+
+  /** Returns the number of pieces. */
+  #emitSlices(content: Segment, segment: number, firstIndex: number, ends: Piece["ends"]): number {
+    const slices = splitSegment(content);
+    for (const [index, slice] of slices.entries()) {
+      const ending = ends && index === slices.length - 1 && { ends };
+      this.#emit({ piece: { ...slice, segment, index: firstIndex + index, ...ending } });
+    }
+    return slices.length;
   }
 
   /** The streams of a turn that has failed or is handed off end as if they had been aborted, which no page may see. */

@@ -1,16 +1,28 @@
 /** The function of a turn's workflow. */
+import type { CleanupHandler } from "../../../../engine/graph/execution-plan.ts";
 import { isGraphInterrupt, type NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
+import type { TaskContext } from "../../../../engine/tasks/task-context.ts";
 import { sleep } from "../../../../ports.ts";
 import { entrypoint } from "../../../functional/entrypoint.ts";
 import { headKey, type ResponseHead, responseTag } from "../caller/turn-protocol.ts";
-import { promptPrefix } from "./recorded-call.ts";
+import { markForRetry } from "./recovery-retries.ts";
 import { ResponseRecorder } from "./response-recorder.ts";
 import { Turn, type TurnDefinition } from "./turn.ts";
 import { turnRefusal } from "./turn-refusal.ts";
+import { TurnValues } from "./turn-values.ts";
 
-export async function runTurn(definition: TurnDefinition, context: NodeContext, body: () => unknown): Promise<unknown> {
+type Body = (input: never) => unknown;
+
+export async function runTurn(
+  definition: TurnDefinition,
+  context: NodeContext,
+  input: unknown,
+  body: Body,
+): Promise<unknown> {
   const turn = new Turn(definition, context);
   try {
+    turn.input = await turn.values.unpack(input);
+    await turn.values.load();
     // The next turn has no use for `ctx.previous`, which would store the response a second time.
     return entrypoint.final({ value: await Promise.race([turn.halted, turn.run(() => answer(turn, body))]) });
   } catch (thrown) {
@@ -20,8 +32,14 @@ export async function runTurn(definition: TurnDefinition, context: NodeContext, 
   }
 }
 
-async function answer(turn: Turn, body: () => unknown): Promise<unknown> {
-  const result = await body();
+/** Gives a cleanup handler the input that the body has got. */
+export function withUnpackedInput(cleanup: CleanupHandler): CleanupHandler {
+  return async (input, info, context) =>
+    await cleanup((await new TurnValues(context as TaskContext).unpack(input)) as never, info, context);
+}
+
+async function answer(turn: Turn, body: Body): Promise<unknown> {
+  const result = await callBody(turn, body);
   const response = isResponse(result) ? result : undefined;
   checkReplay(turn, response);
   const stored = response && (await new ResponseRecorder(turn, response).record());
@@ -30,7 +48,8 @@ async function answer(turn: Turn, body: () => unknown): Promise<unknown> {
     // The code that awaits this work may start more.
     await sleep(turn.context.ports.timers, 0);
   }
-  const { failure, recorders } = turn;
+  const { failure, recorders, budget } = turn;
+  if (budget.error) throw budget.error;
   // A body that returns data has recovered from a failure if it has made another call since.
   if (!failure || (!stored && failure.recorder !== recorders.at(-1)))
     return stored ? { [responseTag]: stored } : result;
@@ -39,12 +58,18 @@ async function answer(turn: Turn, body: () => unknown): Promise<unknown> {
   throw failure.error;
 }
 
+async function callBody(turn: Turn, body: Body): Promise<unknown> {
+  try {
+    return await body(turn.input as never);
+  } catch (thrown) {
+    throw turn.budget.error ?? (turn.mayRetry ? markForRetry(thrown) : thrown);
+  }
+}
+
 /** A replay that takes an early exit, as for credits that the turn itself has spent, would succeed without saving its answer. */
-function checkReplay({ values, recorders }: Turn, response: Response | undefined): void {
+function checkReplay({ values, hasUnreachedCall }: Turn, response: Response | undefined): void {
   const first = values.get(headKey) as ResponseHead | undefined;
-  const isReached = (key: string) => recorders.some(({ options }) => promptPrefix + options.id === key);
-  const isAbandoned = () => values.storedKeys.some((key) => key.startsWith(promptPrefix) && !isReached(key));
-  if (first ? first.status === response?.status : response?.ok !== false || !isAbandoned()) return;
+  if (first ? first.status === response?.status : response?.ok !== false || !hasUnreachedCall) return;
   const got = response ? `status ${response.status}` : "data";
   const text = `Nondeterministic replay: the turn's body returned ${got} instead of ${first ? `status ${first.status}` : "repeating its model calls"}. Make the check in the route, or in ctx.task.`;
   throw turnRefusal("replay-diverged", text);

@@ -1,5 +1,16 @@
+import { withRetry } from "../../../../engine/policy/retry.ts";
 import type { TaskAttempt } from "../../../../engine/tasks/task-attempt.ts";
+import type { TaskContext } from "../../../../engine/tasks/task-context.ts";
+import { AgentmaticError } from "../../../../errors.ts";
+import { withoutAmbientRun } from "../../../../run/residency/ambient-run.ts";
+import { TurnFiles } from "../../../../storage/turn-files/turn-files.ts";
+import { checkPackedSize } from "../caller/turn-input.ts";
 import { valueSuffix } from "../caller/turn-protocol.ts";
+import { outageBackoff } from "./recovery-retries.ts";
+
+/** Start the keys of a call's prompt and of a stream's UI messages. The long strings in these values are stored as files. */
+export const promptPrefix = "prompt of ";
+export const messagesPrefix = "messages of ";
 
 /**
  * Stores values beside a turn's tasks. Unlike a task's result, a stored value can be read synchronously, which `streamText` and the
@@ -8,11 +19,34 @@ import { valueSuffix } from "../caller/turn-protocol.ts";
 export class TurnValues {
   /** Resolves once every value is stored. A store error stops the run. */
   saved: Promise<void> = Promise.resolve();
+  readonly #context: TaskContext;
   readonly #attempt: TaskAttempt;
+  readonly #files: TurnFiles | undefined;
+  /** The stored messages, with the text of their files. */
+  readonly #unpacked: Map<string, unknown> = new Map();
   #unsaved: Map<string, unknown> | undefined;
 
-  constructor(attempt: TaskAttempt) {
-    this.#attempt = attempt;
+  constructor(context: TaskContext) {
+    const { saver, threadId, residency, ports } = context.taskAttempt.options.scope;
+    this.#context = context;
+    this.#attempt = context.taskAttempt;
+    // The run exists already, so erasure finds these files through its thread.
+    this.#files = saver && new TurnFiles(saver, ports, { threadId, owners: [], residency });
+  }
+
+  /** The checkpoint whose pending writes hold the values. */
+  get checkpointId(): string {
+    return this.#attempt.options.location.checkpointId;
+  }
+
+  /** Reads the files of the stored messages. Call it before `get`. */
+  async load(): Promise<void> {
+    for (const key of this.storedKeys.filter(holdsMessages)) this.#unpacked.set(key, await this.unpack(this.get(key)));
+  }
+
+  /** Replaces references with the text of their files. A file may be missing for a moment, while its writer repairs a deletion. */
+  unpack(value: unknown): Promise<unknown> {
+    return this.#useFiles(["Unavailable", "DataLoss"], (files) => files.unpack(value), value);
   }
 
   get storedKeys(): string[] {
@@ -22,7 +56,7 @@ export class TurnValues {
   }
 
   get(key: string): unknown {
-    return this.#attempt.options.calls.stored(this.#idOf(key))?.result;
+    return this.#unpacked.get(key) ?? this.#attempt.options.calls.stored(this.#idOf(key))?.result;
   }
 
   set(key: string, value: unknown): void {
@@ -37,13 +71,46 @@ export class TurnValues {
   async #save(): Promise<void> {
     const values = [...this.#unsaved!];
     this.#unsaved = undefined;
-    if (this.#attempt.isOver) return;
+    const messages = values.filter(([key]) => holdsMessages(key));
+    for (const entry of messages)
+      if (!this.#attempt.isOver)
+        entry[1] = await this.#useFiles(["Unavailable"], (files) => files.pack(entry[1]), entry[1]);
+    try {
+      if (!this.#attempt.isOver) await this.#write(values);
+    } catch (thrown) {
+      if (AgentmaticError.is(thrown, "StateNotSerializable"))
+        for (const [, value] of messages) checkPackedSize("messages", value);
+      throw thrown;
+    } finally {
+      const { runId } = this.#attempt.options.scope;
+      if (messages.length > 0) await this.#useFiles(["Unavailable"], (files) => files.confirm(runId), undefined);
+    }
+  }
+
+  async #write(values: readonly [string, unknown][]): Promise<void> {
     const { calls, task } = this.#attempt.options;
     const records = values.map(([key, result]) => ({ id: this.#idOf(key), name: key, signature: { result } }));
     await calls.saveSignatures(`${task.path}/turn`, records as never);
   }
 
+  /** The outbound guard must not take the store's requests for the run's own. */
+  async #useFiles<Result>(
+    retryOn: readonly string[],
+    use: (files: TurnFiles) => Promise<Result>,
+    fallback: Result,
+  ): Promise<Result> {
+    const files = this.#files;
+    if (!files) return fallback;
+    const { ports, signal } = this.#context;
+    const options = { ports, signal, name: "the turn's files" };
+    return await withRetry([{ ...outageBackoff, retryOn }], () => withoutAmbientRun(() => use(files)), options);
+  }
+
   #idOf(key: string): string {
     return this.#attempt.taskId + valueSuffix(key);
   }
+}
+
+function holdsMessages(key: string): boolean {
+  return key.startsWith(promptPrefix) || key.startsWith(messagesPrefix);
 }

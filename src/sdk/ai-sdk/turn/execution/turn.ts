@@ -6,16 +6,20 @@ import { AgentmaticError } from "../../../../errors.ts";
 import { findBuiltinModule } from "../../../../util/optional-runtime-apis.ts";
 import type { DurableModelOptions } from "../../durable/check-settings.ts";
 import type { AiSdk } from "../../durable/load-ai-sdk.ts";
-import type { CallRecorder } from "../../durable/recording/call-recorder.ts";
+import { type CallRecorder, type SoftBudget, toolOfTask } from "../../durable/recording/call-recorder.ts";
+import type { ToolRecord } from "../../durable/recording/wrap-tool.ts";
 import { fromStored, toStored } from "../../durable/stored-values.ts";
 import type { UIChunk } from "../../ui-stream/ui-stream-protocol.ts";
 import { CallKeys } from "./call-keys.ts";
+import { outageBackoff } from "./recovery-retries.ts";
+import { StoredCalls } from "./stored-calls.ts";
 import { turnRefusal } from "./turn-refusal.ts";
-import { TurnValues } from "./turn-values.ts";
+import { promptPrefix, TurnValues } from "./turn-values.ts";
 
 export interface TurnDefinition {
   readonly sdk: AiSdk;
   readonly models: DurableModelOptions;
+  readonly recordsInTools: boolean;
 }
 
 /** A stored UI chunk, and the key of the writer that got it. */
@@ -25,6 +29,21 @@ interface Scope {
   readonly turn: Turn;
   /** Present in a tool or callback, where it collects what is written to the page. */
   readonly parts?: WrittenPart[];
+  /** Present in a tool whose own model calls are stored. */
+  readonly tool?: RecordingTool | undefined;
+}
+
+interface RecordingTool {
+  /** The context of the tool's task. A task that the tool starts is again stored as a whole. */
+  readonly context: NodeContext | undefined;
+  /** Created at the tool's first model call. */
+  turn?: Turn;
+}
+
+/** What a turn stores of a task. */
+interface TaskRecord<Value> {
+  readonly value: Value;
+  readonly parts: readonly WrittenPart[];
 }
 
 interface ScopeStorage {
@@ -40,16 +59,32 @@ export function currentTurn(): Turn | undefined {
   return scope && !scope.parts && currentContextOrNone() === scope.turn.context ? scope.turn : undefined;
 }
 
+/** Returns what stores a model call that is made here: the turn, or with `recordsInTools`, a nested one for the calls of a tool. */
+export function currentCaller(): Turn | undefined {
+  const scope = scopes?.getStore();
+  if (!scope?.tool?.context || scope.tool.context !== currentContextOrNone()) return currentTurn();
+  const { definition } = scope.turn;
+  scope.tool.turn ??= new Turn(
+    { ...definition, models: { ...definition.models, budget: undefined } },
+    scope.tool.context,
+    scope,
+  );
+  return scope.tool.turn;
+}
+
 export class Turn {
   readonly definition: TurnDefinition;
   readonly context: TaskContext;
   readonly values: TurnValues;
-  readonly keys: CallKeys = new CallKeys();
+  readonly keys: CallKeys;
+  readonly budget: SoftBudget;
   readonly recorders: CallRecorder[] = [];
   /** Rejects with what must fail the run, although the SDK or the body would catch it. */
   readonly halted: Promise<never>;
   /** The work that may outlast the response, such as the call for a title. */
   readonly background: Set<Promise<unknown>> = new Set();
+  /** The run's input, with the text of its files. */
+  input: unknown;
   /** The latest error of a stream, which the SDK has turned into a part. */
   failure: { readonly error: unknown; readonly recorder?: CallRecorder } | undefined;
   /** The assistant message that the response continues, as after an approval. */
@@ -62,18 +97,29 @@ export class Turn {
   keepsMessageId = false;
   isClosed = false;
   readonly #writers: Map<string, (part: UIChunk) => void> = new Map();
-  readonly #scope: Scope = { turn: this };
+  readonly #scope: Scope;
+  /** What earlier executions have stored: the keys of their calls' prompts, and the IDs of their tasks. */
+  readonly #storedPrompts: readonly string[];
+  readonly #storedTaskIds: readonly string[];
+  #hasNewWork = false;
   readonly #scopes: ScopeStorage;
   readonly #reject: (thrown: unknown) => void;
 
-  constructor(definition: TurnDefinition, context: NodeContext) {
+  /** @param toolScope Is set for a nested turn, whose tasks write to the page through that tool. */
+  constructor(definition: TurnDefinition, context: NodeContext, toolScope?: Scope) {
     const { promise, reject } = Promise.withResolvers<never>();
     promise.catch(() => undefined);
     this.halted = promise;
     this.#reject = reject;
     this.definition = definition;
     this.context = context as TaskContext;
-    this.values = new TurnValues(this.context.taskAttempt);
+    const { taskAttempt } = this.context;
+    this.values = new TurnValues(this.context);
+    this.keys = new CallKeys(toolScope ? undefined : new StoredCalls(this.values, taskAttempt));
+    this.budget = toolScope?.turn.budget ?? {};
+    this.#scope = toolScope ?? { turn: this };
+    this.#storedPrompts = this.values.storedKeys.filter((key) => key.startsWith(promptPrefix));
+    this.#storedTaskIds = [...taskAttempt.options.calls.storedInside(taskAttempt.taskId)];
     this.#scopes = scopes ??= createScopeStorage();
   }
 
@@ -83,14 +129,41 @@ export class Turn {
     return signal.aborted && AgentmaticError.is(signal.reason, "Cancelled", "DeadlineExceeded");
   }
 
+  get isNested(): boolean {
+    return this.#scope.turn !== this;
+  }
+
+  /** Whether an earlier execution has made a model call that this one has not. */
+  get hasUnreachedCall(): boolean {
+    return this.#storedPrompts.some((key) => !this.recorders.some(({ options }) => promptPrefix + options.id === key));
+  }
+
+  /** Whether the body should run again after an error, because an earlier execution got further and this one has done nothing new. */
+  get mayRetry(): boolean {
+    const { signal, retryAttempt } = this.context;
+    return this.hasUnreachedCall && !this.#hasNewWork && !signal.aborted && retryAttempt < outageBackoff.maxAttempts;
+  }
+
+  /** Returns a record of each tool that has finished in an earlier execution of this call, by the tool's name. */
+  findFinishedTools(callKey: string): Map<string, ToolRecord> {
+    const finished = new Map<string, ToolRecord>();
+    for (const id of this.#storedTaskIds) {
+      const { name, result } = this.context.taskAttempt.options.calls.stored(id)!;
+      const tool = toolOfTask(name);
+      const record = (result as TaskRecord<{ readonly value?: ToolRecord }> | undefined)?.value?.value;
+      if (tool !== undefined && record && (record.callKey ?? callKey) === callKey) finished.set(tool, record);
+    }
+    return finished;
+  }
+
   /** Runs code as part of the body. A stream calls its readers in the async context of its writer, which may be a task's. */
   run<T>(body: () => T): T {
     return runInTaskContext(this.context, () => this.#scopes.run(this.#scope, body));
   }
 
   /** Runs a tool or callback, and adds what it writes to the page to `parts`. */
-  runNested<T>(parts: WrittenPart[], body: () => T): T {
-    return this.#scopes.run({ turn: this, parts }, body);
+  runNested<T>(parts: WrittenPart[], body: () => T, tool?: RecordingTool): T {
+    return this.#scopes.run({ turn: this.#scope.turn, parts, tool }, body);
   }
 
   /** Returns what the first execution had under this key. */
@@ -108,17 +181,25 @@ export class Turn {
    */
   task<Value>(name: string, id: string, work: () => Value, earlierParts: WrittenPart[] = []): Promise<Awaited<Value>> {
     let isReplayed = true;
-    const execute = async () => {
+    const execute = async (): Promise<TaskRecord<Awaited<Value>>> => {
       isReplayed = false;
+      this.#hasNewWork = true;
       await this.values.saved;
       const parts: WrittenPart[] = [];
-      const value = await this.runNested(parts, work);
-      return { value, parts: [...earlierParts.splice(0), ...parts] };
+      const records = this.definition.recordsInTools && toolOfTask(name) !== undefined;
+      const tool: RecordingTool | undefined = records ? { context: currentContextOrNone() } : undefined;
+      try {
+        const value = await this.runNested(parts, work, tool);
+        return { value, parts: [...earlierParts.splice(0), ...parts] };
+      } finally {
+        tool?.turn?.close();
+      }
     };
     return this.run(async (): Promise<Awaited<Value>> => {
       const { value, parts } = await this.context.task({ name, id }, execute);
       for (const [key, part] of isReplayed ? parts : [])
-        this.#writers.get(key)?.(fromStored(part, this.definition.sdk) as UIChunk);
+        this.#scope.turn.#writers.get(key)?.(fromStored(part, this.definition.sdk) as UIChunk);
+      this.#scope.parts?.push(...parts);
       return value;
     });
   }
@@ -160,6 +241,7 @@ export class Turn {
   halt(thrown: unknown): unknown {
     this.close();
     this.#reject(thrown);
+    if (this.isNested) this.#scope.turn.halt(thrown);
     return thrown;
   }
 

@@ -13,10 +13,11 @@ export function compactEvents(events: readonly (UIChunk | string)[]): string {
   for (const event of events) {
     const last = kept.at(-1);
     if (typeof event === "string") kept.push(event);
-    else if (event.transient || event.preliminary || event.type === "tool-input-delta") continue;
-    else if (typeof last === "object" && continuesDelta(last, event))
-      kept[kept.length - 1] = { ...last, delta: `${last.delta}${event.delta}` };
-    else kept.push(event);
+    else if (!event.transient && !event.preliminary) {
+      const merged = typeof last === "object" && mergeDeltas(last, event);
+      if (merged) kept[kept.length - 1] = merged;
+      else kept.push(event);
+    }
   }
   return kept.map((event) => (typeof event === "string" ? event : formatChunk(event))).join("");
 }
@@ -52,8 +53,11 @@ export class RepeatedChunks {
   }
 }
 
-function continuesDelta(last: UIChunk, next: UIChunk): boolean {
-  return "delta" in next && next.type === last.type && next.id === last.id && !next.providerMetadata;
+/** A tool's input deltas stay, because a page that has seen them would otherwise reset the step and run its browser tools again. */
+function mergeDeltas(last: UIChunk, next: UIChunk): UIChunk | undefined {
+  const [field, id] = next.type === "tool-input-delta" ? ["inputTextDelta", "toolCallId"] : ["delta", "id"];
+  const continues = field in next && next.type === last.type && next[id] === last[id] && !next.providerMetadata;
+  return continues ? { ...last, [field]: `${last[field]}${next[field]}` } : undefined;
 }
 
 /** IDs and content are no part of the key, because the body may generate new ones in a replay. */

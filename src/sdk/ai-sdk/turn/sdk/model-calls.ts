@@ -1,7 +1,7 @@
 import type * as ai from "ai";
 import type { Fields } from "../../durable/fields.ts";
 import { RecordedCall } from "../execution/recorded-call.ts";
-import { currentTurn, type Turn } from "../execution/turn.ts";
+import { currentCaller, type Turn } from "../execution/turn.ts";
 import { recordUIOptions } from "./record-ui-options.ts";
 import { requireSdk } from "./require-sdk.ts";
 
@@ -37,10 +37,10 @@ interface StreamResult {
  * first execution's messages. It needs an `id` if an earlier `streamText` without one is unfinished. Anywhere else it is the plain function.
  */
 export const streamText: StreamText = (({ id, ...settings }: Fields) => {
-  const turn = currentTurn();
+  const turn = currentCaller();
   const stream = requireSdk().streamText as unknown as (settings: Fields) => StreamResult;
   if (!turn) return stream(settings);
-  const call = new RecordedCall(turn, "streamText", { id, model: settings.model });
+  const call = new RecordedCall(turn, "streamText", { ...settings, id });
   return recordResult(
     turn,
     call.stream(() => stream({ ...call.wrap(settings), ...call.control(settings, true) })),
@@ -50,7 +50,7 @@ export const streamText: StreamText = (({ id, ...settings }: Fields) => {
 /** The AI SDK's `generateText`, which is stored in a turn like `streamText`. The turn ends only after it has. */
 export const generateText: GenerateText = ((given: Fields) => {
   const { id, ...settings } = given;
-  const turn = currentTurn();
+  const turn = currentCaller();
   const generate = requireSdk().generateText as unknown as (settings: Fields) => Promise<unknown>;
   if (!turn) return generate(settings);
   return rejectOnThrow(() => {

@@ -1,6 +1,7 @@
 /** Makes the options of a UI message stream durable: its messages, its message ID, and the callbacks that save it. */
 import type { Fields } from "../../durable/fields.ts";
 import { currentTurn, type Turn } from "../execution/turn.ts";
+import { messagesPrefix } from "../execution/turn-values.ts";
 
 type Callback = (event: Fields) => unknown;
 
@@ -36,7 +37,7 @@ export function recordUIOptions(
 
 /** Returns the UI messages of the first execution, since the application's history may have grown. */
 export function keepMessages(turn: Turn, key: string, given: unknown): unknown {
-  const messages = turn.keep(`messages of ${key}`, given);
+  const messages = turn.keep(messagesPrefix + key, given);
   const last = Array.isArray(messages) ? (messages.at(-1) as Fields | undefined) : undefined;
   if (last?.role === "assistant") turn.continuedMessage = last;
   return messages;

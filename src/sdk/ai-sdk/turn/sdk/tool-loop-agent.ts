@@ -1,7 +1,7 @@
 import type * as ai from "ai";
 import type { Fields } from "../../durable/fields.ts";
 import { RecordedCall } from "../execution/recorded-call.ts";
-import { currentTurn } from "../execution/turn.ts";
+import { currentCaller } from "../execution/turn.ts";
 import { recordResult } from "./model-calls.ts";
 import { requireSdk } from "./require-sdk.ts";
 
@@ -32,17 +32,17 @@ export type ToolLoopAgent<
 function defineAgent(Agent: SdkAgentClass): SdkAgentClass {
   return class ToolLoopAgent extends Agent {
     override async generate({ id, ...parameters }: Fields): Promise<unknown> {
-      const turn = currentTurn();
+      const turn = currentCaller();
       if (!turn) return await super.generate(parameters);
-      const call = new RecordedCall(turn, nameOf("generate", this.settings), { id, model: this.settings.model });
+      const call = new RecordedCall(turn, nameOf("generate", this.settings), { ...this.settings, ...parameters, id });
       const agent = new Agent(recordSettings(call, this.settings, parameters));
       return await call.generate(() => agent.generate(recordParameters(call, parameters, false)));
     }
 
     override async stream({ id, ...parameters }: Fields): Promise<unknown> {
-      const turn = currentTurn();
+      const turn = currentCaller();
       if (!turn) return await super.stream(parameters);
-      const call = new RecordedCall(turn, nameOf("stream", this.settings), { id, model: this.settings.model });
+      const call = new RecordedCall(turn, nameOf("stream", this.settings), { ...this.settings, ...parameters, id });
       const agent = new Agent(recordSettings(call, this.settings, parameters));
       try {
         return recordResult(turn, await call.stream(() => agent.stream(recordParameters(call, parameters, true))));

@@ -3,6 +3,7 @@ import type * as ai from "ai";
 import { AgentmaticError } from "../../../../errors.ts";
 import type { Fields } from "../../durable/fields.ts";
 import type { UIChunk } from "../../ui-stream/ui-stream-protocol.ts";
+import { markForRetry } from "../execution/recovery-retries.ts";
 import { currentTurn, type Turn } from "../execution/turn.ts";
 import { keepMessages, recordUIOptions } from "./record-ui-options.ts";
 import { requireSdk } from "./require-sdk.ts";
@@ -52,6 +53,7 @@ function recordExecute(turn: Turn, execute: Execute): Execute {
   const key = turn.keys.next("writer");
   // The SDK turns the error into a chunk that hides its cause.
   const report = (error: unknown) => {
+    if (turn.mayRetry) turn.halt(markForRetry(error));
     turn.failure = { error };
     throw error;
   };

@@ -1,0 +1,45 @@
+/** Keeps the results of a call's finished tools if a replay lacks those tools, as after a deploy or the outage of a tool server. */
+import type { Fields } from "../../durable/fields.ts";
+import type { AiSdk } from "../../durable/load-ai-sdk.ts";
+import type { ToolRecord } from "../../durable/recording/wrap-tool.ts";
+
+interface RestoredTools {
+  /** The settings to override. */
+  readonly settings: Fields;
+  /** The stand-ins, which the model must not be offered. */
+  readonly names: readonly string[];
+}
+
+/**
+ * The SDK would answer a stored call of a missing tool with an error, and the model would then repeat its effect. A stand-in lets the replay
+ * reach the stored result, and fails if it is really called.
+ */
+export function restoreGoneTools(
+  settings: Fields,
+  finished: ReadonlyMap<string, ToolRecord>,
+  sdk: AiSdk,
+): RestoredTools {
+  const tools = (settings.tools ?? {}) as Fields;
+  const active = settings.activeTools as readonly string[] | undefined;
+  // `prepareStep` may activate a tool for one step.
+  const isInactive = (name: string) => active !== undefined && !active.includes(name) && !settings.prepareStep;
+  const names = [...finished.keys()].filter((name) => !Object.hasOwn(tools, name) || isInactive(name));
+  if (names.length === 0) return { settings: {}, names };
+  const standIns = Object.fromEntries(names.map((name) => [name, createStandIn(name, finished.get(name)!, sdk)]));
+  return {
+    settings: { tools: { ...tools, ...standIns }, ...(active && { activeTools: [...active, ...names] }) },
+    names,
+  };
+}
+
+function createStandIn(name: string, { isDynamic, hasModelOutput }: ToolRecord, sdk: AiSdk): Fields {
+  const refuse = async () => {
+    throw new Error(`The tool "${name}" is no longer available.`);
+  };
+  return {
+    inputSchema: sdk.jsonSchema({}),
+    execute: refuse,
+    ...(isDynamic && { type: "dynamic" }),
+    ...(hasModelOutput && { toModelOutput: refuse }),
+  };
+}
