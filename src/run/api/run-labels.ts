@@ -2,7 +2,7 @@
 import type { RunWaitView } from "./run-tasks-api.ts";
 
 /** Labels take plain strings, because protobuf messages have no unions and a newer server may send other values. */
-interface LabelledWait extends Partial<Pick<RunWaitView, "signal" | "question" | "untilMs">> {
+interface LabelledWait extends Partial<Pick<RunWaitView, "signal" | "question" | "untilMs" | "discarded">> {
   readonly kind: string;
   /** Default: `waiting`. */
   readonly status?: string;
@@ -51,7 +51,11 @@ export function labelRun({ status, waiting }: LabelledRun, nowMs: number): strin
 }
 
 /** Describes a wait in the present tense while it lasts, and in the past tense afterwards. */
-export function labelWait({ kind, status = "waiting", signal, untilMs }: LabelledWait, nowMs: number): string {
+export function labelWait(
+  { kind, status = "waiting", signal, untilMs, discarded }: LabelledWait,
+  nowMs: number,
+): string {
+  if (discarded) return `${labelWait({ kind, status, signal, untilMs }, nowMs)} (discarded)`;
   const time = untilMs === undefined ? "" : formatMoment(untilMs, nowMs);
   const until = time && ` until ${time}`;
   const isOpen = status === "waiting";

@@ -81,6 +81,8 @@ export interface RunWaitView {
   /** The start of the pause that the wait has ended, or of the current pause. */
   readonly startMs: number;
   readonly durationMs: number;
+  /** Set if a retry from a task has discarded it. */
+  readonly discarded?: boolean | undefined;
   /** The answer or the signal's payload, shortened like a task's result. */
   readonly result?: Json | undefined;
   /** The workflow's round, from the second on. */

@@ -49,6 +49,12 @@ export function isWithinCalls(taskIds: ReadonlySet<string>, taskId: string): boo
   return false;
 }
 
+/** Whether an interrupt's ID or a subgraph's namespace belongs to one of the discarded calls of its workflow's step. */
+export function isWithinDiscarded(discarded: ReadonlySet<string>, id: string): boolean {
+  const [anyId] = discarded;
+  return anyId !== undefined && isWithinCalls(discarded, rootIdOf(anyId) + pathIn(id));
+}
+
 export function isNamedCallId(taskId: string): boolean {
   return /\/id-[0-9a-f]{24}-\d+$/.test(taskId);
 }

@@ -131,6 +131,28 @@ test("a worker of 0.4 gets no named run, although it serves the same version", a
   expect(cluster.effects()).toEqual([...threads.map(() => "charge on current"), "ship fast on current"]);
 });
 
+test("a workflow that a worker of 0.5 has begun is retried from a task, but not on that worker", async () => {
+  const cluster = await createCluster("current");
+  const [first, second] = cluster.addresses as [string, string];
+  const [, { runs }] = await Promise.all([
+    cluster.startWorker("0.5.0", second),
+    cluster.startCoordinator("current", "current"),
+  ]);
+  await until(async () => (await runs.workers()).workers.length === 1, { what: "the worker", timeoutMs });
+  await runs.submit({ ...order, graph: "invoice" });
+  await runs.wait("r");
+  await runs.wait((await runs.cancel("r")).runId);
+
+  const { runId } = await runs.retry("r", { from: { name: "charge" } });
+
+  const namesCapability = async () => (await runs.get(runId)).waiting?.message.includes("retry-from");
+  await until(namesCapability, { what: "the reason for the wait", timeoutMs });
+  await cluster.startWorker("current", first);
+  await runs.wait(runId);
+  await runs.wait((await runs.resume({ threadId: "t", answer: "fast" })).runId);
+  expect(cluster.effects()).toEqual(["charge on 0.5.0", "charge on current", "ship fast on current"]);
+});
+
 const changesWithWaits = changes.filter((versions) => !versions.includes("0.1.0"));
 
 test.each(sampled(changesWithWaits))(

@@ -242,18 +242,47 @@ describe("the calls of a retried workflow", () => {
     expect(world.questions).toEqual(["first?", "send good?"]);
   });
 
+  it("runs a task at once that was cancelled while it waited for its next attempt", async () => {
+    const retry = { maxAttempts: 3, initialInterval: 3_600_000, maxInterval: 3_600_000, pause: true };
+    const { run, repair } = await submit((ctx, world) => ctx.task({ name: "extract", retry }, world.outage));
+    await reach(run, "interrupted");
+    await run.cancel();
+    await reach(run, "cancelled");
+    expect(await repair({ from })).toBe("good");
+  });
+
+  it("retries the last round of a workflow, and lists only the calls that its code has made", async () => {
+    let round = 0;
+    const { world, run, repair } = await fail(
+      async (ctx, world) => {
+        const text = await world.send(ctx, "extract", round === 0 ? () => "good" : world.model);
+        if (round++ === 0) return ctx.continueAsNew({});
+        return ctx.patched("checks") ? check(text) : "unchecked";
+      },
+      { patches: ["checks"] },
+    );
+    expect(await run.previewRetry({ from })).toMatchObject({ discarded: [from], needsConfirm: false });
+    expect(await repair({ from })).toBe("good");
+    expect(world.count("extract")).toEqual([3, 3]);
+  });
+
   it("waits again for a later sleep and for a signal that did not come", async () => {
-    const { run, repair } = await fail(async (ctx, world) => {
+    const { world, app, run } = await fail(async (ctx, world) => {
       await ctx.sleep(1);
       const text = await world.send(ctx, "extract", world.model);
       await ctx.sleep(1);
-      const paid = await ctx.waitForSignal("paid", { timeoutMs: 1 }).catch(() => "late");
+      const paid = await ctx.waitForSignal("paid", { timeoutMs: world.isBroken ? 1 : 60_000 }).catch(() => "late");
       return [check(text), paid];
     });
     const { discarded } = await run.previewRetry({ from });
     expect(discarded.map(({ name }) => name).sort()).toEqual(["extract", "sleep", "waitForSignal"]);
+    world.isBroken = false;
+    await retryConfirmed(run, { from });
+    await until(async () => (await run.get()).interrupts[0]?.wait?.signal, { what: "the wait for the signal" });
     await run.signal("paid", 7);
-    expect(await repair({ from })).toEqual(["good", 7]);
+    expect(await run.result()).toEqual(["good", 7]);
+    const { waits = [] } = await app.runs.listTasks({ runId: "r", waits: true });
+    expect(waits.filter(({ kind }) => kind === "signal").map((wait) => wait.discarded)).toEqual([true, undefined]);
   });
 
   it("gives a later subgraph and child the new input", async () => {

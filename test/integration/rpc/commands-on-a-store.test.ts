@@ -17,7 +17,7 @@ import { until } from "../../support/wait.ts";
 const moduleUrl = (path: string) => JSON.stringify(new URL(`../../../${path}`, import.meta.url));
 const eu = { region: "eu-west-1", residency: "eu" };
 
-function createProject(options: Partial<AppOptions> = {}) {
+function createProject(options: Omit<AppOptions, "graphs"> = {}) {
   const cwd = mkdtempSync(join(tmpdir(), "agentmatic-commands-"));
   onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
   const store = `sqlite:${join(cwd, "runs.db")}${options.region ? `?region=${options.region}` : ""}`;

@@ -20,7 +20,7 @@ export interface RetryState {
 export type RecordLocation = Omit<TaskWrites, "kind" | "data">;
 
 /** Appended to a task's ID. Every release looks up writes of kind `error` by task ID, so older ones ignore this one. */
-const retrySuffix = "~retry";
+export const retrySuffix = "~retry";
 
 /** The encoded records of each superstep, by their keys. */
 const recordsByStep: WeakMap<FailureTracker, Map<string, Uint8Array>> = new WeakMap();

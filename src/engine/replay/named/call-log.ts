@@ -33,8 +33,6 @@ export class CallLog {
     this.#failures = calls.failureTracker;
     for (const id of calls.storedInside(attempt.taskId))
       this.#unclaimed.set(id.slice(attempt.taskId.length + 1), calls.stored(id)!);
-    let newestSeq = 0;
-    for (const [slot, { seq = 0 }] of this.#unclaimed) if (seq > newestSeq) [this.#newestSlot, newestSeq] = [slot, seq];
     let last = lastSeqs.get(this.#failures);
     const stored = [...this.#unclaimed.values(), ...(last === undefined ? this.#failures.listCaught() : [])];
     for (const { seq = 0 } of stored) last = Math.max(last ?? 0, seq);
@@ -42,6 +40,8 @@ export class CallLog {
     this.#discarded = readDiscarded(this.#failures.pendingWrites);
     for (const slot of this.#discarded.size > 0 ? this.#unclaimed.keys() : [])
       if (this.#discarded.has(this.#idOf(slot))) this.#unclaimed.delete(slot);
+    let newestSeq = 0;
+    for (const [slot, { seq = 0 }] of this.#unclaimed) if (seq > newestSeq) [this.#newestSlot, newestSeq] = [slot, seq];
   }
 
   /** Returns the slot that a call has after the retries that have discarded it. */

@@ -2,6 +2,7 @@
  * Lists the sleeps, signal waits and questions of one checkpoint. A wait stores no times of its own, so it is given those of the
  * pause that it ended: from the last run that stopped at the checkpoint, to the admission of the run that continued it.
  */
+
 import type { RunWaitView } from "../../../run/api/run-tasks-api.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
@@ -11,6 +12,7 @@ import {
   readResumeValues,
   type StoredResumeValue,
 } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import { isWithinDiscarded, readDiscarded } from "../../../storage/checkpoint/discarded-calls.ts";
 import type { Saver, StoredCommit } from "../../../storage/checkpoint/saver.ts";
 import { type TimelineTail, timelineTailTicket } from "../../../storage/checkpoint/stored-timing-spans.ts";
 import { summarizeInterrupt } from "../../../storage/checkpoint/summarize-interrupt.ts";
@@ -49,7 +51,8 @@ export async function collectWaits(
     const run = await saver.getRun(answer.runId, { omitInput: true });
     const endMs = run?.spec.createdAtMs ?? (isTimeout(answer) ? answer.wait?.untilMs : undefined) ?? pausedAtMs(0);
     const startMs = run ? Math.min(endMs, pausedAtMs(run.ticket)) : endMs;
-    return { ...describeEnded(answer), startMs, durationMs: endMs - startMs };
+    const isDiscarded = isWithinDiscarded(readDiscarded(writes), answer.id);
+    return { ...describeEnded(answer), startMs, durationMs: endMs - startMs, ...(isDiscarded && { discarded: true }) };
   };
   const answers = writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
   const isWaiting = latest.state.status === "interrupted" && checkpoint.checkpointId === headId;

@@ -6,9 +6,9 @@ import type { RunTaskView } from "../../../run/api/run-tasks-api.ts";
 import {
   createCallSelector,
   isWithinCalls,
+  isWithinDiscarded,
   pathIn,
   readDiscarded,
-  rootIdOf,
 } from "../../../storage/checkpoint/discarded-calls.ts";
 import type { Saver, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import type { ReportedTask } from "../../../storage/checkpoint/stored-task-reports.ts";
@@ -37,12 +37,10 @@ export function createDiscardedSubgraphTest(saver: Saver, threadId: string): (ns
   const byStep = new Map<string, ReadonlySet<string>>();
   return async (ns) => {
     const [outermost = ""] = ns.split("|");
-    const [stepId, path] = [parentCheckpointId(outermost), pathIn(outermost)];
-    if (stepId === "" || path === "") return false;
+    const stepId = parentCheckpointId(outermost);
+    if (stepId === "" || pathIn(outermost) === "") return false;
     if (!byStep.has(stepId))
       byStep.set(stepId, readDiscarded((await saver.get(threadId, "", decodeURIComponent(stepId)))?.writes ?? []));
-    const discarded = byStep.get(stepId)!;
-    const [anyId] = discarded;
-    return anyId !== undefined && isWithinCalls(discarded, rootIdOf(anyId) + path);
+    return isWithinDiscarded(byStep.get(stepId)!, outermost);
   };
 }

@@ -1,4 +1,5 @@
 /** Lists the calls that a named step has made, from its pending writes and the namespaces of its subgraphs. */
+
 import type { DiscardedCall } from "../../../../run/api/retry-api.ts";
 import { decodeValue } from "../../../../storage/checkpoint/codec/state-codec.ts";
 import { isDone, seqBeforeSubgraphs } from "../../../../storage/checkpoint/commit-types.ts";
@@ -18,6 +19,7 @@ import type { Saver, StoredCheckpoint, TaskWrites } from "../../../../storage/ch
 import { readReportedTask, type TaskReport } from "../../../../storage/checkpoint/stored-task-reports.ts";
 import type { StoredCall } from "../../../durable-calls/call-signature.ts";
 import { caughtSuffix, decodeFailure } from "../../../durable-calls/failure-tracker.ts";
+import { retrySuffix } from "../../../durable-calls/retries/retry-record.ts";
 import { cleanupNode } from "../../../graph/execution-plan.ts";
 
 export interface StepCall {
@@ -39,7 +41,7 @@ export interface StepCall {
   signal?: string;
   /** What it threw, if that failure is final. */
   finalFailure?: { readonly thrown: unknown };
-  /** The writes that hold its result or failure. */
+  /** The writes that hold its result, its failure and the state of its retries. */
   readonly outcomes: TaskWrites[];
 }
 
@@ -104,6 +106,8 @@ class StepCalls {
     const { writes } = this.#step;
     for (const write of writes.filter((each) => isDone(each) && isNamedCallId(each.taskId))) {
       const { name, seq } = decodeValue(write.data) as StoredCall;
+      // The record of a patch is no call. Earlier calls may depend on its branch, so it stays.
+      if (seq === undefined) continue;
       Object.assign(this.#open(write.taskId), { name, seq, status: "finished" }).outcomes.push(write);
     }
     for (const write of writes.filter(({ taskId }) => taskId.endsWith(caughtSuffix))) {
@@ -115,6 +119,8 @@ class StepCalls {
       Object.assign(call, { name: failure.name, seq: failure.seq, status: "failed" }).outcomes.push(write);
       if (failure.isFinal) call.finalFailure = { thrown: failure.thrown };
     }
+    for (const write of writes.filter(({ taskId }) => taskId.endsWith(retrySuffix)))
+      this.byTaskId.get(write.taskId.slice(0, -retrySuffix.length))?.outcomes.push(write);
   }
 
   /** The ID of a question or wait has the slots that led to it, also through subgraphs. */
