@@ -5,20 +5,19 @@
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { processWarningLogger } from "../../host/logging/process-warning-logger.ts";
-import type { Parameter } from "../connection/retrying-client.ts";
+import type { Parameter, RetryingClient } from "../connection/retrying-client.ts";
 import type { ResultSize } from "../sql/result-size.ts";
 import type { Row } from "../sql/rows.ts";
-import type { StoreConnection } from "../store-context.ts";
 
 /** The most that one statement timeout must cover. Bytes travel as hex, so 2 s are enough at 9 Mbit/s. */
 const bytesPerTimeout = 1024 * 1024;
 
 export class LargeReads {
-  readonly #client: StoreConnection;
+  readonly #client: Pick<RetryingClient, "run">;
   readonly #logger: Logger;
   readonly #guarded: Map<string, string> = new Map();
 
-  constructor(client: StoreConnection, logger: Logger) {
+  constructor(client: Pick<RetryingClient, "run">, logger: Logger) {
     this.#client = client;
     this.#logger = logger === silentLogger ? processWarningLogger : logger;
   }

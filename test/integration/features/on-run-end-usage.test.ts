@@ -1,8 +1,9 @@
 /** What `onRunEnd` counts, and how much it reads for that. */
 import { stepCountIs, ToolLoopAgent } from "ai";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { createApp, type EndedRun } from "../../../adapters/app/mod.ts";
+import { TimelineRecorder } from "../../../src/engine/events/timeline-recorder.ts";
 import { createReactAgent, MemorySaver, MemoryStore, type NodeContext, tool, workflow } from "../../../src/mod.ts";
 import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { durableTurn, generateText } from "../../../src/sdk/ai-sdk/turn/mod.ts";
@@ -90,6 +91,25 @@ test("counts more calls than a commit has spans for", async () => {
   await (await startApp({ job }, new MemorySaver(), ended)).runs.submit({ graph: "job", input: {} });
   await until(() => ended.length > 0, { what: "the report" });
   expect(ended[0]!.usage.calls).toBe(600);
+});
+
+test("counts the spans of runs that stored no totals, as before release 0.6", async () => {
+  const { prototype } = TimelineRecorder;
+  const { drain } = prototype;
+  using _writes = vi.spyOn(prototype, "saveWithUsage").mockImplementation((writes, _run, save) => save(writes));
+  using _commits = vi.spyOn(prototype, "drain").mockImplementation(function (this: TimelineRecorder, ...args) {
+    return { spans: drain.apply(this, args)?.spans ?? [] };
+  });
+  const agent = createReactAgent({ name: "agent", llm: scriptedModel(() => "Hi", { usage }) });
+  const job = workflow("job", async (_: unknown, ctx) => {
+    await ctx.invoke(agent, { messages });
+    await ctx.task("ask", () => ctx.callSpan("model", {}).end());
+    await ctx.sleep(1);
+  });
+  const ended: EndedRun[] = [];
+  await (await startApp({ job }, new MemorySaver(), ended)).runs.submit({ graph: "job", input: {} });
+  await until(() => ended.length > 0, { what: "the report" });
+  expect(ended[0]!.usage).toEqual({ ...usageOf(1), calls: 2 });
 });
 
 test("counts the calls between all waits, and reads each pending write once", async () => {
