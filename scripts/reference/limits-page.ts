@@ -22,6 +22,7 @@ import { maxChildDepth, maxChildren } from "../../src/run/request/child-options.
 import { maxInputValues } from "../../src/run/request/input-limits.ts";
 import { historyMax } from "../../src/run/run-record.ts";
 import { maxContentChars } from "../../src/run/telemetry/tracing/content-recorder.ts";
+import { maxPermits } from "../../src/sdk/functional/job-options.ts";
 import { maxMessageBytes } from "../../src/server/rpc/limits/request-field-limits.ts";
 import { defaultPageSize, maxPageSize } from "../../src/server/runs-service/operations/list-runs.ts";
 import { maxValueDepth } from "../../src/storage/checkpoint/codec/encoder-traversal-state.ts";
@@ -55,6 +56,7 @@ and the [limits that protect a server](../internals/security.md).`,
       ["Unconsumed signals per thread", count(maxPendingSignals)],
       ["Total size of those signals", size(maxPendingBytes)],
       ["Runs queued behind a durable wait, per thread", count(maxHeldRuns)],
+      ["A workflow's `concurrency`", count(maxPermits)],
       ["Child runs per run", count(maxChildren)],
       ["Parents that wait in memory, per worker", count(maxWaitingParents)],
       ["Nesting depth of child runs", count(maxChildDepth)],

@@ -33,7 +33,7 @@ export interface JobOptions<
 }
 
 /** The permits of one key must fit in one document. */
-const maxPermits = 500;
+export const maxPermits = 500;
 /** Options of `addNode` that earlier releases accepted here, although a function's only node has no use for them. */
 const ignoredOptions = ["input", "errorHandler", "ends", "writes", "defer", "subgraphs"];
 
