@@ -183,6 +183,7 @@ const tools: Record<string, Tool> = {
     manualSetup: "Add micromamba to PATH, and check that Hugging Face is reachable.",
   },
   "network-clients": { label: "HTTP and model clients", isAvailable: () => hasPackages("network-clients") },
+  libraries: { label: "API clients and data libraries", isAvailable: () => hasPackages("libraries") },
   mermaid: { label: "Mermaid", isAvailable: () => hasPackages("mermaid") },
   oidc: { label: "an OpenID Connect provider", isAvailable: () => hasPackages("oidc") },
   otlp: { label: "the OTLP protocol definitions", isAvailable: () => hasPackages("otlp") },

@@ -34,6 +34,7 @@ export type Capability =
   | "named-replay"
   | "object-deltas"
   | "retry-from"
+  | "result-data"
   | "steering"
   | "step-records"
   | "tool-fingerprint"
@@ -64,6 +65,8 @@ const definitions: Record<Capability, CapabilityDefinition> = {
   "named-replay": { isNeededBy: (spec) => spec.namedReplay === true },
   /** Reads objects that are stored as deltas. No worker writes them until all have this. */
   "object-deltas": {},
+  /** An older worker would read a `Buffer` as a `Uint8Array`, and a task's array without its members. */
+  "result-data": {},
   /** An older worker would replay the results that a retry from a task has discarded. */
   "retry-from": {},
   /** An older worker would answer a delivered steering message again. */
@@ -94,6 +97,7 @@ export const storedNeeds: readonly Capability[] = [
   "child-residency",
   "kept-messages",
   "named-replay",
+  "result-data",
   "retry-from",
   "step-records",
 ];

@@ -9,6 +9,7 @@ interface RuntimeGlobals {
     getBuiltinModule?(name: string): unknown;
     emitWarning?(message: string, type: string): void;
   };
+  readonly Buffer?: { from(buffer: ArrayBufferLike): Uint8Array; isBuffer(value: unknown): boolean };
   readonly Bun?: object;
   readonly Deno?: { readonly permissions?: { querySync?(query: object): { readonly state: string } } };
 }
@@ -37,6 +38,15 @@ export function findNativeApis(): object | undefined {
 /** True on Bun, which has its own versions of `node-fetch`, `undici` and `ws`. */
 export function replacesPackages(): boolean {
   return globals.Bun !== undefined;
+}
+
+export function isBuffer(value: unknown): value is Uint8Array {
+  return globals.Buffer?.isBuffer(value) === true;
+}
+
+/** Takes bytes that fill their `ArrayBuffer`. Returns them as they are on a runtime without `Buffer`. */
+export function toBuffer(bytes: Uint8Array): Uint8Array {
+  return globals.Buffer?.from(bytes.buffer) ?? bytes;
 }
 
 /** CommonJS's `require`. */

@@ -1,8 +1,10 @@
 /** What is stored with a durable call, so that a replay can recognize it. */
+import { hasBufferTag } from "../../storage/checkpoint/codec/json-type-tags.ts";
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { CallHistory, SleepMark } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import type { TaskReport } from "../../storage/checkpoint/stored-task-reports.ts";
 import { hash } from "../../util/string-hash.ts";
+import type { ArrayMembers } from "./results/array-members.ts";
 
 /** A `delayed` call followed plain I/O, an `overlapping` one began while another was running, and a `concurrent` one did both. */
 export type CallTiming = "delayed" | "overlapping" | "concurrent";
@@ -74,6 +76,7 @@ export type PrecedingFailure = readonly [failed: string, args: string, path?: Co
 export interface StoredCall extends CallSignature {
   readonly name: string;
   readonly result: unknown;
+  readonly arrayMembers?: ArrayMembers;
   readonly after?: PrecedingFailure;
   /** Set by workers for a task, from release 0.5 on. */
   readonly report?: TaskReport;
@@ -112,7 +115,9 @@ export const callIdPattern: RegExp = /\/(\d+)(?:\+*|~started)$/;
 /** Hashes call arguments. All unserializable arguments hash to the empty string. */
 export function hashArguments(args: readonly unknown[]): string {
   try {
-    return hash(stringifyTagged(args, "args"));
+    const json = stringifyTagged(args, "args");
+    // Stored calls must keep their hashes, and releases before 0.6 could not serialize a Buffer.
+    return hasBufferTag(json) ? "" : hash(json);
   } catch {
     return "";
   }

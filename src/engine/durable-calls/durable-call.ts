@@ -12,7 +12,7 @@ import { isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { addedIdCaution } from "../replay/replay-warning.ts";
 import { applyPolicies } from "../tasks/apply-policies.ts";
 import type { Slot } from "../tasks/call-types.ts";
-import { isControlFlowException, isReplayRefusal } from "../tasks/control-flow-exceptions.ts";
+import { isControlFlowException, isLostResult, isReplayRefusal } from "../tasks/control-flow-exceptions.ts";
 import { runInTaskContext } from "../tasks/current-attempt.ts";
 import { isCutOff } from "../tasks/cut-off-attempts.ts";
 import type { ContextTask, DurableCalls, IdentifiedCall, TaskAttempt } from "../tasks/task-attempt.ts";
@@ -28,9 +28,12 @@ import {
 } from "./call-signature.ts";
 import { FailureReplay, restartsSubgraphs, saveOrStopRun } from "./failure-replay.ts";
 import type { FailureTracker } from "./failure-tracker.ts";
+import { restoreArrayMembers } from "./results/array-members.ts";
+import { type EncodedResult, encodeResult } from "./results/encode-result.ts";
 import { TaskRetries } from "./retries/task-retries.ts";
 import { recordTaskContent, startTaskSpan } from "./start-task-span.ts";
 import type { ExecutionReporter, TaskReporter } from "./task-reporter.ts";
+import { warnAboutTask } from "./warn-about-task.ts";
 
 export interface DurableCallOptions {
   readonly scope: RunScope;
@@ -66,7 +69,7 @@ export class CallResults {
     const recent = this.#recent?.get(id);
     if (recent) return recent();
     const stored = this.#stored.get(id);
-    return stored && (decodeValue(stored.data) as StoredCall);
+    return stored && decodeCall(stored.data);
   }
 
   idsInside(taskId: string): readonly string[] {
@@ -95,9 +98,8 @@ export class CallResults {
   }
 
   /** Remembers a call, and returns the data to store for it. */
-  encode(id: string, call: StoredCall): Uint8Array {
-    const data = encodeValue(call, `task "${call.name}"`);
-    this.remember(id, call, () => decodeValue(data) as StoredCall);
+  encode(id: string, call: StoredCall, data: Uint8Array = encodeValue(call, `task "${call.name}"`)): Uint8Array {
+    this.remember(id, call, () => decodeCall(data));
     return data;
   }
 
@@ -127,6 +129,10 @@ export class CallResults {
     if (call.key || call.timing) this.#addSignature(id, call);
     this.#addToParent(id);
   }
+}
+
+function decodeCall(data: Uint8Array): StoredCall {
+  return restoreArrayMembers(decodeValue(data) as StoredCall);
 }
 
 /** Creates the durable call runner for the tasks of one superstep. */
@@ -179,6 +185,7 @@ class DurableCall {
   #span: Span = noSpan;
   #reported: ExecutionReporter | undefined;
   #retries: TaskRetries | undefined;
+  #isConverted = false;
 
   constructor(
     options: DurableCallOptions,
@@ -219,7 +226,7 @@ class DurableCall {
     const failure = failureReplay.replay();
     if (failure) {
       const { thrown } = await failure;
-      throw tagCallError(isReplayRefusal(thrown) ? tagSubgraphError(thrown) : thrown, name);
+      throw tagCallError(isReplayRefusal(thrown) && !isLostResult(thrown) ? tagSubgraphError(thrown) : thrown, name);
     }
     if (stored) return this.#replay(stored);
     if (after) {
@@ -359,7 +366,8 @@ class DurableCall {
         try {
           const stub = scope.ports.taskStubs?.get(name);
           const run = stub ? () => stub(...this.#args) : work;
-          return await attempt.runSuspendable(() => runInTaskContext(attempt.context, run));
+          const returned = await attempt.runSuspendable(() => runInTaskContext(attempt.context, run));
+          return policies.cache && scope.journal.persists ? this.#toCacheable(returned) : returned;
         } catch (thrown) {
           reportFailure?.(thrown);
           await (isControlFlowException(thrown) ? attempt.failures.persisting : attempt.failures.retract(thrown));
@@ -381,7 +389,7 @@ class DurableCall {
     // A result that comes after its graph has stopped or failed may be a fallback for a caught cancellation.
     const isLate = scope.cancellation.stopped || parent.outermost.options.calls.runningTasks?.isFinishing;
     const mayBeFallback = lastAttempt?.hasLostCall || (isLate && (lastAttempt ?? parent).mayHaveSeenCancellation);
-    if (scope.cancellation.stopped && !mayBeFallback && (await this.#saveLate(call))) return result;
+    if (scope.cancellation.stopped && !mayBeFallback && (await this.#saveLate(call))) return this.#asStored(result);
     scope.cancellation.throwIfStopped();
     if (mayBeFallback) throw attemptEndedError();
     // A timed-out attempt and its retry may both finish the same call. The first result wins.
@@ -391,8 +399,20 @@ class DurableCall {
     if (scope.journal.persists) await saveOrStopRun(scope, this.#withReports(this.#encode(call)));
     else if (parent.isNamed && parent.canBeRetried) results.rememberCopy(this.#id, call);
     else results.remember(this.#id, call);
-    this.#emitUpdate(result, false);
-    return result;
+    const stored = this.#asStored(result);
+    this.#emitUpdate(stored, false);
+    return stored;
+  }
+
+  /** A cache encodes the result before this call does. */
+  #toCacheable(result: unknown): unknown {
+    const { data, isConverted } = this.#encodeResult({ name: this.#callOptions.name, result });
+    return isConverted ? decodeCall(data).result : result;
+  }
+
+  /** The first execution gets a converted result in the form that every replay gets. */
+  #asStored(result: unknown): unknown {
+    return this.#isConverted ? this.#options.results.find(this.#id)!.result : result;
   }
 
   get #hasLostCaller(): boolean {
@@ -423,7 +443,24 @@ class DurableCall {
   }
 
   #encode(call: StoredCall): TaskWrites {
-    return { ...this.#writeLocation(), kind: "done", data: this.#options.results.encode(this.#id, call) };
+    // The library's own tasks convert their results themselves.
+    const encoded = this.#callOptions.isInternal ? undefined : this.#encodeResult(call);
+    this.#isConverted = encoded?.isConverted === true;
+    return {
+      ...this.#writeLocation(),
+      kind: "done",
+      data: this.#options.results.encode(this.#id, call, encoded?.data),
+    };
+  }
+
+  #encodeResult(call: StoredCall): EncodedResult {
+    const { scope, location } = this.#options;
+    const encoded = encodeResult(call);
+    const { lostClass: lost, isConverted } = encoded;
+    if (!lost) return encoded;
+    const text = `${lost.path} is ${lost.was}, and loses its class and methods: ${isConverted ? "the caller" : "a replay"} gets ${lost.becomes}. Return only the data that you need. See docs/reference/task-results.md`;
+    warnAboutTask(scope, location.plan, call.name, "result-class-lost", text);
+    return encoded;
   }
 
   #countFailure(): Promise<void> {

@@ -39,6 +39,11 @@ export function isHaltingRefusal(thrown: unknown): boolean {
   return AgentmaticError.is(thrown) && isHaltingError(thrown);
 }
 
+/** Whether a task has run, but its result could not be stored. */
+export function isLostResult(thrown: unknown): thrown is AgentmaticError {
+  return AgentmaticError.is(thrown) && thrown.details.reason === "replay-result-lost";
+}
+
 export function isReplayRefusal(thrown: unknown): boolean {
   if (isHaltingRefusal(thrown)) return true;
   return AgentmaticError.is(thrown, "FailedPrecondition") && String(thrown.details.reason).startsWith("replay-");

@@ -74,7 +74,7 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
    * the run stops (`exit`).
    */
   durability?: Durability;
-  /** The maximum number of concurrent tasks in a superstep. Defaults to the graph's compiled limit, if any. */
+  /** The most nodes that run at once in a superstep. It does not limit `ctx.task`. Defaults to the graph's compiled limit, if any. */
   maxConcurrency?: number;
   /**
    * Limits the tokens and cost of an agent, including the agents that its tools call. It applies separately to each agent that

@@ -10,7 +10,7 @@ import { checkWireLimits } from "../../../run/request/build-run-spec.ts";
 import { currentGraph, type HandoffReason, keyOf, logNames, type RunRecord } from "../../../run/run-record.ts";
 import type { StartableRuns } from "../../../run/store/queue-depth-reports.ts";
 import type { FullQuota } from "../../../run/store/workflow-quota.ts";
-import { hasCapability, requiredCapabilities, storedNeeds } from "../../../run/worker-capabilities.ts";
+import { hasCapability, storedNeeds } from "../../../run/worker-capabilities.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { exponentialDelayMs, withJitter } from "../../../util/backoff.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
@@ -32,7 +32,7 @@ import { readStoredNeeds } from "./read-stored-needs.ts";
 import type { ResidencyReadGuard } from "./residency-read-guard.ts";
 import { placementBackoff, placementBackoffMs, storeBackoff } from "./retry-delays.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
-import { settingsOf, TrackedRun } from "./tracked-run.ts";
+import { capabilitiesFor, TrackedRun } from "./tracked-run.ts";
 
 export interface PlacerOptions extends DispatchSenderOptions {
   readonly saver: Saver;
@@ -193,7 +193,7 @@ export class Placer {
     const { runId, threadId, residency } = spec;
     const graph = state ? currentGraph({ spec, state }) : spec.graph;
     const pinned = this.#options.memoryAffinity.workerOf(threadId);
-    const required = isTracked ? run.capabilities : requiredCapabilities(run.spec, settingsOf(run.spec));
+    const required = isTracked ? run.capabilities : capabilitiesFor(run.spec);
     const capabilities = state?.history.length ? [...required, ...listPatchNeeds(state)] : required;
     return {
       runId,

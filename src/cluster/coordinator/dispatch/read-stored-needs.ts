@@ -10,7 +10,7 @@ import { cachedIdentity } from "../../../run/store/cached-identity.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import type { Capability } from "../../../run/worker-capabilities.ts";
 import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
-import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { containsBuffer, decodeValue, encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { isDone, seqBeforeSubgraphs } from "../../../storage/checkpoint/commit-types.ts";
 import { decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
 import { readInterrupts, readResumeValues } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
@@ -50,6 +50,7 @@ export async function readStoredNeeds(access: StoreAccess, runId: string): Promi
   if (replayed && (await someInStep(saver, replayed, hasStepRecords))) needs.add("step-records");
   if (replayed && (await someInStep(saver, replayed, refersToCallOptions))) needs.add("call-options");
   if (replayed && (await hasNamedCalls(saver, replayed))) needs.add("named-replay");
+  if (head && (await someInStep(saver, head, hasResultData))) needs.add("result-data");
   const startsFromTask = kind === "resume" && readProperty(decodeValue(record.spec.input), "retryFrom") !== undefined;
   if (startsFromTask || replayed?.writes.some(isDiscardWrite)) needs.add("retry-from");
   if (!replayed && settingsOf(record.spec).chat) {
@@ -80,6 +81,13 @@ function refersToCallOptions({ checkpoint }: StoredCheckpoint): boolean {
   const { call, openCalls } = decodeChannelValues(checkpoint);
   const next = Array.isArray(openCalls) ? readProperty(openCalls[0], "next") : undefined;
   return [call, next].some((request) => readProperty(request, "optionsIn") !== undefined);
+}
+
+function hasResultData({ checkpoint, writes }: StoredCheckpoint): boolean {
+  const hasMembers = (write: TaskWrites) =>
+    isDone(write) && write.taskId.includes("/") && readProperty(decodeValue(write.data), "arrayMembers") !== undefined;
+  if (writes.some((write) => containsBuffer(write.data) || hasMembers(write))) return true;
+  return Object.values(decodeChannelValues(checkpoint)).some((value) => containsBuffer(encodeValue(value)));
 }
 
 function hasNewerCalls(saver: Saver, root: StoredCheckpoint): Promise<boolean> {

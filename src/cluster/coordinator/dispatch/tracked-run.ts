@@ -12,7 +12,7 @@ import type { RunHandle } from "../../../run/runner-interface.ts";
 import type { Span } from "../../../run/telemetry/tracing/tracing-interface.ts";
 import { type Capability, requiredCapabilities } from "../../../run/worker-capabilities.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
-import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { containsBuffer, decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { lostEventsError } from "../../../storage/feed/lost-events-error.ts";
 import { RunEventStream, type StreamProgress } from "../../../storage/feed/run-event-stream.ts";
 import type { BacklogStats } from "../queue/backlog-stats.ts";
@@ -213,7 +213,7 @@ export class TrackedRun {
     const { spec } = record;
     const settings = settingsOf(spec);
     const { durability = "sync", subgraphs = false, keepStoppedText = "none" } = settings;
-    const capabilities = requiredCapabilities(spec, settings);
+    const capabilities = capabilitiesFor(spec, settings);
     if (this.#storedNeeds && record.state.attempt !== this.#record.state.attempt) this.#storedNeeds = undefined;
     this.#record = summarizeRun(record);
     this.#settings = spec.settings ? { durability, subgraphs, keepStoppedText } : noSettings;
@@ -404,4 +404,10 @@ export function settingsOf({ settings }: RunSpec): RunSettings {
   }
   decodedSettings.set(settings, decoded);
   return decoded;
+}
+
+/** Adds the need that only the encoded input shows. */
+export function capabilitiesFor(spec: RunSpec, settings: RunSettings = settingsOf(spec)): readonly Capability[] {
+  const required = requiredCapabilities(spec, settings);
+  return containsBuffer(spec.input) ? [...required, "result-data"] : required;
 }

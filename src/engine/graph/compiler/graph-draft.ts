@@ -40,7 +40,7 @@ export interface CompileOptions {
   interruptAfterWhen?: Predicate;
   /** The maximum supersteps per run. Default 25. */
   maxSteps?: number;
-  /** The maximum number of tasks that run concurrently in a superstep. Unlimited by default. */
+  /** The most nodes that run at once in a superstep. It does not limit `ctx.task`, which has `concurrency`. Unlimited by default. */
   maxConcurrency?: number;
   /** The maximum number of tasks in a superstep. Default 10,000. */
   fanOutMax?: number;

@@ -214,9 +214,12 @@ export interface NodeContext {
    *
    * - **If the process dies** before the result is stored, `run` runs again with the same idempotency key. Inside a task
    *   with an `id`, or under `replay: "strict"`, `ctx.idempotencyUuid` is that key. Otherwise use `getConfig().idempotencyUuid`.
-   * - **If `run` throws**, the task's own `retryPolicy` applies. Without one, or after its last attempt, the promise rejects.
+   * - **If `run` returns a class instance**, the caller gets its data, without methods. If a result has no data that can be stored, the
+   *   run stops with the reason `replay-result-lost`. See docs/reference/task-results.md.
+   * - **If `run` throws**, the task's `retryPolicy` or that of `taskDefaults` applies. Without one, or after its last attempt, the
+   *   promise rejects.
    * - **If the node catches that error** and makes another durable call, the error is stored, and a replay rejects with it. Built-in
-   *   errors and `AgentmaticError` keep their class. Others keep their name, message, cause and primitive fields.
+   *   errors and `AgentmaticError` keep their class. Others keep their name, message, cause, primitive fields and HTTP status.
    * - **If the node fails with that error**, or with one that has it as its `cause`, a retry of the node runs the task again.
    * - **If `run` pauses**, the promise rejects with a `GraphInterrupt`, which the node must pass on. `run` starts again afterwards.
    * - **If the store fails**, the run's attempt ends even if the node catches the error.

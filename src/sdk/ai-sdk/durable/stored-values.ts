@@ -1,9 +1,11 @@
 /** Converts what models, tools and the SDK produce to values that the state codec accepts, and back. */
+
 import { restoreError, type StoredError, storeError } from "../../../engine/durable-calls/stored-error.ts";
 import { isObject, isPlainObject } from "../../../run/request/field-validators.ts";
 import { encodeValue, maxEncodedValueBytes, toTagged } from "../../../storage/checkpoint/codec/state-codec.ts";
 import type { Fields } from "./fields.ts";
 import type { AiSdk } from "./load-ai-sdk.ts";
+import { withoutCredentials } from "./private-outputs.ts";
 
 /** Marks an object that stands for an instance. */
 const tag = "agentmatic.instance";
@@ -24,7 +26,9 @@ export function toStored(value: unknown, parents: object[] = []): unknown {
   if (typeof value !== "object" || value === null) return value;
   if (parents.includes(value)) return undefined;
   parents.push(value);
-  const stored = storeObject(value, (item) => toStored(item, parents));
+  const store = (item: unknown) => toStored(item, parents);
+  const shown = withoutCredentials(value);
+  const stored = shown === value ? storeObject(value, store) : store(shown);
   parents.pop();
   return stored;
 }

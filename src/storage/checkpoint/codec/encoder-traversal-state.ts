@@ -21,6 +21,8 @@ export interface TraversalState {
   size: number;
   /** Converts a child value to its JSON-safe form. */
   readonly visit: (value: unknown, segment: Segment | undefined, walk: TraversalState) => unknown;
+  /** Sees each object before it is converted. */
+  readonly onObject?: ((value: object, walk: TraversalState) => void) | undefined;
 }
 
 export function notSerializable(
@@ -35,7 +37,7 @@ export function notSerializable(
   });
 }
 
-function formatPath(walk: TraversalState, last: Segment | undefined): string {
+export function formatPath(walk: TraversalState, last?: Segment): string {
   let text = walk.root;
   for (const segment of last === undefined ? walk.path : [...walk.path, last]) {
     text += formatSegment(segment, text === "");

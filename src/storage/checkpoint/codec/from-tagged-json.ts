@@ -1,5 +1,7 @@
 /** Converts tags back to values. Stored data is untrusted, so it is validated and never evaluated. */
+
 import { AgentmaticError } from "../../../errors.ts";
+import { toBuffer } from "../../../util/optional-runtime-apis.ts";
 import { fromBase64 } from "./base64.ts";
 import { maxValueDepth } from "./encoder-traversal-state.ts";
 import { maxRegexpLength, tagKey } from "./json-type-tags.ts";
@@ -32,7 +34,10 @@ const readers: ReadonlyMap<unknown, Reader> = new Map<unknown, Reader>([
   ["date", ([time]) => new Date(time === null ? Number.NaN : number(time))],
   ["map", (payload) => new Map(pairs(payload))],
   ["set", (payload) => new Set(payload)],
-  ["bytes", ([base64]) => fromBase64(string(base64))],
+  [
+    "bytes",
+    ([base64, kind]) => (kind === "buffer" ? toBuffer(fromBase64(string(base64))) : fromBase64(string(base64))),
+  ],
   ["regexp", ([source, flags, lastIndex]) => regexpOf(string(source), string(flags), number(lastIndex))],
   ["url", ([href]) => new URL(string(href))],
   ["error", ([name, message, ...fields]) => errorOf(string(name), string(message), fields)],

@@ -2,6 +2,7 @@
  * Encodes values that JSON cannot represent as `{"$am":[kind, …]}`; `from-tagged-json.ts` decodes them. The meaning of
  * a released kind must never change.
  */
+import { isBuffer } from "../../../util/optional-runtime-apis.ts";
 import { toBase64 } from "./base64.ts";
 import { notSerializable, type Segment, type TraversalState } from "./encoder-traversal-state.ts";
 import { readOwn } from "./own-property-access.ts";
@@ -49,6 +50,8 @@ export function tagBuiltIn(value: object, walk: TraversalState): object | undefi
     case URL.prototype:
       return urlTag(value as URL, walk);
     default:
+      // Releases before 0.6 ignore the last item, and read a Uint8Array.
+      if (isBuffer(value)) return bytesTag(value, walk, "buffer");
       return isError(value) ? errorTag(value, walk) : undefined;
   }
 }
@@ -87,7 +90,7 @@ function setTag(set: Set<unknown>, walk: TraversalState): object {
   return collectionTag("set", payload);
 }
 
-function bytesTag(bytes: Uint8Array, walk: TraversalState): object {
+function bytesTag(bytes: Uint8Array, walk: TraversalState, ...kind: string[]): object {
   walk.size += Math.ceil(bytes.length / 3) * 4;
   if (walk.size > walk.maxBytes)
     throw notSerializable(
@@ -95,7 +98,12 @@ function bytesTag(bytes: Uint8Array, walk: TraversalState): object {
       undefined,
       `exceeds the limit of ${walk.maxBytes} bytes. Keep large data outside the state.`,
     );
-  return tag("bytes", toBase64(bytes));
+  return tag("bytes", toBase64(bytes), ...kind);
+}
+
+/** Whether tagged JSON has a `Buffer`. Quotes inside strings are escaped, so no text can match. */
+export function hasBufferTag(json: string): boolean {
+  return /\{"\$am":\["bytes","[^"]*","buffer"\]/.test(json);
 }
 
 function regexpTag(regexp: RegExp, walk: TraversalState): object {
@@ -136,11 +144,11 @@ function readErrorText(error: Error, key: "name" | "message", walk: TraversalSta
 }
 
 /** Also recognizes errors from another realm, which some test runners create. */
-function isError(value: object): value is Error {
+export function isError(value: object): value is Error {
   return value instanceof Error || isBrand(value, "Error");
 }
 
-function isBrand(value: object, brand: string): boolean {
+export function isBrand(value: object, brand: string): boolean {
   return Object.prototype.toString.call(value) === `[object ${brand}]`;
 }
 

@@ -15,7 +15,7 @@ export function readOwn(source: object, key: string, walk: TraversalState): unkn
   // The property has a getter, has only a setter, or is undefined.
   const descriptor = Object.getOwnPropertyDescriptor(source, key);
   if (descriptor !== undefined && !("value" in descriptor)) {
-    throw notSerializable(walk, key, "an accessor (get or set) cannot be stored");
+    throw notSerializable(walk, key, "an accessor (get or set) cannot be stored; return only the fields that you need");
   }
   return descriptor?.value;
 }

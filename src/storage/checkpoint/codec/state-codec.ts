@@ -4,14 +4,14 @@
  * The encoding is one format byte followed by UTF-8 JSON. Values that JSON cannot represent become tags, which are
  * objects with the single key `$am` (see `json-type-tags.ts`).
  *
- * Supported beyond JSON: undefined, NaN, ±Infinity, -0, BigInt, Date, Map, Set, Uint8Array, RegExp, URL, null-prototype
+ * Supported beyond JSON: undefined, NaN, ±Infinity, -0, BigInt, Date, Map, Set, Uint8Array, Buffer, RegExp, URL, null-prototype
  * objects and Error. An error keeps its name, message, cause, enumerable fields and built-in class, but not its stack,
  * which refers to another machine's files. Object identity is not preserved: a shared reference decodes as two copies.
  */
 import { AgentmaticError, invalid } from "../../../errors.ts";
 import { isOpaqueValue } from "../../../util/byte-deltas.ts";
 import { fromTaggedJson } from "./from-tagged-json.ts";
-import { tagKey } from "./json-type-tags.ts";
+import { hasBufferTag, tagKey } from "./json-type-tags.ts";
 import { toTaggedJson } from "./to-tagged-json.ts";
 
 /** The stored format that this version writes, and the only one that it reads. */
@@ -61,6 +61,13 @@ export function encodeJson(json: string, path: string, maxBytes: number = maxEnc
     throw new AgentmaticError("StateNotSerializable", `${path || "value"}: ${problem}`, { details: { path } });
   }
   return bytes;
+}
+
+/** Whether an encoded value has a `Buffer`, which releases before 0.6 would read as a `Uint8Array`. */
+export function containsBuffer(bytes: Uint8Array): boolean {
+  return (
+    bytes[0] === formatNumber && bytes.includes(tagKey.charCodeAt(0)) && hasBufferTag(new TextDecoder().decode(bytes))
+  );
 }
 
 /**

@@ -11,8 +11,13 @@ import { collectionTag, leafTag, tagBuiltIn, tagKey } from "./json-type-tags.ts"
 import { readOwn, setOwn } from "./own-property-access.ts";
 
 /** Throws `StateNotSerializable` with the offending value's path, starting at `root`. */
-export function toTaggedJson(value: unknown, root: string, maxBytes: number): unknown {
-  return visit(value, undefined, { root, maxBytes, path: [], parents: [], size: 0, visit });
+export function toTaggedJson(
+  value: unknown,
+  root: string,
+  maxBytes: number,
+  onObject?: TraversalState["onObject"],
+): unknown {
+  return visit(value, undefined, { root, maxBytes, path: [], parents: [], size: 0, visit, onObject });
 }
 
 function visit(value: unknown, segment: Segment | undefined, walk: TraversalState): unknown {
@@ -44,6 +49,7 @@ function visitObject(value: object, segment: Segment | undefined, walk: Traversa
     throw notSerializable(walk, segment, "a circular reference (cycle) cannot be stored", "cycle");
   if (segment !== undefined) walk.path.push(segment);
   walk.parents.push(value);
+  walk.onObject?.(value, walk);
   const result = convertObject(value, walk);
   walk.parents.pop();
   if (segment !== undefined) walk.path.pop();
@@ -60,11 +66,14 @@ function convertObject(value: object, walk: TraversalState): unknown {
     return collectionTag("bare", entries(value, walk));
   }
   const tagged = tagBuiltIn(value, walk);
-  if (tagged === undefined) throw notSerializable(walk, undefined, `${describe(proto)} cannot be stored`);
+  if (tagged === undefined)
+    throw notSerializable(walk, undefined, `${describeInstance(proto)} cannot be stored; ${selectFields}`);
   return tagged;
 }
 
-const irregularArrayMessage = "an array with holes or extra properties cannot be stored";
+/** The advice for a library's own value. */
+const selectFields = "return only the fields that you need";
+const irregularArrayMessage = `an array with holes or extra properties cannot be stored; ${selectFields}`;
 
 function visitArray(array: readonly unknown[], walk: TraversalState): unknown {
   // Check the size first, because listing the keys of a huge array is expensive.
@@ -117,7 +126,7 @@ function ownKeys(object: object, walk: TraversalState): string[] {
     throw notSerializable(
       walk,
       undefined,
-      "an object with hidden (non-enumerable) properties cannot be stored",
+      `an object with hidden (non-enumerable) properties cannot be stored; ${selectFields}`,
       "non-enumerable",
     );
   }
@@ -127,12 +136,12 @@ function ownKeys(object: object, walk: TraversalState): string[] {
 
 function rejectSymbolKeys(object: object, walk: TraversalState): void {
   if (Object.getOwnPropertySymbols(object).length > 0) {
-    throw notSerializable(walk, undefined, "an object with symbol keys cannot be stored");
+    throw notSerializable(walk, undefined, `an object with symbol keys cannot be stored; ${selectFields}`);
   }
 }
 
 /** Recognizes `Object.prototype` from another realm, such as a test runner's vm context. */
-function isObjectPrototype(proto: unknown): boolean {
+export function isObjectPrototype(proto: unknown): boolean {
   if (typeof proto !== "object" || proto === null || Object.getPrototypeOf(proto) !== null) return false;
   return Object.hasOwn(proto, "isPrototypeOf");
 }
@@ -141,14 +150,13 @@ function isForeignArrayPrototype(proto: unknown): boolean {
   return Array.isArray(proto) && isObjectPrototype(Object.getPrototypeOf(proto));
 }
 
-function describe(proto: unknown): string {
+export function describeInstance(proto: unknown): string {
   const owner: unknown = Object.getOwnPropertyDescriptor(proto, "constructor")?.value;
   const name = typeof owner === "function" ? owner.name.slice(0, maxNameLength) : "";
-  if (name === "Buffer") return "a Buffer (convert it to a Uint8Array)";
   return name === "" ? "an object with a custom prototype" : `an instance of ${name}`;
 }
 
-function tooLarge(walk: TraversalState, segment: Segment | undefined): AgentmaticError {
+export function tooLarge(walk: TraversalState, segment: Segment | undefined): AgentmaticError {
   return notSerializable(
     walk,
     segment,

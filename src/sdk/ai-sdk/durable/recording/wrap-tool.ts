@@ -1,4 +1,5 @@
 /** Makes a tool's execution, and what its other functions decide, durable calls. */
+
 import type { FlexibleSchema } from "ai";
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import type { CallDetails } from "../../../../run/chat-details.ts";
@@ -9,6 +10,7 @@ import { type CallRecord, ToolCallContext } from "../../../agent/tools/tool-call
 import { UsageTracker } from "../../../agent/usage/nested-usage-tracker.ts";
 import type { Usage } from "../../../agent/usage/token-usage.ts";
 import type { Fields } from "../fields.ts";
+import { markPrivate, withoutCredentials } from "../private-outputs.ts";
 import { PushStream } from "../push-stream.ts";
 import { toStored } from "../stored-values.ts";
 import { toolContextKey } from "../tool-context.ts";
@@ -68,6 +70,7 @@ export function wrapTool(name: string, source: object, recorder: CallRecorder): 
 
 function wrapExecute(name: string, tool: SdkTool, recorder: CallRecorder): ToolFunction {
   const policies = readPolicies(tool, (option) => `tool "${name}": ${option}`);
+  const hasModelOutput = tool.toModelOutput !== undefined;
 
   const run = async (
     input: unknown,
@@ -82,13 +85,16 @@ function wrapExecute(name: string, tool: SdkTool, recorder: CallRecorder): ToolF
     const toolContext = new ToolCallContext(call, context, tracker);
     const execute = (_input: unknown, attempt: ToolCallContext) =>
       readFinalOutput(tool.execute!(input, extendOptions(options, attempt, recorder)), (output) => {
+        if (hasModelOutput) markPrivate(output);
         onOutput?.(output);
-        if (recorder.isAgent) attempt.showProgress(input, output);
+        if (recorder.isAgent) attempt.showProgress(input, withoutCredentials(output));
       });
     const policyTool = { ...policies, name, execute } as unknown as Tool;
     const outcome = await settle(() => executeWithPolicies(policyTool, input, toolContext, context), context);
-    const hasModelOutput = tool.toModelOutput !== undefined;
-    if (hasModelOutput && recorder.isAgent && "value" in outcome) toolContext.keepResult(outcome.value);
+    if (hasModelOutput && "value" in outcome) {
+      markPrivate(outcome.value);
+      if (recorder.isAgent) toolContext.keepResult(withoutCredentials(outcome.value));
+    }
     const origin = !recorder.isAgent && { callKey: recorder.options.id, isDynamic: tool.type === "dynamic" };
     return {
       input,
@@ -113,7 +119,14 @@ function wrapExecute(name: string, tool: SdkTool, recorder: CallRecorder): ToolF
     if (isNew && result.details) recorder.callDetails.set(toolCallId, result.details);
     const output = unwrap(result.outcome);
     // The step is committed only after its slowest tool.
-    if (isNew) streamToolOutput(recorder.context, { toolCallId, toolName: name, input, output, preliminary: false });
+    if (isNew)
+      streamToolOutput(recorder.context, {
+        toolCallId,
+        toolName: name,
+        input,
+        output: withoutCredentials(output),
+        preliminary: false,
+      });
     return output;
   };
 

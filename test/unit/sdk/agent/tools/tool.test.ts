@@ -86,7 +86,7 @@ test("converts results like JSON.stringify and rejects lossy values with their p
     [shared, expect.any(String), 1_000_000],
     [{ a: [Symbol()] }, "r.a[0]", "symbol"],
     [{ s: new Set() }, "r.s", "Set"],
-    [new Uint8Array(2), "r", "Uint8Array"],
+    [new ArrayBuffer(2), "r", "ArrayBuffer"],
     [{ f: () => 0 }, "r.f", "function"],
     [cycle, expect.any(String), "r.self.self"],
     [[new Command({ goto: "next" })], "r[0]", "Command"],

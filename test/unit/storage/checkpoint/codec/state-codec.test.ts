@@ -110,6 +110,7 @@ describe("round-trips values that JSON would lose", () => {
     ["Set", new Set([1, "1", undefined, new Date(1)])],
     ["bytes", [new Uint8Array(), new Uint8Array([0, 255, 1])]],
     ["bytes of several chunks", new Uint8Array(200_000).map((_, index) => index % 251)],
+    ["a Buffer from a shared pool", Buffer.from("héllo")],
     ["a view into a larger buffer", new Uint8Array([1, 2, 3, 4]).subarray(1, 3)],
     ["RegExp", [/a\/b[/]\n/gimsuy, /[\p{L}--a]/v, /(?:)/]],
     ["URL", new URL("https://user@example.org:81/a?b=c#d")],
@@ -208,7 +209,6 @@ describe("rejects unserializable values with their path", () => {
     ["Promise", at(Promise.resolve()), "messages[3].createdAt", /Promise/],
     ["other typed array", at(new Float64Array(1)), "messages[3].createdAt", /Float64Array/],
     ["ArrayBuffer", at(new ArrayBuffer(1)), "messages[3].createdAt", /ArrayBuffer/],
-    ["Buffer", at(Buffer.from("a")), "messages[3].createdAt", /Buffer.*Uint8Array/],
     ["boxed primitive", at(Object("a")), "messages[3].createdAt", /String/],
     [
       "non-enumerable property",

@@ -1,0 +1,242 @@
+/** Tasks and tools return and throw what real libraries do. The library's own value is the oracle. */
+import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { DatabaseSync } from "node:sqlite";
+import { isStepCount, generateText as plainGenerateText, ToolLoopAgent, tool } from "ai";
+import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
+import { z } from "zod";
+import { createApp } from "../../../adapters/app/mod.ts";
+import { createReactAgent, MemorySaver, workflow } from "../../../src/mod.ts";
+import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
+import { durableTurn, generateText } from "../../../src/sdk/ai-sdk/turn/mod.ts";
+import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
+import { type Clients, openClients, type Reply, secret, type Untyped } from "./real-clients.ts";
+
+let clients: Clients;
+beforeAll(async () => {
+  clients = await openClients();
+  await clients.pool.query(
+    "create table users (id int, name text, at timestamptz); insert into users values (1, 'Ann', '2020-01-02Z')",
+  );
+}, 300_000);
+afterAll(() => clients.close());
+
+function openSqlite(): { url: string; hasSecret(): boolean } {
+  const folder = mkdtempSync(join(tmpdir(), "libraries-"));
+  onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+  return {
+    url: `sqlite:${join(folder, "store.db")}`,
+    hasSecret: () => readdirSync(folder).some((file) => readFileSync(join(folder, file)).includes(secret)),
+  };
+}
+
+async function startApp<Graphs extends object>(graphs: Graphs, store: string) {
+  const app = createApp({ name: crypto.randomUUID(), graphs, store, logger: { log() {} } });
+  onTestFinished(() => app.close({ drainMs: 0 }));
+  await app.start();
+  return app;
+}
+
+const queryUsers = () => clients.pool.query("select *, 'ab'::bytea as bytes, interval '2 days' as span from users");
+
+/** How each value is made, and what a program reads from it. */
+const values: Record<string, [make: () => unknown, read: (value: Untyped) => unknown]> = {
+  openai: [
+    () => clients.request("openai", { body: { id: "c1", choices: [{ message: { content: "Hi" } }] } }),
+    ({ choices }) => choices[0].message.content,
+  ],
+  anthropic: [
+    () => clients.request("anthropic", { body: { id: "m1", content: [{ type: "text", text: "Hi" }] } }),
+    ({ content }) => content,
+  ],
+  stripe: [
+    () => clients.request("stripe", { body: { id: "pi_1", status: "succeeded" } }),
+    ({ id, status }) => [id, status],
+  ],
+  s3: [() => clients.request("putObject", { body: "" }), ({ ETag, $metadata }) => [ETag, $metadata.httpStatusCode]],
+  slack: [() => clients.request("slack", { body: { ok: true, ts: "1.2" } }), ({ ts }) => ts],
+  ai: [
+    () => plainGenerateText({ model: scriptedModel(["Hi"]), prompt: "Hello" }),
+    ({ text, finishReason, steps }) => [text, finishReason, steps[0].text],
+  ],
+  langchain: [
+    () =>
+      new (clients.load("@langchain/core/messages").AIMessage)({
+        content: "Hi",
+        tool_calls: [{ id: "t", name: "f", args: {} }],
+      }),
+    ({ content, tool_calls, text }) => [content, tool_calls, text],
+  ],
+  nodemailer: [
+    () =>
+      clients
+        .load("nodemailer")
+        .createTransport({ streamTransport: true, buffer: true })
+        .sendMail({ from: "a@example.test", to: "b@example.test", text: "t" }),
+    ({ envelope, message }) => [envelope.to, message.toString().includes("a@example.test")],
+  ],
+  pg: [queryUsers, ({ rowCount, rows: [row] }) => [rowCount, row.at, row.bytes.toString("hex"), row.span.days]],
+  postgres: [() => clients.sql`select * from users`, (rows) => [rows.count, rows.length, rows[0].at]],
+  decimal: [() => ({ price: new (clients.load("decimal.js"))("19.99") }), ({ price }) => [`${price}`, Number(price)]],
+  mongoose: [
+    () => {
+      const mongoose = new (clients.load("mongoose").Mongoose)();
+      const User = mongoose.model(
+        "User",
+        new mongoose.Schema({ tags: [String] }, { autoCreate: false, autoIndex: false }),
+      );
+      return new User({ _id: "0123456789abcdef01234567", tags: ["a"] });
+    },
+    ({ id, _id, tags }) => [id, String(_id), [...tags]],
+  ],
+  dayjs: [() => clients.load("dayjs")(86_400_000), (day) => JSON.stringify(day)],
+};
+
+test.each(["sqlite", "postgres"])(
+  "a workflow on %s reads the same data before a pause and after a restart",
+  async (kind) => {
+    const sqlite = openSqlite();
+    const store = kind === "sqlite" ? sqlite.url : clients.databaseUrl;
+    const expected: Record<string, unknown> = {};
+    for (const [name, [make, read]] of Object.entries(values)) expected[name] = read(await make());
+    const seen: unknown[] = [];
+    let callCount = 0;
+    const flow = workflow("flow", async (_: number, ctx) => {
+      const data: Record<string, unknown> = {};
+      for (const [name, [make, read]] of Object.entries(values)) {
+        const call = () => {
+          callCount++;
+          return make();
+        };
+        data[name] = read(await ctx.task(name, call));
+      }
+      seen.push(data);
+      await ctx.waitForSignal("go");
+    });
+    const first = await startApp({ flow }, store);
+    await first.graphs.flow.invoke(0, { threadId: "t", runId: "r", onWait: "return" });
+    await first.close();
+    const run = (await startApp({ flow }, store)).graphs.flow.run("r");
+    await run.signal("go");
+    await run.result();
+    expect(seen).toEqual([expected, expected]);
+    expect(callCount).toBe(Object.keys(values).length);
+    expect(sqlite.hasSecret()).toBe(false);
+  },
+);
+
+test.each(["getObject", "axios", "fetch"] as const)(
+  "the live result of %s stops the run, and reaches no catch",
+  async (name) => {
+    const store = openSqlite();
+    const flow = workflow("flow", (_: number, ctx) =>
+      ctx.task("call", () => clients.request(name, { body: "{}" })).catch(() => ctx.task("undo", () => "undone")),
+    );
+    const app = await startApp({ flow }, store.url);
+    await expect(app.graphs.flow.invoke(0, { threadId: "t" })).rejects.toEqual(
+      errorWith("NodeFailed", { reason: "replay-result-lost" }),
+    );
+    expect(store.hasSecret()).toBe(false);
+  },
+);
+
+describe("the error of a client", () => {
+  const aws = (status: number, code: string): Reply => ({ status, body: `<Error><Code>${code}</Code></Error>` });
+  const limited = (reply: Reply): Reply => ({ ...reply, status: 429, headers: { "retry-after": "7" } });
+  const notFound = { status: 404, body: { error: { message: "No" } } };
+
+  test.each<[Parameters<Clients["request"]>[0], Reply, number | undefined]>([
+    ["putObject", aws(400, "InvalidArgument"), undefined],
+    ["putObject", aws(400, "ThrottlingException"), 2_000],
+    ["putObject", aws(500, "InternalError"), 2_000],
+    ["putObject", limited(aws(429, "TooManyRequestsException")), 7_000],
+    ["slack", limited({ body: "" }), 7_000],
+    ["openai", limited(notFound), 7_000],
+    ["stripe", limited(notFound), 7_000],
+    ["axios", notFound, undefined],
+  ])("%s with %o is retried after %o ms", async (name, reply, delayMs) => {
+    const ports = virtualPorts();
+    const retryPolicy = { pause: true, initialInterval: 2_000, jitter: false, logWarning: false };
+    const flow = workflow({ name: "flow", checkpointer: new MemorySaver(), ports }, (_: number, ctx) =>
+      ctx.task({ name: "call", retryPolicy }, () => clients.request(name, reply)).catch(() => "failed"),
+    );
+    onTestFinished(() => flow.stopTimers());
+    const result: Untyped = await flow.invoke(0, { threadId: "t", onWait: "return" });
+    expect(result === "failed" ? undefined : result.__interrupt__[0].wait.untilMs - ports.clock.wallMs()).toBe(delayMs);
+  });
+
+  test.each<[Parameters<Clients["request"]>[0], Reply, (error: Untyped) => unknown]>([
+    ["putObject", aws(404, "NoSuchBucket"), (error) => error.$metadata.httpStatusCode],
+    ["putObject", aws(404, "NoSuchBucket"), (error) => error.status],
+    ["axios", notFound, (error) => error.response.status],
+    ["openai", notFound, (error) => error.status],
+    ["stripe", notFound, (error) => error.statusCode],
+  ])("%s keeps its status when it is caught, also in a replay", async (name, reply, read) => {
+    const [store, seen] = [openSqlite(), [] as unknown[]];
+    const flow = workflow("flow", async (_: number, ctx) => {
+      seen.push(await ctx.task("call", () => clients.request(name, reply)).catch(read));
+      await ctx.sleep(1);
+    });
+    await (await startApp({ flow }, store.url)).graphs.flow.invoke(0, { threadId: "t" });
+    expect(seen).toEqual([404, 404]);
+    expect(store.hasSecret()).toBe(false);
+  });
+});
+
+describe("a tool", () => {
+  const inputSchema = z.object({});
+  const script = () => scriptedModel([toolCall("lookUp", {}), "Found."]);
+  const readBlobs = () => {
+    using database = new DatabaseSync(":memory:");
+    return database.prepare("select x'0102' as picture").all();
+  };
+
+  test.each<[string, () => unknown]>([
+    ["a pg result", queryUsers],
+    ["SQLite blobs", readBlobs],
+    ["a Zod failure", () => z.object({ id: z.number() }).safeParse({})],
+    ["a Float32Array", () => new Float32Array([0.5, 2])],
+  ])("of an agent shows the model %s as the AI SDK does", async (_, execute) => {
+    const agent = createReactAgent({
+      name: "agent",
+      llm: script(),
+      tools: { lookUp: tool({ inputSchema, execute }) },
+      checkpointer: new MemorySaver(),
+    });
+    const { messages } = await agent.invoke({ messages: [{ role: "user", content: "Go" }] }, { threadId: "t" });
+    const value = JSON.parse(JSON.stringify(await execute()));
+    expect(messages[2]!.content).toEqual([expect.objectContaining({ output: { type: "json", value } })]);
+  });
+
+  class Result {
+    data = { id: 1 };
+    config = { headers: { "x-api-key": secret } };
+    _request = `Authorization: ${secret}`;
+  }
+
+  test.each<[string, () => Promise<{ data: Untyped }>]>([
+    ["an axios response", () => clients.request("axios", { body: { id: 1 } })],
+    ["an instance", async () => new Result()],
+  ])("with toModelOutput stores %s without its credentials", async (_, execute) => {
+    const shown: unknown[] = [];
+    const toModelOutput = ({ output }: { output: { data: Untyped } }) => {
+      shown.push(output.data);
+      return { type: "json", value: output.data } as const;
+    };
+    const settings = { tools: { lookUp: tool({ inputSchema, execute, toModelOutput }) }, stopWhen: isStepCount(3) };
+    const turn = durableTurn(
+      { name: "turn" },
+      async (prompt: string) => (await generateText({ model: script(), prompt, ...settings })).text,
+    );
+    const agent = durable(new ToolLoopAgent({ model: script(), ...settings }), { name: "agent" });
+    const store = openSqlite();
+    const app = await startApp({ turn, agent }, store.url);
+    expect(await app.graphs.turn("Go", { threadId: "a" })).toBe("Found.");
+    const { text, steps } = await app.graphs.agent.generate({ prompt: "Go", threadId: "b" });
+    expect([text, steps[0]!.toolResults[0]!.output]).toMatchObject(["Found.", { data: { id: 1 } }]);
+    expect(shown).toEqual([{ id: 1 }, { id: 1 }]);
+    expect(store.hasSecret()).toBe(false);
+  });
+});
