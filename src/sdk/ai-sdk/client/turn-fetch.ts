@@ -96,14 +96,16 @@ class TurnRequests {
     signal.addEventListener("abort", () => void answer.turn.then(() => cancelled.abort()), { once: true });
     const response = await raceAbort(signal, opening);
     const [turn, header] = [await answer.turn, response.headers.get(turnHeader)];
-    if (response.ok) answer.isLost = false;
+    // A turn that has failed would otherwise be collected for ever, in place of a new one.
+    const mayCollect = !(answer.isLost && isPost(init));
+    if (response.status <= 500) answer.isLost = false;
     if (!turn || !header || response.status !== 200) return response;
     const reader = response.headers.has("x-vercel-ai-ui-message-stream")
       ? createChunkReader({ canErase: kind.canErase && header.split(" ")[2] !== "fixed", isResumed: !isPost(init) })
       : createByteReader();
     const resume = (steps: string) => this.#call("GET", turn.url, { ...init, signal }, `${turn.runId} ${steps}`.trim());
     const pieces = readAnswer(response, reader, { resume, maxRetries: this.#maxRetries, signal });
-    return toResponse(markIfLost(pieces, answer, signal), response, cancelled);
+    return toResponse(mayCollect ? markIfLost(pieces, answer, signal) : pieces, response, cancelled);
   }
 
   async stop(chatId: string | undefined): Promise<void> {

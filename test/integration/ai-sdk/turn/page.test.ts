@@ -234,6 +234,17 @@ describe("turnFetch", () => {
     network.intercept = async (method, send) => (method === "POST" ? cutAfter(await send(), 1) : send());
     expect(await submit()).toBe("Take 3 done.");
   });
+
+  it("starts a new turn after it has collected a failed one", async () => {
+    const body = vi.fn(
+      () => new Response(new ReadableStream({ pull: (controller) => controller.error(new Error("Broken")) })),
+    );
+    const { fetch } = openPage((await startApp(body)).answer, { maxRetries: 0 });
+    for (const turns of [1, 1, 2]) {
+      await expect((await fetch("/api/object", { method: "POST", body: "{}" })).text()).rejects.toThrow();
+      expect(body).toHaveBeenCalledTimes(turns);
+    }
+  });
 });
 
 it("a stock page that resumes keeps its earlier parts, although the route passes no originalMessages or start", async () => {

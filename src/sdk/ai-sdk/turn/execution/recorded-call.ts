@@ -51,7 +51,8 @@ export class RecordedCall {
   /** Returns the settings to give to the SDK, with the messages of the first execution. */
   wrap(settings: Fields): Fields {
     const turn = this.#turn;
-    const gone = restoreGoneTools(settings, turn.findFinishedTools(this.key), turn.definition.sdk);
+    const finished = turn.finishedTools.filter(({ callKey = this.key }) => callKey === this.key);
+    const gone = restoreGoneTools(settings, finished, turn.definition.sdk);
     const tools = gone.settings.tools ?? settings.tools;
     this.recorder.hiddenTools = gone.names;
     const own = {

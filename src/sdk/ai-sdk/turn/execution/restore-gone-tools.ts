@@ -1,7 +1,14 @@
 /** Keeps the results of a call's finished tools if a replay lacks those tools, as after a deploy or the outage of a tool server. */
 import type { Fields } from "../../durable/fields.ts";
 import type { AiSdk } from "../../durable/load-ai-sdk.ts";
-import type { ToolRecord } from "../../durable/recording/wrap-tool.ts";
+
+/** What a stored result says about its tool. Release 0.5 stored neither `callKey` nor `isDynamic`. */
+export interface FinishedTool {
+  readonly name: string;
+  readonly callKey: string | undefined;
+  readonly isDynamic: boolean | undefined;
+  readonly hasModelOutput: boolean;
+}
 
 interface RestoredTools {
   /** The settings to override. */
@@ -14,25 +21,22 @@ interface RestoredTools {
  * The SDK would answer a stored call of a missing tool with an error, and the model would then repeat its effect. A stand-in lets the replay
  * reach the stored result, and fails if it is really called.
  */
-export function restoreGoneTools(
-  settings: Fields,
-  finished: ReadonlyMap<string, ToolRecord>,
-  sdk: AiSdk,
-): RestoredTools {
+export function restoreGoneTools(settings: Fields, finished: readonly FinishedTool[], sdk: AiSdk): RestoredTools {
   const tools = (settings.tools ?? {}) as Fields;
   const active = settings.activeTools as readonly string[] | undefined;
   // `prepareStep` may activate a tool for one step.
   const isInactive = (name: string) => active !== undefined && !active.includes(name) && !settings.prepareStep;
-  const names = [...finished.keys()].filter((name) => !Object.hasOwn(tools, name) || isInactive(name));
+  const gone = finished.filter(({ name }) => !Object.hasOwn(tools, name) || isInactive(name));
+  const standIns = Object.fromEntries(gone.map((tool) => [tool.name, createStandIn(tool, sdk)]));
+  const names = Object.keys(standIns);
   if (names.length === 0) return { settings: {}, names };
-  const standIns = Object.fromEntries(names.map((name) => [name, createStandIn(name, finished.get(name)!, sdk)]));
   return {
     settings: { tools: { ...tools, ...standIns }, ...(active && { activeTools: [...active, ...names] }) },
     names,
   };
 }
 
-function createStandIn(name: string, { isDynamic, hasModelOutput }: ToolRecord, sdk: AiSdk): Fields {
+function createStandIn({ name, isDynamic, hasModelOutput }: FinishedTool, sdk: AiSdk): Fields {
   const refuse = async () => {
     throw new Error(`The tool "${name}" is no longer available.`);
   };

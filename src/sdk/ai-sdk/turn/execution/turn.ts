@@ -1,6 +1,7 @@
 /** One execution of a turn's body, which the SDK's wrapped functions find through the async context. */
 import { currentContextOrNone, type NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import { runInTaskContext } from "../../../../engine/tasks/current-attempt.ts";
+import type { TaskAttempt } from "../../../../engine/tasks/task-attempt.ts";
 import type { TaskContext } from "../../../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../../../errors.ts";
 import { findBuiltinModule } from "../../../../util/optional-runtime-apis.ts";
@@ -12,6 +13,7 @@ import { fromStored, toStored } from "../../durable/stored-values.ts";
 import type { UIChunk } from "../../ui-stream/ui-stream-protocol.ts";
 import { CallKeys } from "./call-keys.ts";
 import { outageBackoff } from "./recovery-retries.ts";
+import type { FinishedTool } from "./restore-gone-tools.ts";
 import { StoredCalls } from "./stored-calls.ts";
 import { turnRefusal } from "./turn-refusal.ts";
 import { promptPrefix, TurnValues } from "./turn-values.ts";
@@ -78,6 +80,8 @@ export class Turn {
   readonly values: TurnValues;
   readonly keys: CallKeys;
   readonly budget: SoftBudget;
+  /** The tool calls that earlier executions have finished. */
+  readonly finishedTools: readonly FinishedTool[];
   readonly recorders: CallRecorder[] = [];
   /** Rejects with what must fail the run, although the SDK or the body would catch it. */
   readonly halted: Promise<never>;
@@ -98,9 +102,8 @@ export class Turn {
   isClosed = false;
   readonly #writers: Map<string, (part: UIChunk) => void> = new Map();
   readonly #scope: Scope;
-  /** What earlier executions have stored: the keys of their calls' prompts, and the IDs of their tasks. */
+  /** The keys of the prompts that earlier executions have stored. */
   readonly #storedPrompts: readonly string[];
-  readonly #storedTaskIds: readonly string[];
   #hasNewWork = false;
   readonly #scopes: ScopeStorage;
   readonly #reject: (thrown: unknown) => void;
@@ -119,7 +122,7 @@ export class Turn {
     this.budget = toolScope?.turn.budget ?? {};
     this.#scope = toolScope ?? { turn: this };
     this.#storedPrompts = this.values.storedKeys.filter((key) => key.startsWith(promptPrefix));
-    this.#storedTaskIds = [...taskAttempt.options.calls.storedInside(taskAttempt.taskId)];
+    this.finishedTools = listFinishedTools(taskAttempt);
     this.#scopes = scopes ??= createScopeStorage();
   }
 
@@ -142,18 +145,6 @@ export class Turn {
   get mayRetry(): boolean {
     const { signal, retryAttempt } = this.context;
     return this.hasUnreachedCall && !this.#hasNewWork && !signal.aborted && retryAttempt < outageBackoff.maxAttempts;
-  }
-
-  /** Returns a record of each tool that has finished in an earlier execution of this call, by the tool's name. */
-  findFinishedTools(callKey: string): Map<string, ToolRecord> {
-    const finished = new Map<string, ToolRecord>();
-    for (const id of this.#storedTaskIds) {
-      const { name, result } = this.context.taskAttempt.options.calls.stored(id)!;
-      const tool = toolOfTask(name);
-      const record = (result as TaskRecord<{ readonly value?: ToolRecord }> | undefined)?.value?.value;
-      if (tool !== undefined && record && (record.callKey ?? callKey) === callKey) finished.set(tool, record);
-    }
-    return finished;
   }
 
   /** Runs code as part of the body. A stream calls its readers in the async context of its writer, which may be a task's. */
@@ -251,6 +242,17 @@ export class Turn {
     this.isClosed = true;
     for (const recorder of this.recorders) recorder.close();
   }
+}
+
+function listFinishedTools({ taskId, options: { calls } }: TaskAttempt): FinishedTool[] {
+  return calls.storedInside(taskId).flatMap((id) => {
+    const task = calls.stored(id)!;
+    const name = toolOfTask(task.name);
+    const record = (task.result as TaskRecord<{ readonly value?: ToolRecord }> | undefined)?.value?.value;
+    if (name === undefined || !record) return [];
+    const { callKey, isDynamic, hasModelOutput } = record;
+    return { name, callKey, isDynamic, hasModelOutput };
+  });
 }
 
 function createScopeStorage(): ScopeStorage {
