@@ -52,7 +52,8 @@ export type EntrypointSnapshot<Output> = Omit<StateSnapshot<ChannelSpec>, "value
 type Overridden = "invoke" | "stream" | "start" | "getState" | "getStateHistory" | "updateState" | "submit" | "run";
 
 /** A `CompiledGraph` whose input and output can be any serializable value. */
-export interface EntrypointGraph<Input, Output> extends Omit<CompiledGraph, Overridden | "bindToApp" | "residencyOf"> {
+export interface EntrypointGraph<Input, Output>
+  extends Omit<CompiledGraph, Overridden | "bindToApp" | "residencyOf" | "startRetry"> {
   /**
    * Resolves with the function's return value, or with `{ __interrupt__ }` if the run is interrupted. See
    * `isInterrupted`.
