@@ -36,13 +36,13 @@ Environment variables, also read from ./.env:
   AGENTMATIC_TOKEN_FILE            a file with that token instead; reloaded on change
   AGENTMATIC_TLS_CERT, _KEY, _CA   client certificate, its key, and the server's CA
   AGENTMATIC_REGION                where this command runs; hides data that must stay elsewhere
-  AGENTMATIC_STORE                 store URL for audit, erase, export, keys and residency
+  AGENTMATIC_STORE                 store URL for audit, check, erase, export, keys and residency
   AGENTMATIC_ENCRYPTION_KEYS       the store's encryption keys
   AGENTMATIC_AUDIT_KEY             verifies residency records
 
 Exit codes:
   0  success
-  1  error
+  1  error, or a failed check
   2  invalid arguments
   3  the followed run is failed, cancelled or dead
   4  the followed run is waiting at an interrupt
@@ -51,6 +51,7 @@ Examples:
   agentmatic init my-agent
   agentmatic dev ./graphs.ts
   agentmatic serve langgraph.json
+  agentmatic check --strict
   agentmatic runs submit mail --input '{"text":"hello"}' --wait
   agentmatic runs search --status failed dead
   agentmatic threads history customer-42`;

@@ -45,6 +45,7 @@ export const templates: Readonly<Record<TemplateName, Template>> = {
         build: "next build",
         start: "next start --hostname 127.0.0.1",
         worker: "agentmatic-worker --env-file .env.local",
+        check: "agentmatic --env-file .env.local check",
         agentmatic: "agentmatic --env-file .env.local",
         test: "node --test",
       },

@@ -43,6 +43,14 @@ server:
     requests: { cpu: 500m, memory: 1Gi }
     limits: { memory: 1Gi }
 
+# Runs `agentmatic check` from the new image before each upgrade, and stops the upgrade if it would harm waiting runs.
+# Read the report with `kubectl logs job/agentmatic-check`.
+check:
+  enabled: false
+  allow: [] # intended causes, for example ['new task "track"']
+  command: [agentmatic, check]
+  extraArgs: [] # for example ["--strict"]
+
 # Limits for each queue key, such as a tenant, on the server and on peers. 0 means no limit.
 queue:
   scope: coordinator # "cluster" applies the limits to all replicas together, instead of to each

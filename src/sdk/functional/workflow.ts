@@ -16,8 +16,9 @@ export interface WorkflowOptions<
 
 /**
  * Creates a durable function: an `entrypoint` with `replay: "named"`, which needs no `install()`. After a crash or a pause the
- * function runs again, and each finished call returns its stored result. A call is identified by its name and `id`, so a deploy
- * may add, remove and reorder calls. See docs/reference/replay.md, and docs/guides/jobs.md for schemas, limits and schedules.
+ * function runs again, and each finished call returns its stored result. A call is identified by its name and `id`, so the code
+ * may change while runs wait. See docs/reference/replay.md, docs/guides/graphs/versioning.md for deploys, and docs/guides/jobs.md for
+ * schemas, limits and schedules.
  *
  * @throws `InvalidArgument` if an option is invalid.
  * @example

@@ -74,6 +74,24 @@ it("renders valid manifests with secrets, extra arguments and environment variab
   expect(JSON.stringify(manifests)).toContain('"--region=eu-west-1","--slots=32"');
 });
 
+it("runs the deploy check from the new image before an upgrade, if it is enabled", async () => {
+  expect(byKind(template()).Job).toBeUndefined();
+  const check = { enabled: true, allow: ['new task "a, b"', "moved sleep"], extraArgs: ["--strict"] };
+  const egress = { enabled: true, hosts: ["10.0.0.1:5432"] };
+  const manifests = templateWithValues({ check, egress, region: "eu-west-1", image: { tag: "7" } });
+  const { Job } = byKind(manifests);
+  expect(await validateManifest(Job!)).toEqual([]);
+  expect(Job!.metadata).toMatchObject({ annotations: { "helm.sh/hook": "pre-upgrade" } });
+  expect(podOf(manifests, "Job", "agentmatic-check").containers[0]).toMatchObject({
+    image: "agentmatic-worker:7",
+    command: ["agentmatic", "check"],
+    args: ["--strict", '--allow=new task "a, b"', "--allow=moved sleep"],
+    env: expect.arrayContaining([{ name: "AGENTMATIC_REGION", value: "eu-west-1" }]),
+  });
+  const policy = manifests.find(({ metadata }) => metadata.name === "agentmatic-egress");
+  expect(JSON.stringify(policy!.spec.podSelector)).toContain("agentmatic-check");
+});
+
 it("applies standard pod settings, and mounts volumes in the migration container too", async () => {
   const mount = { name: "ca", mountPath: "/ca" };
   const given = {

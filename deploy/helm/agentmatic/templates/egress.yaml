@@ -2,6 +2,9 @@
 {{- if (.Values.egress).enabled }}
 {{- $egress := .Values.egress }}
 {{- $apps := list "agentmatic-worker" "agentmatic-server" }}
+{{- if (.Values.check).enabled }}
+{{- $apps = append $apps "agentmatic-check" }}
+{{- end }}
 {{- $own := dict "matchExpressions" (list (dict "key" "app.kubernetes.io/name" "operator" "In" "values" $apps)) }}
 {{- $rules := list }}
 {{- $named := list }}

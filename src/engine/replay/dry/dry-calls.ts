@@ -43,14 +43,14 @@ export class DryFunction implements DryCalls {
   }
 
   onPause(paused: Iterable<Call>): void {
-    const { attempt, log, names, patches, position } = this.#kernel;
+    const { attempt, log, earlierPauses, names, patches, position } = this.#kernel;
     const observer = this.#observer;
     for (const patch of patches.listOldBranches()) observer.onOldBranch(patch);
     for (const patch of patches.listUnasked())
       if (attempt.options.scope.patches?.has(patch)) observer.note(findings.unaskedPatch(patch));
     for (const slot of names.listNextSlots()) {
-      const stored = log.unclaimedBySlot.get(slot);
-      if (stored) observer.note(findings.leftOverResult(stored.name));
+      const name = log.find(slot)?.name ?? (earlierPauses.isAnswered(slot) && "interrupt");
+      if (name) observer.note(findings.leftOverResult(name));
     }
     // A sleep that comes before a finished call may have taken the number of the sleep at which the run waits.
     const isAtNumberedSleep = [...paused].some(({ request }) => isSleep(request) && request.id === undefined);

@@ -67,11 +67,9 @@ export class CallNames {
 
   /** Returns the slots that further calls without an id would get: one for each name so far, and one for the first sleep. */
   listNextSlots(): string[] {
-    const numbered = [...this.#series.values()].filter(({ numberedCount }) => numberedCount > 0);
-    return [
-      ...numbered.map((series) => this.#nextSlot(series)),
-      this.#log.currentSlot(formatSlot(hashName(["wait", "sleep"]))),
-    ];
+    const firstSleep = this.#log.currentSlot(formatSlot(hashName(["wait", "sleep"])));
+    const next = [...this.#series.values()].map((series) => this.#nextSlot(series));
+    return [...next, firstSleep].filter((slot) => !this.reached.has(slot));
   }
 
   /** See `SleepShifts.isSuspect`. */

@@ -56,6 +56,10 @@ export class PausedCalls {
     return (this.find(slot)?.interruptIds ?? []).flatMap((id) => questions!.get(id)!.open ?? []);
   }
 
+  isAnswered(slot: string): boolean {
+    return this.find(slot)?.interruptIds.some((id) => this.#attempt.options.scope.resumeValues.has(id)) === true;
+  }
+
   /** Returns the interrupts that must stay open although this execution has paused before making their calls. */
   listStillOpen(reached: ReadonlySet<string>): Interrupt[] {
     const { questions, resumeValues, waits } = this.#attempt.options.scope;
