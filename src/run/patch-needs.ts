@@ -38,10 +38,9 @@ export function isPatchNeed(name: string): name is PatchNeed {
   return name.startsWith("patch:") || name.startsWith("!retired-patch:");
 }
 
-/** Says why the workers' code cannot continue a run, and what to deploy. */
+/** Says which code a run needs, and how to continue it. */
 export function explainPatchNeed(graph: string, need: PatchNeed): string {
   const id = need.slice(need.indexOf(":") + graph.length + 2);
-  return need.startsWith("!")
-    ? `it needs the old branch of the patch "${id}", which the deployed code has retired. Deploy code that has both branches and lists "${id}" in patches, and the run continues by itself`
-    : `it has taken the patch "${id}", which the deployed code does not list. Deploy code that has the new branch and lists "${id}" in patches, and the run continues by itself`;
+  const why = need.startsWith("!") ? "needs the old branch of" : "has taken";
+  return `it ${why} the patch "${id}". Deploy code that has its branch and lists "${id}" in patches, and the run continues by itself`;
 }

@@ -9,6 +9,7 @@ import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-co
 import { invalid } from "../../../src/errors.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import type { RunsApi, RunWait } from "../../../src/run/api/runs-api.ts";
+import { explainPatchNeed, listPatchNeeds } from "../../../src/run/patch-needs.ts";
 import { correctDeclaredRegion } from "../../../src/run/residency/platform-location.ts";
 import { Zones } from "../../../src/run/residency/zones.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
@@ -69,8 +70,10 @@ export function commandRegion(): string | undefined {
 class WorkerlessCoordinator extends CoordinatorCore {
   override async explainWait(record: RunRecord): Promise<RunWait> {
     const wait = await super.explainWait(record);
-    const message =
-      "The run is stored, and waits for the app or a worker. Only a server can tell whether one is running.";
+    const need = listPatchNeeds(record.state).at(-1);
+    const message = need
+      ? `A worker has put the run back, because ${explainPatchNeed(record.spec.graph.name, need)}.`
+      : "The run is stored, and waits for the app or a worker. Only a server can tell whether one is running.";
     return wait.reason === "no-worker" ? { ...wait, message } : wait;
   }
 }

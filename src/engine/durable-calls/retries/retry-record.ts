@@ -30,6 +30,14 @@ export function readRetryState(step: FailureTracker, { taskId }: RecordLocation)
   return data && (decodeValue(data) as RetryState | undefined);
 }
 
+/** Returns the slots of a function's own tasks that have a failed attempt and no result. */
+export function listRetriedSlots(step: FailureTracker, callerId: string): string[] {
+  return [...recordsOf(step)].flatMap(([key, data]) => {
+    const slot = key.startsWith(`${callerId}/`) ? key.slice(callerId.length + 1, -retrySuffix.length) : "/";
+    return slot.includes("/") || decodeValue(data) === undefined ? [] : slot;
+  });
+}
+
 /** Sets or clears the record, and returns the write that stores the change. */
 export function recordRetryState(
   step: FailureTracker,

@@ -39,6 +39,7 @@ function wasReached({ signature }: { readonly signature?: QuestionSignature | un
 function describeWait(interrupt: Pick<Interrupt, "id" | "value" | "wait">): string {
   const { wait } = interrupt;
   if (wait?.race) return "race";
+  if (wait?.retry) return "paused retry";
   if (needsAnswer(interrupt)) return "question";
   if (wait?.kind === "signal") return `wait for signal "${wait.signal}"`;
   return wait?.kind === "child" ? "wait for children" : "sleep";

@@ -34,7 +34,8 @@ export class DryFunction implements DryCalls {
     if (child && (await this.#waitsForChild(call))) throw new GraphInterrupt([...open, ...this.#listChildWaits()]);
     if (open.length > 0 && request.kind === "subgraph") return await run();
     if (open.length > 0) {
-      this.#observer.note(findings.unchecked(`waits inside ${describeCall(request)}`, "that would execute the task"));
+      if (!isPausedRetry(call, open))
+        this.#observer.note(findings.unchecked(`waits inside ${describeCall(request)}`, "that would execute the task"));
       throw new GraphInterrupt(open);
     }
     const name = request.series?.[0] === "child" ? `child "${request.series[1]}"` : describeCall(request);
@@ -70,4 +71,9 @@ export class DryFunction implements DryCalls {
       open?.wait?.kind === "child" && open.signature?.namedCalls?.[taskId] ? [open] : [],
     );
   }
+}
+
+/** Whether the task waits for its own next attempt, and not for something inside it. */
+function isPausedRetry({ slot }: Call, open: readonly Interrupt[]): boolean {
+  return open.every(({ id, wait }) => wait?.retry && id.includes(`${slot}/retry-`));
 }

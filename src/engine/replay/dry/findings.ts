@@ -128,7 +128,12 @@ export const timedOut: DeployFinding = {
 
 export function unreadable(code: string): DeployFinding {
   const fix = "Give the check the same encryption keys and store access as the workers.";
-  return { verdict: "refused", cause: `unreadable (${code})`, effect: "Their stored data could not be read.", fix };
+  return {
+    verdict: "refused",
+    cause: "unreadable data",
+    effect: `Reading their stored data failed with ${code}.`,
+    fix,
+  };
 }
 
 export function gone(kind: "graph" | "node" | "tool", name: unknown): DeployFinding {

@@ -1,8 +1,10 @@
 /** The stored outcomes of one function's calls. Each has a sequence number, which is the order in which a replay delivers them. */
+
 import { readDiscarded } from "../../../storage/checkpoint/discarded-calls.ts";
 import type { NamedCallFields, StoredCall } from "../../durable-calls/call-signature.ts";
 import { saveOrStopRun } from "../../durable-calls/failure-replay.ts";
 import type { CallFailure, FailureTracker } from "../../durable-calls/failure-tracker.ts";
+import { listRetriedSlots } from "../../durable-calls/retries/retry-record.ts";
 import type { Outcome } from "../../tasks/call-types.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import { currentSlot } from "./named-slot.ts";
@@ -61,6 +63,11 @@ export class CallLog {
   /** Returns the stored failures of the function's calls, by slot. */
   listFailures(): [slot: string, failure: CallFailure][] {
     return this.#failures.listCaughtInside(this.#attempt.taskId).filter(([slot]) => !this.isDiscarded(slot));
+  }
+
+  /** Returns the slots of the tasks that have a stored failed attempt. */
+  listRetried(): string[] {
+    return listRetriedSlots(this.#failures, this.#attempt.taskId).filter((slot) => !this.isDiscarded(slot));
   }
 
   /** Whether a retry from a task has discarded the call. */

@@ -127,7 +127,9 @@ export class CallNames {
   /** Returns the mark to store. A sleep keeps its first one, so that every replay finds the same shift. */
   #checkSleep(request: NamedRequest, { hash }: Series, slot: string): SleepMark | AgentmaticError | undefined {
     const [mark, record] = [this.#markOf(request), this.#findEarlier(slot)];
-    this.#sleepShifts ??= new SleepShifts((number) => this.#findEarlier(formatSlot(hash!, number)));
+    this.#sleepShifts ??= new SleepShifts((number) =>
+      this.#findEarlier(this.#log.currentSlot(formatSlot(hash!, number))),
+    );
     if (!this.#sleepShifts.isMisplaced(mark, record)) return record ? record.sleep : mark;
     const text = `A sleep without an id was added or removed, so another would ${record ? "be skipped" : "start again"}. ${patchOrRollBack}`;
     return refusal("replay-sleep-shifted", text);

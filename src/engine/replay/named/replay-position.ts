@@ -52,5 +52,7 @@ export class ReplayPosition {
     for (const [slot, { seq = 0 }] of this.#log.unclaimedBySlot) if (seq > this.#replayedSeq) yield slot;
     for (const [slot, { seq = 0 }] of this.#log.listFailures())
       if (seq > this.#replayedSeq && !this.#reached.has(slot)) yield slot;
+    // A failed attempt has no sequence number, but it came before every new outcome.
+    if (!this.#hasNewOutcome) yield* this.#log.listRetried().filter((slot) => !this.#reached.has(slot));
   }
 }

@@ -1,0 +1,307 @@
+/** `app.checkDeploy()` and the `checkDeploy` of tests. */
+import { describe, expect, test } from "vitest";
+import { z } from "zod";
+import { createApp } from "../../../adapters/app/mod.ts";
+import {
+  Agent,
+  Annotation,
+  MemorySaver,
+  type NodeRunContext,
+  raceWaits,
+  START,
+  StateGraph,
+  task,
+  tool,
+  workflow,
+} from "../../../src/mod.ts";
+import { checkCrashes, checkDeploy, scriptedModel, toolCall } from "../../../src/testing/mod.ts";
+import { invalidField } from "../../support/error-matchers.ts";
+import { hourMs, Site } from "../../support/site.ts";
+
+type Body = (ctx: NodeRunContext, input: string) => unknown;
+
+const flow = (body: Body, options: object = {}) => ({
+  flow: workflow({ name: "flow", ...options }, (input: string, ctx) => body(ctx, input)),
+});
+const oneNode = (name: string, body: Body, options: object = { replay: "named" }) =>
+  new StateGraph({ out: Annotation<unknown>() })
+    .addNode(name, async (_, ctx) => ({ out: await body(ctx, "") }))
+    .addEdge(START, name)
+    .compile({ name: "flow", ...options });
+const wait: Body = (ctx) => ctx.waitForSignal("go");
+
+/** Returns a site on which one run of this code waits. */
+async function siteWith(graphs: Record<string, object>, input: unknown = {}, options: object = {}): Promise<Site> {
+  const site = new Site();
+  await site.deploy(graphs);
+  await site.submit("r", input, options);
+  return site;
+}
+
+describe("app.checkDeploy", () => {
+  test("groups runs by cause, leaves out ended ones, executes no task and writes nothing", async () => {
+    const site = new Site();
+    const define = (charge: string) =>
+      flow(async (ctx, id) => {
+        if (id.startsWith("late")) await site.task(ctx, charge);
+        if (id === "nested") await ctx.task("review", () => ctx.interrupt("ok?"));
+        if (id === "memory")
+          await ctx.store.put(["visits"], "last", { charge }).catch(() => ctx.task("report", () => {}));
+        await (id === "asked" ? ctx.interrupt("ok?") : ctx.waitForSignal("go"));
+      });
+    await site.deploy(define("charge"));
+    for (const id of [
+      "early",
+      "late1",
+      "late2",
+      "late3",
+      "late4",
+      "late-ended",
+      "late-cancelled",
+      "asked",
+      "nested",
+      "memory",
+    ])
+      await site.submit(id);
+    await site.signal("late-ended", "go");
+    for (const id of ["late-cancelled", "asked"]) await site.act(site.run(id).cancel());
+    await site.stop();
+    site.effects.length = 0;
+    const methods = new Set<string>();
+    const store = new Proxy(site.options.store as MemorySaver, {
+      get(saver, name) {
+        const member: unknown = Reflect.get(saver, name);
+        if (typeof member !== "function") return member;
+        return (...args: unknown[]) => methods.add(String(name)) && member.apply(saver, args);
+      },
+    });
+    expect(await site.check(define("bill"), {}, { store })).toMatchObject({
+      ok: false,
+      runs: 7,
+      unchecked: 2,
+      groups: expect.arrayContaining([
+        expect.objectContaining({
+          cause: 'new task "bill"',
+          ok: false,
+          count: 4,
+          examples: ["late1", "late2", "late3"],
+        }),
+        expect.objectContaining({ cause: "same wait", ok: true, examples: ["early"] }),
+        expect.objectContaining({ cause: 'waits inside task "review"', ok: true }),
+        expect.objectContaining({ cause: "writes outside a task", ok: true }),
+      ]),
+    });
+    expect(site.effects).toEqual([]);
+    expect([...methods].filter((name) => !/^(get|head|list|identity)/.test(name))).toEqual([]);
+  });
+
+  const steps =
+    (list: string): Body =>
+    async (ctx) => {
+      for (const step of list.split(" ")) {
+        if (step === "throw") throw new TypeError("The customer ada@example.com");
+        if (step === "hang") await new Promise(() => {});
+        else if (step === "go" || step === "stop") await ctx.waitForSignal(step);
+        else if (step.endsWith("?")) ctx.interrupt(step);
+        else await ctx.task(step, () => step);
+      }
+    };
+  test.each([
+    ["a b go", "b a go c", "continues 1: same wait"],
+    ["a b go", "b go", "continues 1: same wait"],
+    ["a go", "a stop go", 'new-call 1: new wait for signal "stop"'],
+    ["a go", "a", 'skips 1: misses wait for signal "go"'],
+    ["a a go a", "a go a", 'skips 1: removed call of "a"'],
+    ["pay?", "refund?", "skips 1: changed question"],
+    ["a go", "a throw", "refused 1: throws TypeError"],
+    ["a go", "hang", "refused 1: too slow"],
+  ])('finds that "%s", changed to "%s", %s', async (before, after, finding) => {
+    const site = await siteWith(flow(steps(before)));
+    expect(await site.findings(flow(steps(after)))).toEqual([finding]);
+    expect(JSON.stringify(await site.check(flow(steps(after))))).not.toMatch(/ada@|pay\?|refund\?/);
+  });
+
+  test("continues past an allowed task, so that it hides nothing", async () => {
+    const define = (release: number) =>
+      flow(async (ctx) => {
+        const tracked = release > 1 ? await ctx.task("track", () => ({ id: 1 })) : undefined;
+        if (release === 4) void tracked!.id;
+        await raceWaits(ctx, { paid: { signal: "paid" }, ...(release === 3 && { void: { signal: "void" } }) });
+      });
+    const site = await siteWith(define(1));
+    const allow = ['new task "track"'];
+    expect((await site.check(define(2), { allow })).ok).toBe(true);
+    expect(await site.findings(define(3), { allow })).toContain("refused 1: replay-race-changed");
+    expect(await site.findings(define(4), { allow })).toContain("unchecked 1: needs an allowed call's result");
+  });
+
+  test("replays named nodes and subgraphs, and checks graph, node, migration and mode", async () => {
+    const nested = (inner: object, options: object = { replay: "named" }) => ({
+      flow: new StateGraph({ out: Annotation<unknown>() })
+        .addNode("outer", inner as never)
+        .addEdge(START, "outer")
+        .compile({ name: "flow", ...options }),
+    });
+    const site = await siteWith(nested(oneNode("ask", steps("a pay?"))));
+    const migrate = () => undefined as never;
+    for (const [graphs, finding] of [
+      [nested(oneNode("ask", steps("a pay?"))), "continues 1: same wait"],
+      [nested(oneNode("ask", steps("b pay?"))), 'new-call 1: new task "b"'],
+      [nested(oneNode("other", steps("a pay?"))), 'gone 1: no node "ask"'],
+      [nested(oneNode("ask", steps("a pay?"), {})), "refused 1: replay-mode-changed"],
+      [nested(oneNode("ask", steps("a pay?")), { replay: "named", version: "2", migrate }), "refused 1: migrate fails"],
+      [{ flow: oneNode("other", wait) }, 'gone 1: no node "outer"'],
+      [{ other: workflow("other", () => 1) }, 'gone 1: no graph "flow"'],
+    ] as const)
+      expect(await site.findings(graphs)).toEqual([finding]);
+  });
+
+  test("reports a run that could not move to the new version", async () => {
+    const site = await siteWith(flow(wait));
+    expect((await site.check(flow(wait, { versionSalt: "2" }))).groups).toMatchObject([
+      { verdict: "gone", effect: expect.stringContaining("versionSalt") },
+    ]);
+    expect(await site.findings(flow(wait, { version: "2" }))).toEqual(["continues 1: same wait"]);
+  });
+
+  test.each([
+    ["a positional node", {}, {}, 'unchecked 1: positional node "ask"'],
+    ["a breakpoint", { replay: "named", interruptBefore: ["ask"] }, {}, "continues 1: same wait"],
+    ["a delayed start", { replay: "named" }, { delayMs: hourMs }, "continues 1: same wait"],
+  ])("runs no node at %s", async (_, compileOptions, runOptions, finding) => {
+    const site = await siteWith({ flow: oneNode("ask", wait, compileOptions) }, {}, runOptions);
+    const graphs = { flow: oneNode("ask", () => site.effects.push("body"), compileOptions) };
+    expect([await site.findings(graphs), site.effects]).toEqual([[finding], []]);
+  });
+
+  test("replays up to a paused retry, and executes no attempt", async () => {
+    let attempts = 0;
+    const define = (name: string) =>
+      flow((ctx) =>
+        ctx.task({ name, retryPolicy: { initialInterval: 60_000, pause: true } }, () =>
+          Promise.reject(new Error(`Outage ${++attempts}`)),
+        ),
+      );
+    const site = await siteWith(define("poll"));
+    await site.stop();
+    await site.ports.advance(hourMs);
+    expect(await site.findings(define("poll"))).toEqual(["continues 1: same wait"]);
+    expect([await site.findings(define("fetch")), attempts]).toEqual([['new-call 1: new task "fetch"'], 1]);
+  });
+
+  test("checks each child as a run of its own, and selects graphs", async () => {
+    const define = (ids: string[], name: string) => {
+      const child = workflow("child", (id: string, ctx) => steps(`${name} ${id}`)(ctx, id));
+      return { child, ...flow((ctx) => Promise.all(ids.map((id) => ctx.runChild(child, id, { id })))) };
+    };
+    const site = await siteWith(define(["go", "ok?"], "pack"));
+    await site.ports.advance(hourMs);
+    expect(await site.findings(define(["go", "ok?"], "wrap"))).toEqual([
+      "continues 1: same wait",
+      'new-call 2: new task "wrap"',
+    ]);
+    expect(await site.findings(define(["go", "ok?", "stop"], "pack"))).toEqual([
+      "continues 2: same wait",
+      'new-call 1: new child "child"',
+    ]);
+    const onlyParent = { flow: define(["go", "ok?"], "pack").flow };
+    expect(await site.findings(onlyParent)).toContain('gone 2: no graph "child"');
+    expect(await site.findings(onlyParent, { graphs: ["flow"] })).toEqual(["continues 1: same wait"]);
+    await expect(site.check(onlyParent, { graphs: ["flwo"] })).rejects.toEqual(invalidField("graphs", "flwo"));
+  });
+
+  test("checks that an agent still has the tool of an approval, and calls no model", async () => {
+    const [site, llm] = [new Site(), scriptedModel([toolCall("refund", {}), "Done."])];
+    const define = (name: string) => {
+      const refund = tool({
+        name,
+        description: "Refunds",
+        input: z.object({}),
+        approval: true,
+        execute: () => site.effects.push(name),
+      });
+      return { flow: Agent.builder("flow").llm(llm).replay("named").tools([refund]).build() };
+    };
+    await site.deploy(define("refund"));
+    await site.act((site.app.graphs.flow as Agent).invoke("Refund it.", { threadId: "t" }));
+    expect(await site.findings(define("refund"))).toEqual(["continues 1: same wait"]);
+    expect(await site.findings(define("repay"))).toEqual(['gone 1: no tool "refund"']);
+    expect([site.effects, llm.calls.length]).toEqual([[], 1]);
+  });
+
+  test("reads no checkpoint outside a run's residency, and fails for that if it is strict", async () => {
+    const store = new MemorySaver({ region: "eu-west-1" });
+    const site = new Site({ store, region: "eu-west-1" });
+    await site.deploy(flow(wait));
+    await site.submit("r", "r", { residency: "eu" });
+    await site.stop();
+    expect(await site.findings(flow(wait))).toEqual(["continues 1: same wait"]);
+    store.get = store.getRun = () => expect.unreachable();
+    const abroad = async (options: object) => await site.check(flow(wait), options, { region: "us-east-1" });
+    expect(await abroad({})).toMatchObject({ ok: true, unchecked: 1, groups: [{ cause: "other region" }] });
+    expect((await abroad({ strict: true })).ok).toBe(false);
+    expect((await abroad({ strict: true, allow: ["other region"] })).ok).toBe(true);
+  });
+
+  test("counts queued and running runs as unchecked, which strict accepts", async () => {
+    const site = new Site({ slots: 1 });
+    const graphs = flow((ctx) =>
+      ctx.task("work", () => new Promise<void>((resolve) => ctx.ports.timers.after(20_000, resolve))),
+    );
+    await site.deploy(graphs);
+    for (const id of ["a", "b"]) await site.submit(id);
+    expect(await site.findings(graphs)).toEqual(["unchecked 1: queued", "unchecked 1: running"]);
+    expect(await site.check(graphs, { strict: true })).toMatchObject({ ok: true, runs: 2, unchecked: 2 });
+  });
+
+  test("rejects invalid options, and a memory store that it would have to create", async () => {
+    const app = createApp({ graphs: flow(wait), store: "memory:" });
+    await expect(app.checkDeploy()).rejects.toEqual(invalidField("store"));
+    await expect(new Site().check(flow(wait), { allow: "all" as never })).rejects.toEqual(invalidField("allow"));
+  });
+});
+
+describe("in a unit test", () => {
+  const charge = task("charge", (_cents: number): Promise<string> => Promise.reject(new Error("No payment service")));
+  const define = (receipt: string) =>
+    workflow("order", async (cents: number, ctx) => {
+      await ctx.sleep(500 * hourMs, { id: "trial" });
+      await ctx.task(receipt, () => "sent");
+      const id = await charge(cents);
+      await ctx.waitForSignal("packed");
+      return [id, ctx.interrupt("ship?")];
+    });
+  const scenario = {
+    input: 40,
+    signals: [{ name: "packed" }],
+    answers: [true],
+    stubs: { charge: (cents: number) => `ch_${cents}` },
+  };
+
+  test("checkDeploy checks every pause of the old code", async () => {
+    const report = await checkDeploy({ from: define("mail"), to: define("sms"), ...scenario });
+    expect(report).toMatchObject({
+      ok: false,
+      runs: 3,
+      groups: [{ cause: 'new task "sms"', examples: ["pause 2", "pause 3"] }, { verdict: "continues" }],
+    });
+    expect(await checkDeploy({ from: define("mail"), to: define("sms"), ...scenario, maxPauses: 1 })).toMatchObject({
+      ok: true,
+      runs: 1,
+    });
+  });
+
+  test("checkDeploy does not pass if the old code fails", async () => {
+    await expect(checkDeploy({ from: define("mail"), to: define("mail"), input: 40 })).rejects.toMatchObject({
+      code: "FailedPrecondition",
+      details: { field: "from" },
+    });
+  });
+
+  test("checkCrashes uses stubs, also in children", async () => {
+    expect((await checkCrashes({ graph: define("mail"), ...scenario })).values).toEqual(["ch_40", true]);
+    const child = workflow("child", (cents: number) => charge(cents));
+    const parent = workflow("parent", (cents: number, ctx) => ctx.runChild(child, cents));
+    expect((await checkCrashes({ graph: parent, input: 1, stubs: { charge: "ch_1" } })).values).toBe("ch_1");
+  });
+});
