@@ -1,7 +1,8 @@
 /** The generated messages, and conversions between them and plain values. */
 import { fromJson, type JsonObject, type JsonValue, toJson } from "@bufbuild/protobuf";
 import { type Timestamp, timestampMs, type Value, ValueSchema } from "@bufbuild/protobuf/wkt";
-import { RunStatus, RunStatusSchema } from "../../../src/server/rpc/gen/agentmatic/v1/run_pb.ts";
+import { isHaltingError } from "../../../src/run/errors/halting-refusals.ts";
+import { type RunError, RunStatus, RunStatusSchema } from "../../../src/server/rpc/gen/agentmatic/v1/run_pb.ts";
 import type { Run, ThreadState } from "../../../src/server/rpc/gen/agentmatic/v1/service_pb.ts";
 
 export * from "../../../src/server/rpc/gen/agentmatic/v1/run_pb.ts";
@@ -39,6 +40,11 @@ export function isUnfinished({ status }: Run): boolean {
 
 export function canRetry({ status }: Run): boolean {
   return status === RunStatus.FAILED || status === RunStatus.CANCELLED || status === RunStatus.DEAD;
+}
+
+/** Whether the run's work is kept for other code, until a retry continues it or a cancellation ends it. */
+export function isHalted(error: RunError | undefined): boolean {
+  return isHaltingError({ details: { reason: error?.reason ?? "" } });
 }
 
 /** The ID that was submitted, under which the console shows the whole chain of runs. */

@@ -91,13 +91,14 @@ export interface StateKey {
 }
 
 /** State can be megabytes, so it is not polled. A new `revision` fetches it again. */
-export function useThreadState(key: StateKey, revision = "") {
+export function useThreadState(key: StateKey, revision = "", enabled = true) {
   return useQuery({
     queryKey: ["state", key, revision],
     queryFn: async ({ signal }) => {
       const state = (await client.getState(key, { signal })).state!;
       return { ...state, values: valuesOf(state) };
     },
+    enabled,
     structuralSharing: false,
   });
 }

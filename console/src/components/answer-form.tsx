@@ -4,23 +4,25 @@ import { type ReactNode, useId, useState } from "react";
 import { type AnswerField, readAnswer, toAnswerFields } from "../api/answer-fields.ts";
 import { withFields } from "./form.tsx";
 
-type Mode = "Form" | "Yes or no" | "Text" | "JSON";
+type Mode = "No payload" | "Form" | "Yes or no" | "Text" | "JSON";
 
 interface Props {
   readonly schema: JsonValue | undefined;
   readonly isBusy: boolean;
+  /** Sends a signal's payload, which may be empty, instead of an answer. */
+  readonly isSignal?: boolean;
   /** `read` throws a `SyntaxError` for invalid JSON. */
   readonly onAnswer: (read: () => JsonValue) => void;
 }
 
 /** Text is never the default without a schema, because a workflow that tests for a boolean takes "no" for yes. */
-export function AnswerForm({ schema, isBusy, onAnswer }: Props): ReactNode {
+export function AnswerForm({ schema, isBusy, isSignal = false, onAnswer }: Props): ReactNode {
   const fields = schema === undefined ? undefined : toAnswerFields(schema);
-  const modes = modesFor(schema, fields);
+  const modes = isSignal && schema === undefined ? signalModes : modesFor(schema, fields);
   const [mode, setMode] = useState(modes[0]!);
   const picker = (
     <label className="row muted answer-mode">
-      Answer with
+      {isSignal ? "Send" : "Answer with"}
       <select name="mode" value={mode} onChange={({ target }) => setMode(target.value as Mode)}>
         {modes.map((name) => (
           <option key={name}>{name}</option>
@@ -40,9 +42,14 @@ export function AnswerForm({ schema, isBusy, onAnswer }: Props): ReactNode {
         {picker}
       </div>
     );
-  const shown = mode === "Form" ? fields! : [mode === "Text" ? textField : jsonField];
+  const single = { ...(mode === "Text" ? textField : jsonField), ...(isSignal && { label: "Payload" }) };
+  const shown = mode === "Form" ? fields! : mode === "No payload" ? [] : [single];
   return (
-    <form key={mode} className="stack" onSubmit={withFields((values) => onAnswer(() => readAnswer(shown, values)))}>
+    <form
+      key={mode}
+      className="stack answer-form"
+      onSubmit={withFields((values) => onAnswer(() => (mode === "No payload" ? null : readAnswer(shown, values))))}
+    >
       {shown.map((field) => (
         <FieldInput key={field.name} field={field} />
       ))}
@@ -55,7 +62,7 @@ export function AnswerForm({ schema, isBusy, onAnswer }: Props): ReactNode {
       )}
       <div className="row">
         <button type="submit" className="primary" disabled={isBusy}>
-          Resume
+          {isSignal ? "Send signal" : "Resume"}
         </button>
         {modes.length > 1 && picker}
       </div>
@@ -63,6 +70,7 @@ export function AnswerForm({ schema, isBusy, onAnswer }: Props): ReactNode {
   );
 }
 
+const signalModes: readonly Mode[] = ["JSON", "Text", "No payload"];
 const textField: AnswerField = { name: "text", label: "Answer", kind: "text", isRequired: true };
 const jsonField: AnswerField = { name: "json", label: "Answer as JSON", kind: "json", isRequired: true };
 

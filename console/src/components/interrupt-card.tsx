@@ -1,8 +1,9 @@
 import type { JsonValue } from "@bufbuild/protobuf";
 import { type ReactNode, useState } from "react";
+import { labelWait } from "../../../src/run/api/run-labels.ts";
 import { fromValue, type Interrupt, isObject } from "../api/messages.ts";
 import { useAction } from "../api/queries.ts";
-import { formatPreview } from "../format.ts";
+import { formatDuration, formatPreview } from "../format.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { AnswerForm } from "./answer-form.tsx";
 import { JsonField, TextField } from "./form.tsx";
@@ -19,24 +20,33 @@ interface Approval {
   reject(reason: string): JsonValue;
 }
 
-type Resume = (answers: JsonValue) => Promise<unknown>;
+interface Actions {
+  readonly resume: (answers: JsonValue) => Promise<unknown>;
+  /** Without it, a signal wait gets its payload as an answer. */
+  readonly signal?: (name: string, payload: JsonValue, interruptId: string) => Promise<unknown>;
+}
+
+/** The value of an interrupt that a timer or a signal ends. */
+interface Wait {
+  readonly type: string;
+  readonly untilMs?: number;
+  readonly name?: string;
+  readonly task?: string;
+  readonly attempt?: number;
+}
+
+const skipLabels: Readonly<Record<string, string>> = { sleep: "Wake now", start: "Start now", retry: "Retry now" };
 
 /** A fan-out can ask thousands of questions at once. */
 const cardsPerPage = 20;
 
-export function InterruptCards({
-  interrupts,
-  resume,
-}: {
-  interrupts: readonly Interrupt[];
-  resume: Resume;
-}): ReactNode {
+export function InterruptCards({ interrupts, ...actions }: Actions & { interrupts: readonly Interrupt[] }): ReactNode {
   const [limit, setLimit] = useState(cardsPerPage);
   const questions = interrupts.filter((interrupt) => !isChildWait(interrupt));
   return (
     <>
       {questions.slice(0, limit).map((interrupt) => (
-        <InterruptCard key={interrupt.id} interrupt={interrupt} resume={resume} />
+        <InterruptCard key={interrupt.id} interrupt={interrupt} {...actions} />
       ))}
       {questions.length > limit && (
         <button type="button" className="link" onClick={() => setLimit(limit + cardsPerPage)}>
@@ -47,17 +57,33 @@ export function InterruptCards({
   );
 }
 
-function InterruptCard({ interrupt, resume }: { interrupt: Interrupt; resume: Resume }): ReactNode {
+function InterruptCard({ interrupt, resume, signal }: Actions & { interrupt: Interrupt }): ReactNode {
   const value = fromValue(interrupt.value, interrupt.valueJson);
   const approval = toApproval(value);
+  const wait = toWait(value);
   // Naming the interrupt keeps an outdated page from answering a later one.
-  const answer = (given: JsonValue) => resume({ [interrupt.id]: given });
+  const answer = (given: JsonValue) =>
+    wait?.name && signal ? signal(wait.name, given, interrupt.id) : resume({ [interrupt.id]: given });
   const { mutate, error, isPending } = useAction(async (read: () => JsonValue) => await answer(read()));
   const schemaJson = interrupt.responseSchemaJson;
+  const shown = shownValueOf(interrupt);
+  const note = wait && describeWait(wait);
+  if (wait && wait.type !== "signal") {
+    const skip = (
+      <button type="button" disabled={isPending} onClick={() => mutate(() => true)}>
+        {skipLabels[wait.type]}
+      </button>
+    );
+    return (
+      <Card title={titleOf(value)} note={note} actions={skip} tone="warn">
+        <ErrorNotice error={error} />
+      </Card>
+    );
+  }
   return (
-    <Card title={approval ? `Approve ${approval.tool}?` : titleOf(value)}>
+    <Card title={approval ? `Approve ${approval.tool}?` : titleOf(value)} note={note} tone="warn">
       <div className="stack padded">
-        <JsonView value={shownValueOf(interrupt)} />
+        {typeof shown === "string" ? <p className="question verbatim">{shown}</p> : !wait && <JsonView value={shown} />}
         {interrupt.inputWithDefaultsJson && (
           <details>
             <summary className="muted">Includes the tool's defaults. Show what the model sent</summary>
@@ -93,16 +119,11 @@ function InterruptCard({ interrupt, resume }: { interrupt: Interrupt; resume: Re
               <TextField label="Reason, for the model" name="reason" />
             </ActionDialog>
           </div>
-        ) : isObject(value) && (value.type === "sleep" || value.type === "start") ? (
-          <div className="row">
-            <button type="button" className="primary" disabled={isPending} onClick={() => mutate(() => true)}>
-              {value.type === "start" ? "Start now" : "Wake now"}
-            </button>
-          </div>
         ) : (
           <AnswerForm
             schema={schemaJson === undefined ? undefined : JSON.parse(schemaJson)}
             isBusy={isPending}
+            isSignal={wait !== undefined}
             onAnswer={mutate}
           />
         )}
@@ -125,7 +146,7 @@ export function summarizeInterrupt(interrupt: Interrupt): { readonly title: stri
   const shown = shownValueOf(interrupt);
   const fields = isObject(shown) && Object.entries(shown).map(([name, item]) => `${name}: ${JSON.stringify(item)}`);
   const text = typeof shown === "string" ? shown : fields ? fields.join(", ") : JSON.stringify(shown);
-  return { title: toApproval(value)?.tool ?? titleOf(value).split(":")[0]!, preview: formatPreview(text) };
+  return { title: toApproval(value)?.tool ?? titleOf(value), preview: formatPreview(text) };
 }
 
 /** Only the children end this wait. Their questions are interrupts of their own. */
@@ -134,11 +155,27 @@ export function isChildWait(interrupt: Interrupt): boolean {
   return isObject(value) && value.type === "children" && typeof value.count === "number";
 }
 
+/** Whether the interrupt needs a person, and is not ended by a timer, a signal or children. */
+export function isQuestion(interrupt: Interrupt): boolean {
+  return !isChildWait(interrupt) && !toWait(fromValue(interrupt.value, interrupt.valueJson));
+}
+
 function titleOf(value: JsonValue): string {
-  const type = isObject(value) && value.type;
-  if (type === "sleep") return "Sleeping";
-  if (type === "start") return "Waiting for its start time";
-  return type === "signal" ? "Waiting for a signal: an answer becomes its payload" : "Waiting for an answer";
+  const wait = toWait(value);
+  return labelWait({ kind: wait?.type ?? "question", signal: wait?.name, untilMs: wait?.untilMs }, Date.now());
+}
+
+function toWait(value: JsonValue): Wait | undefined {
+  if (!isObject(value) || typeof value.type !== "string") return undefined;
+  const isSignal = value.type === "signal" && typeof value.name === "string";
+  const isTimer = Object.hasOwn(skipLabels, value.type) && typeof value.untilMs === "number";
+  return isSignal || isTimer ? (value as unknown as Wait) : undefined;
+}
+
+function describeWait({ untilMs = 0, task, attempt }: Wait): string {
+  const leftMs = untilMs - Date.now();
+  const notes = [leftMs > 0 && `${formatDuration(leftMs)} left`, task && `attempt ${attempt} of ${task} has failed`];
+  return notes.filter(Boolean).join("; ");
 }
 
 /** Recognizes an agent's approval requests, and those of LangChain's human-in-the-loop middleware. */

@@ -1,4 +1,6 @@
 import type { ReactNode } from "react";
+import { labelRun } from "../../../src/run/api/run-labels.ts";
+import { type Run, runStatusName, statusName } from "../api/messages.ts";
 import { shortId } from "../format.ts";
 import { href } from "../router.ts";
 
@@ -16,8 +18,14 @@ const tones: Readonly<Record<string, string>> = {
   unhealthy: "bad",
 };
 
-export function StatusBadge({ status }: { status: string }): ReactNode {
-  return <span className={`badge ${tones[status] ?? "neutral"}`}>{status}</span>;
+export function StatusBadge({ status, label }: { status: string; label?: string | undefined }): ReactNode {
+  return <span className={`badge ${tones[status] ?? "neutral"} ${label ? "sentence" : ""}`}>{label ?? status}</span>;
+}
+
+/** Says in plain words what the latest run of a chain is doing. */
+export function RunBadge({ run }: { run: Run }): ReactNode {
+  const label = labelRun({ status: statusName(run.status), waiting: run.waiting }, Date.now());
+  return <StatusBadge status={runStatusName(run)} label={label} />;
 }
 
 export function IdLink({ page, id }: { page: "runs" | "threads"; id: string }): ReactNode {

@@ -24,9 +24,10 @@ export function Page({ title, note, actions, children }: Titled): ReactNode {
   );
 }
 
-export function Card({ title, note, actions, children }: Titled): ReactNode {
+/** A `tone` marks a card that needs attention. */
+export function Card({ title, note, actions, tone, children }: Titled & { tone?: "warn" }): ReactNode {
   return (
-    <section className="card">
+    <section className={tone ? `card toned ${tone}` : "card"}>
       <header className="row">
         <h2>{title}</h2>
         <span className="muted note">{note}</span>

@@ -7,17 +7,21 @@ import { sendAnswer } from "../api/run-chains.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { NewContextField, toRunOptions } from "./context-fields.tsx";
 import { readFields } from "./form.tsx";
-import { InterruptCards, isChildWait } from "./interrupt-card.tsx";
+import { InterruptCards, isChildWait, isQuestion } from "./interrupt-card.tsx";
 import { IdLink } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
 import { Card } from "./page.tsx";
 import { WaitNotice } from "./run-notices.tsx";
 
+const maxKeyChars = 200;
+
 /** What a stopped thread needs in order to continue: answers, a timer or signal, or only a go-ahead. */
 export function PendingInput({
   thread,
   state,
+  isOnRunPage = false,
 }: {
+  isOnRunPage?: boolean;
   thread: Thread;
   state: Pick<ThreadState, "interrupts" | "next">;
 }): ReactNode {
@@ -28,6 +32,10 @@ export function PendingInput({
   if (status === "busy" || run.isLoading) return null;
   const resume = (answers: JsonValue) =>
     sendAnswer({ threadId, answer: toValue(answers), options: toRunOptions(readFields(contextForm.current)) });
+  // The key keeps a second click, or an outdated page, from sending a signal that a later wait would take.
+  const signal = (name: string, payload: JsonValue, interruptId: string) =>
+    client.signal({ threadId, name, payload: toValue(payload), idempotencyKey: interruptId.slice(-maxKeyChars) });
+  const hasCards = !state.interrupts.every(isChildWait);
   const canContinue = !waiting && state.interrupts.length === 0 && state.next.length > 0;
   const continueButton = (
     <ActionDialog
@@ -42,21 +50,21 @@ export function PendingInput({
   );
   return (
     <>
-      {run.data?.parentRunId && (
+      {run.data?.parentRunId && !isOnRunPage && (
         <Notice tone="info" title="Child run">
           Started by <IdLink page="runs" id={run.data.parentRunId} />
         </Notice>
       )}
-      <WaitNotice waiting={waiting} />
+      {(!hasCards || waiting?.reason === "child" || waiting?.reason === "deadline") && <WaitNotice waiting={waiting} />}
       {run.data && isRejectedAnswer(run.data) && state.interrupts.length > 0 && (
         <Notice tone="bad" title="The last answer was rejected">
           {run.data.error?.message}
         </Notice>
       )}
-      <InterruptCards interrupts={state.interrupts} resume={resume} />
-      {!state.interrupts.every(isChildWait) && (
-        <details className="card">
-          <summary>Answer with another context</summary>
+      <InterruptCards interrupts={state.interrupts} resume={resume} signal={signal} />
+      {state.interrupts.some(isQuestion) && (
+        <details className="other-context">
+          <summary className="muted">Answer with another context</summary>
           <form className="padded" ref={contextForm}>
             <NewContextField />
           </form>

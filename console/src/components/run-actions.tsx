@@ -1,8 +1,9 @@
 import type { ReactNode } from "react";
 import { callForEach, omitChildrenOfSelected } from "../api/bulk-actions.ts";
-import { canRetry, isUnfinished, type Run, RunStatus } from "../api/messages.ts";
+import { canRetry, isHalted, isUnfinished, type Run, RunStatus } from "../api/messages.ts";
 import { formatCount } from "../format.ts";
 import { ActionDialog } from "./action-dialog.tsx";
+import { PlainRetryPreview } from "./retry-preview.tsx";
 
 /** Retry and cancel buttons. Each acts on those of `runs` that allow it. */
 export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () => void }): ReactNode {
@@ -11,7 +12,7 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () 
     runs.filter((run) => canRetry(run) && (runs.length === 1 || !run.superseded)),
   );
   const cancellable = omitChildrenOfSelected(
-    runs.filter((run) => isUnfinished(run) || run.status === RunStatus.INTERRUPTED),
+    runs.filter((run) => isUnfinished(run) || run.status === RunStatus.INTERRUPTED || isHalted(run.error)),
   );
   const childNote = omitChildrenOfSelected(runs).length < runs.length && (
     <p>These runs pass the action on to their children. Select detached children separately.</p>
@@ -28,6 +29,7 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () 
         action={(_fields, progress) => callForEach("retry", retryable, progress).then(onDone)}
       >
         <p>A retry continues from the last checkpoint. Finished steps do not run again.</p>
+        {retryable.length === 1 && <PlainRetryPreview runId={retryable[0]!.runId} />}
         {childNote}
       </ActionDialog>
       <ActionDialog

@@ -1,33 +1,49 @@
-import type { ReactNode } from "react";
-import type { Run, RunError, RunWait } from "../api/messages.ts";
+import type { PropsWithChildren, ReactNode } from "react";
+import { labelRun } from "../../../src/run/api/run-labels.ts";
+import { isHalted, type Run, type RunError, type RunWait } from "../api/messages.ts";
 import { formatCount } from "../format.ts";
 import { Tags } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
 
+/** The start of a message that says where it was thrown. */
+const locationPattern = /^graph ".*?", node ".*?"(, task ".*?")*: /;
+
 export function WaitNotice({ waiting }: { waiting: RunWait | undefined }): ReactNode {
   return (
     waiting && (
-      <Notice tone="info" title={`Waiting: ${waiting.reason}`}>
+      <Notice tone="info" title={labelRun({ status: "", waiting }, Date.now())}>
         {waiting.message}
       </Notice>
     )
   );
 }
 
-export function FailureNotice({ error }: { error: RunError | undefined }): ReactNode {
+/** A `title` names the failing task, and `children` are the actions that the failure allows. */
+export function FailureNotice({
+  error,
+  title,
+  children,
+}: PropsWithChildren<{ error: RunError | undefined; title?: string | undefined }>): ReactNode {
   if (!error) return null;
-  const stacks = error.causes.map(({ name, message, stack }) =>
+  const { code, message, causes } = error;
+  const stacks = causes.map(({ name, message, stack }) =>
     stack.includes(message) ? stack : `${name}: ${message}\n${stack}`,
   );
+  const isRefusal = isHalted(error);
+  const summary = code === "NodeFailed" ? "The run failed" : code;
   return (
-    <Notice tone="bad" title={error.code}>
-      {error.message}
+    <Notice tone="bad" title={title ?? (isRefusal ? "The deployed code cannot continue this run" : summary)}>
+      {title ? message.replace(locationPattern, "") : message}
       {stacks.length > 0 && (
-        <details>
+        <details open={!isRefusal}>
           <summary>Stack trace</summary>
-          <pre>{stacks.join("\nCaused by ")}</pre>
+          {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it. */}
+          <pre className="stack-trace" tabIndex={0}>
+            {stacks.join("\nCaused by ")}
+          </pre>
         </details>
       )}
+      {children && <div className="row notice-actions">{children}</div>}
     </Notice>
   );
 }

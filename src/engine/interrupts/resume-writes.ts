@@ -113,7 +113,7 @@ function toStoredAnswer(
     value: answer,
     runId,
     approval: isApprovalRequest(value),
-    asked: summarizeInterrupt({ value, wait }),
+    asked: summarizeInterrupt({ id, value, wait }),
     ...(schemaHash && { schemaHash }),
     ...(signature && { signature }),
   };

@@ -64,6 +64,7 @@ export type Supersession = "recovered" | "retried" | "replaced";
  * - `dispatch`: a worker is available and has not claimed the run yet.
  * - `sleep`, `signal`, `deadline`: the run stopped at `ctx.sleep`, `ctx.waitForSignal` or an interrupt with a timeout.
  * - `child`: the run is waiting for its child runs.
+ * - `start`, `retry`: the run is delayed, or has paused until a task's next attempt.
  */
 export type WaitReason =
   | "thread"
@@ -78,7 +79,9 @@ export type WaitReason =
   | "sleep"
   | "signal"
   | "child"
-  | "deadline";
+  | "deadline"
+  | "start"
+  | "retry";
 
 export interface RunWait {
   readonly reason: WaitReason;

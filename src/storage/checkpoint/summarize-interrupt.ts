@@ -7,14 +7,16 @@ import { toJson } from "./codec/to-lossy-json.ts";
 export type InterruptSummary = Pick<RunWaitView, "kind" | "signal" | "question">;
 
 interface SummarizedInterrupt {
+  readonly id: string;
   readonly value?: unknown;
   readonly wait?: { readonly kind: string; readonly signal?: string; readonly retry?: true } | undefined;
 }
 
 const maxQuestionChars = 120;
 
-export function summarizeInterrupt({ value, wait }: SummarizedInterrupt): InterruptSummary {
+export function summarizeInterrupt({ id, value, wait }: SummarizedInterrupt): InterruptSummary {
   if (wait?.kind === "signal") return { kind: "signal", signal: wait.signal };
+  if (id.endsWith("|__start__!0")) return { kind: "start" };
   if (wait?.retry) return { kind: "retry" };
   if (wait && wait.kind !== "deadline") return { kind: wait.kind as InterruptSummary["kind"] };
   if (value === undefined) return { kind: "question" };

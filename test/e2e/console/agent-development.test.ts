@@ -337,7 +337,7 @@ it("shows a large tree of child runs one page at a time, and follows its progres
   await execute({ graph: "batch", runId: "payroll", input: { size } });
   await reader.open("runs?id=acme/payroll");
   await reader.see(`2 of ${size.toLocaleString("en-US")} ended`);
-  await reader.see("interrupted", ".tree");
+  await reader.see("Waiting for an answer", ".tree");
   await reader.page.click(".tree [aria-expanded=false]");
   await reader.see("dublin-1eu-west-1", "[data-depth='1']:has-text('waiting')");
   await reader.audit("child-runs");
@@ -347,7 +347,7 @@ it("shows a large tree of child runs one page at a time, and follows its progres
   await reader.page.selectOption("[aria-label='Child status']", "failed");
   await reader.see("The bank answered 503", ".tree tbody tr:only-child");
   await ui.open("runs?id=payroll");
-  await ui.page.click(".tree tr:has-text('interrupted'):has-text('order') a");
+  await ui.page.click(".tree tr:has-text('Waiting for an answer'):has-text('order') a");
   await ui.see("payroll", "dt:text('Parent') + dd");
   await ui.open("inbox?thread=payroll");
   await ui.see("Charge the card?");

@@ -104,7 +104,6 @@ it("finds a failed run, shows its stack and retries it", async () => {
   await ui.press("failed");
   await ui.see("The risk service answered 503", "tbody tr:only-child");
   await ui.page.click("a:text('claim-2040')");
-  await ui.page.click("summary:text('Stack trace')");
   await ui.see("graphs.js", "pre");
   await ui.see("score_risk", ".graph-node.bad");
   await ui.audit("failed-run");
@@ -245,10 +244,10 @@ it("shows a hand-off live after a worker is killed", async () => {
   await victim.kill();
   await ui.see("succeeded", ".badge");
   await ui.see('"paid"', "ins");
-  await ui.see("lost", "[data-kind=handoff]");
+  await ui.see("Cut off by a crash", "[data-kind=handoff]");
   for (const { name, region } of workers) await ui.see(`${name} ${region}`, "[data-kind=attempt]");
   await ui.see("1,624 in, 128 out");
-  await ui.audit("console");
+  await ui.audit("graph-run");
   await ui.page.click("role=tab[name='residency']");
   await ui.page.waitForSelector(".notice.good");
   await ui.press("Dark theme");

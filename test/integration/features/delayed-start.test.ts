@@ -37,7 +37,7 @@ describe("a delayed run", () => {
       status: "interrupted",
       interrupts: [{ value: { type: "start", untilMs } }],
     });
-    expect((await app.runs.get(run.id)).waiting).toMatchObject({ reason: "sleep", untilMs });
+    expect((await app.runs.get(run.id)).waiting).toMatchObject({ reason: "start", untilMs });
     await run.signal("reply", "early");
     await app.close();
     const next = await start(graphs);

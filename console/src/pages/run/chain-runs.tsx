@@ -1,5 +1,6 @@
 import type { ReactNode } from "react";
-import { canRetry, chainIdOf, type Run, runStatusName, toMs } from "../../api/messages.ts";
+import { labelTask } from "../../../../src/run/api/run-labels.ts";
+import { canRetry, chainIdOf, type Run, runStatusName, statusName, toMs } from "../../api/messages.ts";
 import { StatusBadge } from "../../components/labels.tsx";
 import { Table } from "../../components/page.tsx";
 import { RunDetails } from "../../components/run-notices.tsx";
@@ -13,7 +14,7 @@ export function ChainRuns({ runs }: { runs: readonly Run[] }): ReactNode {
       {runs.map((run, index) => (
         <tr key={run.runId}>
           <td>
-            <StatusBadge status={runStatusName(run)} />
+            <StatusBadge status={runStatusName(run)} label={labelTask({ status: statusName(run.status) }, 0)} />
           </td>
           <td>
             <PartLink run={run} />

@@ -5,9 +5,9 @@ import { ChevronDown, ChevronRight } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { childOutcomes } from "../../../../src/run/api/child-runs-api.ts";
 import { client, hasCode } from "../../api/client.ts";
-import { type ChildCounts, type ChildRun, chainIdOf, type Run, RunStatus, runStatusName } from "../../api/messages.ts";
+import { type ChildCounts, type ChildRun, chainIdOf, type Run, RunStatus } from "../../api/messages.ts";
 import { refreshMs } from "../../api/queries.ts";
-import { IdLink, StatusBadge } from "../../components/labels.tsx";
+import { IdLink, RunBadge, StatusBadge } from "../../components/labels.tsx";
 import { ErrorNotice } from "../../components/notice.tsx";
 import { Card, Table } from "../../components/page.tsx";
 import { RunDetails } from "../../components/run-notices.tsx";
@@ -33,7 +33,7 @@ export function ChildTree({ run }: { run: Run }): ReactNode {
         </Table>
       </div>
       <small className="muted tree-note">
-        The tokens and cost below include these runs. Each child's page has its steps.
+        The run's tokens and cost include these runs. Each child's page has its steps.
       </small>
     </Card>
   );
@@ -89,9 +89,7 @@ function ChildRow({ child, depth }: { child: ChildRun; depth: number }): ReactNo
             {graph} {childCount > 0 && <span className="tag">{childCount.toLocaleString()}</span>}
           </div>
         </td>
-        <td>
-          <StatusBadge status={run ? runStatusName(run) : status} />
-        </td>
+        <td>{run ? <RunBadge run={run} /> : <StatusBadge status={status} />}</td>
         <td>{run ? <IdLink page="runs" id={runId} /> : <span className="mono muted">{shortId(runId)}</span>}</td>
         <td>{run?.workerId ? workerLabel({ workerName, workerId: run.workerId }) : "–"}</td>
         <td>{region || "–"}</td>

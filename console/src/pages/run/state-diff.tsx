@@ -5,6 +5,7 @@ import { client } from "../../api/client.ts";
 import { isObject, type TimelineStep, valuesOf } from "../../api/messages.ts";
 import { JsonView } from "../../components/json-view.tsx";
 import { QueryView } from "../../components/query-view.tsx";
+import { omitAgentInternals } from "./agent-internals.ts";
 
 interface Change {
   readonly path: string;
@@ -21,7 +22,9 @@ export function StateDiff({ threadId, step }: { threadId: string; step: Timeline
     queryKey: ["diff", threadId, ns, checkpointId],
     queryFn: async ({ signal }) => {
       const load = async (id: string) =>
-        id ? valuesOf((await client.getState({ threadId, ns, checkpointId: id }, { signal })).state) : {};
+        id
+          ? omitAgentInternals(valuesOf((await client.getState({ threadId, ns, checkpointId: id }, { signal })).state))
+          : {};
       const [before, after] = await Promise.all([load(parentId), load(checkpointId)]);
       return collectChanges({ path: "state", before, after });
     },

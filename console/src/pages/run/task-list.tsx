@@ -1,6 +1,7 @@
-/** A workflow's input, and the `ctx.task` calls of a run's whole chain. */
+/** The `ctx.task` calls that a graph's nodes have made in a run's whole chain. */
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { type ReactNode, useState } from "react";
+import { labelTask } from "../../../../src/run/api/run-labels.ts";
 import { client } from "../../api/client.ts";
 import { chainIdOf, isUnfinished, type ListTasksResponse, type Run, type RunTask } from "../../api/messages.ts";
 import { liveRefreshMs, pageSize } from "../../api/queries.ts";
@@ -9,6 +10,7 @@ import { StatusBadge } from "../../components/labels.tsx";
 import { Card, Table } from "../../components/page.tsx";
 import { formatDuration, formatPreview, shortId } from "../../format.ts";
 import { setParams, useRoute } from "../../router.ts";
+import { TaskAttempts } from "./task-attempts.tsx";
 
 /** A longer result or error is folded. */
 const maxInlineChars = 60;
@@ -29,17 +31,10 @@ export function useTasks(run: Run) {
   });
 }
 
-export function TaskList({ page: { inputJson, tasks, running, next } }: { page: ListTasksResponse }): ReactNode {
+export function TaskList({ page: { tasks, running, next } }: { page: ListTasksResponse }): ReactNode {
   const { tasks: after } = useRoute().params;
   return (
     <>
-      {inputJson !== undefined && (
-        <Card title="Input">
-          <div className="padded">
-            <JsonView value={JSON.parse(inputJson)} />
-          </div>
-        </Card>
-      )}
       {running.length > 0 && (
         <Card title="Running tasks" note="on later pages">
           <TaskTable tasks={running} />
@@ -71,7 +66,7 @@ function TaskTable({ tasks }: { tasks: readonly RunTask[] }): ReactNode {
         // biome-ignore lint/suspicious/noArrayIndexKey: equal calls without an ID differ only in their position.
         <tr key={`${index} ${task.name} ${task.id}`} className="wrapping-row">
           <td>
-            <StatusBadge status={task.status} />
+            <StatusBadge status={task.status} label={labelTask(task, Date.now())} />
           </td>
           <td>{task.name}</td>
           <td className="mono" title={task.id}>
@@ -79,7 +74,15 @@ function TaskTable({ tasks }: { tasks: readonly RunTask[] }): ReactNode {
           </td>
           <td data-label="Attempts">{task.attempts}</td>
           <td className="muted">{formatDuration(task.durationMs)}</td>
-          <td className="outcome">{(task.error ?? task.resultJson) && <Outcome task={task} />}</td>
+          <td className="outcome">
+            {(task.error ?? task.resultJson) && <Outcome task={task} />}
+            {task.history.length > 0 && (
+              <details>
+                <summary className="muted">Attempts</summary>
+                <TaskAttempts task={task} />
+              </details>
+            )}
+          </td>
         </tr>
       ))}
     </Table>

@@ -1,6 +1,6 @@
 /** Maps times to positions in the waterfall, and shortens the long stretches in which a run did no work. */
 
-interface Interval {
+export interface Interval {
   readonly startMs: number;
   readonly endMs: number;
 }

@@ -5,13 +5,21 @@ import { type QueryClient, useQuery } from "@tanstack/react-query";
 import { client, hasCode } from "../../api/client.ts";
 import { type ChildRun, chainIdOf, isUnfinished, type Run, RunStatus, type TimelineSpan } from "../../api/messages.ts";
 import { refreshMs } from "../../api/queries.ts";
-import { readChain } from "./use-timeline.ts";
+import { readChain, timesOf } from "./use-timeline.ts";
 
 export interface ChildUsage {
   readonly modelCalls: TimelineSpan[];
+  /** The direct children that were read. */
+  readonly children: TimedChild[];
   /** Whether some descendants were not read: there are too many, or they have expired or are in other regions. */
   isPartial: boolean;
   isLive: boolean;
+}
+
+export interface TimedChild {
+  readonly run: Run;
+  /** When each run of its chain began and ended. */
+  readonly parts: readonly { readonly startMs: number; readonly endMs: number }[];
 }
 
 /** Each descendant takes a request. */
@@ -30,7 +38,7 @@ export function useChildUsage(run: Run): ChildUsage {
     refetchInterval: ({ state }) => (state.data?.isLive || isUnfinished(run)) && refreshMs,
   });
   // A server of release 0.2 has no child runs.
-  return data ?? { modelCalls: [], isPartial: !hasCode(error, Code.Unimplemented), isLive: true };
+  return data ?? { modelCalls: [], children: [], isPartial: !hasCode(error, Code.Unimplemented), isLive: true };
 }
 
 export async function readChildUsage(
@@ -39,7 +47,7 @@ export async function readChildUsage(
   signal: AbortSignal,
   limit = maxDescendants,
 ): Promise<ChildUsage> {
-  const usage: ChildUsage = { modelCalls: [], isPartial: false, isLive: false };
+  const usage: ChildUsage = { modelCalls: [], children: [], isPartial: false, isLive: false };
   const children = await listDescendants(rootId, usage, signal, limit);
   const addChild = async ({ run, status }: ChildRun) => {
     if (!run) usage.isPartial ||= status !== "pending";
@@ -47,6 +55,7 @@ export async function readChildUsage(
       const read = await readModelCalls(cache, run).catch(() => undefined);
       usage.isPartial ||= read?.isPartial ?? true;
       usage.modelCalls.push(...(read?.modelCalls ?? []));
+      if (read && run.parentRunId === rootId) usage.children.push({ run, parts: read.parts });
     }
   };
   for (let start = 0; start < children.length; start += concurrentReads) {
@@ -88,7 +97,8 @@ function readModelCalls(cache: QueryClient, run: Run) {
     queryFn: async ({ signal }) => {
       const { parts, isPartial } = await readChain(run, signal);
       const steps = parts.flatMap((part) => part.steps);
-      return { modelCalls: steps.flatMap(({ spans }) => spans.filter(({ kind }) => kind === "model")), isPartial };
+      const modelCalls = steps.flatMap(({ spans }) => spans.filter(({ kind }) => kind === "model"));
+      return { modelCalls, isPartial, parts: parts.map((part) => timesOf(part, Date.now())) };
     },
     staleTime: run.status === RunStatus.RUNNING ? 0 : Number.POSITIVE_INFINITY,
   });

@@ -1,6 +1,13 @@
 import { useQuery } from "@tanstack/react-query";
 import { client } from "../../api/client.ts";
-import type { GetTimelineResponse, Run, RunTask, TimelineStep } from "../../api/messages.ts";
+import {
+  type GetTimelineResponse,
+  isUnfinished,
+  type Run,
+  type RunTask,
+  type TimelineStep,
+  toMs,
+} from "../../api/messages.ts";
 import { liveRefreshMs } from "../../api/queries.ts";
 import { readEarlierRuns } from "../../api/run-chains.ts";
 
@@ -18,8 +25,19 @@ export interface ChainTimeline extends GetTimelineResponse {
   readonly isPartial: boolean;
 }
 
+export interface HistoryProps {
+  /** The chain's latest run. */
+  readonly run: Run;
+  readonly nowMs: number;
+  /** Absent while it loads. */
+  readonly timeline: ChainTimeline | undefined;
+  readonly parts: readonly ChainPart[];
+  /** The one run that the URL selects, if any. */
+  readonly onlyPart: ChainPart | undefined;
+}
+
 /** Follows the timeline of a chain's latest run, after those of its earlier runs. Each request fetches only new steps. */
-export function useTimeline(run: Run) {
+export function useTimeline(run: Run, enabled: boolean) {
   const { runId } = run;
   return useQuery<ChainTimeline>({
     queryKey: ["timeline", runId],
@@ -30,9 +48,17 @@ export function useTimeline(run: Run) {
       const page = await client.getTimeline({ runId, after: known?.cursor }, { signal });
       return { ...page, earlierRuns, isPartial, steps: [...(known?.steps ?? []), ...page.steps] };
     },
+    enabled,
     structuralSharing: false,
     refetchInterval: ({ state }) => state.data?.progress !== "ended" && liveRefreshMs,
   });
+}
+
+/** Returns when one run of a chain was admitted, and when it ended. */
+export function timesOf({ run, steps, endedAtMs }: ChainPart, nowMs: number): { startMs: number; endMs: number } {
+  const startMs = toMs(run.createdAt);
+  const endMs = isUnfinished(run) ? nowMs : (endedAtMs ?? steps.at(-1)?.atMs ?? startMs);
+  return { startMs, endMs: Math.max(startMs, endMs) };
 }
 
 /** Reads a whole chain once. */

@@ -1,4 +1,5 @@
 /** Merges a run's record and its timeline into the rows of the waterfall. */
+import { labelHandoff, labelRun, labelTask } from "../../../../src/run/api/run-labels.ts";
 import {
   isUnfinished,
   type Run,
@@ -21,13 +22,12 @@ interface Attempt {
 
 export const outcomeTones: Readonly<Record<string, string>> = { failed: "bad", interrupted: "warn" };
 const kindTones: Readonly<Record<string, string>> = { model: "violet", tool: "info" };
-const handoffReasons: Readonly<Record<string, string>> = {
-  lost: "worker lost",
-  silent: "worker silent",
-  drained: "worker drained",
-};
 
-const taskTones: Readonly<Record<string, string>> = { ...outcomeTones, succeeded: "good", running: "info pulsing" };
+export const taskTones: Readonly<Record<string, string>> = {
+  ...outcomeTones,
+  succeeded: "good",
+  running: "info pulsing",
+};
 
 /** Gives each task to the run that was the chain's latest when the task started. */
 export function assignTasks(parts: readonly ChainPart[], tasks: readonly RunTask[]): ChainPart[] {
@@ -43,12 +43,16 @@ export function toChainRows(chain: readonly ChainPart[], nowMs: number): Waterfa
   return chain.flatMap(({ run, steps, endedAtMs, tasks = [] }, index) => {
     const rows = insertTasks(toWaterfallRows(run, steps, isUnfinished(run) ? nowMs : endedAtMs), tasks);
     const next = chain[index + 1]?.run;
-    const label = run.status === RunStatus.INTERRUPTED ? "Waiting" : "Stopped";
-    const note = isUnfinished(run) ? undefined : run.waiting?.reason;
-    if (!next && !note) return rows;
+    const isPaused = run.status === RunStatus.INTERRUPTED;
+    if (!next && !(isPaused && run.waiting)) return rows;
+    const label = next
+      ? isPaused
+        ? "Waiting"
+        : "Stopped"
+      : labelRun({ status: "interrupted", waiting: run.waiting }, nowMs);
     const startMs = endedAtMs ?? steps.at(-1)?.atMs ?? toMs(run.createdAt);
     const endMs = Math.max(startMs, next ? toMs(next.createdAt) : nowMs);
-    return [...rows, { kind: "wait", label, note, tone: next ? "warn" : "warn pulsing", startMs, endMs }];
+    return [...rows, { kind: "wait", label, tone: next ? "warn" : "warn pulsing", startMs, endMs }];
   });
 }
 
@@ -93,7 +97,11 @@ function insertTasks(rows: readonly WaterfallRow[], tasks: readonly RunTask[]): 
     const before = merged.findLastIndex((row) => (isOwn(row) || ns === "") && row.startMs <= startMs);
     const at = before < 0 ? merged.length : before + 1;
     const caller = merged.slice(0, at).findLast((row) => row.kind === "node" && isOwn(row));
-    const look = { label: name, note: status === "succeeded" ? id : status, tone: taskTones[status] ?? "neutral" };
+    const look = {
+      label: name,
+      note: status === "succeeded" ? id : labelTask({ status }, 0),
+      tone: taskTones[status] ?? "neutral",
+    };
     const depth = caller?.depth ?? 0;
     merged.splice(at, 0, { kind: "task", ...look, startMs, endMs: startMs + durationMs, ns, depth });
   }
@@ -132,18 +140,18 @@ function unfinishedRows(
 }
 
 function unfinishedLook({ status, waiting }: Run): Pick<WaterfallRow, "note" | "tone"> {
-  if (status === RunStatus.QUEUED) return { note: waiting?.reason, tone: "neutral pulsing" };
+  if (status === RunStatus.QUEUED)
+    return { note: waiting && labelRun({ status: "queued", waiting }, 0), tone: "neutral pulsing" };
   if (status === RunStatus.RUNNING) return { note: "running", tone: "info pulsing" };
   return { note: status === RunStatus.CANCELLED ? statusName(status) : "not finished", tone: "neutral" };
 }
 
 /** The hand-offs of attempts `from` up to `to`. Each covers the time to find another worker. */
-function handoffRows(run: Run, from: number, to: number, startMs: number, resumedMs?: number): WaterfallRow[] {
+export function handoffRows(run: Run, from: number, to: number, startMs: number, resumedMs?: number): WaterfallRow[] {
   const handoffs = run.history.filter(({ attempt }) => attempt >= from && attempt < to);
   return handoffs.map(({ reason, at }, index) => ({
     kind: "handoff",
-    label: "Hand-off",
-    note: handoffReasons[reason] ?? reason,
+    label: labelHandoff(reason),
     tone: "warn",
     startMs: index === 0 ? startMs : toMs(handoffs[index - 1]!.at),
     endMs: index === handoffs.length - 1 ? (resumedMs ?? toMs(at)) : toMs(at),
@@ -181,6 +189,8 @@ function spanRow(span: TimelineSpan, step: TimelineStep): WaterfallRow {
   const usage = tokens > 0 ? `${tokens.toLocaleString()} tokens` : "";
   const tone = outcomeTones[outcome] ?? kindTones[kind] ?? "good";
   const text =
-    kind === "try" ? { label: "Failed try", note: name } : { label: name, note: outcome === "ok" ? usage : outcome };
+    kind === "try"
+      ? { label: "Failed try", note: name }
+      : { label: name, note: outcome === "ok" ? usage : outcome === "failed" ? outcome : "paused" };
   return { kind, ...text, tone, startMs, endMs: startMs + durationMs, step, span, ns };
 }

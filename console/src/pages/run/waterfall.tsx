@@ -16,6 +16,7 @@ import { type CSSProperties, type ReactNode, useMemo, useRef } from "react";
 import type { TimelineSpan, TimelineStep } from "../../api/messages.ts";
 import { formatDuration } from "../../format.ts";
 import type { WaterfallRow } from "./nest-rows.ts";
+import { Bar, TimeAxis } from "./time-axis.tsx";
 import { createTimeScale } from "./time-scale.ts";
 
 interface Props {
@@ -47,27 +48,13 @@ export function Waterfall({ rows, selected, onSelect }: Props): ReactNode {
     overscan: 20,
   });
   const scale = useMemo(() => createTimeScale(rows), [rows]);
-  const place = (startMs: number, endMs: number) => {
-    const left = scale.positionOf(startMs);
-    return { left: `${100 * Math.max(0, left)}%`, width: `${100 * Math.max(0, scale.positionOf(endMs) - left)}%` };
-  };
   return (
-    <>
-      <div className="waterfall-scale">
-        <span>Step</span>
-        <span className="duration">Duration</span>
-        <div className="ticks">
-          {[0.25, 0.5, 0.75, 1].map((share) => (
-            <span key={share}>{formatDuration(scale.elapsedAt(share))}</span>
-          ))}
-        </div>
-      </div>
+    <TimeAxis scale={scale} columns={["Step"]}>
       <div className="waterfall" ref={scroller}>
         <div style={{ height: list.getTotalSize() }}>
           {list.getVirtualItems().map(({ index, key, start }) => {
             const { kind, label, note, tone, startMs, endMs, step, span, ns, depth = 0 } = rows[index]!;
             const Icon = icons[kind] ?? Clock;
-            const isShortened = scale.shortened.some((gap) => gap.startMs < endMs && gap.endMs > startMs);
             return (
               <button
                 type="button"
@@ -85,17 +72,13 @@ export function Waterfall({ rows, selected, onSelect }: Props): ReactNode {
                 </span>
                 <span className="duration muted">{formatDuration(endMs - startMs)}</span>
                 <span className="track">
-                  <span
-                    className={isShortened ? "bar shortened" : "bar"}
-                    title={isShortened ? "Not to scale" : undefined}
-                    style={place(startMs, endMs)}
-                  />
+                  <Bar scale={scale} startMs={startMs} endMs={endMs} />
                 </span>
               </button>
             );
           })}
         </div>
       </div>
-    </>
+    </TimeAxis>
   );
 }

@@ -71,7 +71,7 @@ export async function collectWaits(
 }
 
 function describeEnded(answer: StoredResumeValue): Omit<FoundWait, "startMs" | "durationMs"> {
-  const { wait, value, asked = summarizeInterrupt({ wait }) } = answer;
+  const { id, wait, value, asked = summarizeInterrupt({ id, wait }) } = answer;
   const limit = { ...asked, untilMs: wait?.untilMs };
   if (asked.kind !== "signal" && asked.kind !== "question") return { ...limit, status: "ended" };
   return isTimeout(answer) ? { ...limit, status: "timed-out" } : { ...limit, status: "ended", result: value };

@@ -15,15 +15,20 @@ export async function listGraphs(saver: Saver): Promise<GraphDescription[]> {
 
 function describe(
   name: string,
-  { version, current, pending, retired, parts = [], outline, subgraphs }: CatalogEntry,
+  { version, current, pending, retired, parts = [], outline, subgraphs, agent }: CatalogEntry,
 ): GraphDescription {
+  // An agent has a node for background tasks even if it defines none. Its outline leaves that node out.
+  const isDefined = (node: string) => !agent || !outline || outline.edges.some((edge) => edge.includes(node));
   return {
     name,
     version,
     current: current === true,
     ...(pending && { pending }),
     ...(retired && { retired }),
-    nodes: parts.filter(({ kind, path }) => kind === "node" && path === "").map((part) => part.name),
+    nodes: parts
+      .filter(({ kind, path }) => kind === "node" && path === "")
+      .map((part) => part.name)
+      .filter(isDefined),
     edges: describeEdges(outline?.edges ?? []),
     inputs: outline?.inputs ?? [],
     ...(subgraphs && { subgraphs: subgraphs.map(({ path, edges }) => ({ path, edges: describeEdges(edges) })) }),

@@ -270,5 +270,6 @@ function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
   const others = waits.length > 1 ? ` (first of ${waits.length} waits)` : "";
   const isStart = node === "__start__";
   const message = isStart ? `The run is delayed${until}.` : `Node "${node}" ${activity}${until}${others}.`;
-  return { reason: kind, message, ...(untilMs === undefined ? {} : { untilMs }), ...(signal && { signal }) };
+  const reason = isStart ? "start" : wait.retry ? "retry" : kind;
+  return { reason, message, ...(untilMs === undefined ? {} : { untilMs }), ...(signal && { signal }) };
 }

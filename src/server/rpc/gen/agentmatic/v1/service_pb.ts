@@ -204,7 +204,7 @@ export const RunAnswerSchema: GenMessage<RunAnswer> = /*@__PURE__*/
 export type RunWait = Message<"agentmatic.v1.RunWait"> & {
   /**
    * "thread", "no-worker", "moving", "version", "residency", "limit", "capacity", "consensus" or "dispatch".
-   * For an interrupted run in a durable wait: "sleep", "signal" or "deadline".
+   * For an interrupted run in a durable wait: "sleep", "signal", "deadline", "child", "start" or "retry".
    *
    * @generated from field: string reason = 1;
    */

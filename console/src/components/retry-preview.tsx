@@ -1,0 +1,36 @@
+/** What a retry would do, in the words that the command line uses. */
+import { useQuery } from "@tanstack/react-query";
+import type { ReactNode } from "react";
+import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
+import type { RetryPreview } from "../../../src/run/api/retry-api.ts";
+import { client } from "../api/client.ts";
+import type { PreviewRetryResponse } from "../api/messages.ts";
+
+/** It is never refreshed, so that what the user confirms is what they have read. */
+export function useRetryPreview(request: Parameters<typeof client.previewRetry>[0]) {
+  return useQuery({
+    queryKey: ["retry-preview", request],
+    queryFn: ({ signal }) => client.previewRetry(request, { signal }),
+    staleTime: "static",
+    gcTime: 0,
+  });
+}
+
+export function PreviewLines({ preview }: { preview: PreviewRetryResponse }): ReactNode {
+  const lines = describeRetryPreview(preview as RetryPreview);
+  return (
+    lines.length > 0 && (
+      <ul className="retry-preview">
+        {lines.map((line) => (
+          <li key={line}>{line}</li>
+        ))}
+      </ul>
+    )
+  );
+}
+
+/** Warns about a final failure, or a cleanup that has run. */
+export function PlainRetryPreview({ runId }: { runId: string }): ReactNode {
+  const { data } = useRetryPreview({ runId });
+  return data && <PreviewLines preview={data} />;
+}

@@ -1,0 +1,61 @@
+import type { ReactNode } from "react";
+import { type Run, type RunAnswer, type TimelineSpan, type TimelineStep, toMs } from "../../api/messages.ts";
+import { IdLink, Tags } from "../../components/labels.tsx";
+import { Facts } from "../../components/page.tsx";
+import { formatCost, formatCount, formatDuration, formatTime, formatTokens, sumOf } from "../../format.ts";
+import type { ChildUsage } from "./use-child-usage.ts";
+import { VersionLabel } from "./version-label.tsx";
+
+export function RunFacts({
+  runs,
+  steps,
+  childUsage,
+  durationMs,
+  links,
+  kind,
+}: {
+  kind: "Graph" | "Workflow";
+  links: Record<string, ReactNode>;
+  runs: readonly Run[];
+  steps: readonly TimelineStep[];
+  childUsage: ChildUsage | undefined;
+  durationMs: number;
+}): ReactNode {
+  const run = runs.at(-1)!;
+  const answers = new Set(runs.flatMap(({ answer }) => (answer ? describeAnswer(answer) : [])));
+  const spans = [...steps.flatMap((step) => step.spans), ...(childUsage?.modelCalls ?? [])];
+  const qualify = (total: string) => (total && childUsage?.isPartial ? `At least ${total}` : total);
+  const input = sumOf(spans, ({ inputTokens }) => inputTokens);
+  const output = sumOf(spans, ({ outputTokens }) => outputTokens);
+  return (
+    <Facts
+      facts={{
+        [kind]: <VersionLabel run={run} steps={steps} />,
+        Thread: <IdLink page="threads" id={run.threadId} />,
+        Parent: run.parentRunId && <IdLink page="runs" id={run.parentRunId} />,
+        ...links,
+        Created: formatTime(toMs(runs[0]!.createdAt)),
+        Duration: durationMs > 0 && formatDuration(durationMs),
+        Attempts: run.attempt > 1 && run.attempt,
+        Regions: [...new Set(steps.flatMap(({ attempt }) => attempt?.region || []))].join(", "),
+        Tokens: qualify(formatTokens(input, output)),
+        Cost: qualify(describeCost(spans)),
+        Caller: run.caller !== run.user && run.caller,
+        User: run.user,
+        Answered: [...answers].join("; "),
+        Metadata: run.metadata && <Tags values={run.metadata} />,
+      }}
+    />
+  );
+}
+
+function describeCost(spans: readonly TimelineSpan[]): string {
+  const total = formatCost(sumOf(spans, ({ cost = 0 }) => cost));
+  const unpriced = spans.filter(({ cost, inputTokens }) => inputTokens > 0 && !cost).length;
+  return total && unpriced > 0 ? `${total}, and ${formatCount(unpriced, "call")} without a price` : total;
+}
+
+function describeAnswer({ subject, user, caller, at }: RunAnswer): string {
+  const name = [...new Set([user, subject || caller])].filter(Boolean).join(" via ");
+  return `${formatTime(toMs(at))}${name && ` by ${name}`}`;
+}

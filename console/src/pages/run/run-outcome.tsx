@@ -1,0 +1,126 @@
+/** The top of a run's page: what the run needs now, or how it has ended. */
+import type { JsonValue } from "@bufbuild/protobuf";
+import { useQuery } from "@tanstack/react-query";
+import type { ReactNode } from "react";
+import { chatMessagesOf } from "../../api/chat-messages.ts";
+import { client } from "../../api/client.ts";
+import { fromValue, isObject, type Run, type RunError, RunStatus } from "../../api/messages.ts";
+import { refreshMs, useThreadState } from "../../api/queries.ts";
+import { Chat } from "../../components/chat.tsx";
+import { JsonView } from "../../components/json-view.tsx";
+import { Notice } from "../../components/notice.tsx";
+import { Card } from "../../components/page.tsx";
+import { PendingInput } from "../../components/pending-input.tsx";
+import { QueryView } from "../../components/query-view.tsx";
+import { FailureNotice, WaitNotice } from "../../components/run-notices.tsx";
+import { omitAgentInternals } from "./agent-internals.ts";
+import { RetryFromDialog } from "./retry-from-dialog.tsx";
+import { readTurnText } from "./turn-records.ts";
+
+/** How many of the last failed tasks are compared with the run's error. */
+const maxFailedTasks = 20;
+
+export function RunOutcome({ run }: { run: Run }): ReactNode {
+  if (run.status === RunStatus.SUCCEEDED) return <Output runId={run.runId} />;
+  if (run.status === RunStatus.INTERRUPTED) return <OpenWaits run={run} />;
+  return (
+    <>
+      {run.error && <Failure run={run} error={run.error} />}
+      {run.superseded === "replaced" && <Replaced />}
+      <WaitNotice waiting={run.waiting} />
+    </>
+  );
+}
+
+function Output({ runId }: { runId: string }): ReactNode {
+  const query = useQuery({
+    queryKey: ["output", runId],
+    queryFn: async ({ signal }) => {
+      const { result } = await client.wait({ runId }, { signal });
+      return omitAgentInternals(fromValue(result?.output, result?.outputJson ?? ""));
+    },
+    staleTime: Infinity,
+    structuralSharing: false,
+  });
+  return (
+    <Card title="Output">
+      <QueryView query={query}>
+        {(output) => (
+          // biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll it.
+          <div className="padded run-output" tabIndex={0}>
+            <OutputValue output={output} />
+          </div>
+        )}
+      </QueryView>
+    </Card>
+  );
+}
+
+/** An agent's output is its whole conversation, of which only the answer is new. */
+function OutputValue({ output }: { output: JsonValue }): ReactNode {
+  if (output === null) return <span className="muted">The run returned nothing.</span>;
+  const text = readTurnText(output);
+  if (text) return <Chat messages={[{ key: "", role: "assistant", text, parts: [] }]} />;
+  const answer = chatMessagesOf(output).at(-1);
+  if (!isObject(output) || answer?.role !== "assistant") return <JsonView value={output} />;
+  const { messages: _messages, ...rest } = output;
+  return (
+    <>
+      <Chat messages={[answer]} />
+      {Object.keys(rest).length > 0 && <JsonView value={rest} />}
+    </>
+  );
+}
+
+function Failure({ run, error }: { run: Run; error: RunError }): ReactNode {
+  const { runId } = run;
+  const { data: task } = useQuery({
+    queryKey: ["failing-task", runId],
+    queryFn: async ({ signal }) => {
+      const request = { runId, latest: true, search: "failed", limit: maxFailedTasks };
+      const { tasks } = await client.listTasks(request, { signal });
+      // A task whose error the function has caught is not why the run failed.
+      const isCause = (text = "") => error.causes.some(({ name, message }) => `${name}: ${message}`.startsWith(text));
+      return tasks.findLast((task) => task.status === "failed" && !task.discarded && isCause(task.error)) ?? null;
+    },
+    enabled: error.causes.length > 0,
+    staleTime: Infinity,
+  });
+  const title = task ? `The task ${task.name}${task.id ? ` (${task.id})` : ""} failed` : undefined;
+  return (
+    <FailureNotice error={error} title={title}>
+      {task?.from && (
+        <>
+          <RetryFromDialog run={run} from={task.from} tone="primary" />
+          <span className="muted">If an earlier task stored a bad result, open that task in the timeline.</span>
+        </>
+      )}
+    </FailureNotice>
+  );
+}
+
+function OpenWaits({ run: { runId, threadId, waiting, checkpointId } }: { run: Run }): ReactNode {
+  const thread = useQuery({
+    queryKey: ["thread", threadId, runId],
+    queryFn: async () => (await client.getThread({ threadId })).thread!,
+    refetchInterval: refreshMs,
+  }).data;
+  const query = useThreadState({ threadId }, `${runId} ${thread?.lastRunId} ${thread?.status}`, thread !== undefined);
+  // A run that is held behind another has no checkpoint, and the thread's questions are not its own.
+  if (!checkpointId || !thread) return !checkpointId && <WaitNotice waiting={waiting} />;
+  return (
+    <QueryView query={query}>
+      {(state) =>
+        state.checkpointId === checkpointId ? <PendingInput thread={thread} state={state} isOnRunPage /> : <Replaced />
+      }
+    </QueryView>
+  );
+}
+
+function Replaced(): ReactNode {
+  return (
+    <Notice tone="info" title="Replaced">
+      Newer input or an edit has gone to this thread, so the run needs no answer or retry.
+    </Notice>
+  );
+}

@@ -1,0 +1,228 @@
+/** Merges a workflow's tasks, waits, children, model calls, crashes and retries into the rows of one timeline. */
+import type { RetryFrom } from "../../../../src/run/api/retry-api.ts";
+import { labelRun, labelTask, labelWait } from "../../../../src/run/api/run-labels.ts";
+import {
+  canRetry,
+  chainIdOf,
+  RunStatus,
+  type RunTask,
+  statusName,
+  type TimelineSpan,
+  type TimelineStep,
+  type TimelineWait,
+  toMs,
+} from "../../api/messages.ts";
+import { formatCount, formatPreview, formatTokens } from "../../format.ts";
+import { findSubgraphCalls } from "./subgraph-calls.ts";
+import { type Interval, timeRangeOf } from "./time-scale.ts";
+import type { TimedChild } from "./use-child-usage.ts";
+import { type ChainPart, timesOf } from "./use-timeline.ts";
+import { handoffRows, outcomeTones, taskTones, workerLabel } from "./waterfall-rows.ts";
+
+export interface WorkflowRow extends Interval {
+  readonly key: string;
+  readonly kind:
+    | "task"
+    | "sleep"
+    | "signal"
+    | "question"
+    | "child"
+    | "agent"
+    | "model"
+    | "tool"
+    | "handoff"
+    | "retry"
+    | "queue";
+  readonly label: string;
+  readonly note?: string | undefined;
+  /** One line on how it has ended. */
+  readonly outcome?: string | undefined;
+  readonly tone: string;
+  /** When it did work. The time between these is waiting, which the axis may skip. */
+  readonly bars?: readonly (Interval & { readonly tone?: string | undefined })[];
+  readonly round?: number | undefined;
+  readonly task?: RunTask;
+  readonly wait?: TimelineWait;
+  readonly span?: TimelineSpan;
+  readonly childId?: string;
+  /** Selects a call of `ctx.invoke` for a retry. */
+  readonly from?: RetryFrom;
+}
+
+export interface WorkflowRecords {
+  readonly tasks: readonly RunTask[];
+  readonly waits: readonly TimelineWait[];
+  readonly parts: readonly ChainPart[];
+  readonly children: readonly TimedChild[];
+  /** Whether earlier tasks and waits exist. What else happened before the first listed one is then left out too. */
+  readonly hasEarlier: boolean;
+}
+
+/** A shorter time in the queue is not worth a row. */
+const minQueuedMs = 1_000;
+
+export function toWorkflowRows(
+  { tasks, waits, parts, children, hasEarlier }: WorkflowRecords,
+  nowMs: number,
+): WorkflowRow[] {
+  const listed = [...tasks.map((task) => taskRow(task, nowMs)), ...waits.map((wait) => waitRow(wait, nowMs))];
+  const sinceMs = hasEarlier ? listed.reduce((min, { startMs }) => Math.min(min, startMs), Infinity) : 0;
+  const others = [
+    ...children.map((child) => childRow(child, nowMs)),
+    ...subgraphRows(parts.flatMap(({ steps }) => steps)),
+    ...parts.flatMap(callRows),
+    ...parts.flatMap((part, index) => eventRows(part, parts[index + 1], nowMs)),
+  ];
+  const rows = [...listed, ...others.filter(({ startMs }) => startMs >= sinceMs)].sort((a, b) => a.startMs - b.startMs);
+  // Equal calls without an ID can start in the same millisecond.
+  const counts = new Map<string, number>();
+  return rows.map((row) => {
+    const key = `${row.kind} ${row.task?.name} ${row.note} ${row.startMs}`;
+    counts.set(key, (counts.get(key) ?? 0) + 1);
+    return { ...row, key: `${key} ${counts.get(key)}` };
+  });
+}
+
+type Row = Omit<WorkflowRow, "key">;
+
+function taskRow(task: RunTask, nowMs: number): Row {
+  const { name, id, status, error, resultJson, discarded, retryAtMs, history, round } = task;
+  const toneOf = (status: string) => (discarded ? "neutral" : (taskTones[status] ?? "neutral"));
+  const bars = (history.length > 0 ? history : [task]).map(({ status, startMs, durationMs }) => ({
+    startMs,
+    endMs: startMs + durationMs,
+    tone: toneOf(status),
+  }));
+  const label = labelTask(task, nowMs);
+  const hasEnded = !discarded && (status === "succeeded" || status === "failed");
+  const outcome = hasEnded ? (error ?? resultJson) : error ? `${label}. ${error}` : label;
+  const times = { startMs: Math.min(task.startMs, bars[0]!.startMs), endMs: retryAtMs ? nowMs : bars.at(-1)!.endMs };
+  return {
+    kind: "task",
+    label: name,
+    note: id,
+    outcome: outcome && formatPreview(outcome),
+    tone: toneOf(status),
+    ...times,
+    bars,
+    round,
+    task,
+  };
+}
+
+function waitRow(wait: TimelineWait, nowMs: number): Row {
+  const { kind, status, question, resultJson, startMs, durationMs, round } = wait;
+  const isOpen = status === "waiting";
+  return {
+    kind: kind === "signal" || kind === "question" ? kind : "sleep",
+    label: labelWait(wait, nowMs),
+    outcome: formatPreview([question, resultJson].filter(Boolean).join(" → ")),
+    tone: isOpen ? "warn pulsing" : status === "stopped" ? "neutral" : "warn",
+    startMs,
+    endMs: Math.max(startMs + durationMs, isOpen ? nowMs : 0),
+    round,
+    wait,
+  };
+}
+
+function childRow({ run, parts }: TimedChild, nowMs: number): Row {
+  const status = statusName(run.status);
+  return {
+    kind: "child",
+    label: run.graph?.name ?? "",
+    note: "child run",
+    outcome: run.error?.causes[0]?.message || run.error?.message || labelRun({ status, waiting: run.waiting }, nowMs),
+    tone: status === "dead" ? "bad" : status === "succeeded" ? "accent" : (taskTones[status] ?? "neutral"),
+    startMs: parts[0]!.startMs,
+    endMs: run.status === RunStatus.INTERRUPTED ? nowMs : parts.at(-1)!.endMs,
+    bars: parts,
+    childId: chainIdOf(run),
+  };
+}
+
+/** The agents and graphs that the function has invoked. Their times are those of their nodes. */
+function subgraphRows(steps: readonly TimelineStep[]): Row[] {
+  const spansByNs = Map.groupBy(
+    steps.flatMap(({ spans }) => spans),
+    ({ ns }) => ns,
+  );
+  return [...findSubgraphCalls(steps).values()].flatMap(({ ns, parentNs, name }) => {
+    const spans = spansByNs.get(ns);
+    if (parentNs !== "" || !spans) return [];
+    const { startMs, durationMs } = timeRangeOf(
+      spans.map(({ startMs, durationMs }) => ({ startMs, endMs: startMs + durationMs })),
+    );
+    const bars = spans.flatMap(({ kind, startMs, durationMs }) =>
+      kind === "node" ? { startMs, endMs: startMs + durationMs } : [],
+    );
+    // A namespace ends with the number of the call among those of its name.
+    const [, number] = /-(\d+)$/.exec(ns) ?? [];
+    const from = number === undefined ? undefined : { name, index: Number(number) };
+    const tone = outcomeTones[spans.at(-1)!.outcome] ?? "accent";
+    return { kind: "agent", label: name, tone, startMs, endMs: startMs + durationMs, bars, ...(from && { from }) };
+  });
+}
+
+function callRows({ steps }: ChainPart): Row[] {
+  return steps
+    .flatMap(({ spans }) => spans)
+    .flatMap((span) => {
+      const { kind, name, graph, outcome, startMs, durationMs, inputTokens, outputTokens } = span;
+      // A turn's own tool calls are among its tasks.
+      if (kind !== "model" && (kind !== "tool" || !span.ns)) return [];
+      const times = { startMs, endMs: startMs + durationMs };
+      const text = outcome === "ok" ? formatTokens(inputTokens, outputTokens) : labelTask({ status: outcome }, 0);
+      const tone = outcomeTones[outcome] ?? (kind === "model" ? "violet" : "info");
+      return {
+        kind,
+        label: name,
+        note: graph,
+        outcome: text && outcome === "ok" ? `Tokens: ${text}` : text,
+        tone,
+        ...times,
+        bars: [times],
+        span,
+      };
+    });
+}
+
+/** A run's time in the queue, its hand-offs, and its failure if a retry has followed. */
+function eventRows(part: ChainPart, next: ChainPart | undefined, nowMs: number): Row[] {
+  const { run, steps } = part;
+  const { startMs, endMs } = timesOf(part, nowMs);
+  const workers = steps.flatMap(({ attempt }) => attempt ?? []);
+  const rows = run.history.map(({ attempt, at }): Row => {
+    const successor = workers.find((worker) => worker.attempt === attempt + 1);
+    const [{ label, ...times }] = handoffRows(run, attempt, attempt + 1, toMs(at), successor?.startMs) as [Row];
+    const outcome =
+      successor && `Continued on ${[workerLabel(successor), successor.region].filter(Boolean).join(", ")}`;
+    return { ...times, kind: "handoff", label, outcome };
+  });
+  if (run.status === RunStatus.QUEUED) {
+    const label = labelRun({ status: "queued", waiting: run.waiting }, nowMs);
+    rows.push({ kind: "queue", label, tone: "neutral pulsing", startMs: rows.at(-1)?.endMs ?? startMs, endMs });
+  } else if (workers[0]?.attempt === 1 && workers[0].startMs - startMs >= minQueuedMs)
+    rows.push({ kind: "queue", label: "Queued", tone: "neutral", startMs, endMs: workers[0].startMs });
+  if (next && canRetry(run)) {
+    const label = `${labelRun({ status: statusName(run.status) }, nowMs)}, and was retried`;
+    const outcome = run.error?.causes[0]?.message || run.error?.message;
+    rows.push({
+      kind: "retry",
+      label,
+      outcome,
+      tone: "bad",
+      startMs: endMs,
+      endMs: Math.max(endMs, toMs(next.run.createdAt)),
+    });
+  }
+  return rows;
+}
+
+export function countEntries({
+  tasks,
+  waits,
+  hasEarlier,
+}: Pick<WorkflowRecords, "tasks" | "waits" | "hasEarlier">): string {
+  const counts = [formatCount(tasks.length, "task"), ...(waits.length > 0 ? [formatCount(waits.length, "wait")] : [])];
+  return `${hasEarlier ? "the last " : ""}${counts.join(" and ")}`;
+}
