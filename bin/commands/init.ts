@@ -42,8 +42,6 @@ export function addInit(program: Command): void {
       if (!flags.template && template === "api") console.log("Left out the chat, which would overwrite your files.");
       if (kept.length > 0) console.log(`Kept your ${kept.join(", ")}.`);
       console.log("The manual is in vendor/agentmatic/docs. Point a coding assistant to vendor/agentmatic/llms.txt.");
-      // A framework's `start` needs a build first.
-      const serve = templates[template].framework ? "dev" : "start";
-      console.log(`\nIn that directory, run:\n  ${install}\n  ${run} test\n  ${run} ${serve}`);
+      console.log(`\nIn that directory, run:\n  ${install}\n  ${run} test\n  ${run} dev`);
     });
 }

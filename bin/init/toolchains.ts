@@ -23,7 +23,8 @@ export const toolchains: Readonly<Record<RuntimeName, Toolchain>> = {
     scripts: {
       start: "node --import agentmatic/preload src/server.ts",
       worker: "agentmatic-worker",
-      dev: "agentmatic dev",
+      dev: "node --watch --watch-preserve-output --import agentmatic/preload src/server.ts",
+      cluster: "agentmatic dev",
       check: "agentmatic check",
       test: "node --test",
     },
@@ -35,7 +36,8 @@ export const toolchains: Readonly<Record<RuntimeName, Toolchain>> = {
     scripts: {
       start: `deno run -A --preload ./${installedPrograms}/preload.js src/server.ts`,
       worker: `deno run -A ${installedPrograms}/agentmatic-worker.js`,
-      dev: `deno run -A ${installedPrograms}/agentmatic.js dev`,
+      dev: `deno run -A --watch --no-clear-screen --preload ./${installedPrograms}/preload.js src/server.ts`,
+      cluster: `deno run -A ${installedPrograms}/agentmatic.js dev`,
       check: `deno run -A ${installedPrograms}/agentmatic.js check`,
       agentmatic: `deno run -A ${installedPrograms}/agentmatic.js`,
       test: "deno test -A test",
@@ -47,7 +49,8 @@ export const toolchains: Readonly<Record<RuntimeName, Toolchain>> = {
     scripts: {
       start: "bun --preload agentmatic/preload src/server.ts",
       worker: "bun --bun agentmatic-worker",
-      dev: "bun --bun agentmatic dev",
+      dev: "bun --watch --no-clear-screen --preload agentmatic/preload src/server.ts",
+      cluster: "bun --bun agentmatic dev",
       check: "bun --bun agentmatic check",
       test: "bun test",
     },

@@ -1,6 +1,6 @@
 import { env } from "node:process";
 import { tokenAccess } from "agentmatic/cluster";
-import { app } from "./app.ts";
+import { app, isDevelopment } from "./app.ts";
 
 const basePath = "/agents";
 
@@ -10,7 +10,7 @@ function createHandler(): (request: Request) => Promise<Response> {
     const access = tokenAccess([{ subject: "staff", token: env.CONSOLE_TOKEN, actions: ["read", "run"] }]);
     return app.handler({ basePath, access });
   }
-  if (!env.APP_HOST && env.NODE_ENV !== "production") return app.handler({ basePath, hosts: "loopback" });
+  if (isDevelopment) return app.handler({ basePath, hosts: "loopback" });
   return () => Promise.resolve(new Response("Set CONSOLE_TOKEN to serve the console.", { status: 404 }));
 }
 

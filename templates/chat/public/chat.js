@@ -1,4 +1,6 @@
 // A client of `chatHandler` that needs no build step. With a bundler, use `useChat` and `connectChat` instead.
+import { describeTool } from "./describe-tool.js";
+
 const $ = (selector) => document.querySelector(selector);
 const create = (tag, properties) => Object.assign(document.createElement(tag), properties);
 const chatId = () => localStorage.chatId ?? "first";
@@ -6,6 +8,14 @@ const chatId = () => localStorage.chatId ?? "first";
 const pollMs = 1000;
 const maxPollMs = 60_000;
 const offlineText = "The connection was lost. Reconnecting…";
+/** The shown tool calls by ID, each with its part and its element. */
+const cards = new Map();
+const toolStates = {
+  "tool-input-available": "input-available",
+  "tool-output-available": "output-available",
+  "tool-output-error": "output-error",
+  "tool-output-denied": "output-denied",
+};
 let pollTimer;
 let shownHistory;
 let activeAnswers = 0;
@@ -32,24 +42,44 @@ async function loadHistory() {
   if (load !== latestLoad || history === shownHistory) return;
   shownHistory = history;
   $("main").replaceChildren();
+  cards.clear();
   for (const message of JSON.parse(history)) for (const part of message.parts) showPart(message, part);
 }
 
 function showPart(message, part) {
   if (part.type === "text") addLine(message.role, part.text);
-  if (!part.type.startsWith("tool-")) return;
-  const line = addLine("tool", `${part.type.slice("tool-".length)} ${JSON.stringify(part.input)}`);
+  if (!part.toolCallId) return;
+  const card = showTool(part);
   if (part.state !== "approval-requested") return;
-  const decision = line.appendChild(create("span", { className: "decision" }));
-  for (const [textContent, approved] of Object.entries({ Approve: true, Reject: false })) {
-    const onclick = () => {
-      decision.remove();
-      Object.assign(part, { state: "approval-responded", approval: { ...part.approval, approved } });
-      if (!message.parts.some(({ state }) => state === "approval-requested")) void send(message);
-    };
-    decision.append(create("button", { textContent, onclick }));
-  }
-  line.scrollIntoView();
+  const decide = (approved) => () => {
+    showTool(Object.assign(part, { state: "approval-responded", approval: { ...part.approval, approved } }));
+    if (!message.parts.some(({ state }) => state === "approval-requested")) void send(message);
+  };
+  card
+    .appendChild(create("div", { className: "decision" }))
+    .append(
+      create("button", { textContent: "Approve", className: "primary", onclick: decide(true) }),
+      create("button", { textContent: "Reject", onclick: decide(false) }),
+    );
+  card.scrollIntoView();
+}
+
+/** Adds a tool call's card, or replaces the one with its earlier state. */
+function showTool(part) {
+  const { name, tone, label, fields } = describeTool(part);
+  const [card, header, list] = [create("section", { className: "tool" }), create("header"), create("dl")];
+  header.append(
+    create("strong", { textContent: name }),
+    create("span", { className: `badge ${tone}`, textContent: label }),
+  );
+  for (const [field, value] of fields)
+    list.append(create("dt", { textContent: field }), create("dd", { textContent: value }));
+  card.append(header, list);
+  const earlier = cards.get(part.toolCallId)?.card;
+  if (earlier) earlier.replaceWith(card);
+  else $("main").appendChild(card).scrollIntoView();
+  cards.set(part.toolCallId, { part, card });
+  return card;
 }
 
 function addLine(className, textContent) {
@@ -60,7 +90,7 @@ function addLine(className, textContent) {
 
 /** Posts a message or a decision, and shows the answer as it streams. */
 async function send(message) {
-  activeAnswers++;
+  $("main").dataset.busy = ++activeAnswers > 0;
   latestLoad++;
   $("output").textContent = "";
   let isAccepted = false;
@@ -71,15 +101,20 @@ async function send(message) {
     for await (const event of readEvents(body)) {
       if (event.type === "text-start") line = addLine("assistant", "");
       if (event.type === "text-delta") line.append(event.delta);
+      if (event.type in toolStates) showTool({ ...cards.get(event.toolCallId)?.part, ...toToolPart(event) });
       if (event.type === "error") throw new Error(event.errorText);
     }
   } catch (error) {
     showError(error);
     if (!isAccepted && message.role === "user") $("input").value ||= message.parts[0].text;
   }
-  activeAnswers--;
+  $("main").dataset.busy = --activeAnswers > 0;
   shownHistory = undefined;
   await poll();
+}
+
+function toToolPart({ type, ...fields }) {
+  return { ...fields, state: toolStates[type] };
 }
 
 async function* readEvents(body) {

@@ -7,11 +7,21 @@ import { Conversation } from "./conversation.tsx";
 export default function Page() {
   const [chat, setChat] = useState<Chat<UIMessage>>();
   const [failure, setFailure] = useState<string>();
+  const [isOffline, setOffline] = useState(false);
 
   // An effect runs only in the browser, whereas the top level also runs when the server renders the page.
   useEffect(() => {
     const left = new AbortController();
-    const options = { id: localStorage.chatId ?? "first", maxPollMs: 60_000, signal: left.signal };
+    // `connectChat` reconnects by itself. This only watches its requests, to tell the user.
+    const send = async (input: string | URL | Request, init?: RequestInit) => {
+      const response = await fetch(input, init).catch((error) => {
+        if (error instanceof TypeError) setOffline(true);
+        throw error;
+      });
+      setOffline([502, 503, 504].includes(response.status));
+      return response;
+    };
+    const options = { id: localStorage.chatId ?? "first", fetch: send, maxPollMs: 60_000, signal: left.signal };
     connectChat(Chat<UIMessage>, options).then(setChat, (error) => left.signal.aborted || setFailure(error.message));
     return () => left.abort();
   }, []);
@@ -32,7 +42,7 @@ export default function Page() {
           Console
         </a>
       </header>
-      {chat ? <Conversation chat={chat} /> : <output>{failure}</output>}
+      {chat ? <Conversation chat={chat} isOffline={isOffline} /> : <output>{failure}</output>}
     </>
   );
 }

@@ -26,7 +26,7 @@ it.each(runtimes())(
     const cwd = await init(runtime);
     // The tutorial leaves this in .env.
     configure(cwd, "REFUND_DELAY_MS=600000");
-    expect(await shell(cwd, `${toolchains[runtime.name].run} test`)).toMatch(/pass 2|2 pass/);
+    expect(await shell(cwd, `${toolchains[runtime.name].run} test`)).toMatch(/pass 3|3 pass/);
     const post = await startBackend(cwd, runtime.name);
     expect(await post("messages", { text: "Refund order 7" })).toMatchObject({ approvals: [{ tool: "refund" }] });
   },
@@ -38,7 +38,7 @@ it(
   async () => {
     // Bun also applies .env to tests.
     const cwd = await init(runtimes()[2]!, "--region", "eu-central-1");
-    expect(await shell(cwd, "bun test")).toContain("2 pass");
+    expect(await shell(cwd, "bun test")).toContain("3 pass");
     const post = await startBackend(cwd, "bun");
     expect(await post("messages", { text: "Refund order 7" })).toMatchObject({ approvals: [{ tool: "refund" }] });
     await using provider = await ModelServer.listen([]);
@@ -91,7 +91,7 @@ it.each(sampled(runtimes()))(
     const cwd = await init(runtime);
     // This imitates the package manager, because not every shell that it starts passes on SIGTERM.
     const { run, scripts } = toolchains[runtime.name];
-    const script = `PATH="node_modules/.bin:$PATH" exec ${scripts.dev} --listen ${await freePort()} --workers 1`;
+    const script = `PATH="node_modules/.bin:$PATH" exec ${scripts.cluster} --listen ${await freePort()} --workers 1`;
     const env = { ...userEnv(), npm_config_user_agent: `${run.split(" ")[0]}/1.0.0` };
     const dev = await start("sh", ["-c", script], { cwd, env });
     onTestFinished(async () => void (await dev.stop(30_000)));
@@ -173,7 +173,7 @@ it(
   "an AI SDK project type-checks and passes its test",
   async () => {
     const cwd = await init(runtimes()[0]!, "--template", "ai-sdk");
-    expect(await shell(cwd, "tsc -p . && npm test")).toContain("pass 2");
+    expect(await shell(cwd, "tsc -p . && npm test")).toContain("pass 3");
   },
   timeoutMs,
 );

@@ -24,12 +24,12 @@ describe.runIf(isLong)("installs and runs a cluster from an empty folder", { tim
     [
       "Bun",
       "bun",
-      'bun add "$TARBALL" && bun run agentmatic init && bun install && bun run worker -h && bun run dev -h',
+      'bun add "$TARBALL" && bun run agentmatic init && bun install && bun run worker -h && bun run cluster -h',
     ],
     [
       "Deno",
       "deno",
-      `deno run -A "${root}/dist/bin/agentmatic.js" init && deno install && deno task worker -h && deno task dev -h && deno task test`,
+      `deno run -A "${root}/dist/bin/agentmatic.js" init && deno install && deno task worker -h && deno task cluster -h && deno task test`,
     ],
   ])("with %s", async (_, runtime, commands) => {
     const cwd = createProject(runtime === "deno" ? {} : { "package.json": "{}" });

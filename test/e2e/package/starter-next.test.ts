@@ -108,10 +108,12 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
   await expectToFitWindow(page, `starter-next-${script}`);
   await chat.press("Approve");
   const [, pid] = await first.line(/Refunding order 7 in process (\d+)/, waitOptions);
+  await chat.see("Running", ".tool");
   // An open page would send requests to the next server. In production it stays open, and must reconnect.
   if (script === "dev") await page.goto("about:blank");
   process.kill(Number(pid), "SIGKILL");
   await first.stop(20_000);
+  if (script === "start") await chat.see("Reconnecting", "output");
   expect(first.output).not.toMatch(/warn|⚠/i);
 
   // The open page knows only the first port, so in production too the refund resumes without a request.
@@ -120,8 +122,10 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
   if (script === "dev") await page.goto(url);
   else expect(await second.stop(30_000), second.output).toEqual({ code: 143, signal: null });
   const last = script === "dev" ? second : await serve(cwd, script, port, { CONSOLE_TOKEN: consoleToken });
-  await page.waitForSelector('main:has-text("Order 7 is refunded.")', { timeout: waitOptions.timeoutMs });
+  await page.waitForSelector('.assistant:has-text("Order 7 is refunded.")', { timeout: waitOptions.timeoutMs });
   expect(await chat.count("main .assistant")).toBe(1);
+  await chat.see("Done", ".tool");
+  await expect.poll(() => chat.count("output:empty")).toBe(1);
   expect(chat.errors).toEqual([]);
   return last;
 }
@@ -178,7 +182,7 @@ it(
     await expectCheckoutToOutlastSigterm(server, cwd, port);
     // Only .env.local names the store.
     expect(await runScript(cwd, "worker", "--", "--migrate")).toContain("the sqlite store");
-    expect(await runScript(cwd, "test")).toContain("pass 2");
+    expect(await runScript(cwd, "test")).toContain("pass 3");
   },
   timeoutMs,
 );

@@ -1,8 +1,9 @@
 /** Goes from `init` to an approved refund in a browser. */
 import { once } from "node:events";
+import { readFileSync, writeFileSync } from "node:fs";
 import { request } from "node:http";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, it } from "vitest";
+import { afterAll, beforeAll, expect, it, onTestFinished } from "vitest";
 import { buildIfNeeded } from "../../../scripts/build.ts";
 import { buildConsole } from "../../../scripts/build-console.ts";
 import { openBrowser } from "../../support/browser.ts";
@@ -57,7 +58,8 @@ it.each(projects)(
     await chat.see("Refund <b>order</b> 7", "main");
     await page.evaluate(recordStreamedText);
     await chat.press("Approve");
-    await chat.see("Order 7 is refunded.", "main");
+    await chat.see("Order 7 is refunded.", ".assistant");
+    await chat.see("Done", ".tool:has-text('refund')");
     expect(await page.evaluate("streamedText")).toBe("Order 7 is refunded.");
     await backend.line(/Refunding order 7/);
     expect(first.backend.output).not.toContain("Refunding");
@@ -81,6 +83,28 @@ it.each(projects)(
   timeoutMs,
 );
 
+it.each(runtimes())(
+  "dev on $name serves the chat and the report's schedule, and applies an edit to the same conversation",
+  async (runtime) => {
+    const [cwd, port] = [await init(runtime), await freePort()];
+    const { url, backend } = await startApplication(cwd, runtime.name, port, "dev");
+    // The watcher stops its child on SIGTERM.
+    onTestFinished(async () => void (await backend.stop(30_000)));
+    const read = (path: string, init?: RequestInit) =>
+      fetch(url + path, init).then((response) => response.text(), String);
+    const say = (text: string) => read("threads/42/messages", { method: "POST", body: JSON.stringify({ text }) });
+    expect(await read("")).toContain("<title>Support</title>");
+    await expect.poll(() => read("agents/schedules"), { timeout: 30_000 }).toContain("daily-report");
+    expect(await say("Remember that I prefer email")).toContain("I will remember that.");
+    const agent = join(cwd, "src/agent.ts");
+    writeFileSync(agent, readFileSync(agent, "utf8").replace("You told me", "You said"));
+    await expect
+      .poll(() => say("What do you know about me?"), { timeout: 60_000, interval: 500 })
+      .toContain("You said: I prefer email");
+  },
+  timeoutMs,
+);
+
 it(
   "the page fits a phone, and finishes a refund across a kill and a second message without a reload",
   async () => {
@@ -95,6 +119,7 @@ it(
     await expectToFitWindow(page, "starter-phone");
     await chat.press("Approve");
     await backend.line(/Refunding order 7/);
+    await chat.see("Running", ".tool");
     await page.fill("input", "Thanks!");
     await chat.press("Send");
     await expect
@@ -104,6 +129,7 @@ it(
       .toContain("Thanks!");
     await backend.kill();
     await chat.see("Reconnecting", "output");
+    await expectToFitWindow(page, "starter-reconnecting");
 
     configure(cwd, "REFUND_DELAY_MS=0");
     await startApplication(cwd, "node", port);

@@ -70,14 +70,15 @@ export function configure(cwd: string, ...lines: string[]): void {
   appendFileSync(join(cwd, ".env"), `${lines.join("\n")}\n`);
 }
 
-/** Runs the project's start script, and returns the process with the URL that it prints. */
+/** Runs the project's start or dev script, and returns the process with the URL that it prints. */
 export async function startApplication(
   cwd: string,
   runtime: RuntimeName,
   port = 0,
+  script: "start" | "dev" = "start",
 ): Promise<{ url: string; backend: Child }> {
   configure(cwd, `APP_PORT=${port}`);
-  const backend = await launch(cwd, "sh", ["-c", `exec ${toolchains[runtime].scripts.start}`]);
+  const backend = await launch(cwd, "sh", ["-c", `exec ${toolchains[runtime].scripts[script]}`]);
   const [, url] = await backend.line(/Listening on (http\S+)/, waitOptions);
   return { url: url!, backend };
 }
@@ -98,7 +99,11 @@ export async function expectRefundToResume(cwd: string, killed: Child, restarted
   const store = new SqliteSaver({ path: join(cwd, "agentmatic.db") });
   try {
     await store.setup();
-    const statuses = async () => (await store.listRuns({ limit: 10 })).map(({ state }) => state.status).sort();
+    const statuses = async () =>
+      (await store.listRuns({ limit: 10 }))
+        .filter(({ spec }) => spec.graph.name === "support")
+        .map(({ state }) => state.status)
+        .sort();
     await until(async () => (await statuses()).includes("succeeded"), { what: "the refund", ...waitOptions });
     expect(await statuses()).toEqual(["interrupted", "succeeded"]);
   } finally {
