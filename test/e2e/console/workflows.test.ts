@@ -99,6 +99,14 @@ const chat = durableTurn({ name: "chat" }, () => {
   return createUIMessageStreamResponse({ stream: toUIMessageStream({ stream }) });
 });
 
+const syncDone = Promise.withResolvers<void>();
+const sync = workflow({ name: "sync", concurrency: 1 }, (_input, ctx) => ctx.task("pull", () => syncDone.promise));
+const deployed: { id?: string } = {};
+const changed = workflow("changed", async (_input, ctx) => {
+  await ctx.task({ name: "charge", ...deployed }, () => 1);
+  return ctx.interrupt("Ship?");
+});
+
 const saver = new MemorySaver();
 const stack = new AsyncDisposableStack();
 const closing = <T extends { close(): unknown }>(resource: T) =>
@@ -116,7 +124,21 @@ let ui: ConsolePage;
 beforeAll(async () => {
   expect(await buildConsole()).toMatchObject({ ok: true });
   const listen = "127.0.0.1:0";
-  const graphs = [invoice, batch, review, confirm, payInvoice, prices, subscription, poll, reply, writer, chat];
+  const graphs = [
+    invoice,
+    batch,
+    review,
+    confirm,
+    payInvoice,
+    prices,
+    subscription,
+    poll,
+    reply,
+    writer,
+    chat,
+    sync,
+    changed,
+  ];
   const worker = closing(await serveWorker({ listen, store: saver, graphs, drainMs: 0 }));
   doomed = await startPayoutWorker(listen, () => new Promise(() => {}));
   const workers = [worker, doomed].map(({ address }) => formatAddress(address));
@@ -251,6 +273,30 @@ it("shows a paused retry's count, due time and last error, and ends it early", a
   bank.isOpen = true;
   await ui.press("Retry now");
   await ui.see("balanced", ".run-output");
+});
+
+it("says that a run waits for its workflow's limit", async () => {
+  await runs.submit({ graph: "sync", runId: "sync-1", input: null });
+  await expect.poll(async () => (await runs.get("sync-1")).status, { timeout: 30_000 }).toBe("running");
+  await runs.submit({ graph: "sync", runId: "sync-2", input: null });
+  await ui.open("runs?id=sync-2");
+  await ui.see("Waiting for its limit", ".notice");
+  await ui.audit("workflow-limit");
+  syncDone.resolve();
+  await ui.see("The run returned nothing");
+});
+
+it("says how to continue a refused run, and can retry or cancel it", async () => {
+  await runs.wait((await runs.submit({ graph: "changed", runId: "changed", input: null })).runId);
+  deployed.id = "new";
+  await ui.open("runs?id=changed");
+  await ui.press("Yes");
+  await ui.see("roll back", ".notice:has-text('The deployed code cannot continue this run')");
+  await ui.audit("workflow-refused");
+  expect(await ui.count("header button:disabled")).toBe(0);
+  delete deployed.id;
+  await ui.press("Retry", "Retry 1 run");
+  await ui.see("true", ".run-output");
 });
 
 it("retries from a call of an agent", async () => {

@@ -45,7 +45,7 @@ it.each(projects)(
     const chat = new ConsolePage(page, first.url);
     await page.goto(first.url);
     await chat.press("Remember that I prefer email");
-    await chat.see("I will remember that.", "main");
+    await chat.see("I will remember that.", ".assistant");
     await page.fill("input", "Refund <b>order</b> 7");
     await chat.press("Send");
     await chat.see("Approve", "main");
