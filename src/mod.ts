@@ -208,7 +208,7 @@ export {
 export type { WorkflowContext } from "./sdk/functional/entrypoint-plan.ts";
 export type { JobOptions } from "./sdk/functional/job-options.ts";
 export { getConfig, getPreviousState, task } from "./sdk/functional/task.ts";
-export type { TypedWorkflowContext, TypedWorkflowRun } from "./sdk/functional/typed-workflow.ts";
+export type { RunWithSignals, TypedWorkflowContext, TypedWorkflowRun } from "./sdk/functional/typed-workflow.ts";
 export { type WorkflowOptions, workflow } from "./sdk/functional/workflow.ts";
 export type {
   RetryableRun,

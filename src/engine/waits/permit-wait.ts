@@ -6,7 +6,7 @@ import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { Snapshot } from "../state/in-memory-snapshot.ts";
 
 /** The name of the wait between two rounds. It is not the workflow's own, whose task would share the wait's ID. */
-const permitNode = "__concurrency__";
+export const permitNode = "__concurrency__";
 const warned: WeakSet<Plan["nodes"]> = new WeakSet();
 
 /**

@@ -57,7 +57,8 @@ export type TypedWorkflowRun<Output, Signals = SignalSchemas, Progress = Standar
   ? RetryableRun<Output, SchemaOutput<Progress>>
   : RunWithSignals<Output, Signals, SchemaOutput<Progress>>;
 
-interface RunWithSignals<Output, Signals, Progress> extends Omit<RetryableRun<Output, Progress>, "signal"> {
+/** A handle whose `signal` takes only the declared signals. */
+export interface RunWithSignals<Output, Signals, Progress> extends Omit<RetryableRun<Output, Progress>, "signal"> {
   /** See `SubmittedRun.signal`. It also throws `InvalidArgument` for an undeclared name or an invalid payload. */
   signal<Name extends keyof Signals & string>(
     name: Name,

@@ -123,6 +123,20 @@ test("fires, lists and deletes schedules", async () => {
   expect(JSON.parse((await agentmatic("--json", "schedules", "list")).output)).toEqual([]);
 });
 
+test("delays a run, and reads a schedule's time in its zone", async () => {
+  for (const flags of [
+    ["--delay", "9d"],
+    ["--start-at", "2099-07-01T07:00Z"],
+  ]) {
+    const { runId } = JSON.parse((await agentmatic("--json", "runs", "submit", "mail", ...flags)).output);
+    const isDelayed = async () => (await agentmatic("runs", "show", runId)).output.includes("is delayed until");
+    await until(isDelayed, { what: "the delay", timeoutMs: 30_000 });
+  }
+  const flags = ["--at", "2099-07-01 07:00", "--zone", "Europe/Berlin"];
+  expect((await agentmatic("schedules", "put", "once", "mail", ...flags)).output).toContain("2099-07-01T05:00");
+  await agentmatic("schedules", "delete", "once");
+});
+
 test("reloads changed code and resumes existing threads", async () => {
   await agentmatic("runs", "submit", "mail", "--input", '{"text":"old"}', "--thread", "t2", "--wait");
   await writeFile(join(folder, "graphs.ts"), graphs("heard"));
@@ -136,6 +150,7 @@ test("reloads changed code and resumes existing threads", async () => {
 test.each([
   [["runs", "lst"], 2, "unknown command 'lst'"],
   [["runs", "submit", "mail", "--input", "{"], 2, "--input"],
+  [["schedules", "put", "once", "mail", "--at", "01.02.2099"], 2, "--at"],
   [["runs", "submit", "post"], 1, "post"],
   [["runs", "show", "nothing"], 1, "nothing"],
   [["graphs", "draw", "nowhere.ts"], 2, "nowhere.ts"],

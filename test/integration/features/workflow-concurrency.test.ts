@@ -8,6 +8,7 @@ import { writeDocument } from "../../../src/run/store/collections.ts";
 import { workflowQuotaKey } from "../../../src/run/store/workflow-quota.ts";
 import { sweepQuotas } from "../../../src/server/runs-service/cleanup-sweeps.ts";
 import { erase } from "../../../src/storage/savers.ts";
+import { checkCrashes } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { replayable } from "../../support/seed.ts";
 import { createDeployment } from "./job-apps.ts";
@@ -149,6 +150,17 @@ describe("a workflow's concurrency", () => {
     await a.graphs.job.submit({ key: "x", id: "behind" });
     expect(await ports.settle(mover.result())).toBe("y");
     expect([log, peaks]).toEqual([["x1", "x2", "behind", "holder", "y"], { x: 1, y: 1 }]);
+  });
+
+  it("passes the deploy check between two keys and before a delayed start, and the crash check", async () => {
+    const { a, ports } = await deploy(byKey(1));
+    await a.graphs.job.submit({ key: "y", workMs: 600_000 });
+    await a.graphs.job.submit({ key: "x", next: { key: "y" } });
+    await a.graphs.job.submit({ key: "z" }, { delayMs: 600_000 });
+    await ports.advance(1_000);
+    expect(await ports.settle(a.checkDeploy())).toMatchObject({ ok: true });
+    const limited = workflow({ name: "limited", concurrency: 1 }, (n: number, ctx) => ctx.task("double", () => n * 2));
+    await checkCrashes({ graph: limited, input: 1 });
   });
 
   it("computes the key from the parsed input, and fails a run that has none", async () => {

@@ -7,6 +7,7 @@ import {
 import type { StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import { START } from "../../graph/execution-plan.ts";
 import type { Interrupt } from "../../graph/nodes/node-context.ts";
+import { permitNode } from "../../waits/permit-wait.ts";
 import * as findings from "./findings.ts";
 
 /** Returns undefined if a replay has paused at the same waits as the stored execution. */
@@ -18,9 +19,10 @@ export function compareWaits(
   const [knownIds, pendingIds] = [idsOf(before), idsOf(pendingInterrupts(stored))];
   const reachedIds = idsOf(raised.filter(wasReached));
   const added = raised.find(({ id }) => !knownIds.has(id));
-  // No node raises the wait of a delayed start.
+  // No node raises the wait of a delayed start, or the one for another concurrency key.
+  const hasNode = ({ node }: Interrupt) => node !== START && node !== permitNode;
   const missed = before.find(
-    (each) => pendingIds.has(each.id) && wasReached(each) && each.node !== START && !reachedIds.has(each.id),
+    (each) => pendingIds.has(each.id) && wasReached(each) && hasNode(each) && !reachedIds.has(each.id),
   );
   if (added && missed && [added, missed].every((each) => describeWait(each) === "question"))
     return findings.changedQuestion;
