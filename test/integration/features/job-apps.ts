@@ -1,6 +1,6 @@
 /** Apps on one memory store and one virtual clock, for the tests of a job's options. */
 import { onTestFinished } from "vitest";
-import { type App, type AppOptions, createApp } from "../../../adapters/app/mod.ts";
+import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
@@ -11,7 +11,10 @@ export interface Deployment {
   /** Opens the store as another process would. */
   openStore(): MemorySaver;
   /** Starts a replica, which closes with the test. */
-  start<Graphs extends object>(graphs: Graphs, options?: Partial<AppOptions<Graphs>>): Promise<App<Graphs>>;
+  start<Graphs extends object>(
+    graphs: Graphs,
+    options?: Partial<AppOptions<Graphs>>,
+  ): Promise<ReturnType<typeof createApp<Graphs>>>;
 }
 
 export function createDeployment(region?: string): Deployment {
