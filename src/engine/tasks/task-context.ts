@@ -434,7 +434,7 @@ function refuseNonFunction(name: string, given: unknown): () => never {
     ? "got a promise, so the call has already started outside the task, and every replay would repeat it. Pass a function"
     : "needs a function as its second argument";
   return () => {
-    throw invalid(`task "${name}"`, `${problem}: ctx.task(${JSON.stringify(name)}, () => …)`, "not-a-function");
+    throw invalid("ctx.task", `${problem}: ctx.task(${JSON.stringify(name)}, () => …)`, "not-a-function");
   };
 }
 

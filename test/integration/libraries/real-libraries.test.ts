@@ -218,6 +218,7 @@ describe("a tool", () => {
 
   test.each<[string, () => Promise<{ data: Untyped }>]>([
     ["an axios response", () => clients.request("axios", { body: { id: 1 } })],
+    ["an error", async () => ({ data: { id: 1 }, error: Object.assign(new Error("no"), { apiKey: secret }) })],
     ["an instance", async () => new Result()],
   ])("with toModelOutput stores %s without its credentials", async (_, execute) => {
     const shown: unknown[] = [];

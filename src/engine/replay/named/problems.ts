@@ -15,6 +15,7 @@ export type RefusalReason =
   | "replay-patch-unknown"
   | "replay-patch-retired"
   | "replay-mode-changed"
+  | "replay-result-lost"
   | "replay-no-async-context";
 
 export type WarningReason =

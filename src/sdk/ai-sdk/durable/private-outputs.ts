@@ -2,6 +2,7 @@
  * The results of tools with `toModelOutput`. The model never sees such a result, so it may be a client's own response, which holds the
  * request and its key. It is marked instead of copied, because the first execution gets the original.
  */
+import { restoreError, storeError } from "../../../engine/durable-calls/stored-error.ts";
 import { isPlainObject } from "../../../run/request/field-validators.ts";
 import { isCredential, isPublicName } from "../../../util/credential-names.ts";
 
@@ -26,6 +27,7 @@ function copy(value: unknown, parents: readonly object[], isInInstance: boolean)
     const entries = [...value].filter(([key, item]) => !isInInstance || !isCredential(String(key), item));
     return new Map(entries.map(copyItem) as [unknown, unknown][]);
   }
+  if (value instanceof Error) return copyError(value);
   if (isStoredWhole(value)) return value;
   const isPrivate = isInInstance || !isPlainObject(value);
   const copyField = (field: unknown) => copy(field, [...parents, value], isPrivate);
@@ -36,8 +38,18 @@ function copy(value: unknown, parents: readonly object[], isInInstance: boolean)
   return Object.fromEntries(fields.map(([name, field]) => [name, copyField(field)]));
 }
 
+/** The JSON of a client's error can include its request. */
+function copyError(error: Error): Error {
+  const stored = storeError(error);
+  const fields = Object.entries(stored.fields).filter(
+    ([name, field]) => isPublicName(name) && !isCredential(name, field),
+  );
+  const isOfSdk = Symbol.for("vercel.ai.error") in error;
+  return isOfSdk ? error : restoreError({ ...stored, fields: Object.fromEntries(fields) });
+}
+
 /** These have stored forms of their own, in which no request is kept. */
 function isStoredWhole(value: object): boolean {
   const isGeneratedFile = !isPlainObject(value) && "uint8Array" in value;
-  return isGeneratedFile || [Date, URL, RegExp, Uint8Array, ArrayBuffer, Error].some((type) => value instanceof type);
+  return isGeneratedFile || [Date, URL, RegExp, Uint8Array, ArrayBuffer].some((type) => value instanceof type);
 }

@@ -1,6 +1,7 @@
 /** Runs the passes for one parent, one at a time: it cascades the parent's end, reconciles its children and wakes it. */
 
 import { AgentmaticError } from "../../../errors.ts";
+import { submittedRunId } from "../../../run/chain-links.ts";
 import { canRetry } from "../../../run/classify-run-end.ts";
 import { isHaltingError } from "../../../run/errors/halting-refusals.ts";
 import type { ParentRef } from "../../../run/run-record.ts";
@@ -10,7 +11,7 @@ import { activeRun } from "../../../run/store/run-store-interface.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
 import { isDone } from "../../checkpoint/commit-types.ts";
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
-import { readLatestRun } from "../chain/read-chain.ts";
+import { readCurrentRun, readLatestRun } from "../chain/read-chain.ts";
 import { pendingWaits, readWaitingHead } from "../pending-waits.ts";
 import { readWaitStatus } from "../read-wait-status.ts";
 import { childCheckIntervalMs, maxCheckIntervalMs } from "./child-check-interval.ts";
@@ -179,7 +180,7 @@ export class SupervisedParent {
     const first = candidates.length > 0 && (await saver.getRun(this.#parent.runId));
     if (!first) return;
     const { status, outcome } = (await readLatestRun(saver, first)).state;
-    if (!canRetry(status) || isHaltingError(outcome?.error)) return;
+    if (!canRetry(status) || (isHaltingError(outcome?.error) && (await this.#isCurrentWork()))) return;
     const stoppedAt = candidates.some(({ start }) => start.detached)
       ? await saver.get(this.#parent.threadId, "", outcome?.checkpointId || undefined)
       : undefined;
@@ -188,12 +189,20 @@ export class SupervisedParent {
       await log.append(attached.map((child) => ({ type: "cancel", ...currentTry(child), cause: "cascade" })));
   }
 
-  /** A halted child has ended without its cleanup, which is due once its parent is cancelled. */
+  /** A halted parent keeps its children until it is cancelled, or new input replaces it. */
+  async #isCurrentWork(): Promise<boolean> {
+    const current = await readCurrentRun(this.#host.saver, this.#parent.threadId);
+    return !current || submittedRunId(current.spec) === this.#parent.runId;
+  }
+
+  /** A halted child has ended without its cleanup, which is due once its parent is cancelled or replaced. */
   async #cancelHaltedChildren(log: ChildLog): Promise<void> {
     const { saver } = this.#host;
     const halted = log.state.children.filter(({ start, end }) => !start.detached && end?.haltedAtMs !== undefined);
     const first = halted.length > 0 && (await saver.getRun(this.#parent.runId));
-    if (!first || (await readLatestRun(saver, first)).state.status !== "cancelled") return;
+    if (!first) return;
+    const { status } = (await readLatestRun(saver, first)).state;
+    if (status !== "cancelled" && (status !== "failed" || (await this.#isCurrentWork()))) return;
     for (const child of halted) {
       const run = await saver.getRun(log.idOf(child));
       if (run) await this.#host.cancel(run);

@@ -62,6 +62,14 @@ test("cancelling a halted parent runs every cleanup handler once", async () => {
   order.stopTimers();
 });
 
+test("new input cleans up after a halted parent and its children", async () => {
+  const { ports, acted, order } = await haltParent();
+  await ports.settle(order.invoke(1, { threadId: "t", onWait: "return" }));
+  await ports.advance(30_000);
+  expect(acted.sort()).toEqual(["order cancelled", "pay cancelled", "pay cancelled", "ship cancelled"]);
+  order.stopTimers();
+});
+
 test("a node's error handler does not act", async () => {
   const checkpointer = new MemorySaver();
   const acted: string[] = [];

@@ -97,7 +97,7 @@ test("a returned error stays as it is, with a warning that a replay loses its cl
   expect(seen[0]).toBe(error);
   expect(seen[1]).not.toBeInstanceOf(NotFoundError);
   expect(thread.ports.lines.map(({ message }) => message)).toEqual([
-    expect.stringMatching(/"load".result is an instance of NotFoundError/),
+    expect.stringMatching(/"load": its result is an instance of NotFoundError/),
   ]);
 });
 
