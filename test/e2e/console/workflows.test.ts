@@ -299,6 +299,14 @@ it("says how to continue a refused run, and can retry or cancel it", async () =>
   await ui.see("true", ".run-output");
 });
 
+it("does not offer the question of a newer run on the page of the one that it replaced", async () => {
+  for (const runId of ["older", "newer"])
+    await runs.wait((await runs.submit({ graph: "confirm", runId, threadId: "shared", input: {} })).runId);
+  await ui.open("runs?id=older");
+  await ui.see("Replaced", ".notice");
+  expect(await ui.count(".question")).toBe(0);
+});
+
 it("retries from a call of an agent", async () => {
   await runs.wait((await runs.submit({ graph: "reply", runId: "reply", input: null })).runId);
   await ui.open("runs?id=reply");

@@ -56,6 +56,11 @@ const order = workflow("order", async (_input, ctx) => {
   return { payment, isApproved };
 });
 
+const rounds = workflow("rounds", async (round: number, ctx) => {
+  await ctx.task("poll", () => (round < 3 ? round : fail("gone")));
+  return ctx.continueAsNew(round + 1);
+});
+
 const stack = new AsyncDisposableStack();
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-tasks-"));
 const store = SqliteSaver.fromUrl(`sqlite://${folder}/runs.db?region=${region}`);
@@ -69,7 +74,7 @@ beforeAll(async () => {
   stack.defer(() => store.close());
   const worker = await serveWorker({
     listen: "127.0.0.1:0",
-    graphs: [...modes.flatMap(defineGraphs), order],
+    graphs: [...modes.flatMap(defineGraphs), order, rounds],
     store,
     region,
   });
@@ -221,6 +226,17 @@ it("starts at the end of its own chain on a thread that has moved on, and search
   expect((await listTasks(runId, { search: "failed" })).tasks).toMatchObject([{ name: "last" }]);
   expect((await listTasks(runId, { search: "1" })).tasks.map(({ id }) => id)).toEqual(["1", "10", "11"]);
   await expect(dataApiOf(local).listTasks({ runId, search: 1 as never })).rejects.toEqual(invalidField("search"));
+});
+
+it("numbers a workflow's rounds, and offers a retry only from a task of the current one", async () => {
+  const { runId } = await execute("rounds", 1);
+  const { input, tasks } = await listTasks(runId, { latest: true });
+  expect(input).toBe(1);
+  expect(tasks.map(({ round, from }) => [round, from?.name])).toEqual([
+    [undefined, undefined],
+    [2, undefined],
+    [3, "poll"],
+  ]);
 });
 
 it("shortens a large result, and rejects a bad page", async () => {

@@ -4,8 +4,8 @@ import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
-import { fromValue, isObject, type Run, type RunError, RunStatus } from "../../api/messages.ts";
-import { refreshMs, useThreadState } from "../../api/queries.ts";
+import { chainIdOf, fromValue, isObject, type Run, type RunError, RunStatus } from "../../api/messages.ts";
+import { refreshMs, useRun, useThreadState } from "../../api/queries.ts";
 import { Chat } from "../../components/chat.tsx";
 import { JsonView } from "../../components/json-view.tsx";
 import { Notice } from "../../components/notice.tsx";
@@ -99,19 +99,27 @@ function Failure({ run, error }: { run: Run; error: RunError }): ReactNode {
   );
 }
 
-function OpenWaits({ run: { runId, threadId, waiting, checkpointId } }: { run: Run }): ReactNode {
+function OpenWaits({ run }: { run: Run }): ReactNode {
+  const { runId, threadId, waiting, checkpointId } = run;
   const thread = useQuery({
     queryKey: ["thread", threadId, runId],
     queryFn: async () => (await client.getThread({ threadId })).thread!,
     refetchInterval: refreshMs,
   }).data;
+  const last = useRun(thread?.lastRunId ?? "").data;
   const query = useThreadState({ threadId }, `${runId} ${thread?.lastRunId} ${thread?.status}`, thread !== undefined);
   // A run that is held behind another has no checkpoint, and the thread's questions are not its own.
-  if (!checkpointId || !thread) return !checkpointId && <WaitNotice waiting={waiting} />;
+  if (!checkpointId) return <WaitNotice waiting={waiting} />;
+  if (!thread) return null;
+  const isOvertaken = last !== undefined && chainIdOf(last) !== chainIdOf(run);
   return (
     <QueryView query={query}>
       {(state) =>
-        state.checkpointId === checkpointId ? <PendingInput thread={thread} state={state} isOnRunPage /> : <Replaced />
+        isOvertaken && state.checkpointId !== checkpointId ? (
+          <Replaced />
+        ) : (
+          <PendingInput thread={thread} state={state} isOnRunPage />
+        )
       }
     </QueryView>
   );

@@ -142,24 +142,29 @@ function childRow({ run, parts }: TimedChild, nowMs: number): Row {
 
 /** The agents and graphs that the function has invoked. Their times are those of their nodes. */
 function subgraphRows(steps: readonly TimelineStep[]): Row[] {
-  const spansByNs = Map.groupBy(
-    steps.flatMap(({ spans }) => spans),
-    ({ ns }) => ns,
-  );
-  return [...findSubgraphCalls(steps).values()].flatMap(({ ns, parentNs, name }) => {
-    const spans = spansByNs.get(ns);
-    if (parentNs !== "" || !spans) return [];
-    const { startMs, durationMs } = timeRangeOf(
-      spans.map(({ startMs, durationMs }) => ({ startMs, endMs: startMs + durationMs })),
-    );
-    const bars = spans.flatMap(({ kind, startMs, durationMs }) =>
-      kind === "node" ? { startMs, endMs: startMs + durationMs } : [],
-    );
-    // A namespace ends with the number of the call among those of its name.
-    const [, number] = /-(\d+)$/.exec(ns) ?? [];
-    const from = number === undefined ? undefined : { name, index: Number(number) };
+  const nodes = steps.flatMap(({ spans }) => spans).filter(({ kind }) => kind === "node");
+  const nodesByNs = Map.groupBy(nodes, ({ ns }) => ns);
+  const calls = [...findSubgraphCalls(steps).values()].filter(({ ns, parentNs }) => !parentNs && nodesByNs.has(ns));
+  // A namespace ends with the number of the call among those of its name.
+  const indexOf = (ns: string) => Number(ns.slice(ns.lastIndexOf("-") + 1));
+  // A retry or a new round repeats these numbers, which then select only the newest call.
+  const newest = new Map(calls.map(({ ns, name }) => [`${indexOf(ns)} ${name}`, ns]));
+  return calls.map(({ ns, name }) => {
+    const spans = nodesByNs.get(ns)!;
+    const bars = spans.map(({ startMs, durationMs }) => ({ startMs, endMs: startMs + durationMs }));
+    const { startMs, durationMs } = timeRangeOf(bars);
+    const index = indexOf(ns);
+    const isSelectable = Number.isInteger(index) && newest.get(`${index} ${name}`) === ns;
     const tone = outcomeTones[spans.at(-1)!.outcome] ?? "accent";
-    return { kind: "agent", label: name, tone, startMs, endMs: startMs + durationMs, bars, ...(from && { from }) };
+    return {
+      kind: "agent",
+      label: name,
+      tone,
+      startMs,
+      endMs: startMs + durationMs,
+      bars,
+      ...(isSelectable && { from: { name, index } }),
+    };
   });
 }
 

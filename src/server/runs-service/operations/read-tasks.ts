@@ -72,6 +72,10 @@ export async function readTasks(saver: Saver, range: RunRange, request: ListTask
     let tasks = collectTasks(commit.checkpoint.ns, commit.writes, range);
     if (tasks.length > 0 && range.latest.ticket > range.first.ticket && (await isDiscarded(commit.checkpoint.ns)))
       tasks = tasks.map((task) => ({ ...task, discarded: true }));
+    // A retry can start only in the current round, where this selector would mean another task.
+    const isEarlierRound =
+      range.latest.state.status !== "succeeded" && commit.checkpoint.checkpointId !== head.checkpointId;
+    if (isEarlierRound) tasks = tasks.map(({ from: _from, ...task }) => task);
     if (search) return tasks.filter((task) => matches(task, search));
     return waits
       ? interleave(tasks, await collectWaits(saver, commit, { ...range, headId: head.checkpointId }))
