@@ -47,7 +47,7 @@ class ProcessShutdown {
     const nowMs = systemPorts.clock.monotonicMs();
     if (this.#signalledAtMs === undefined) {
       this.#signalledAtMs = nowMs;
-      void this.#shutDown(signal, process.listenerCount(signal) > 1);
+      void this.#shutDown(signal, process.listenerCount(signal) > 1 + countPassiveListeners());
     } else if (signal === "SIGINT" && nowMs - this.#signalledAtMs > duplicateSignalMs) this.#exit(exitCodeFor(signal));
   }
 
@@ -112,6 +112,18 @@ function deferExit(signal: StopSignal) {
     resolve();
   }) as typeof process.exit;
   return deferred;
+}
+
+/**
+ * The package signal-exit, which Vite and many libraries load, listens without shutting anything down. Versions 4 and 3 publish
+ * their number of listeners, by which they also recognize each other.
+ */
+function countPassiveListeners(): number {
+  const emitters: ({ readonly count?: number } | undefined)[] = [
+    Reflect.get(globalThis, Symbol.for("signal-exit emitter")),
+    Reflect.get(process, "__signal_exit_emitter__"),
+  ];
+  return emitters.reduce((sum, emitter) => sum + (emitter?.count ?? 0), 0);
 }
 
 /** A Node server's `close()` returns the server, and reports its end with an event. */

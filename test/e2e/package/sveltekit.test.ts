@@ -31,7 +31,7 @@ const files = {
 };
 
 it(
-  "the build starts no app, and an open request and the site's own shutdown outlast SIGTERM",
+  "the build starts no app, an open request and the site's own shutdown outlast SIGTERM, and Ctrl-C stops vite dev",
   async () => {
     expect(await buildIfNeeded()).toMatchObject({ ok: true });
     const packages = requirePackages("sveltekit");
@@ -44,7 +44,8 @@ it(
     mkdirSync(join(cwd, "node_modules"));
     symlinkSync(root, join(cwd, "node_modules/agentmatic"));
     const env = { npm_lifecycle_event: undefined, NODE_ENV: undefined, DATABASE_URL: undefined };
-    const build = await run(process.execPath, [join(packages, ".bin/vite"), "build"], { cwd, env, timeoutMs });
+    const vite = join(packages, ".bin/vite");
+    const build = await run(process.execPath, [vite, "build"], { cwd, env, timeoutMs });
     expect(build).toMatchObject({ code: 0, output: expect.stringContaining("this process is a build") });
     expect(existsSync(join(cwd, "agentmatic.db"))).toBe(false);
 
@@ -56,6 +57,16 @@ it(
     expect((await fetch(`${url}/api/agents/readyz`)).status).toBe(200);
     await expectCheckoutToOutlastSigterm(server, cwd, port);
     expect(server.exitStatus).toEqual({ code: 0, signal: null });
+
+    // Vite's listener for Ctrl-C stops nothing. Waiting for it would take all of drainMs, which outlasts this test.
+    const hooks = join(cwd, "src/hooks.server.js");
+    writeFileSync(hooks, readFileSync(hooks, "utf8").replace("bootApp(app)", "bootApp(app, { drainMs: 3_600_000 })"));
+    const devArgs = [vite, "dev", "--host", "127.0.0.1", "--port", String(port)];
+    await using dev = await start(process.execPath, devArgs, { cwd, env });
+    await dev.line(/ready in/, { timeoutMs });
+    expect((await fetch(`${url}/api/agents/readyz`)).status).toBe(200);
+    dev.signal("SIGINT");
+    expect(await dev.exited).toEqual({ code: 0, signal: null });
   },
   timeoutMs,
 );
