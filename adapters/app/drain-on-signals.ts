@@ -37,6 +37,12 @@ class ProcessShutdown {
   readonly #requests: HostRequests = new HostRequests();
   readonly #exit: typeof process.exit = process.exit.bind(process);
   #signalledAtMs: number | undefined;
+  /**
+   * False once a signal has arrived that would have ended the process, were it not for this class. Vite and NestJS finish by
+   * removing their listener and sending the signal again.
+   */
+  #hostListens = true;
+  #isClosed = false;
 
   constructor() {
     // These run first, so that they can count the host's listeners, and defer a listener's immediate exit.
@@ -45,49 +51,51 @@ class ProcessShutdown {
 
   #onSignal(signal: StopSignal): void {
     const nowMs = systemPorts.clock.monotonicMs();
+    if (process.listenerCount(signal) <= 1 + countPassiveListeners()) this.#hostListens = false;
+    if (this.#isClosed && !this.#hostListens) process.exit();
     if (this.#signalledAtMs === undefined) {
       this.#signalledAtMs = nowMs;
-      void this.#shutDown(signal, process.listenerCount(signal) > 1 + countPassiveListeners());
+      void this.#shutDown(signal);
     } else if (signal === "SIGINT" && nowMs - this.#signalledAtMs > duplicateSignalMs) this.#exit(exitCodeFor(signal));
   }
 
-  async #shutDown(signal: StopSignal, hostListens: boolean): Promise<void> {
+  async #shutDown(signal: StopSignal): Promise<void> {
     const apps = [...this.apps.values()];
     const drainMs = Math.max(...apps.map((app) => app.drainMs));
     const hostExit = deferExit(signal);
     // A connection pool of the host, or a store that does not answer, must not keep the process alive.
     setTimeout(() => this.#exit(hostExit.code), drainMs + closeTimeoutMs).unref();
-    const closed = new AbortController();
-    const hostStopped = Promise.race([this.#stopHost(apps, hostListens, closed.signal), hostExit.requested]);
+    const hostStopped = Promise.race([this.#stopHost(apps), hostExit.requested]);
     await Promise.all(
       apps.map(({ lifecycle, drainMs }) =>
         lifecycle.drain(drainMs, hostStopped).catch(logFailure(lifecycle, "Failed to close the app")),
       ),
     );
-    closed.abort();
+    this.#isClosed = true;
     hostExit.restore();
     // The host's own listeners may still be cleaning up, and the process then ends by itself.
-    if (!hostListens || hostExit.isRequested) process.exit(hostExit.code);
+    if (!this.#hostListens || hostExit.isRequested) process.exit(hostExit.code);
   }
 
   /** Resolves once the host needs the store no longer. */
-  async #stopHost(apps: readonly HostedApp[], hostListens: boolean, closed: AbortSignal): Promise<void> {
+  async #stopHost(apps: readonly HostedApp[]): Promise<void> {
     const requests = this.#requests;
     requests.retireConnections();
     const closers = apps.filter(({ closeServer }) => closeServer);
-    if (closers.length === 0 && !hostListens) requests.closeServers();
     let serversLeft = closers.length;
     for (const { closeServer, lifecycle } of closers)
       void untilClosed(closeServer!)
         .catch(logFailure(lifecycle, "closeServer failed"))
         .then(() => serversLeft--);
     // Next.js runs its after() callbacks when the requests have ended, and then exits.
-    const endsByExiting = hostListens && !!process.env.NEXT_RUNTIME && !process.env.NEXT_MANUAL_SIG_HANDLE;
-    const isAccepting = () => (closers.length > 0 ? serversLeft > 0 : endsByExiting || requests.isAccepting);
+    const isNext = !!process.env.NEXT_RUNTIME && !process.env.NEXT_MANUAL_SIG_HANDLE;
+    const isServing = () =>
+      closers.length > 0 ? serversLeft > 0 : (isNext && this.#hostListens) || requests.isAccepting;
     do {
+      if (closers.length === 0 && !this.#hostListens) requests.closeServers();
       await sleep(systemPorts.timers, pollMs);
       requests.closeIdleConnections();
-    } while (!closed.aborted && (isAccepting() || requests.open > 0));
+    } while (!this.#isClosed && (isServing() || requests.open > 0));
   }
 }
 
@@ -115,7 +123,7 @@ function deferExit(signal: StopSignal) {
 }
 
 /**
- * The package signal-exit, which Vite and many libraries load, listens without shutting anything down. Versions 4 and 3 publish
+ * The package signal-exit, which many libraries load, listens without shutting anything down. Versions 4 and 3 publish
  * their number of listeners, by which they also recognize each other.
  */
 function countPassiveListeners(): number {

@@ -35,7 +35,7 @@ export class HostRequests {
   }
 
   closeServers(): void {
-    for (const server of this.#servers) server.close();
+    for (const server of this.#servers) if (server.listening) server.close();
   }
 
   /** A closing server would otherwise wait out the keep-alive time of a response that had already begun. */

@@ -58,7 +58,7 @@ it(
     await expectCheckoutToOutlastSigterm(server, cwd, port);
     expect(server.exitStatus).toEqual({ code: 0, signal: null });
 
-    // Vite's listener for Ctrl-C stops nothing. Waiting for it would take all of drainMs, which outlasts this test.
+    // Vite's listener only sends the signal again. Waiting for it to stop the server would take all of drainMs, which outlasts this test.
     const hooks = join(cwd, "src/hooks.server.js");
     writeFileSync(hooks, readFileSync(hooks, "utf8").replace("bootApp(app)", "bootApp(app, { drainMs: 3_600_000 })"));
     const devArgs = [vite, "dev", "--host", "127.0.0.1", "--port", String(port)];

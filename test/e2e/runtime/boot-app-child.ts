@@ -43,6 +43,7 @@ await new Promise((resolve) => server.once("listening", resolve));
 const drainMs = Number(env.DRAIN_MS ?? 60_000);
 await bootApp(app, { drainMs, closeServer: env.HOST === "closeServer" ? () => server.close() : undefined });
 if (env.HOST === "exits") process.once("SIGTERM", () => server.close(() => process.exit(143)));
+if (env.HOST === "resends") process.once("SIGTERM", () => process.kill(process.pid, "SIGTERM"));
 if (env.HOST === "fails") process.once("SIGTERM", () => process.exit(7));
 if (env.HOST === "cleans up")
   process.once("SIGTERM", () => server.close(() => waitFor("flushed").then(() => console.log("cleaned up"))));

@@ -40,6 +40,7 @@ test.each([
   { runtime: "deno", host: "closeServer", code: 0 },
   { runtime: "bun", host: "closeServer", code: 0 },
   { runtime: "node", host: "no listener", code: 0 },
+  { runtime: "node", host: "resends", code: 0 },
   { runtime: "node", host: "exits", code: 143 },
 ] as const)(
   "on $runtime with $host, an open request outlasts SIGTERM and submits a run, and an executing run finishes",
