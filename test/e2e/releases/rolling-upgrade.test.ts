@@ -1,5 +1,5 @@
 // @isolate loads the package with Node's own loader
-/** Kills an upgraded worker in the middle of its runs, while a worker of an earlier release remains. */
+/** Stops an upgraded worker in the middle of its runs, while a worker of an earlier release remains. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -10,45 +10,50 @@ import { createDatabase } from "../../support/postgres.ts";
 import { start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { checkoutRelease, type Release } from "../../support/releases.ts";
+import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { createProgram } from "./unchanged-program.ts";
 
 const timeoutMs = 90_000;
 
-test("a worker of 0.5 continues the task, retry and turn that this release began", async () => {
-  const { app, startWorker, effects, waitFor, finishSteps } = await startBackend();
-  const { order, flaky, turn } = app.graphs;
-  const upgraded = await startWorker("current");
-  const results = Promise.all([
-    order!.invoke({}, { threadId: "order" }),
-    // A short delay passes in the worker, and a long one may be stored as a wait.
-    ...[4_000, 12_000].map((delayMs) => flaky!.invoke(delayMs, { threadId: `flaky-${delayMs}` })),
-  ]);
-  // The kill breaks off this response, and the page then resumes it.
-  void (await turn!("Refund it.", { user: "ann", threadId: "chat" })).text().catch(() => undefined);
-  await waitFor("order: pack on current", "turn: refund on current");
-  await waitFor("flaky 4000: send on current", "flaky 12000: send on current");
-  await startWorker("0.5.0");
-  await upgraded.kill();
-  await waitFor("turn: refund on 0.5.0");
-  const resumed = await turn!.resume("chat", { user: "ann" });
-  finishSteps();
-
-  expect(await results).toEqual([{ cents: 700, at: new Date(0) }, "sent", "sent"]);
-  expect(await resumed.text()).toMatch(/"toolName":"look".*"toolName":"refund".*"type":"finish"/s);
-  await waitFor("turn: save on 0.5.0");
-  expect(effects("order")).toEqual(["charge on current", "pack on current", "pack on 0.5.0"]);
-  for (const name of ["flaky 4000", "flaky 12000"]) {
-    expect(effects(name).filter((effect) => effect !== "send on current")).toEqual([
-      "charge on current",
-      "send on 0.5.0",
+test.each(sampled(["SIGKILL", "SIGTERM"] as const))(
+  "after %s, a worker of 0.5 continues the task, retry and turn that this release began",
+  async (signal) => {
+    const { app, startWorker, effects, waitFor, finishSteps } = await startBackend();
+    const { order, flaky, turn } = app.graphs;
+    const upgraded = await startWorker("current");
+    const results = Promise.all([
+      order!.invoke({}, { threadId: "order" }),
+      // A short delay passes in the worker, and a long one may be stored as a wait.
+      ...[4_000, 12_000].map((delayMs) => flaky!.invoke(delayMs, { threadId: `flaky-${delayMs}` })),
     ]);
-  }
-  expect(effects("turn")).toEqual([
-    ...["model 0", "look", "model 1", "refund"].map((step) => `${step} on current`),
-    ...["refund", "model 2", "save"].map((step) => `${step} on 0.5.0`),
-  ]);
-}, 240_000);
+    // The signal breaks off this response, and the page then resumes it.
+    void (await turn!("Refund it.", { user: "ann", threadId: "chat" })).text().catch(() => undefined);
+    await waitFor("order: pack on current", "turn: refund on current");
+    await waitFor("flaky 4000: send on current", "flaky 12000: send on current");
+    await startWorker("0.5.0");
+    upgraded.signal(signal);
+    await waitFor("turn: refund on 0.5.0");
+    const resumed = await turn!.resume("chat", { user: "ann" });
+    finishSteps();
+
+    expect(await results).toEqual([{ cents: 700, at: new Date(0) }, "sent", "sent"]);
+    expect(await resumed.text()).toMatch(/"toolName":"look".*"toolName":"refund".*"type":"finish"/s);
+    await waitFor("turn: save on 0.5.0");
+    expect(effects("order")).toEqual(["charge on current", "pack on current", "pack on 0.5.0"]);
+    for (const name of ["flaky 4000", "flaky 12000"]) {
+      expect(effects(name).filter((effect) => effect !== "send on current")).toEqual([
+        "charge on current",
+        "send on 0.5.0",
+      ]);
+    }
+    expect(effects("turn")).toEqual([
+      ...["model 0", "look", "model 1", "refund"].map((step) => `${step} on current`),
+      ...["refund", "model 2", "save"].map((step) => `${step} on 0.5.0`),
+    ]);
+  },
+  240_000,
+);
 
 test("an upgraded backend uses a worker of 0.4, but keeps from it the agent's call that a newer one began", async () => {
   const { app, startWorker, effects, waitFor, finishSteps } = await startBackend();
@@ -95,10 +100,14 @@ async function startBackend() {
         join(import.meta.dirname, "unchanged-program.ts"),
       ];
       const env = { CHECKOUT: checkout, FOLDER: folder, LABEL: version };
-      const worker = await start(process.execPath, [join(checkout, "bin/agentmatic-worker.ts"), ...flags], {
-        cwd: folder,
-        env,
-      });
+      const worker = await start(
+        process.execPath,
+        [join(checkout, "bin/agentmatic-worker.ts"), ...flags, "--drain-ms", "200"],
+        {
+          cwd: folder,
+          env,
+        },
+      );
       onTestFinished(() => worker[Symbol.asyncDispose]());
       await worker.line(/listening on/, { timeoutMs });
       return worker;
