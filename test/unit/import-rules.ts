@@ -370,5 +370,8 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
     packages: ["any"],
   },
   "bin/server": { folders: ["bin", "src", "adapters/host", "adapters/cluster"], packages: ["any"] },
-  "bin/commands": { folders: ["bin", "bin/server", "src", "adapters/host", "adapters/cluster"], packages: ["any"] },
+  "bin/commands": {
+    folders: ["bin", "bin/server", "src", "adapters/host", "adapters/cluster", "adapters/sqlite (dynamic)"],
+    packages: ["any"],
+  },
 };
