@@ -5,8 +5,8 @@ import { z } from "zod";
 export const dailyReport = workflow(
   {
     name: "daily-report",
-    input: z.object({ to: z.email() }),
-    schedule: { cron: "0 7 * * *", timeZone: "UTC", input: { to: "staff@example.com" } },
+    input: z.object({ to: z.email().default("staff@example.com") }),
+    schedule: { cron: "0 7 * * *", timeZone: "UTC" },
     // A task that throws is tried again after a growing delay, also across a restart.
     taskDefaults: { retryPolicy: { maxAttempts: 5, initialInterval: 200, pause: true } },
   },
