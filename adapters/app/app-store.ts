@@ -27,9 +27,10 @@ export async function openAppStore(settings: AppSettings, runtime: Pick<Runtime,
   const store = chosen ?? sqliteUrl(defaultStoreFile());
   const saver = await openWorkerStore(runtime, store);
   const relativePath = typeof store === "string" ? /^sqlite:([^/?][^?]*)/.exec(store)?.[1] : undefined;
-  if (relativePath && standaloneFolder.test(resolve(relativePath)))
+  const file = relativePath && resolve(decodeURIComponent(relativePath));
+  if (file && standaloneFolder.test(file))
     warn(
-      `Runs are stored in ${resolve(relativePath)}, which the next "next build" deletes. Stop the server, move the file out of .next, and name its absolute path in AGENTMATIC_SQLITE_PATH.`,
+      `Runs are stored in ${file}, which the next "next build" deletes. Stop the server, move the file out of .next, and name its absolute path in AGENTMATIC_SQLITE_PATH.`,
     );
   else if (chosen === undefined && runtime.env.NODE_ENV === "production")
     warn(
