@@ -11,9 +11,9 @@ import { checkoutRoute, expectCheckoutToOutlastSigterm } from "./checkout-during
 
 const timeoutMs = 240_000;
 const guide = readFileSync(join(root, "docs/guides/integration/web-backends.md"), "utf8");
-const files = {
+const files: Record<string, string> = {
   ...Object.fromEntries(
-    [...guide.matchAll(/^```js file=(src\/\S+)\n(.*?)^```/gms)].map(([, name, code]) => [name, code]),
+    [...guide.matchAll(/^```js file=(src\/\S+)\n(.*?)^```/gms)].map(([, name, code]) => [name!, code!]),
   ),
   "package.json": JSON.stringify({ type: "module", dependencies: { agentmatic: "*" } }),
   "vite.config.js": `import adapter from "@sveltejs/adapter-node";
