@@ -7,7 +7,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { convertToModelMessages, streamText, type UIMessage } from "ai";
 import { createApp } from "../adapters/app/mod.ts";
-import { Agent, entrypoint, MemorySaver, type Saver } from "../src/mod.ts";
+import { Agent, MemorySaver, type Saver, workflow } from "../src/mod.ts";
 import { chatHandler } from "../src/sdk/ai-sdk/mod.ts";
 import { mockModel, say } from "../test/integration/ai-sdk/durable/mock-model.ts";
 import { markdownTable, percentile } from "./e2e/harness/report.ts";
@@ -35,7 +35,7 @@ else {
 }
 
 async function hangInStep(store: string): Promise<void> {
-  const job = entrypoint("job", () => new Promise(() => process.send!("began")));
+  const job = workflow("job", () => new Promise(() => process.send!("began")));
   const app = createApp({ graphs: { job }, store });
   process.once("SIGTERM", () => void app.close({ drainMs: 0 }).then(() => process.exit()));
   await app.start();
@@ -48,14 +48,14 @@ async function measureResume(store: string, signal: NodeJS.Signals): Promise<num
   victim.kill(signal);
   await once(victim, "exit");
   const resumed = Promise.withResolvers<number>();
-  await using app = createApp({ graphs: { job: entrypoint("job", () => resumed.resolve(performance.now())) }, store });
+  await using app = createApp({ graphs: { job: workflow("job", () => resumed.resolve(performance.now())) }, store });
   const startMs = performance.now();
   await app.start();
   return Math.round((await resumed.promise) - startMs);
 }
 
 async function compareTurns(label: string, store: Saver | string): Promise<Record<string, string>> {
-  await using app = createApp({ graphs: { chat: Agent.builder("chat").llm(model).build() }, store });
+  await using app = createApp({ graphs: { chat: Agent.builder("chat").llm(model).replay("named").build() }, store });
   await app.start();
   const durable = chatHandler(app.graphs.chat, { authorize: () => true });
   const plain = async (request: Request) => {

@@ -25,6 +25,7 @@ export interface App<Graphs extends object = Readonly<Record<string, object>>> e
   /**
    * Opens the store, resumes the runs that earlier processes left, and starts timers and schedules. The process then stays
    * alive until `close`. It does nothing inside a worker, an `agentmatic` command or a build. In a web server, call `bootApp` instead.
+   * It logs one warning if definitions lack `replay: "named"`.
    *
    * @throws `Unavailable` if the store is unreachable, or `InvalidArgument` for an invalid store URL or variable.
    */
@@ -45,6 +46,8 @@ export interface App<Graphs extends object = Readonly<Record<string, object>>> e
 /**
  * Creates an app, in which no accepted run is lost and no finished step runs twice if the process is killed. It connects to
  * nothing until `start`. With `cluster` or AGENTMATIC_WORKERS, separate workers execute the runs.
+ *
+ * The guarantee needs named replay. Workflows and turns always have it; give other definitions `replay: "named"`.
  *
  * @throws `InvalidArgument` for an invalid option, two graphs of one name, or a definition with its own store or cluster.
  * @example

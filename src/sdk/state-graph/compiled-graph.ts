@@ -311,7 +311,7 @@ export class CompiledGraph<
     checkSubmission(options, input === null || isCommand(input));
     const { startAt: _startAt, delayMs: _delayMs, transaction, ...invokeOptions } = options;
     const start = parseStartTime(options);
-    if (!this.#hasCheckpointer) await this.#requireSaver();
+    this.#checkHasStore("submit");
     // The run stores the raw input and parses it again, so that a transform applies once.
     const schema = this.plan.channels.get(START)?.schema;
     if (schema) await parseWithSchema(schema, input, "input");
@@ -345,6 +345,7 @@ export class CompiledGraph<
   }
 
   async *#executeRunCall(call: RunCall): AsyncGenerator<unknown, void> {
+    this.#checkHasStore("run");
     yield* (await loadStoredRuns()).executeRunCall(this, call);
   }
 
@@ -776,6 +777,16 @@ export class CompiledGraph<
     if (saver) return saver;
     this.#refuseIfListed();
     throw invalid("checkpointer", "is required to read or update thread state; use compile({ checkpointer })");
+  }
+
+  /** For the methods that need a store even if the caller names no thread. */
+  #checkHasStore(method: "submit" | "run"): void {
+    if (this.#hasCheckpointer) return;
+    if (this.#appKey !== undefined)
+      throw invalid(method, `this definition has no store; call app.graphs.${this.#appKey}.${method}() instead`);
+    const fix =
+      "list the definition in createApp({ graphs }) and call its copy in app.graphs, or give it a checkpointer";
+    throw invalid("checkpointer", `${method}() needs a store; ${fix}`);
   }
 
   /** Only the app's copy of a listed definition has a store, so the definition itself would silently forget a thread. */
