@@ -28,6 +28,7 @@ export const sourceChecks: readonly Stage[] = [
 /** Checks of the built package. They need the tools and examples, which the first stage installs. */
 export const packageChecks: readonly Stage[] = [
   { name: "install tools and examples", work: installAll },
+  { name: "unused files, exports and dependencies", work: checkUnused },
   { name: "types of the console", work: checkConsoleTypes },
   { name: "types of the site", work: checkSiteTypes },
   { name: "build the console", work: buildConsole },
@@ -43,6 +44,11 @@ async function checkFloatingPromises(): Promise<Outcome> {
   const { ok, output } = await command("biome", ["lint", `--only=${rule}`]);
   // Biome reports this rule at the level "info", which does not affect the exit code.
   return { ok: ok && !output.includes(rule), output };
+}
+
+function checkUnused(): Promise<Outcome> {
+  const knip = join(root, "tools/knip/node_modules/knip/bin/knip.js");
+  return command(process.execPath, [knip, "--no-progress", "--treat-config-hints-as-errors"]);
 }
 
 /** Compares proto/ with the `buf build` image of each release, whose processes may share a cluster with new ones. */

@@ -187,6 +187,7 @@ const tools: Record<string, Tool> = {
   mermaid: { label: "Mermaid", isAvailable: () => hasPackages("mermaid") },
   oidc: { label: "an OpenID Connect provider", isAvailable: () => hasPackages("oidc") },
   otlp: { label: "the OTLP protocol definitions", isAvailable: () => hasPackages("otlp") },
+  knip: { label: "knip", isAvailable: () => hasPackages("knip") },
   package: { label: "publint and attw", isAvailable: () => hasPackages("package") },
 };
 

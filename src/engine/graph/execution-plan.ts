@@ -7,7 +7,6 @@ import type { NodeErrorInfo } from "../policy/node-error-info.ts";
 import type { LimitPolicy } from "../policy/rate-limit/limit-policy.ts";
 import type { RetryPolicy } from "../policy/retry.ts";
 import type { TimeoutPolicy } from "../policy/timeout.ts";
-import type { Send } from "./command.ts";
 import type { NodeContext, SubgraphState } from "./nodes/node-context.ts";
 import type { StandardSchema } from "./standard-schema.ts";
 import type { Channel } from "./state/channels.ts";
@@ -242,8 +241,6 @@ export interface DeclaredSchedule<Input = unknown> {
 export const defaultMaxSteps = 25;
 /** The default task limit per superstep. A larger fan-out is usually a bug. */
 export const defaultMaxFanOut = 10_000;
-
-export type Target = string | Send;
 
 /** The node name under which a cleanup handler runs. */
 export const cleanupNode = "__cleanup__";

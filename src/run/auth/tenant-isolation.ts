@@ -18,11 +18,6 @@ import { hideUnusedGraphs } from "./hide-unused-graphs.ts";
 
 const separator = "/";
 
-/** Checks whether a stored (prefixed) ID belongs to the tenant. */
-export function belongsToTenant(tenant: string, id: string): boolean {
-  return withoutZone(id).startsWith(`${tenant}${separator}`);
-}
-
 export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
   checkTenant("tenant", tenant);
   const namespace = new TenantNamespace(tenant);

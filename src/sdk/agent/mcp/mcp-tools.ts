@@ -88,7 +88,7 @@ export interface McpToolsOptions extends ToolPolicies {
 }
 
 /** The `_meta` key that carries a tool call's idempotency key. */
-export const idempotencyKeyName = "agentmatic/idempotencyKey";
+const idempotencyKeyName = "agentmatic/idempotencyKey";
 
 const names: OptionNames<McpToolsOptions> = {
   ...policyNames,
