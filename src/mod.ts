@@ -1,8 +1,21 @@
 /**
  * The main entry point of `agentmatic`: durable agent graphs that run in one process or on a cluster.
  *
- * Most programs need only `Agent` and `tool`, or `StateGraph`, `Annotation`, `Command` and `Send`, or `workflow`.
- * Add a saver, such as the one in `agentmatic/postgres`, and `ClusterConfig` from `agentmatic/cluster` to use workers.
+ * Define the work with `workflow`, with `Agent` and `tool`, or with `StateGraph`. Give agents and graphs named replay, which a
+ * workflow always has. Then list the definitions in `createApp`, and call their copies in `app.graphs`: if the process is killed, no
+ * accepted run is lost and no finished step runs twice. Later, AGENTMATIC_WORKERS moves the same code to separate workers, and
+ * `residency` pins runs to the EU.
+ *
+ * @example
+ * ```ts
+ * import { workflow } from "agentmatic";
+ * import { createApp } from "agentmatic/app";
+ *
+ * const greet = workflow("greet", (name: string, ctx) => ctx.task("compose", () => `Hello, ${name}`));
+ * const app = createApp({ graphs: { greet } });
+ * await app.start();
+ * await app.graphs.greet.invoke("Mia", { threadId: "t1" }); // "Hello, Mia"
+ * ```
  */
 
 export * from "./deprecated.ts";

@@ -23,7 +23,8 @@ export interface AgentmaticStoreOptions extends StoreTtl {
  * A LangGraph.js store that shares its items with `ctx.store` and the runs API.
  *
  * @example
- * const graph = builder.compile({ checkpointer: new AgentmaticSaver(saver), store: new AgentmaticStore(saver) });
+ * const store = new AgentmaticStore(saver);
+ * const graph = langGraphBuilder.compile({ checkpointer: new AgentmaticSaver(saver), store });
  */
 export class AgentmaticStore extends BaseStore {
   readonly options: AgentmaticStoreOptions;

@@ -86,9 +86,9 @@ const poolerResponseTimeoutMs = 10_000;
  *
  * @example
  * ```ts
- * const checkpointer = PostgresSaver.fromEnv();
- * await checkpointer.setup();
- * const graph = builder.compile({ checkpointer });
+ * const store = PostgresSaver.fromEnv();
+ * const app = createApp({ graphs: { invoice }, store }); // or pass the URL as `store`
+ * await app.start();
  * ```
  */
 export class PostgresSaver implements Saver {

@@ -34,9 +34,9 @@ const optionNames: OptionNames<RedisSaverOptions> = { ...commonOptionNames, url:
  *
  * @example
  * ```ts
- * const checkpointer = RedisSaver.fromUrl("redis://localhost:6379");
- * await checkpointer.setup();
- * const graph = builder.compile({ checkpointer });
+ * const store = RedisSaver.fromUrl("redis://localhost:6379");
+ * const app = createApp({ graphs: { invoice }, store });
+ * await app.start();
  * ```
  */
 export class RedisSaver extends LuaSaverBase {

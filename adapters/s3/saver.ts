@@ -72,9 +72,9 @@ const defaultTimeoutMs = 5_000;
  *
  * @example
  * ```ts
- * const checkpointer = new S3Saver({ bucket: "agents", prefix: "production" });
- * await checkpointer.setup();
- * const graph = builder.compile({ checkpointer });
+ * const store = new S3Saver({ bucket: "agents", prefix: "production" });
+ * const app = createApp({ graphs: { invoice }, store });
+ * await app.start();
  * ```
  */
 export class S3Saver implements Saver {

@@ -100,9 +100,9 @@ type FailedResult = { readonly ok: false; readonly error: AgentmaticError };
  *
  * @example
  * ```ts
- * const checkpointer = new SqliteSaver({ path: "./agent.db" });
- * await checkpointer.setup();
- * const graph = builder.compile({ checkpointer });
+ * const store = new SqliteSaver({ path: "./agent.db" });
+ * const app = createApp({ graphs: { invoice }, store });
+ * await app.start();
  * ```
  */
 export class SqliteSaver implements Saver {

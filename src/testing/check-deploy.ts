@@ -49,7 +49,7 @@ const pausesLimit = 1_000;
  * @throws `FailedPrecondition` if `from` fails, or `InvalidArgument` for an invalid option.
  * @example
  * ```ts
- * const report = await checkDeploy({ from: orderV1, to: order, input: "order-7", stubs: { charge: { id: "ch_1" } } });
+ * const report = await checkDeploy({ from: orderV1, to: orderV2, input: "order-7", stubs: { charge: { id: "ch_1" } } });
  * assert.ok(report.ok, report.groups[0]?.effect);
  * ```
  */

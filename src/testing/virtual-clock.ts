@@ -157,8 +157,12 @@ export interface VirtualPortsOptions {
  * Creates ports with a virtual clock and seeded randomness, so that retries and timeouts run instantly and repeatably.
  *
  * @example
+ * ```ts
  * const ports = virtualPorts({ seed: 7 });
- * const result = await ports.settle(builder.compile({ ports }).invoke(input));
+ * await using app = createApp({ graphs: { invoice }, store: new MemorySaver(), ports });
+ * await app.start();
+ * const result = await ports.settle(app.graphs.invoice.invoke({ file }, { threadId: "t1" }));
+ * ```
  */
 export function virtualPorts({
   seed = 1,

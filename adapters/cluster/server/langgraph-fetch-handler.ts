@@ -119,7 +119,7 @@ const optionNames: OptionNames<LangGraphFetchOptions> = {
  * @throws `InvalidArgument` for an invalid option.
  * @example
  * const langgraph = langGraphFetch(coordinator, { graphs: [graph], basePath: "/langgraph", auth });
- * app.all("/langgraph/*", (context) => langgraph(context.req.raw));
+ * hono.all("/langgraph/*", (context) => langgraph(context.req.raw));
  */
 export function langGraphFetch(
   coordinator: ServedRuns,

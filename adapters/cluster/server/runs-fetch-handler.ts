@@ -27,7 +27,7 @@ import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies
  * @throws `InvalidArgument` for an invalid option.
  * @example
  * const agents = runsFetch(coordinator, { basePath: "/agents" });
- * app.all("/agents/*", (context) => agents(context.req.raw));
+ * hono.all("/agents/*", (context) => agents(context.req.raw));
  */
 export function runsFetch(
   coordinator: ServedRuns,

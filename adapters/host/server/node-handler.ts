@@ -30,7 +30,7 @@ const frameworkRequests = new WeakMap<Request, object>();
  *
  * @throws `InvalidArgument` if `handler` is not a function.
  * @example
- * app.use("/api/agents", toNodeHandler(runsFetch(coordinator, { basePath: "/api/agents" })));
+ * expressApp.use("/api/agents", toNodeHandler(app.handler({ basePath: "/api/agents", access })));
  */
 export function toNodeHandler(handler: (request: Request) => Response | Promise<Response>): NodeHandler {
   if (typeof handler !== "function") throw invalid("handler", "must be a fetch handler, such as runsFetch(…) returns");
@@ -52,7 +52,9 @@ export function toNodeHandler(handler: (request: Request) => Response | Promise<
  * Returns the framework's request, with what its middleware has added, for a request that came through `toNodeHandler`.
  *
  * @example
- * chatHandler(agent, { authorize: ({ request }) => nodeRequestOf<express.Request>(request)?.user !== undefined });
+ * chatHandler(app.graphs.support, {
+ *   authorize: ({ request }) => nodeRequestOf<ExpressRequest>(request)?.user !== undefined,
+ * });
  */
 export function nodeRequestOf<T extends object = object>(request: Request): T | undefined {
   return frameworkRequests.get(request) as T | undefined;

@@ -96,9 +96,11 @@ const deno = (globalThis as { readonly Deno?: { unrefTimer?(handle: number): voi
  * next write. Neither overwrites the other's checkpoints. The caller owns the saver: call `setup()` first and `close()`
  * when done.
  *
+ * A checkpointer alone resumes no killed run. For that, list `fromLangGraph(graph)` in `createApp`.
+ *
  * @example
  * await saver.setup();
- * const graph = builder.compile({ checkpointer: new AgentmaticSaver(saver) });
+ * const graph = langGraphBuilder.compile({ checkpointer: new AgentmaticSaver(saver) });
  * await graph.invoke(input, { configurable: { thread_id: "t1" } });
  */
 export class AgentmaticSaver extends BaseCheckpointSaver {

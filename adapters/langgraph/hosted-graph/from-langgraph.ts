@@ -103,8 +103,12 @@ type EventsConfig = LangGraphConfig & { version: "v1" | "v2" };
  * factory, which is called with the run's config for each attempt.
  * @throws `InvalidArgument` if `compiled` is none of these, or an option is unknown.
  * @example
- * export const agent = fromLangGraph(builder.compile(), { name: "agent", checkpointer: saver });
- * await agent.invoke(input, { configurable: { thread_id: "t1" } });
+ * ```ts
+ * export const agent = fromLangGraph(langGraphBuilder.compile(), { name: "agent" });
+ * export const app = createApp({ graphs: { agent } });
+ * await app.start();
+ * await app.graphs.agent.invoke(input, { configurable: { thread_id: "t1" } });
+ * ```
  */
 export function fromLangGraph(compiled: unknown, options: FromLangGraphOptions = {}): LangGraphGraph {
   checkLangGraphVersion();

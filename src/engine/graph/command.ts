@@ -15,7 +15,7 @@ const sendNames: OptionNames<SendOptions> = { timeout: true };
  *
  * @example
  * ```ts
- * graph.addConditionalEdges("plan", ({ urls }) => urls.map((url) => new Send("download", { url })));
+ * builder.addConditionalEdges("plan", ({ urls }) => urls.map((url) => new Send("download", { url })));
  * ```
  */
 export class Send {

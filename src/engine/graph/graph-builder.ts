@@ -69,7 +69,7 @@ export class GraphBuilder<S extends ChannelSpec, Context = Settings> {
    * @throws `InvalidGraph` if the name is taken or reserved, or an option is invalid.
    * @example
    * ```ts
-   * graph.addNode("increment", ({ count }) => ({ count: count + 1 }), { retryPolicy: { maxAttempts: 5 } });
+   * builder.addNode("increment", ({ count }) => ({ count: count + 1 }), { retryPolicy: { maxAttempts: 5 } });
    * ```
    */
   addNode<I extends StateInit, Name extends string = string>(
@@ -133,7 +133,7 @@ export class GraphBuilder<S extends ChannelSpec, Context = Settings> {
    *
    * @example
    * ```ts
-   * graph.addConditionalEdges("review", ({ approved }) => (approved ? END : "revise"), ["revise", END]);
+   * builder.addConditionalEdges("review", ({ approved }) => (approved ? END : "revise"), ["revise", END]);
    * ```
    */
   addConditionalEdges(from: EdgeEnd<this>, path: Path<S, Context>, targets?: Targets<EdgeEnd<this>>): this;

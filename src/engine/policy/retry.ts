@@ -16,7 +16,7 @@ type ErrorName = ErrorCode | (string & {});
  *
  * @example
  * ```ts
- * graph.addNode("charge", charge, { retryPolicy: { maxAttempts: 5, retryOn: ["Timeout", "ECONNRESET"] } });
+ * builder.addNode("charge", charge, { retryPolicy: { maxAttempts: 5, retryOn: ["Timeout", "ECONNRESET"] } });
  * ```
  */
 export interface RetryPolicy {

@@ -73,8 +73,10 @@ type ConnectedAgent<Deployed> = Deployed extends { readonly plan: object }
  *
  * @example
  * ```ts
- * const agent = Agent.builder("assistant").llm(model).tools([weather]).checkpoint(new MemorySaver()).build();
- * const { text } = await agent.invoke("Is it raining in Oslo?", { threadId: "chat-1" });
+ * const assistant = Agent.builder("assistant").llm(model).tools([weather]).replay("named").build();
+ * const app = createApp({ graphs: { assistant } });
+ * await app.start();
+ * const { text } = await app.graphs.assistant.invoke("Is it raining in Oslo?", { threadId: "chat-1" });
  * ```
  */
 export class Agent<Output = undefined, Context = Settings> {

@@ -75,8 +75,11 @@ const names: OptionNames<ReactAgentOptions> = {
  * @throws `InvalidArgument` if an option is invalid.
  * @example
  * ```ts
- * const graph = createReactAgent({ name: "assistant", llm: model, tools: [weather] });
- * const { messages } = await graph.invoke({ messages: [{ role: "user", content: "Is it raining in Oslo?" }] });
+ * const assistant = createReactAgent({ name: "assistant", llm: model, tools: [weather], replay: "named" });
+ * const app = createApp({ graphs: { assistant } });
+ * await app.start();
+ * const question = { role: "user", content: "Is it raining in Oslo?" } as const;
+ * const { messages } = await app.graphs.assistant.invoke({ messages: [question] }, { threadId: "chat-1" });
  * ```
  */
 export function createReactAgent<Output = undefined>(

@@ -117,7 +117,7 @@ const defaultMaxBodyBytes = 16 * 1024 * 1024;
  * @throws `InvalidArgument` for an invalid agent or option.
  * @example
  * ```ts
- * const chat = chatHandler(agent, {
+ * const chat = chatHandler(app.graphs.support, {
  *   authorize: async ({ request, chatId }) => {
  *     const user = await requireUserId(request);
  *     return { threadId: `${user}/${chatId}`, user };

@@ -59,12 +59,29 @@ export interface EntrypointGraph<Input, Output>
    * `isInterrupted`.
    */
   invoke(input: EntrypointInput<Input>, config?: InvokeConfig | NodeContext): Promise<Output>;
+  /**
+   * Runs the function and yields its events: by default, the result of each task and then the function's own. Leaving the loop
+   * early does not cancel the run; abort `signal` for that. See {@link CompiledGraph.stream} for the modes and errors.
+   *
+   * @example
+   * ```ts
+   * for await (const update of app.graphs.invoice.stream({ file }, { threadId: "t1" })) console.log(update);
+   * ```
+   */
   stream<const Mode extends StreamModes = "updates", const Subgraphs extends boolean = false>(
     input: EntrypointInput<Input>,
     config?: TypedStreamConfig<Mode, Subgraphs>,
   ): AsyncGenerator<StreamChunk<StreamData<Record<never, never>, Output, unknown>, Mode, Subgraphs>, void>;
+  /** Starts a run and returns a handle to its raw events and result. For a background run, use `submit`. */
   start(input: EntrypointInput<Input>, config: InvokeConfig, events: readonly EventKind[]): Promise<RunHandle>;
+  /**
+   * Returns the thread's latest state or the state at `checkpointId`, or `undefined` if there is no such checkpoint. Its `values` is
+   * the return value of the thread's last run, and its `tasks` show what a paused run waits for.
+   *
+   * @throws `InvalidArgument` without a store or thread ID; `ResidencyViolation` if this process is outside the thread's regions.
+   */
   getState(config: ThreadConfig, options?: { subgraphs?: boolean }): Promise<EntrypointSnapshot<Output> | undefined>;
+  /** Yields the thread's checkpoints, newest first. It throws the same errors as `getState`. */
   getStateHistory(config: ThreadConfig, options?: HistoryOptions): AsyncGenerator<EntrypointSnapshot<Output>, void>;
   /** Updates the thread as if the function had returned `value`. */
   updateState(config: ThreadConfig, value: EntrypointUpdate<Output>, asNode?: string): Promise<CheckpointConfig>;
@@ -129,15 +146,15 @@ function createEntrypoint(nameOrOptions: string | EntrypointOptions, run: Entryp
 /**
  * Creates a graph from a function. After a crash or an interrupt the function restarts, but completed `task` and
  * `ctx.task` calls return their stored results. The return value is also saved as `ctx.previous` for the thread's next
- * run; return `entrypoint.final({ value, save })` to save something else.
+ * run; return `entrypoint.final({ value, save })` to save something else. New code can use `workflow`, which always has named replay.
  *
  * @throws `InvalidArgument` if an option is invalid.
  * @example
  * ```ts
- * const double = entrypoint({ name: "double", checkpointer: new MemorySaver() }, (n: number, ctx) =>
- *   ctx.task("multiply", () => n * 2),
- * );
- * await double.invoke(21, { threadId: "t1" }); // 42
+ * const double = entrypoint({ name: "double", replay: "named" }, (n: number, ctx) => ctx.task("multiply", () => n * 2));
+ * const app = createApp({ graphs: { double } });
+ * await app.start();
+ * await app.graphs.double.invoke(21, { threadId: "t1" }); // 42
  * ```
  */
 export const entrypoint: Entrypoint = Object.assign(createEntrypoint as unknown as Entrypoint, {

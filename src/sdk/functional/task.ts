@@ -15,7 +15,8 @@ import { checkFunction } from "./entrypoint-plan.ts";
  * @example
  * ```ts
  * const download = task("download", async (url: string) => (await fetch(url)).text());
- * const measure = entrypoint("measure", async (url: string) => (await download(url)).length);
+ * const measure = workflow("measure", async (url: string) => (await download(url)).length);
+ * const app = createApp({ graphs: { measure } });
  * ```
  */
 export function task<Arguments extends unknown[], Result>(

@@ -23,10 +23,13 @@ export interface WorkflowOptions<
  * @throws `InvalidArgument` if an option is invalid.
  * @example
  * ```ts
- * const order = workflow({ name: "order", checkpointer: new MemorySaver() }, async (items: string[], ctx) => {
+ * const order = workflow("order", async (items: string[], ctx) => {
  *   await Promise.all(items.map((item) => ctx.task({ name: "reserve", id: item }, () => reserve(item))));
  *   return ctx.interrupt<boolean>("Ship it?") ? await ctx.task("ship", () => ship(items)) : "cancelled";
  * });
+ * const app = createApp({ graphs: { order } });
+ * await app.start();
+ * const run = await app.graphs.order.submit(["lamp", "desk"]);
  * ```
  */
 export function workflow<

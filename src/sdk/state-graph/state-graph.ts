@@ -75,11 +75,13 @@ export const compileOptionNames: OptionNames<StateGraphCompileOptions> = {
  *
  * @example
  * ```ts
- * const graph = new StateGraph({ count: Annotation<number>() })
+ * const counter = new StateGraph({ count: Annotation<number>() })
  *   .addNode("increment", ({ count }) => ({ count: count + 1 }))
  *   .addEdge(START, "increment")
- *   .compile({ checkpointer: new MemorySaver() });
- * await graph.invoke({ count: 1 }, { threadId: "t1" }); // { count: 2 }
+ *   .compile({ name: "counter", replay: "named" });
+ * const app = createApp({ graphs: { counter } });
+ * await app.start();
+ * await app.graphs.counter.invoke({ count: 1 }, { threadId: "t1" }); // { count: 2 }
  * ```
  */
 export class StateGraph<

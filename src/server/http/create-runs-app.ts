@@ -39,7 +39,7 @@ const defaultMaxBodyBytes = 16 * 1024 * 1024;
 /**
  * Creates a Hono app with the routes for runs, threads, schedules and workers. Mount it or serve its `fetch`.
  *
- * @example app.route("/agents", createRunsApp(coordinator.runs));
+ * @example hono.route("/agents", createRunsApp(coordinator.runs));
  */
 export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Hono<RunsEnv> {
   const { timers = systemPorts.timers, bodyMaxBytes = defaultMaxBodyBytes, contextOf, onError } = options;

@@ -47,7 +47,7 @@ export class SnippetRunner {
       else all.push(line);
       return all;
     }, []);
-    const unattributed = diagnostics.filter((diagnostic) => !/^[\w-]+\.md\.\d+\.ts\(/.test(diagnostic));
+    const unattributed = diagnostics.filter((diagnostic) => !/^[\w.-]+\.\d+\.ts\(/.test(diagnostic));
     if (unattributed.length > 0 || (code !== 0 && diagnostics.length === 0))
       throw new Error(`tsc ended with ${code}:\n${output}`);
     return (snippet) => {
@@ -89,7 +89,7 @@ export class SnippetRunner {
   }
 
   #file({ page, line }: Snippet): string {
-    return join(this.#folder, `${basename(page)}.${line}.ts`);
+    return join(this.#folder, `${page.replaceAll("/", "-")}.${line}.ts`);
   }
 }
 

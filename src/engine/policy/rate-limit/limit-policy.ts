@@ -10,7 +10,7 @@ import { checkRate, type RateLimit } from "../../../run/token-bucket.ts";
  *
  * @example
  * ```ts
- * graph.addNode("search", search, { sharedLimit: { name: "search-api", requests: { perMinute: 600 } } });
+ * builder.addNode("search", search, { sharedLimit: { name: "search-api", requests: { perMinute: 600 } } });
  * ```
  */
 export interface LimitPolicy {

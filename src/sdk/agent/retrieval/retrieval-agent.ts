@@ -108,8 +108,11 @@ const rerankCandidateFactor = 4;
  * @example
  * ```ts
  * const retriever = keywordRetriever([{ id: "refunds", text: "Refunds take five days." }]);
- * const graph = createRetrievalAgent({ name: "faq", llm: model, retriever });
- * const { citations } = await graph.invoke({ messages: [{ role: "user", content: "How long do refunds take?" }] });
+ * const faq = createRetrievalAgent({ name: "faq", llm: model, retriever, replay: "named" });
+ * const app = createApp({ graphs: { faq } });
+ * await app.start();
+ * const question = { role: "user", content: "How long do refunds take?" } as const;
+ * const { citations } = await app.graphs.faq.invoke({ messages: [question] }, { threadId: "chat-1" });
  * ```
  */
 export function createRetrievalAgent(

@@ -52,9 +52,10 @@ const maxRequestRetries = 3;
  *
  * @throws `InvalidArgument` for an invalid option, or the handler's error, such as `PermissionDenied`.
  * @example
- * ```tsx
+ * ```ts
  * const chat = await connectChat(Chat, { id: "support" });
- * const Page = () => <Messages list={useChat({ chat }).messages} />;
+ * // In a component:
+ * const { messages } = useChat({ chat });
  * ```
  */
 export async function connectChat<Class extends new (init: never) => ConnectableChat>(

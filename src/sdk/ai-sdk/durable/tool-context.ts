@@ -12,7 +12,11 @@ export const toolContextKey: unique symbol = Symbol.for("agentmatic.toolContext"
  * @throws `Unsupported` unless `durable` or `durableCall` runs the tool.
  * @example
  * ```ts
- * execute: ({ amount }, options) => payments.refund(amount, { idempotencyKey: toolContext(options).idempotencyUuid })
+ * import { tool } from "ai";
+ * const refund = tool({
+ *   inputSchema: z.object({ amount: z.number() }),
+ *   execute: ({ amount }, options) => payments.refund(amount, { idempotencyKey: toolContext(options).idempotencyUuid }),
+ * });
  * ```
  */
 export function toolContext(options: {

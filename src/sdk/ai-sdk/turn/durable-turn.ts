@@ -56,6 +56,8 @@ const optionNames: OptionNames<DurableTurnOptions> = {
  *   streamText({ model, messages: await convertToModelMessages(messages) }).toUIMessageStreamResponse(),
  * );
  * const app = createApp({ graphs: { answer } });
+ * await app.start();
+ * // In a route:
  * return app.graphs.answer({ messages }, { user, threadId: chatId });
  * ```
  */

@@ -27,7 +27,7 @@ export const prometheusContentType = "text/plain; version=0.0.4; charset=utf-8";
 /**
  * Creates a Hono app that serves GET and HEAD on `/healthz`, `/readyz` and `/metrics`. A failed check returns 503.
  *
- * @example app.route("/", createOperationsApp({ health, ready, metrics }));
+ * @example hono.route("/", createOperationsApp({ health, ready, metrics }));
  */
 export function createOperationsApp(options: OperationsOptions): Hono {
   const app = new Hono();

@@ -96,8 +96,8 @@ const ok: WriteResult = { ok: true };
  *
  * @example
  * ```ts
- * const checkpointer = new MemorySaver();
- * const graph = builder.compile({ checkpointer });
+ * await using app = createApp({ graphs: { invoice }, store: new MemorySaver() });
+ * await app.start();
  * ```
  */
 export class MemorySaver implements Saver {
