@@ -1,4 +1,11 @@
-/** Removes a thread's old checkpoints, or one run. It needs no claim, because the head is replaced by compare-and-set. */
+/**
+ * Removes a thread's old checkpoints, or one run. Both operations take the same steps:
+ *
+ * 1. Read the thread's head and commits, and plan what to remove.
+ * 2. Write the remaining history, and replace the head by compare-and-set. That needs no claim: after a concurrent change, the
+ *    operation starts again.
+ * 3. Delete the objects that the head no longer references.
+ */
 
 import {
   type HistoryRow,
@@ -9,14 +16,16 @@ import {
 import type { PruneRequest } from "../../../src/storage/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import { isDeleted, StaleReadError } from "../head/head-changes.ts";
-import type { ThreadHeadObject } from "../head/thread-head-object.ts";
+import type { DeletedRun, ThreadHeadObject } from "../head/thread-head-object.ts";
 import type { CommitEntry } from "../history/log-entries.ts";
+import type { LoadedRunObject } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";
 import { processPendingDeletes } from "./pending-deletes-manifest.ts";
 import { retryOnConflict } from "./retry-on-conflict.ts";
 import { rewritePrunedHistory } from "./rewrite-pruned-history.ts";
 import { findRun } from "./runs.ts";
 
+/** Returns the number of checkpoints removed. Throws if the thread has an active run. */
 export function prune(store: StoreContext, request: PruneRequest): Promise<number> {
   const { threadId } = request;
   return retryOnConflict(threadId, async () => {
@@ -31,29 +40,50 @@ export function prune(store: StoreContext, request: PruneRequest): Promise<numbe
   });
 }
 
-/**
- * Deletes a run. The head records the deletion until the run object is a tombstone, so a delayed admission cannot
- * revive it.
- */
+/** Deletes a run with its checkpoints. Throws if its thread has an active run. */
 export function deleteRun(store: StoreContext, runId: string): Promise<void> {
   return retryOnConflict(runId, async () => {
     const runObject = await store.runObjects.read(runId);
     if (!runObject) return;
-    const { token, spec } = runObject;
-    const thread = !runObject.gone && (await findRun(store, runId)) && (await store.heads.read(spec.threadId));
-    if (thread && thread.life === runObject.life && !isDeleted(thread, token)) {
-      // Check that the run ID was not reused while the head was being read.
-      const now = await store.runObjects.read(runId);
-      if (now?.token !== token || now.gone) throw new StaleReadError();
-      checkIdle(spec.threadId, thread.activeRun);
-      if (thread.deletedRun) await store.runObjects.writeTombstone(thread.deletedRun);
-      const plan = planRunRemoval(await readHistoryRows(store, thread), thread.head.checkpointId, runId);
-      await rewritePrunedHistory(store, thread, plan, { runId, token });
-    }
-    await processPendingDeletes(store, spec.threadId);
+    const thread = await findThreadWithRun(store, runId, runObject);
+    if (thread) await removeFromHistory(store, thread, { runId, token: runObject.token });
+    // This also finishes an earlier deletion of the run that stopped after replacing the head.
+    await processPendingDeletes(store, runObject.spec.threadId);
   });
 }
 
+/** Returns the head of the run's thread, or undefined if the run is no longer part of it. */
+async function findThreadWithRun(
+  store: StoreContext,
+  runId: string,
+  { gone: isTombstone, life, spec, token }: LoadedRunObject,
+): Promise<ThreadHeadObject | undefined> {
+  if (isTombstone || !(await findRun(store, runId))) return undefined;
+  const thread = await store.heads.read(spec.threadId);
+  // A thread of another generation has been deleted since the run was admitted.
+  return thread?.life === life && !isDeleted(thread, token) ? thread : undefined;
+}
+
+/**
+ * Replaces the head with one that lacks the run. The new head records the deletion until the run object is a tombstone, so a delayed
+ * admission cannot revive the run. `token` tells this run from a later one with the same ID.
+ */
+async function removeFromHistory(
+  store: StoreContext,
+  thread: ThreadHeadObject,
+  run: Pick<DeletedRun, "runId" | "token">,
+): Promise<void> {
+  // Check that the run ID was not reused while the head was being read.
+  const current = await store.runObjects.read(run.runId);
+  if (current?.token !== run.token || current.gone) throw new StaleReadError();
+  checkIdle(thread.threadId, thread.activeRun);
+  // A head records only one deletion, so the previous one needs its tombstone first.
+  if (thread.deletedRun) await store.runObjects.writeTombstone(thread.deletedRun);
+  const plan = planRunRemoval(await readHistoryRows(store, thread), thread.head.checkpointId, run.runId);
+  await rewritePrunedHistory(store, thread, plan, run);
+}
+
+/** Lists the thread's commits, oldest first, in the form that the planners of all stores take. */
 async function readHistoryRows({ reader }: StoreContext, thread: ThreadHeadObject): Promise<HistoryRow[]> {
   const rows: HistoryRow[] = [];
   for await (const part of reader.scan(thread))
@@ -65,6 +95,7 @@ function toHistoryRow({ ns, checkpointId, runId, versions, deltas, seq, atMs = 0
   return { ns, checkpointId, runId, versions, ...(deltas && { deltas }), seq, atMs, hollow };
 }
 
+/** A `hollow` row has been pruned before, and holds only values that other checkpoints reference. */
 function changesAnything({ removed, valuesOnly }: PrunePlan, rows: readonly HistoryRow[]): boolean {
   return removed.length > 0 || rows.some((row) => !row.hollow && valuesOnly.has(row.seq));
 }

@@ -10,31 +10,41 @@ export interface Identity {
   readonly user?: string | undefined;
 }
 
+/** The fields of a request that say who sent it. */
 interface Attributed {
+  /** Names the owner of the run. */
   readonly context?: Owned | undefined;
+  /** The queue key, which limits and fair scheduling count by. */
   readonly key?: string | undefined;
   readonly subject?: string | undefined;
 }
 
 /**
- * Overrides what a request says about its sender. An end user owns the request unless `known` names someone else, and a tenant
- * takes precedence over both.
+ * Returns a copy of the request in which the authenticated identity replaces what the request claims about its sender. A field that
+ * the identity does not determine keeps the request's value.
  *
- * @param known The result of the server's `contextOf`, unless the request already has it.
+ * @param serverContext The result of the server's `contextOf`, unless the request already has it.
  */
 export function attributeRequest<Request extends Attributed>(
-  { subject, tenant, user }: Identity,
+  identity: Identity,
   request: Request,
-  known?: Owned,
+  serverContext?: Owned,
 ): Request & Attributed {
-  const context = { ...request.context, ...(user !== undefined && { caller: user, user, tenant: "" }), ...known };
+  const { subject, tenant, user } = identity;
   const key = tenant ?? user;
+  const changesOwner = key !== undefined || serverContext !== undefined;
   return {
     ...request,
-    ...((key !== undefined || known) && {
-      context: tenant === undefined ? context : { ...context, ...ownerInTenant(tenant, context) },
-    }),
+    ...(changesOwner && { context: resolveOwner(identity, request.context, serverContext) }),
     ...(key !== undefined && { key }),
     ...(subject !== undefined && { subject }),
   };
+}
+
+/** Each source overrides those before it: the request's claim, the end user, the server's `contextOf`, and the tenant. */
+function resolveOwner({ tenant, user }: Identity, claimed: Owned | undefined, serverContext: Owned | undefined): Owned {
+  // The empty tenant states that the user has none, so that a request cannot claim one.
+  const endUser = user === undefined ? {} : { caller: user, user, tenant: "" };
+  const context = { ...claimed, ...endUser, ...serverContext };
+  return tenant === undefined ? context : { ...context, ...ownerInTenant(tenant, context) };
 }

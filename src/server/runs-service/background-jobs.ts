@@ -1,8 +1,13 @@
-/** Starts and stops all background jobs of a worker or a runs service. */
+/**
+ * Starts and stops all background jobs of a worker or a runs service.
+ *
+ * A process has one of the `processRoles`, and each role includes the work of those before it. For example, a process in the role
+ * `recovery` fires timers and schedules, but leaves `cleanup` to a `server`.
+ */
 import { type BackgroundJob, type JobName, type ProcessRole, processRoles } from "../../run/background-job.ts";
 
-/** The first role in which a process runs each job. */
-const firstRoles = {
+/** The lowest role that runs each job. */
+const minimumRoles = {
   threadRetention: "worker",
   runRetention: "worker",
   timers: "application",
@@ -15,20 +20,28 @@ const firstRoles = {
   webhooks: "recovery",
 } as const;
 
-/** The jobs with one of these first roles. A job is undefined if its feature is disabled. */
+/**
+ * An object with a key for each job whose minimum role is among `Role`. Every key is required, so that adding a job to the table fails
+ * to compile until its owner creates it. The value is undefined if the job's feature is disabled.
+ */
 type JobsOf<Role extends ProcessRole> = {
-  readonly [Name in JobName as (typeof firstRoles)[Name] extends Role ? Name : never]: BackgroundJob | undefined;
+  readonly [Name in JobName as (typeof minimumRoles)[Name] extends Role ? Name : never]: BackgroundJob | undefined;
 };
 
 export type WorkerJobs = JobsOf<"worker">;
 export type ServiceJobs = JobsOf<Exclude<ProcessRole, "worker">>;
 type BackgroundJobs = Partial<JobsOf<ProcessRole>>;
 
+/** Starts the jobs that `role` includes. A process calls it again when it takes on a higher role. */
 export function startJobs(jobs: BackgroundJobs, role: ProcessRole): void {
-  for (const name of Object.keys(firstRoles) as JobName[])
-    if (processRoles.indexOf(role) >= processRoles.indexOf(firstRoles[name])) jobs[name]?.start(role);
+  for (const name of Object.keys(minimumRoles) as JobName[])
+    if (includesRole(role, minimumRoles[name])) jobs[name]?.start(role);
 }
 
 export async function closeJobs(jobs: BackgroundJobs): Promise<void> {
   await Promise.all(Object.values(jobs).map((job) => job?.close()));
+}
+
+function includesRole(role: ProcessRole, other: ProcessRole): boolean {
+  return processRoles.indexOf(role) >= processRoles.indexOf(other);
 }
