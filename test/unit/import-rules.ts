@@ -22,6 +22,9 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
     folders: ["src/run/residency", "src/storage/checkpoint", "src/run", ...base],
     packages: ["@noble/hashes"],
   },
+  "src/storage/admission": {
+    folders: ["src/storage/waits", "src/run/residency", "src/storage/checkpoint", "src/run", ...base],
+  },
   "src/storage/search": { folders: ["src/run/auth", "src/storage/checkpoint", "src/run", "src/errors"] },
   "src/storage/long-term-store": {
     folders: [
@@ -100,6 +103,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/engine/picture": { folders: ["src/engine/graph", "src/errors"], packages: ["@dagrejs/dagre"] },
   "src/engine/local": {
     folders: [
+      "src/storage/admission",
       "src/storage/waits",
       "src/run/residency",
       "src/engine",
@@ -258,6 +262,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/cluster/placement": { folders: ["src/run/residency", "src/run", ...base] },
   "src/cluster/coordinator": {
     folders: [
+      "src/storage/admission",
       "src/storage/turn-files",
       "src/storage/retention",
       "src/storage/waits",
@@ -292,6 +297,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/cluster/worker": {
     folders: [
+      "src/storage/admission",
       "src/storage/turn-files",
       "src/storage/feed",
       "src/storage/waits",

@@ -35,6 +35,7 @@ import { withStoreClock } from "../../run/store/store-clock.ts";
 import { installedMetrics } from "../../run/telemetry/metrics/metrics-interface.ts";
 import { installedSpans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
+import { storeNewRun } from "../../storage/admission/store-new-run.ts";
 import {
   createObjectDeltaGate,
   type ObjectDeltaGate,
@@ -43,7 +44,6 @@ import {
 import { loadRunResult } from "../../storage/checkpoint/load-run-result.ts";
 import { residencyAuditedSaver } from "../../storage/checkpoint/residency-audited-saver.ts";
 import type { Claim, Saver } from "../../storage/checkpoint/saver.ts";
-import { storeNewRun } from "../../storage/waits/store-new-run.ts";
 import { expireContentCaches } from "../../util/content-caches.ts";
 import type { ChildRunListener } from "../children/child-log-writer.ts";
 import { CancellationScope } from "../execution/cancellation-scope.ts";

@@ -12,9 +12,9 @@ import { checkPinnedRegions } from "../../../run/residency/pinned-admission.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import type { Admitted } from "../../../run/store/run-store-interface.ts";
 import type { Dispatch, NewRun, RunEnd } from "../../../run/worker-protocol-types.ts";
+import { storeNewRun } from "../../../storage/admission/store-new-run.ts";
 import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { loadRunResult } from "../../../storage/checkpoint/load-run-result.ts";
-import { storeNewRun } from "../../../storage/waits/store-new-run.ts";
 import type { RunSubscriber } from "../execution/run-event-publisher.ts";
 import type { ActiveRun, RunExecutionSlots } from "../run-execution-slots.ts";
 

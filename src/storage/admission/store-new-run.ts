@@ -9,8 +9,8 @@ import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { Admitted } from "../../run/store/run-store-interface.ts";
 import { confirmWebhook, registerWebhook } from "../../run/store/webhook-documents.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { cancelDisplacedWait } from "./chain/cancel-displaced-wait.ts";
-import { continuesWork, type LinkRequest, linkRun } from "./chain/link-run.ts";
+import { cancelDisplacedWait } from "../waits/chain/cancel-displaced-wait.ts";
+import { continuesWork, type LinkRequest, linkRun } from "../waits/chain/link-run.ts";
 
 export interface AdmissionHost {
   readonly saver: Saver;
