@@ -1,6 +1,6 @@
 import type { AgentDescription, Plan } from "../../engine/graph/execution-plan.ts";
 import { hash } from "../../util/string-hash.ts";
-import { hashJson } from "./hash-json.ts";
+import { fingerprintJson } from "./fingerprint-json.ts";
 import { readCallSettings } from "./model/call-settings.ts";
 import type { ModelSettings } from "./model/model-settings.ts";
 import type { Tool } from "./tools/tool.ts";
@@ -16,7 +16,7 @@ export function describeAgent(
   const { headers: _headers, ...settings } = readCallSettings(options, "");
   return {
     kind,
-    llm: hashJson([llm.provider, llm.modelId, settings]),
+    llm: fingerprintJson([llm.provider, llm.modelId, settings]),
     // The source of a function differs between bundlers, so all prompt functions count as equal.
     system: hash(typeof system === "string" ? system : typeof system),
     definition: { system, tools },

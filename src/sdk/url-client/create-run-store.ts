@@ -5,7 +5,7 @@ import { sleep, systemPorts } from "../../ports.ts";
 import { heartbeatIntervalMs } from "../../util/stream-keepalive.ts";
 import { hasEnded, type RunSnapshot } from "../run-handle/submitted-run.ts";
 import { type ConnectionBudget, connectionBudgetOf } from "./connection-budget.ts";
-import { readEvents } from "./read-events.ts";
+import { splitEvents } from "./split-events.ts";
 
 /** What a page knows of a run. Values are JSON, so a date is a string. */
 export interface RunStoreState<Output = unknown, Progress = unknown>
@@ -186,7 +186,7 @@ class RunFollower<State extends RunStoreState> {
         this.#show((state) => ({ ...state, status: "unavailable", error, isReconnecting: false }), true);
       } else if (response.ok && action === "status") this.#showSnapshot(await response.json());
       else if (response.ok) {
-        const events = readEvents(response);
+        const events = splitEvents(response);
         for (let event = await events.next(); event; event = await events.next()) {
           cancelWatchdog();
           cancelWatchdog = watchSilence();

@@ -2,7 +2,7 @@
 import type { AgentmaticError } from "../../errors.ts";
 import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import { errorEvent } from "./protocol.ts";
-import { readEvents } from "./read-events.ts";
+import { splitEvents } from "./split-events.ts";
 
 export interface RelayOptions {
   /** Whether the browser resumes a stream that ends early. */
@@ -24,7 +24,7 @@ export function relayChatResponse(response: Response, options: RelayOptions): Re
 }
 
 function relayEvents(response: Response, { reconnects, onError, lostConnectionError }: RelayOptions): ReadableStream {
-  const events = readEvents(response);
+  const events = splitEvents(response);
   /** What `onError` returned for the error that the next error chunk reports. */
   let errorText: unknown;
   let hasEnded = false;

@@ -20,7 +20,7 @@ import { fromTaggedJson } from "../../storage/checkpoint/codec/from-tagged-json.
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { isBuildPhase } from "../../util/is-build-phase.ts";
 import { type CallBody, type CallName, clientApiPath, type Frame } from "./protocol.ts";
-import { readEvents } from "./read-events.ts";
+import { splitEvents } from "./split-events.ts";
 
 /** Options for connecting to an agent or a graph through `agentmatic serve`. `region` defaults to `AGENTMATIC_REGION`. */
 export interface ServerOptions extends DeclaredLocation {
@@ -83,7 +83,7 @@ export class ServerConnection {
     options?: CallOptions,
   ): AsyncGenerator<unknown, void> {
     const response = await this.send(name, config, args, options);
-    const events = readEvents(response);
+    const events = splitEvents(response);
     try {
       for (;;) {
         const event = await events.next().catch((cause: unknown) => Promise.reject(this.lostConnectionError(cause)));

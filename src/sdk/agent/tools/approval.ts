@@ -4,7 +4,7 @@ import { isThenable, type StandardResult, type StandardSchema } from "../../../e
 import type { TaskContext } from "../../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import { hashJson } from "../hash-json.ts";
+import { fingerprintJson } from "../fingerprint-json.ts";
 import { addInputDefaults } from "./input-defaults.ts";
 import type { Tool } from "./tool.ts";
 
@@ -87,7 +87,7 @@ export async function obtainApproval(
 ): Promise<ApprovalOutcome> {
   const { taskAttempt } = context;
   const schema = await readInputSchema(tool, context);
-  const currentHash = hashJson(schema);
+  const currentHash = fingerprintJson(schema);
   const hasDefaults = JSON.stringify(schema).includes('"default":');
   // The engine of a worker before release 0.4 stores no hashes.
   const stored = taskAttempt.storedApprovals ?? [];

@@ -1,6 +1,6 @@
 /** Shows an approver the arguments that a tool's schema adds to those of the model. */
 import { isObject } from "../../../run/request/field-validators.ts";
-import { hashJson } from "../hash-json.ts";
+import { fingerprintJson } from "../fingerprint-json.ts";
 import type { Tool } from "./tool.ts";
 
 /** The hashes of the defaults that a JSON Schema declares at any depth, by property name. */
@@ -15,7 +15,7 @@ const computedDefault = "(computed when the tool runs)";
 export async function addInputDefaults(tool: Tool, schema: object, input: unknown): Promise<unknown> {
   try {
     const filled = fillDefaults(input, await tool.read(input), listDefaults(schema));
-    return hashJson(filled) === hashJson(input) ? undefined : filled;
+    return fingerprintJson(filled) === fingerprintJson(input) ? undefined : filled;
   } catch {
     // The call reports invalid input once it is approved.
     return undefined;
@@ -30,7 +30,7 @@ function listDefaults(schema: object): DeclaredDefaults {
       if (typeof child !== "object" || child === null) continue;
       pending.add(child);
       if (child.default !== undefined)
-        defaults.set(name, (defaults.get(name) ?? new Set<string>()).add(hashJson(child.default)));
+        defaults.set(name, (defaults.get(name) ?? new Set<string>()).add(fingerprintJson(child.default)));
     }
   }
   return defaults;
@@ -46,7 +46,7 @@ function fillDefaults(given: unknown, parsed: unknown, defaults: DeclaredDefault
     // A default such as a generated ID differs from the declared one, and will differ again when the tool runs.
     .map(([name, value]) => [
       name,
-      defaults.get(name)!.has(hashJson(value)) ? JSON.parse(JSON.stringify(value)) : computedDefault,
+      defaults.get(name)!.has(fingerprintJson(value)) ? JSON.parse(JSON.stringify(value)) : computedDefault,
     ]);
   return Object.fromEntries([...kept, ...added]);
 }

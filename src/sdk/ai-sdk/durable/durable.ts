@@ -5,7 +5,7 @@ import { type AgentDescription, END, START } from "../../../engine/graph/executi
 import { Annotation } from "../../../engine/graph/state/channels.ts";
 import { ephemeral } from "../../../engine/graph/state/specialized-channels.ts";
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
-import { hashJson } from "../../agent/hash-json.ts";
+import { fingerprintJson } from "../../agent/fingerprint-json.ts";
 import { createConversationChannel } from "../../agent/messages.ts";
 import { usageChannel } from "../../agent/usage/token-usage.ts";
 import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
@@ -154,8 +154,8 @@ function describeAgent({ model, instructions, tools }: Fields): AgentDescription
   const definition = { system: instructions, tools: summaries };
   return {
     kind: "react",
-    llm: hashJson([provider, modelId]),
-    system: hashJson(instructions ?? ""),
+    llm: fingerprintJson([provider, modelId]),
+    system: fingerprintJson(instructions ?? ""),
     definition,
     delegates: [],
   };

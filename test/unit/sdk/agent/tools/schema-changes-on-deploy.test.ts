@@ -3,7 +3,7 @@ import { jsonSchema, tool as sdkTool } from "ai";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { Agent, Command, MemorySaver, tool } from "../../../../../src/mod.ts";
-import { hashJson } from "../../../../../src/sdk/agent/hash-json.ts";
+import { fingerprintJson } from "../../../../../src/sdk/agent/fingerprint-json.ts";
 import type { ToolSet } from "../../../../../src/sdk/agent/tools/read-tool-set.ts";
 import { scriptedModel, toolCall } from "../../../../../src/testing/mod.ts";
 import { replayable } from "../../../../support/seed.ts";
@@ -94,5 +94,5 @@ test("an approved input that the new schema rejects goes back to the model", asy
 });
 
 test("the stored hash of a schema does not change between releases", () => {
-  expect(hashJson({ type: "object", properties: { sum: { type: "number" } } })).toBe("dfe4c227f35349d2");
+  expect(fingerprintJson({ type: "object", properties: { sum: { type: "number" } } })).toBe("dfe4c227f35349d2");
 });

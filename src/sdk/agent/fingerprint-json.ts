@@ -1,8 +1,11 @@
 import { isObject } from "../../run/request/field-validators.ts";
 import { hash } from "../../util/string-hash.ts";
 
-/** Hashes a JSON value, whatever the order of its keys. The hashes are stored, so the encoding must not change. */
-export function hashJson(value: unknown): string {
+/**
+ * Returns a short hash that shows whether a JSON value has changed, whatever the order of its keys. Unlike `hashJson`, it is not
+ * cryptographic. The hashes are stored, so the encoding must not change.
+ */
+export function fingerprintJson(value: unknown): string {
   return hash(JSON.stringify(value, sortKeys));
 }
 

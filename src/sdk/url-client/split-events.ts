@@ -5,7 +5,7 @@ export interface EventReader {
 }
 
 /** Splits a response of our own server, whose lines end with LF, into server-sent events. */
-export function readEvents({ body }: Response): EventReader {
+export function splitEvents({ body }: Response): EventReader {
   const reader = body?.getReader();
   const decoder = new TextDecoder();
   let buffer = "";
