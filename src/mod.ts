@@ -231,11 +231,8 @@ export type {
   SubmittedRun,
   WatchOptions,
 } from "./sdk/run-handle/submitted-run.ts";
-export {
-  type ClusterBinding,
-  CompiledGraph,
-  type GraphInput,
-} from "./sdk/state-graph/compiled-graph.ts";
+export type { ClusterBinding } from "./sdk/state-graph/binding-types.ts";
+export { CompiledGraph, type GraphInput } from "./sdk/state-graph/compiled-graph.ts";
 export type {
   Configurable,
   HistoryOptions,

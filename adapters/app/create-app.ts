@@ -4,7 +4,7 @@ import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { checkCount } from "../../src/run/request/field-validators.ts";
 import type { RunHandle, Runner } from "../../src/run/runner-interface.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
-import type { AppBinding, AppDefinition, ClusterBinding } from "../../src/sdk/state-graph/compiled-graph.ts";
+import type { AppBinding, AppDefinition, ClusterBinding } from "../../src/sdk/state-graph/binding-types.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 import { resolvePorts } from "../cluster/cluster-options.ts";
 import { type AppDescription, appDescriptionKey } from "../host/config/exported-app.ts";

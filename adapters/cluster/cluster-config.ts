@@ -8,7 +8,7 @@ import { GatewayRouter } from "../../src/run/residency/cross-zone/gateway-router
 import { Zones, type ZoneTable } from "../../src/run/residency/zones.ts";
 import type { Runner } from "../../src/run/runner-interface.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
-import type { ClusterBinding } from "../../src/sdk/state-graph/compiled-graph.ts";
+import type { ClusterBinding } from "../../src/sdk/state-graph/binding-types.ts";
 import { withServiceErrors } from "../../src/server/runs-service/bind-caller-residency-rule.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { dnsDiscovery } from "../host/network/dns-discovery.ts";

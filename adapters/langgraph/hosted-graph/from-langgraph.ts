@@ -18,11 +18,8 @@ import {
 import { checkOneOf, isObject } from "../../../src/run/request/field-validators.ts";
 import { parseRuleNames } from "../../../src/run/residency/rule.ts";
 import { hostedUpdateKey, langgraphFeed } from "../../../src/run/store/langgraph-thread-ids.ts";
-import {
-  type AppBinding,
-  CompiledGraph,
-  type CompiledGraphOptions,
-} from "../../../src/sdk/state-graph/compiled-graph.ts";
+import type { AppBinding } from "../../../src/sdk/state-graph/binding-types.ts";
+import { CompiledGraph, type CompiledGraphOptions } from "../../../src/sdk/state-graph/compiled-graph.ts";
 import {
   type InvokeConfig,
   parseCheckpointRef,

@@ -6,7 +6,8 @@ import { deployedVersion } from "../../run/graph-version.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { Runner } from "../../run/runner-interface.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
-import { type ClusterBinding, CompiledGraph, type CompiledGraphOptions } from "../state-graph/compiled-graph.ts";
+import type { ClusterBinding } from "../state-graph/binding-types.ts";
+import { CompiledGraph, type CompiledGraphOptions } from "../state-graph/compiled-graph.ts";
 import type { AgentChannels } from "./react-agent.ts";
 
 type Graph = CompiledGraph<AgentChannels>;

@@ -44,7 +44,7 @@ import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";
 import { installedSpans } from "../../run/telemetry/tracing/tracing-interface.ts";
-import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
+import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { endInterrupts, needsAnswer } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { MemorySaver } from "../../storage/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
@@ -53,6 +53,7 @@ import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 import { checkSubmission, openRun, type RunCall, toHandleOwner } from "../run-handle/open-run.ts";
 import type { RetryableRun, RunOwnerOptions } from "../run-handle/submitted-run.ts";
+import type { AppBinding, ClusterBinding } from "./binding-types.ts";
 import { registerPlan } from "./compiled-graph-registry.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import {
@@ -102,45 +103,6 @@ import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
 /** How often, at most, a backend compares its agents with those of its workers. */
 const agentCheckIntervalMs = 60_000;
-
-/** Connects a graph to a cluster. `ClusterConfig` implements it. */
-export interface ClusterBinding extends Readonly<Pick<CompiledGraphOptions, "region" | "zones">> {
-  /** The rule for all runs on the cluster, if it has one. */
-  readonly defaultRule?: ResidencyRule | undefined;
-  runner(options: { readonly saver: Saver; readonly graph: GraphRef }): Runner;
-  /** @internal Set if `runner` and its requests accept `deployedVersion`. */
-  readonly choosesVersions?: true;
-  /** Opens the store for graphs that have no checkpointer of their own. */
-  defaultSaver?(): Promise<Saver>;
-  /** Called when a graph is compiled, with its checkpointer if it has one. */
-  onCompiled?(saver: Saver | undefined): void;
-  /** Delays closing, within a limit, until a read for a streamed response has settled. */
-  keepOpen?(read: Promise<unknown>): void;
-  /** @internal Aborts when the cluster closes. Callers that are following a wait then get its reason. */
-  readonly closed?: AbortSignal | undefined;
-  /** @internal Calls `listener` with each paused run that this process continues, so that its caller need not poll. */
-  onContinued?(listener: (runId: string) => void): void;
-}
-
-/** What `createApp` gives to one of its definitions. */
-export interface AppBinding {
-  /** The definition's key in `app.graphs`. */
-  readonly key: string;
-  /** The app's store and coordinator. */
-  readonly cluster: ClusterBinding;
-  readonly ports: Ports;
-  /** False if separate workers execute the runs, so that a caller's functions cannot reach them. */
-  readonly isInProcess: boolean;
-}
-
-/**
- * What `createApp` can list: a graph, or an object or function that wraps one as `graph`. A wrapper binds its graph and wraps the result again.
- * The copy must keep the same `plan`, because a worker may find both among a module's exports.
- */
-export interface AppDefinition {
-  /** Returns a copy of the same type whose calls are runs of the app. */
-  bindToApp(binding: AppBinding): unknown;
-}
 
 export interface CompiledGraphOptions {
   /** The region of this process, which runs with a residency rule require. Defaults to `AGENTMATIC_REGION`. */

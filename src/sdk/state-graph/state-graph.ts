@@ -18,7 +18,8 @@ import { checkNames, type OptionNames } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { ZoneTable } from "../../run/residency/zones.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { type ClusterBinding, CompiledGraph } from "./compiled-graph.ts";
+import type { ClusterBinding } from "./binding-types.ts";
+import { CompiledGraph } from "./compiled-graph.ts";
 
 /** Options for `StateGraph.compile`. */
 export interface StateGraphCompileOptions extends CompileOptions {

@@ -14,7 +14,8 @@ import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
 import { emptyIfNotSetUp } from "../agent/connect-agent.ts";
 import { DeployFollowingGraph } from "../agent/deploy-following-graph.ts";
-import { type ClusterBinding, CompiledGraph } from "../state-graph/compiled-graph.ts";
+import type { ClusterBinding } from "../state-graph/binding-types.ts";
+import { CompiledGraph } from "../state-graph/compiled-graph.ts";
 import { toEndUserPlan } from "./end-user-view.ts";
 import { buildStandInPlan } from "./stand-in-plan.ts";
 

@@ -1,4 +1,5 @@
-import type { AppBinding, CompiledGraph } from "../../state-graph/compiled-graph.ts";
+import type { AppBinding } from "../../state-graph/binding-types.ts";
+import type { CompiledGraph } from "../../state-graph/compiled-graph.ts";
 import { callAgent } from "./caller/call-agent.ts";
 import type { CallTarget } from "./caller/call-target.ts";
 import type { Fields } from "./fields.ts";
