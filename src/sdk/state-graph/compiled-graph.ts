@@ -1,4 +1,3 @@
-import { type EphemeralRunOptions, runEphemeral } from "../../engine/execution/ephemeral-run.ts";
 import { type Command, isCommand } from "../../engine/graph/command.ts";
 import { checkSignalPayload } from "../../engine/graph/declared-schemas.ts";
 import { type Plan, START } from "../../engine/graph/execution-plan.ts";
@@ -12,7 +11,6 @@ import {
 } from "../../engine/graph/nodes/node-context.ts";
 import { parseWithSchema } from "../../engine/graph/standard-schema.ts";
 import type { ChannelSpec, StateOf, UpdateFor } from "../../engine/graph/state/channels.ts";
-import { EventBuffer } from "../../engine/local/event-buffer.ts";
 import type { LocalRunner } from "../../engine/local/local-runner.ts";
 import type { DrawableGraph } from "../../engine/picture/drawable-graph.ts";
 import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
@@ -24,7 +22,6 @@ import { pickDelivery, type SubscriptionOptions } from "../../run/events/deliver
 import type { EventKind } from "../../run/events/run-event.ts";
 import { graphRefOf } from "../../run/graph-version.ts";
 import { checkCopy, checkId, newRunId } from "../../run/ids.ts";
-import { ownerOf } from "../../run/owner.ts";
 import { checkCount, checkObject } from "../../run/request/field-validators.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
@@ -40,10 +37,9 @@ import {
 import { inheritOwner, withInheritedOwner } from "../../run/residency/inherit-owner.ts";
 import { installOutboundGuard } from "../../run/residency/outbound/outbound-guard.ts";
 import { correctDeclaredRegion } from "../../run/residency/platform-location.ts";
-import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
+import type { ZoneTable } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";
-import { installedSpans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { endInterrupts, needsAnswer } from "../../storage/checkpoint/decode-stored-interrupts.ts";
 import { MemorySaver } from "../../storage/checkpoint/memory/memory-saver.ts";
@@ -56,6 +52,7 @@ import type { RetryableRun, RunOwnerOptions } from "../run-handle/submitted-run.
 import type { AppBinding, ClusterBinding } from "./binding-types.ts";
 import { registerPlan } from "./compiled-graph-registry.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
+import { type EphemeralGraph, invokeEphemeral, startEphemeral } from "./ephemeral-calls.ts";
 import {
   callerLeft,
   type HistoryOptions,
@@ -72,7 +69,6 @@ import {
 import {
   checkDrained,
   decodeRunResult,
-  type InvokeOutcome,
   isInterrupted,
   type Result,
   throwIfFailed,
@@ -98,7 +94,7 @@ import {
   type StreamFormat,
   toStreamChunks,
 } from "./stream-chunks.ts";
-import { buildStateUpdate, checkInput, encodeInput } from "./validate-input.ts";
+import { buildStateUpdate, encodeInput } from "./validate-input.ts";
 import type { WaitingRunResumer } from "./waiting-run-resumer.ts";
 
 /** How often, at most, a backend compares its agents with those of its workers. */
@@ -239,12 +235,8 @@ export class CompiledGraph<
 
   async #invoke(input: GraphInput<S, Input>, config: InvokeConfig & { context?: Context }): Promise<Result<S, Output>> {
     if (!this.#hasCheckpointer) {
-      const options = this.#ephemeralOptions(input, config, false);
-      // An unconditional await would let the caller change `input` before it is read.
-      const result = toInvokeResult<S, Output>(
-        this.plan,
-        await runEphemeral(options instanceof Promise ? await options : options),
-      );
+      const outcome = await invokeEphemeral(this.#asEphemeral(config), input, config);
+      const result = toInvokeResult<S, Output>(this.plan, outcome);
       checkDrained(this.plan, config, result);
       return result;
     }
@@ -357,7 +349,7 @@ export class CompiledGraph<
       ? await inRunOf(config, () =>
           this.start(input, config, requiredEventKinds(format), { output: false, earlyUpdates: true }),
         )
-      : await inRunOf(config, () => this.#startEphemeral(input, config));
+      : await inRunOf(config, () => startEphemeral(this.#asEphemeral(config), input, config));
     handle.end.catch(() => undefined);
     let unreportedGap = yield* toStreamChunks(format, this.plan, handle, this.#ports.clock);
     let end = await handle.end;
@@ -660,60 +652,10 @@ export class CompiledGraph<
     return request;
   }
 
-  /** Validates the input and builds the options for a run without a checkpointer. */
-  #ephemeralOptions(
-    input: GraphInput<S, Input>,
-    config: InvokeConfig,
-    subgraphs: boolean,
-  ): EphemeralRunOptions | Promise<EphemeralRunOptions> {
-    const { threadId } = parseCheckpointRef(config);
-    if (threadId !== undefined) this.#refuseIfListed();
-    if (input === null || isCommand(input)) {
-      throw invalid("checkpointer", "is required to resume with null or a Command; use compile({ checkpointer })");
-    }
-    const residency = resolveLocalResidency(config, this.plan, this.#location);
-    checkInput(this.plan, input);
-    const maxSteps = config.maxSteps ?? config.recursionLimit ?? this.plan.maxSteps;
-    checkCount("maxSteps", maxSteps, 1, 1_000_000);
-    if (config.timeout !== undefined) checkCount("timeout", config.timeout, 1, Number.MAX_SAFE_INTEGER);
-    const { ids } = this.#ports;
-    if (config.runId !== undefined) checkId("runId", config.runId);
-    if (threadId !== undefined) checkId("threadId", threadId);
-    const runId = config.runId ?? ids.next();
-    const settings = parseRunSettings(this.plan, config, subgraphs);
-    const options: Mutable<EphemeralRunOptions> = {
-      plan: this.plan,
-      input,
-      ports: this.#ports,
-      runId,
-      threadId: threadId ?? runId,
-      correlationId: config.correlationId ?? runId,
-      maxSteps,
-      settings: settings instanceof Promise ? {} : settings,
-      spans: installedSpans(),
-      region: this.#location.region,
-      owner: ownerOf(config),
-      openChildRuns,
-    };
-    if (config.signal) options.cancel = config.signal;
-    if (config.control) options.control = config.control;
-    if (config.timeout !== undefined) options.deadlineMs = config.timeout;
-    if (config.trace) options.trace = config.trace;
-    if (residency) options.residency = residency;
-    const { zones } = this.#location;
-    if (residency && zones) options.zones = new Zones(zones);
-    return settings instanceof Promise ? settings.then((checked) => ({ ...options, settings: checked })) : options;
-  }
-
-  async #startEphemeral(input: GraphInput<S, Input>, config: StreamConfig): Promise<EphemeralRunHandle> {
-    const options = await this.#ephemeralOptions(input, config, config.subgraphs === true);
-    const kinds = new Set<EventKind>(requiredEventKinds(parseStreamFormat(config)));
-    const buffer = new EventBuffer();
-    const { emit, backpressure } = buffer;
-    const end = runEphemeral({ ...options, wants: (kind) => kinds.has(kind), emit, backpressure });
-    const close = () => buffer.close();
-    end.then(close, close);
-    return { runId: options.runId, events: buffer.events(), end };
+  /** Prepares a call without a store. A definition that an app lists accepts one only without a thread. */
+  #asEphemeral(config: InvokeConfig): EphemeralGraph {
+    if (parseCheckpointRef(config).threadId !== undefined) this.#refuseIfListed();
+    return { plan: this.plan, ports: this.#ports, location: this.#location, openChildRuns };
   }
 
   #planAt(ns: string): Plan {
@@ -854,12 +796,6 @@ export interface OpenThread {
   readonly ports: Ports;
 }
 
-export interface EphemeralRunHandle {
-  readonly runId: string;
-  readonly events: RunHandle["events"];
-  readonly end: Promise<InvokeOutcome>;
-}
-
 const historyPageSize = 100;
 
 /** @internal */
@@ -867,7 +803,7 @@ export const loadStoredRuns: LazyModule<typeof import("./stored-runs.ts")> = laz
   () => import("./stored-runs.ts"),
 );
 
-const openChildRuns: NonNullable<EphemeralRunOptions["openChildRuns"]> = async (scope, region) =>
+const openChildRuns: EphemeralGraph["openChildRuns"] = async (scope, region) =>
   (await loadStoredRuns()).openEphemeralChildren(scope, region);
 
 function startInTransaction(runner: Runner, request: BoundRequest): Promise<RunHandle> {
