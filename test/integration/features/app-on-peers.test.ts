@@ -14,7 +14,7 @@ import { freeAddresses } from "../../support/free-port.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
-expectWarnings("Connected to worker");
+expectWarnings("Connected to worker", "use positional replay");
 
 const region = "eu-west-1";
 const define = (place: string) => ({

@@ -25,7 +25,7 @@ import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
-expectWarnings("Run failed");
+expectWarnings("Run failed", "use positional replay");
 
 const region = "eu-west-1";
 const gates = new Map<string, PromiseWithResolvers<void>>();

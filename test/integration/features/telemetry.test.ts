@@ -267,7 +267,7 @@ describe("the spans of a run", () => {
     const reading = new StateGraph(State)
       .addNode("read", () => ({ log: [String(context.active().getValue(userKey))] }))
       .addEdge(START, "read")
-      .compile({ name: "reading" });
+      .compile({ name: "reading", replay: "named" });
     await using app = createApp({ graphs: { reading }, store: new MemorySaver() });
     await app.start();
     const invokeAs = (user: string) =>
