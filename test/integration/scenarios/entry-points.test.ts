@@ -4,6 +4,7 @@
  */
 import { beforeAll, describe, it, vi } from "vitest";
 import { generator, givenSeed, isLong, sampled } from "../../support/seed.ts";
+import { expectWarnings } from "../../support/warnings.ts";
 import { checkScenario } from "./check-scenario.ts";
 import {
   cancelPointNames,
@@ -13,6 +14,8 @@ import {
   insertionNames,
   type Scenario,
 } from "./scenario.ts";
+
+expectWarnings("use positional replay");
 
 const seeds = Array.from({ length: isLong ? 40 : 4 }, (_, index) => (givenSeed() ?? 0) + index);
 const rows = driverNames
