@@ -98,6 +98,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
       return { threadId, owners, residency, usedAtMs: atMs };
     },
     deleteOfRuns: deleteUnusedFiles,
+    isReusable: true,
   },
   held: { owner: "thread", deletion: "after-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },
   reader: { owner: "thread", deletion: "after-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },

@@ -40,6 +40,8 @@ export interface OwnedPolicy {
   readonly filter?: (document: StoredDocument, keeps: (owner: Owned) => boolean) => Uint8Array | undefined;
   /** For `history`: deletes the documents that only these runs need. */
   readonly deleteOfRuns?: (saver: Saver, threadId: string, runIds: readonly string[]) => Promise<void>;
+  /** Set if a new run may need these documents while its thread is being deleted. Only `deleteOfRuns` then deletes them. */
+  readonly isReusable?: true;
 }
 
 /** Filters the parts of a record that may hold credentials. */

@@ -111,6 +111,7 @@ export class ThreadDeletion {
     for (const id of threadIds) await this.#whenIdle(id, () => saver.deleteThread(id));
     await deleteChildRuns(saver, { threadId }, this.#ports);
     await deleteThreadDocuments(saver, threadId, "after-thread");
+    await deleteReusableDocuments(saver, threadId);
     await deleteIfUnchanged(saver, marker);
   }
 
@@ -193,11 +194,13 @@ export async function finishThreadDeletions(saver: Saver, nowMs: number): Promis
 
 /** Deletes what a thread that is gone has left behind, unless it was used since `beforeMs` or is about to run again. */
 export async function deleteUnusedThreadDocuments(saver: Saver, threadId: string, beforeMs: number): Promise<void> {
-  const documents = await findThreadDocuments(saver, threadId, ({ expiry }) => expiry === "with-owner");
+  const selects = ({ expiry, isReusable }: OwnedPolicy) => expiry === "with-owner" && !isReusable;
+  const documents = await findThreadDocuments(saver, threadId, selects);
   if (!(await hasRunsOrState(saver, threadId))) await deleteChildRuns(saver, { threadId });
   if (documents.some(isPendingWork)) return;
   for (const document of documents)
     if (isUnusedSince(factsOf(document), beforeMs)) await removeDocument(saver, document);
+  await deleteReusableDocuments(saver, threadId);
 }
 
 /** Call this before deleting a run, whose record is the only way to find them. */
@@ -239,7 +242,14 @@ async function listWithoutValues(saver: Saver, keyPrefix: string): Promise<Store
 }
 
 function deleteThreadDocuments(saver: Saver, threadId: string, phase: OwnedPolicy["deletion"]): Promise<void> {
-  return removeAll(saver, () => findThreadDocuments(saver, threadId, ({ deletion }) => deletion === phase));
+  const selects = ({ deletion, isReusable }: OwnedPolicy) => deletion === phase && !isReusable;
+  return removeAll(saver, () => findThreadDocuments(saver, threadId, selects));
+}
+
+/** Call this once the thread's runs are gone. It keeps only what a run that was admitted since then refers to. */
+async function deleteReusableDocuments(saver: Saver, threadId: string): Promise<void> {
+  for (const { isReusable, deleteOfRuns } of ownedCollections())
+    if (isReusable) await deleteOfRuns?.(saver, threadId, []);
 }
 
 /** Looks again after a conflict, because the changed document may now belong to another thread. */

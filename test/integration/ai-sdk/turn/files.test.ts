@@ -6,8 +6,9 @@ import { z } from "zod";
 import { MemorySaver, MemoryStore, type Saver, systemPorts } from "../../../../src/mod.ts";
 import { eachDocument } from "../../../../src/run/store/document-scans-and-updates.ts";
 import { connectTurn, durableTurn, generateText, streamText } from "../../../../src/sdk/ai-sdk/turn/mod.ts";
+import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { rewrapDocuments } from "../../../../src/storage/key-rotation/rewrap-documents.ts";
-import { deleteThread, encrypted, erase, KeyRing, RunExpiry } from "../../../../src/storage/savers.ts";
+import { deleteThread, encrypted, erase, KeyRing, RunExpiry, ThreadExpiry } from "../../../../src/storage/savers.ts";
 import { exportThread, importThread } from "../../../../src/storage/transfer/mod.ts";
 import { deleteUnusedFiles } from "../../../../src/storage/turn-files/delete-unused-files.ts";
 import { turnFileMarker } from "../../../../src/storage/turn-files/turn-file-setting.ts";
@@ -181,6 +182,30 @@ describe("files", () => {
       await Promise.all([accepted.resolve(), deletion]);
       expect((await end).status).toBe("succeeded");
       expect(await new TurnFiles(saver, systemPorts, attribution).unpack(reference)).toBe(first);
+    },
+  );
+
+  it.each(["deleteThread", "expire"])(
+    "survive a %s that a new turn overtakes, if that turn uses them",
+    async (method) => {
+      const store = new MemoryStore();
+      const [saver, deleter]: Wire[] = [new MemorySaver({ store }), new MemorySaver({ store })];
+      const { answer, app } = await startApp(lengthOf, {}, { store: saver });
+      await answer({ first, second }, ann);
+      const removeRuns = deleter[method].bind(deleter);
+      deleter[method] = async (...args: unknown[]) => {
+        const result = await removeRuns(...args);
+        await answer({ file: second }, { ...ann, runId: "run" });
+        return result;
+      };
+      const clock = { ...systemPorts.clock, wallMs: () => Date.now() + 60_000 };
+      if (method === "deleteThread") await deleteThread(deleter, "chat");
+      else await new ThreadExpiry(deleter, { ttlMs: 1_000, ports: { ...systemPorts, clock } }).sweep();
+      await app.close();
+      const input = decodeValue((await saver.getRun("run")).spec.input);
+      const files = new TurnFiles(saver, systemPorts, { threadId: "chat", owners: [] });
+      expect(await files.unpack(input)).toEqual({ file: second });
+      expect(await listPieces(saver)).toHaveLength(1);
     },
   );
 
