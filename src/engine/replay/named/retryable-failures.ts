@@ -1,5 +1,6 @@
 /** Decides which of a function's failed calls run again in its retry: those that no other call has followed. */
 import { collectCauses } from "../../durable-calls/failure-replay.ts";
+import { originalError } from "../../durable-calls/stored-error.ts";
 import { tagErrorHint } from "../../tasks/wrap-node-errors.ts";
 import type { Call } from "./call.ts";
 import type { CallLog } from "./call-log.ts";
@@ -7,6 +8,13 @@ import { describeCall } from "./problems.ts";
 
 /** Follows the call's name in the error of a run that a final failure has ended. Stored runs are recognized by it, so never change it. */
 export const finalFailureHint = "again, because another call followed its failure";
+
+const deferredErrors: WeakSet<object> = new WeakSet();
+
+/** Keeps a call's failure retryable although other calls follow it. The function must then fail, once it has reported the error. */
+export function keepRetryable(error: Error): void {
+  deferredErrors.add(originalError(error) as object);
+}
 
 export class RetryableFailures {
   readonly #log: CallLog;
@@ -39,7 +47,8 @@ export class RetryableFailures {
   markFollowed(thrown?: unknown): Promise<unknown> | undefined {
     if (this.#followedCount === 0) return undefined;
     const causes = collectCauses(thrown);
-    const final = this.#retryable.slice(0, this.#followedCount).filter((call) => !causes.has(errorOf(call)));
+    const isHandled = (call: Call) => !causes.has(errorOf(call)) && !deferredErrors.has(errorOf(call) as object);
+    const final = this.#retryable.slice(0, this.#followedCount).filter(isHandled);
     for (const call of final) this.add(Object.assign(call, { isFinal: true }));
     this.#retryable = this.#retryable.filter(({ isFinal }) => !isFinal);
     this.#followedCount = 0;

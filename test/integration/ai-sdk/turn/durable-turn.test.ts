@@ -341,6 +341,31 @@ describe("a failure", () => {
   });
 
   it.each([
+    [3, "paid | ok | Done"],
+    [1, "paid | ok"],
+  ])("of the budget in a tool is tried again by a retry, with at most %d steps", async (steps, expected) => {
+    const [log, keys]: [string[], string[]] = [[], []];
+    const model = mockModel([[call("c1", "charge"), call("c2", "act")], [say("Done")]]);
+    const tools = {
+      charge: toolOf(() => log.push("charged") && "paid"),
+      act: toolOf((options) => (keys.push(toolContext(options).idempotencyKey) === 1 ? overspend() : "ok")),
+    };
+    const { answer, app } = await startApp(() => {
+      const { stream } = streamText({ model, tools, prompt, stopWhen: ai.isStepCount(steps), onError() {} });
+      const onEnd = ({ responseMessage }: Wire) => void log.push(summarize(responseMessage));
+      return ai.createUIMessageStreamResponse({ stream: toUIMessageStream({ stream, onEnd }) });
+    });
+    await chunksOf(answer({}, { ...ann, runId: "turn" }));
+    expect((await app.runs.wait("turn")).run.error?.code).toBe("BudgetExceeded");
+    const { runId } = await app.runs.retry("turn");
+    expect((await app.runs.wait(runId)).run.status).toBe("succeeded");
+    expect(log).toEqual(["charged", "paid | output-error", expected]);
+    expect(keys).toEqual([keys[0], keys[0]]);
+    const chunks = await chunksOf(answer.resume("chat", { user: "ann" }, { runId }));
+    expect(chunks.flatMap(({ output, errorText }) => output ?? errorText ?? [])).toEqual(["paid", "ok"]);
+  });
+
+  it.each([
     ["ResidencyViolation", { residency: "eu", llmRegion: "us-east-1" }, () => "ok"],
     ["FailedPrecondition", {}, (options: Wire) => toolContext(options).interrupt("Sure?")],
   ])("with %s ends the run, although the SDK would swallow it", async (code, options, execute) => {

@@ -3,6 +3,7 @@
 import { internalTasks } from "../../../../engine/graph/nodes/durable-task-options.ts";
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import { explicitTasks } from "../../../../engine/replay/call-tracing/shared-queue-watch.ts";
+import { keepRetryable } from "../../../../engine/replay/named/retryable-failures.ts";
 import { isNonRetryable } from "../../../../engine/tasks/control-flow-exceptions.ts";
 import type { TaskContext } from "../../../../engine/tasks/task-context.ts";
 import { AgentmaticError } from "../../../../errors.ts";
@@ -327,6 +328,8 @@ export class CallRecorder {
     const { softBudget } = this.options;
     if (!softBudget || !AgentmaticError.is(thrown, "BudgetExceeded")) return false;
     softBudget.error ??= thrown;
+    // The callbacks that follow have not handled it, so a retry with a larger budget must continue the tool.
+    keepRetryable(thrown);
     return true;
   }
 

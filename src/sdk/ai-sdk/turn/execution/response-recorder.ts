@@ -168,10 +168,12 @@ export class ResponseRecorder {
 
   /** Returns whether the chunk ends a step that every replay repeats. */
   #trackSteps({ type, errorText }: UIChunk): boolean {
-    const { recordedSteps, hasNestedStream } = this.#turn;
+    const { recordedSteps, hasNestedStream, budget } = this.#turn;
     if (type === "start-step") this.#startedSteps++;
     if (type === "error") this.#errorText ??= errorText;
     if (type === "error" || type === "abort") this.#isRepeatable = false;
+    // A tool that has exceeded the budget has another result after a retry.
+    if (type === "tool-output-error" && budget.error) this.#isRepeatable = false;
     if (type !== "finish-step") return false;
     const isRecorded = ++this.#finishedSteps <= recordedSteps.finished;
     if (!isRecorded && !hasNestedStream) this.#warnOnce(unrecordedStepWarning);

@@ -53,7 +53,8 @@ function recordEnd(turn: Turn, key: string, callback: Callback): Callback {
     };
     try {
       // A retry of a failed run has a new answer to save.
-      if (!turn.isClosed) await turn.task(turn.failure ? `${endTask} after a failure` : endTask, key, save);
+      const name = turn.failure || turn.budget.error ? `${endTask} after a failure` : endTask;
+      if (!turn.isClosed) await turn.task(name, key, save);
     } catch (thrown) {
       if (hasStarted || !turn.isStopped) throw thrown;
       // A stopped run can store nothing, so this save is a best effort. It must not replace a whole answer that is already saved.
