@@ -47,7 +47,7 @@ export function readSnippets(page: string, text: string): Snippet[] {
     if (end < 0) throw new Error(`${page}:${index + 1}: the fence is not closed`);
     const [language, ...flags] = fence[2]!.split(/\s+/);
     const body = lines.slice(index + 1, end);
-    const importsPackage = body.some((line) => /["']agentmatic(\/[\w-]+)?["']/.test(line));
+    const importsPackage = body.some((line) => /["']agentmatic(\/[\w-]+)*["']/.test(line));
     if (language === "ts" && (importsPackage || flags.some((flag) => flag.startsWith("continued")))) {
       const before = findContinuedSnippet(flags, snippets, `${page}:${index + 1}`)?.code ?? "";
       const code = `${before}${"\n".repeat(index + 2 - before.split("\n").length)}${body.join("\n")}\n`;

@@ -80,11 +80,12 @@ export class SnippetRunner {
     rmSync(this.#folder, { recursive: true, force: true });
   }
 
-  /** Returns the code with each import of `./a.ts` pointed at the page's snippet that is marked `file=a.ts`. */
+  /** Returns the code with each import of `./a.ts`, or of `@/a` as in Next.js, pointed at the page's snippet that is marked `file=a.ts`. */
   #linkImports({ page, code }: Snippet, snippets: readonly Snippet[]): string {
-    return code.replace(/(?<=from "\.\/)[^"]+/g, (name) => {
+    return code.replace(/(?<=from "|import\(")[.@]\/[^"]+/g, (specifier) => {
+      const name = specifier.slice(2) + (specifier.startsWith("@") ? ".ts" : "");
       const imported = snippets.findLast((other) => other.page === page && other.flags.includes(`file=${name}`));
-      return imported ? basename(this.#file(imported)) : name;
+      return imported ? `./${basename(this.#file(imported))}` : specifier;
     });
   }
 
@@ -94,7 +95,7 @@ export class SnippetRunner {
 }
 
 function checkEntries({ page, line, code }: Snippet): void {
-  for (const [, entry = ""] of code.matchAll(/(?:from |import |import\()["']agentmatic(\/[\w-]+)?["']/g)) {
+  for (const [, entry = ""] of code.matchAll(/(?:from |import |import\()["']agentmatic(\/[\w/-]+)?["']/g)) {
     if (!Object.hasOwn(entries, `.${entry}`)) {
       throw new Error(`${page}:${line}: agentmatic${entry} is not an entry point of this package`);
     }
