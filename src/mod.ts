@@ -215,6 +215,7 @@ export {
   type EntrypointOptions,
   type EntrypointSnapshot,
   entrypoint,
+  type RetryableWorkflow,
   type TypedWorkflow,
   type Workflow,
 } from "./sdk/functional/entrypoint.ts";

@@ -76,7 +76,7 @@ export interface SubmittedRun<Output = unknown, Progress = unknown> {
   cancel(): Promise<void>;
 }
 
-/** The handle of a workflow's or graph's run. Its further methods are for operators, and throw `PermissionDenied` for end users. */
+/** The handle of a workflow's run. Its further methods are for operators, and throw `PermissionDenied` for end users. */
 export interface RetryableRun<Output = unknown, Progress = unknown> extends SubmittedRun<Output, Progress> {
   /** Shows what `retry` would do with these options, and changes nothing. */
   previewRetry(options?: RetryOptions): Promise<RetryPreview>;

@@ -48,7 +48,7 @@ import type { RetryRequest } from "../../storage/waits/chain/build-retry-request
 import { type LazyModule, lazyImport } from "../../util/lazy-import.ts";
 import type { Mutable } from "../../util/mutable-type.ts";
 import { checkSubmission, openRun, type RunCall, toHandleOwner } from "../run-handle/open-run.ts";
-import type { RetryableRun, RunOwnerOptions } from "../run-handle/submitted-run.ts";
+import type { RunOwnerOptions, SubmittedRun } from "../run-handle/submitted-run.ts";
 import type { AppBinding, ClusterBinding } from "./binding-types.ts";
 import { registerPlan } from "./compiled-graph-registry.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
@@ -261,7 +261,7 @@ export class CompiledGraph<
   async submit<Progress = unknown>(
     input: Input,
     options: SubmitOptions & { context?: Context } = {},
-  ): Promise<RetryableRun<Output, Progress>> {
+  ): Promise<SubmittedRun<Output, Progress>> {
     checkSubmission(options, input === null || isCommand(input));
     const { startAt: _startAt, delayMs: _delayMs, transaction, ...invokeOptions } = options;
     const start = parseStartTime(options);
@@ -287,7 +287,7 @@ export class CompiledGraph<
    *
    * @throws `InvalidArgument` for an invalid ID, or an owner without a value.
    */
-  run<Progress = unknown>(id: string, options: RunOwnerOptions = {}): RetryableRun<Output, Progress> {
+  run<Progress = unknown>(id: string, options: RunOwnerOptions = {}): SubmittedRun<Output, Progress> {
     return openRun(id, options, (call) => this.#executeRunCall(call));
   }
 

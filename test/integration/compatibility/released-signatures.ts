@@ -1,7 +1,8 @@
 /**
- * Code that compiles against release 0.1.0, and that stricter or more generic types could break. It never runs: the type
+ * Code that compiles against a release, from 0.1.0 on, and that stricter or more generic types could break. It never runs: the type
  * check is the test. Add to it, but do not adapt it to a change.
  */
+import { vi } from "vitest";
 import { z } from "zod";
 import type { overFetch } from "../../../adapters/edge/mod.ts";
 import type { PostgresSaver } from "../../../adapters/postgres/mod.ts";
@@ -13,16 +14,25 @@ import {
   type Approval,
   type CompiledGraph,
   END,
+  type Entrypoint,
+  type EntrypointGraph,
+  type EntrypointOptions,
   entrypoint,
   type MessageChunk,
   type NodeContext,
+  type NodeRunContext,
   type Opener,
+  type ProgressContext,
   START,
   StateGraph,
   type StreamMode,
+  type SubmittedRun,
   type Tool,
   type ToolContext,
   tool,
+  type Workflow,
+  type WorkflowOptions,
+  workflow,
 } from "../../../src/mod.ts";
 
 const channels = { count: Annotation<number>() };
@@ -107,4 +117,90 @@ export function callWithMocks(): void {
     ...{ runId, threadId, correlationId, idempotencyKey, config, context, deadlineMs, residency },
     ...{ signal, ports, interrupt, stream, heartbeat, task, checkRegion, invoke, toolCallId: "call" },
   });
+}
+
+// The programs below compile against release 0.5.0.
+
+type Order = { readonly id: string };
+type WorkflowCtx = NodeRunContext & ProgressContext;
+const total = async (order: Order, ctx: WorkflowCtx) => ctx.task("total", () => order.id.length);
+const orders = workflow("orders", total);
+
+export const explicit: Workflow<Order, number>[] = [
+  orders,
+  workflow<Order, number>("explicit", (order, ctx) => ctx.task("total", () => order.id.length)),
+  workflow<Order, number>({ name: "options", residency: "eu" }, total),
+  workflow("narrow", (order: Order, ctx: NodeContext) => ctx.interrupt<number>(order)),
+  workflow("final", (_: Order) => entrypoint.final({ value: 1, save: "saved" })),
+  entrypoint<Order, number>({ name: "named", replay: "named" }, total),
+  entrypoint("positional", total),
+];
+
+export const inferredFromAnnotation: Workflow<Order, string> = workflow("inferred", (order) => order.id);
+export const asGraph: EntrypointGraph<Order, number> = orders;
+export const asFactory: (name: string, run: typeof total) => Workflow<Order, number> = workflow;
+
+export function define<Input, Output extends string>(
+  options: WorkflowOptions,
+  run: (input: Input, ctx: WorkflowCtx) => Promise<Output>,
+) {
+  return workflow(options, async (input: Input, ctx) => ({ output: await run(input, ctx) }));
+}
+
+export function defineGeneric<Input>(options: EntrypointOptions, isNamed: boolean): Workflow<Input, Input[]> {
+  return (isNamed ? workflow : entrypoint)(options, (input: Input) => [input]);
+}
+
+export const wrapped: typeof workflow = (nameOrOptions, run) => workflow(nameOrOptions, run);
+export const wrappedEntrypoint: Entrypoint = Object.assign(entrypoint.bind(undefined), { final: entrypoint.final });
+
+type DerivedCtx = Parameters<Parameters<typeof workflow>[1]>[1];
+const report = (ctx: DerivedCtx) => ctx.progress(1);
+export const derived = workflow("derived", (_: Order, ctx) => report(ctx));
+
+type InputOf<Definition> = Definition extends Workflow<infer Input, infer _Output> ? Input : never;
+type OutputOf<Definition> = Definition extends Workflow<infer _Input, infer Output> ? Output : never;
+export const readTypes = (input: InputOf<typeof orders>, output: OutputOf<typeof orders>): number =>
+  input.id.length + output;
+
+export async function submitAndWait<Input, Output>(job: Workflow<Input, Output>, input: Input): Promise<Output> {
+  return (await job.submit(input)).result();
+}
+
+export async function useHandles(agent: Agent, name: "orders" | "derived" | "graph" | "agent"): Promise<unknown[]> {
+  const graphs = { orders, derived, graph: buildIncrementally([]), agent };
+  const run: SubmittedRun<number, { done: number }> = await orders.submit({ id: "7" });
+  const output: number = await submitAndWait(orders, { id: "7" });
+  return [run, output, (await orders.run<string>("id").get()).progress?.length, graphs[name].run("id").cancel()];
+}
+
+function mockRun<Output, Progress>(output: Output): SubmittedRun<Output, Progress> {
+  return {
+    id: "run",
+    get: async () => ({ status: "succeeded", interrupts: [], output }),
+    result: async () => output,
+    async *watch() {},
+    async answer() {},
+    signal: async () => ({ duplicate: false }),
+    async cancel() {},
+  };
+}
+
+export const mockWorkflow: Workflow<Order, number> = {
+  ...orders,
+  submit: async () => mockRun(1),
+  run: () => mockRun(1),
+};
+export const mockGraph: Pick<CompiledGraph<typeof channels>, "submit" | "run"> = {
+  submit: async () => mockRun({ count: 1 }),
+  run: () => mockRun({ count: 1 }),
+};
+
+export function spyOnSubmit(job: Workflow<Order, number>): void {
+  vi.spyOn(job, "submit").mockResolvedValue({ id: "run" } as SubmittedRun<number>);
+  vi.spyOn(buildIncrementally([]), "submit").mockResolvedValue(mockRun({ count: 1 }));
+}
+
+export function callWorkflowWithMock(node: NodeRunContext): Promise<number> {
+  return total({ id: "7" }, { ...node, progress() {} });
 }

@@ -4,6 +4,7 @@ import { z } from "zod";
 import {
   entrypoint,
   type NodeRunContext,
+  type RetryableWorkflow,
   raceWaits,
   type SubmittedRun,
   type Workflow,
@@ -120,11 +121,12 @@ describe("a workflow's schemas", () => {
     expectTypeOf(parent.invoke).returns.resolves.toEqualTypeOf<Output>();
     // A program without schemas keeps its types.
     const plain = workflow({ name: "plain", concurrency: 1 }, (id: string, ctx) => ctx.waitForSignal<number>(id));
-    expectTypeOf(plain).toEqualTypeOf<Workflow<string, number>>();
+    expectTypeOf(plain).toEqualTypeOf<RetryableWorkflow<string, number>>();
     expectTypeOf(workflow<string, number>({ name: "explicit" }, (id) => id.length)).toEqualTypeOf(plain);
     const inferred: Workflow<string, number> = workflow("inferred", (id) => id.length);
     const shared: WorkflowOptions = { name: "shared" };
-    expectTypeOf(workflow(shared, (id: string) => id.length)).toEqualTypeOf(inferred);
+    expectTypeOf(workflow(shared, (id: string) => id.length)).toEqualTypeOf(plain);
+    expectTypeOf(plain).toExtend<typeof inferred>();
     const onlyInput = workflow({ name: "input", input: z.string() }, (id, ctx) => ctx.waitForSignal<number>(id));
     expectTypeOf(onlyInput.invoke).returns.resolves.toBeNumber();
   });
