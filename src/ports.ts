@@ -60,6 +60,8 @@ export interface AsyncContext {
 /** A structured logger. Never pass it graph state or secrets. */
 export interface Logger {
   log(level: "debug" | "info" | "warn" | "error", message: string, fields?: Readonly<Record<string, unknown>>): void;
+  /** @internal Receives the lines of `ctx.log` instead, if they have a lower threshold than the library's own. */
+  readonly forWorkflows?: Logger;
 }
 
 export interface Ports {

@@ -11,7 +11,9 @@ type LevelMethods = { readonly [Name in Level]: (...args: never[]) => unknown };
 export type ApplicationLogger = Logger | LevelMethods;
 
 /** Throws `InvalidArgument` if `logger` has none of the supported shapes. */
-export function adaptLogger(logger: ApplicationLogger = defaultLogger()): Logger {
+export function adaptLogger(logger?: ApplicationLogger): Logger {
+  // The library's own info lines would be noise in an application, but an author expects to see those of `ctx.log`.
+  if (logger === undefined) return { ...adaptLogger(defaultLogger("warn")), forWorkflows: defaultLogger("info") };
   if (!hasLevelMethods(logger) && typeof logger?.log !== "function")
     throw invalid("logger", "must be console, a pino logger, or an object with log(level, message, fields)");
   return {
@@ -32,9 +34,9 @@ function hasLevelMethods(logger: ApplicationLogger): logger is LevelMethods {
 }
 
 /** Writes to stderr through the console, which leaves the application's streams untouched. */
-function defaultLogger(): Logger {
+function defaultLogger(defaultLevel: Level): Logger {
   const env = readLogSettings();
-  const threshold = levels.indexOf(levelFrom(env, "warn"));
+  const threshold = levels.indexOf(levelFrom(env, defaultLevel));
   const format = formatFrom(env, true);
   return {
     log(level, message, fields) {
