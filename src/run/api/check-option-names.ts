@@ -119,16 +119,17 @@ export function checkOptionNames(call: Call): Call {
 }
 
 /** Returns where an option belongs that a schedule must not ignore, because its runs would have another region, owner or time. */
-export function placeOfScheduleOption(name: string): string | undefined {
+export function placeOfScheduleOption(name: string, value: unknown): string | undefined {
   if (scheduleFields.includes(name)) return undefined;
   if (resembles(name, "timeZone")) return "timeZone";
+  if (name === "context" && isObject(value) && (value.residency ?? value.user) !== undefined) return "run.context";
   const field = ["residency", "user"].find((each) => resembles(name, each));
   return field && `run.context.${field}`;
 }
 
 function checkScheduleNames(request: CallRequest): void {
   for (const name of unknownNames(request, scheduleFields)) {
-    const place = placeOfScheduleOption(name);
+    const place = placeOfScheduleOption(name, request[name]);
     if (place) throw invalid(name, `is not an option of a schedule; use ${place}`);
     reportUnknownKey("", name, "an option of a schedule; the options of its runs go in run");
   }

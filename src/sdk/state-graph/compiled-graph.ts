@@ -581,9 +581,10 @@ export class CompiledGraph<
       if (this.#cluster && this.#ports.clock.monotonicMs() >= this.#nextAgentCheckMs) void this.#checkAgents();
       const transaction = config[submission]?.transaction;
       if (transaction) return outsideNode(() => startInTransaction(runner, { ...owned, transaction }));
-      // A run that gives the thread its ID is the thread's first.
-      if (submission in config && owned.threadId !== owned.runId)
-        await (await loadStoredRuns()).refuseWaitingThread(this, owned);
+      if (submission in config) {
+        const { refuseWaitingThread } = await loadStoredRuns();
+        await refuseWaitingThread(owned, this.#ports, () => this.#saverForReading(owned.threadId));
+      }
       return outsideNode(() => runner.start(owned, signal, control));
     });
   }

@@ -1,12 +1,12 @@
 /** What `CompiledGraph` needs to execute and read stored runs. It loads on first use, since many graphs have no store. */
 export { LocalRunner } from "../../engine/local/local-runner.ts";
 export { buildBranchRequest } from "../../engine/state/state-update-request.ts";
+export { refuseWaitingThread } from "../../engine/waits/refuse-waiting-thread.ts";
 export { checkReader, ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
 export { forkThreadRecord } from "../../run/store/thread-record.ts";
 export { openEphemeralChildren } from "./ephemeral-children.ts";
 export { checkSubmitter, executeRunCall } from "./execute-run-call.ts";
 export { LocalChildHost } from "./local-child-host.ts";
 export { readStateSnapshot, toHistorySnapshot } from "./read-state-snapshot.ts";
-export { refuseWaitingThread } from "./refuse-waiting-thread.ts";
 export { WaitingRunResumer } from "./waiting-run-resumer.ts";
 export { warnAboutIgnoredSettings } from "./warn-about-ignored-settings.ts";

@@ -9,6 +9,7 @@ import { servedVersions } from "../../cluster/placement/served-versions.ts";
 import { type ResumeValues, toResumeValues } from "../../engine/interrupts/resume-values.ts";
 import { encodeRunRequest } from "../../engine/persistence/encode-run-request.ts";
 import type { StateUpdateRequest } from "../../engine/state/state-update-request.ts";
+import { refuseWaitingThread } from "../../engine/waits/refuse-waiting-thread.ts";
 import { AgentmaticError, errorValue, fromErrorValue, invalid } from "../../errors.ts";
 import { toGetOptions } from "../../run/api/get-options.ts";
 import type { RetryFromOptions, RetryOptions, RetryPreview } from "../../run/api/retry-api.ts";
@@ -581,7 +582,7 @@ export class RunsService implements RunsApi {
   }
 
   async #start(
-    options: NewRunOptions & { readonly graph?: string },
+    options: NewRunOptions & Partial<Pick<SubmitRequest, "graph" | "encoded">>,
     previousRun: RunRecord | undefined,
     runFields: Pick<
       BoundRequest,
@@ -619,7 +620,17 @@ export class RunsService implements RunsApi {
       ...pickRunOptions(options),
       ...(settings && Object.keys(settings).length > 0 ? { settings: encodeValue(settings, "settings") } : {}),
     };
+    // A graph that encodes its own requests has checked its submissions, and also sends the wake runs of held input.
+    if (request.kind === "input" && !options.encoded && request.fromCheckpointId === undefined)
+      await this.#refuseWaitingThread(request);
     return await this.#accept(request);
+  }
+
+  #refuseWaitingThread(request: BoundRequest): Promise<void> {
+    const { saver, enforcer, ports } = this.#coordinator;
+    return refuseWaitingThread(request, ports, async () =>
+      enforcer.isInside(await enforcer.threadRule(request.threadId)) ? saver : undefined,
+    );
   }
 
   #requireWebhooks(): Webhooks {

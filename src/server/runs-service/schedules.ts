@@ -113,8 +113,17 @@ export class Schedules implements BackgroundJob {
 
   /** Replaces the schedules that this process's workflows declare. */
   async declare(requests: readonly ScheduleRequest[]): Promise<void> {
-    await this.#declared.declare(requests);
-    if (requests.length > 0) await this.#warnAboutOtherCrons(new Set(requests.map(({ run }) => run.graph)));
+    const { reader, ports } = this.#options;
+    const own: ScheduleRequest[] = [];
+    for (const request of requests) {
+      const { graph } = request.run;
+      const text = "This process is outside a workflow's residency rule, and leaves its schedule to other replicas";
+      // Its declaration would displace those of the replicas that can fire the schedule.
+      if (reader && !(await reader.mayRead(request.scheduleId, { graph }))) ports.logger.log("warn", text, { graph });
+      else own.push(request);
+    }
+    await this.#declared.declare(own);
+    if (own.length > 0) await this.#warnAboutOtherCrons(new Set(own.map(({ run }) => run.graph)));
   }
 
   /** A job that was scheduled with `putSchedule` before its workflow declared a schedule would now run twice. */
@@ -330,7 +339,9 @@ export class Schedules implements BackgroundJob {
 
 /** Earlier releases stored these and ignored them. A listing must not show them as if they applied, and `put` would refuse them. */
 function withoutMisplacedOptions(view: ScheduleView): ScheduleView {
-  return Object.fromEntries(Object.entries(view).filter(([name]) => !placeOfScheduleOption(name))) as ScheduleView;
+  return Object.fromEntries(
+    Object.entries(view).filter(([name, value]) => !placeOfScheduleOption(name, value)),
+  ) as ScheduleView;
 }
 
 function scheduleNotFound(scheduleId: string): AgentmaticError {

@@ -16,7 +16,8 @@ const order = workflow("order", async (plan: string, ctx) => {
 
 async function deploy() {
   const { start, ports } = createDeployment();
-  return { ports, ...(await start({ order })).graphs };
+  const { graphs, runs } = await start({ order });
+  return { ports, runs, ...graphs };
 }
 
 describe("submit to a waiting thread", () => {
@@ -25,13 +26,24 @@ describe("submit to a waiting thread", () => {
     ["signal", {}],
     ["delayed", { delayMs: 5_000 }],
   ])("throws ThreadBusy while its run waits: %s", async (plan, options) => {
-    const { order, ports } = await deploy();
+    const { order, runs, ports } = await deploy();
     const first = { threadId: "t", runId: "first", ...options };
     await order.submit(plan, first);
     await ports.advance(100);
-    for (const busy of [{}, { whenBusy: "enqueue" }, { whenBusy: "reject" }] as const)
-      await expect(order.submit("next", { threadId: "t", ...busy })).rejects.toEqual(errorWith("ThreadBusy"));
+    for (const busy of [{}, { whenBusy: "enqueue" }, { whenBusy: "reject" }] as const) {
+      const next = { threadId: "t", ...busy };
+      await expect(order.submit("next", next)).rejects.toEqual(errorWith("ThreadBusy"));
+      await expect(runs.submit({ graph: "order", input: "next", ...next })).rejects.toEqual(errorWith("ThreadBusy"));
+    }
     expect((await order.submit(plan, first)).id).toBe("first");
+  });
+
+  it("returns the waiting run to a repeated request of the runs API", async () => {
+    const { runs, ports } = await deploy();
+    const request = { graph: "order", input: "sleep", threadId: "t", runId: "first", whenBusy: "reject" } as const;
+    await runs.submit(request);
+    await ports.advance(100);
+    expect(await runs.submit(request)).toMatchObject({ runId: "first", status: "interrupted" });
   });
 
   it("queues behind held runs, unless it is told to reject", async () => {
@@ -83,9 +95,20 @@ describe("putSchedule", () => {
     expect(await runs.schedules()).toEqual([]);
   });
 
+  it.each([{ residency: "eu" }, { user: "mia" }])("refuses a top-level context with %o", async (context) => {
+    const { runs } = await createDeployment().start({ order });
+    await expect(runs.putSchedule({ ...digest, ...{ context } })).rejects.toEqual(invalidField("context"));
+  });
+
   it("takes back a listed schedule, even one that an earlier release stored with such an option", async () => {
     const { start, openStore, ports } = createDeployment();
-    const stored = { ...digest, residency: "eu", nextMs: ports.clock.wallMs() + 1e9, lastRunId: "r" };
+    const stored = {
+      ...digest,
+      residency: "eu",
+      context: { user: "mia" },
+      nextMs: ports.clock.wallMs() + 1e9,
+      lastRunId: "r",
+    };
     await new DocumentCollection(openStore(), ports, "schedule").put("digest", stored, null);
     const { runs } = await start({ order });
     const [listed] = await runs.schedules();

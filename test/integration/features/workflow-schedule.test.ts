@@ -102,6 +102,20 @@ describe("a declared schedule", () => {
     expect((await runs.wait((await runs.schedules())[0]!.lastRunId!)).output).toEqual(["eu-west-1"]);
   });
 
+  it("is not displaced by a replica outside its workflow's residency rule", async () => {
+    const { start, ticksIn, warnings } = deploy("eu-west-1");
+    const inputs: string[] = [];
+    const release = (input: string) => ({
+      digest: workflow({ name: "digest", residency: "eu", schedule: { ...everyMinute, input } }, (given: string) => {
+        inputs.push(given);
+      }),
+    });
+    await start(release("old"));
+    await start(release("new"), { region: "us-east-1" });
+    await ticksIn(2 * minuteMs);
+    expect([inputs, warnings]).toEqual([["old", "old"], [expect.stringContaining("leaves its schedule")]]);
+  });
+
   it("has the ID of its store's zone", async () => {
     const { start, job, ticksIn } = deploy("eu-west-1");
     const store = new MemorySaver({ zone: "eu", region: "eu-west-1" });

@@ -1,9 +1,11 @@
 /** Input that is queued behind a durable wait, in virtual time. */
+
 import { expect, test, vi } from "vitest";
 import { Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { ThreadHistory } from "../../../src/storage/retention/deletion/thread-history.ts";
 import { maxHeldRuns } from "../../../src/storage/waits/held/held-run-queue.ts";
 import { restoreWakeUp } from "../../../src/storage/waits/repair/restore-wake-up.ts";
@@ -74,14 +76,13 @@ test("a held run looks queued, and reports its result under its own ID", async (
 });
 
 test("input for a waiting thread fails unless it asks to wait or comes from a schedule", async () => {
-  const { cluster, runs, request, submit, get, logAfter } = await setup();
+  const { cluster, runs, request, submit, logAfter } = await setup();
   await logAfter(2_000);
-  await submit("late");
+  await expect(submit("late")).rejects.toMatchObject({ code: "ThreadBusy" });
   await submit("patient", hold);
   await logAfter(1_000);
   await cluster.settle(runs.putSchedule({ scheduleId: "once", atMs: 1, run: request("tick") }));
   expect(await logAfter(napMs + 4_000)).toEqual(["nap", "patient", "tick"]);
-  expect((await get("late")).error?.code).toBe("ThreadBusy");
 });
 
 test.each([
@@ -91,7 +92,8 @@ test.each([
   const { cluster, submit, get, logAfter } = await setup();
   await submit("b");
   await cluster.until(() => cluster.world.store.runs.get("nap~wake1")?.state.status === "succeeded");
-  await submit("late", { whenBusy });
+  // Encoded input is checked only under its claim.
+  await submit("late", { whenBusy, encoded: { kind: "input", input: encodeValue({ name: "late" }, "input") } });
   expect(cluster.world.store.runs.has("b~wake1")).toBe(false);
   expect(await logAfter(5_000)).toEqual(log);
   expect((await get("late")).error?.code).toBe(code);
