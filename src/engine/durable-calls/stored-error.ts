@@ -1,12 +1,12 @@
 /**
  * The form in which a caught error is stored and replayed. Built-in errors and ours keep their class, and any other error gets
- * the built-in class that it extends. Only primitive fields and the HTTP status are kept, because HTTP clients attach requests with API keys.
+ * the built-in class that it extends. Only primitive fields and the HTTP response are kept, because HTTP clients attach requests with API keys.
  */
 
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
 import { removeLikelyKeys } from "../../util/client-keys.ts";
-import { findHttpStatuses } from "../policy/http-status.ts";
+import { selectHttpFields } from "./stored-response.ts";
 
 export interface StoredError {
   readonly class: string;
@@ -38,7 +38,7 @@ export function storeError(error: Error, budget: { left: number } = { left: maxN
     nested instanceof Error && budget.left-- > 0
       ? { error: storeError(nested, budget) }
       : { value: storeValue(nested) };
-  const fields = { ...selectStatusFields(error), ...selectPrimitiveFields(error) };
+  const fields = { ...selectHttpFields(error), ...selectPrimitiveFields(error) };
   const isOwn = AgentmaticError.is(error);
   const type =
     [AggregateError, DOMException, suppressedClass, ...builtInClasses].find((each) => each && error instanceof each) ??
@@ -113,17 +113,6 @@ function losesFields(error: Error): boolean {
   const { cause } = error;
   if (isPlainObject(cause) && Object.keys(storeValue(cause)!).length < Object.keys(cause).length) return true;
   return Object.entries(error).some(([name, value]) => name !== "cause" && !isPrimitive(value));
-}
-
-/** Keeps the status where the client has put it, and as `status`. */
-function selectStatusFields(error: Error): Record<string, unknown> {
-  const fields: Record<string, unknown> = {};
-  for (const { holder, name, status } of findHttpStatuses(error)) {
-    if (holder === undefined) fields[name] = status;
-    else fields[holder] = { ...(fields[holder] as object), [name]: status };
-    if (holder !== undefined) fields.status ??= status;
-  }
-  return fields;
 }
 
 function selectPrimitiveFields(object: object): Record<string, unknown> {
