@@ -3,13 +3,13 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
-import { isStepCount, generateText as plainGenerateText, ToolLoopAgent, tool } from "ai";
+import { createUIMessageStreamResponse, isStepCount, generateText as plainGenerateText, ToolLoopAgent, tool } from "ai";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { createReactAgent, MemorySaver, workflow } from "../../../src/mod.ts";
 import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
-import { durableTurn, generateText } from "../../../src/sdk/ai-sdk/turn/mod.ts";
+import * as turns from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { type Clients, openClients, type Reply, secret, type Untyped } from "./real-clients.ts";
@@ -183,6 +183,25 @@ describe("the error of a client", () => {
     expect(seen).toEqual([404, 404]);
     expect(store.hasSecret()).toBe(false);
   });
+
+  test("has a response whose members can be read, without the keys that it quotes", async () => {
+    const body = { error: { message: "No", detail: `Unknown API key ${secret}` }, token: secret };
+    const reply = { status: 403, headers: { "set-cookie": `id=${secret}` }, body };
+    const read = ({ response }: Untyped) => [
+      response?.data.error.message,
+      response?.headers["x-request-id"],
+      response?.statusText.toLowerCase(),
+      response?.config.url,
+    ];
+    const [store, seen] = [openSqlite(), [] as unknown[]];
+    const flow = workflow("flow", async (_: number, ctx) => {
+      seen.push(await ctx.task("call", () => clients.request("axios", reply)).catch(read));
+      await ctx.sleep(1);
+    });
+    await (await startApp({ flow }, store.url)).graphs.flow.invoke(0, { threadId: "t" });
+    expect(seen).toEqual(Array(2).fill(["No", "r1", "forbidden", undefined]));
+    expect(store.hasSecret()).toBe(false);
+  });
 });
 
 describe("a tool", () => {
@@ -227,9 +246,9 @@ describe("a tool", () => {
       return { type: "json", value: output.data } as const;
     };
     const settings = { tools: { lookUp: tool({ inputSchema, execute, toModelOutput }) }, stopWhen: isStepCount(3) };
-    const turn = durableTurn(
+    const turn = turns.durableTurn(
       { name: "turn" },
-      async (prompt: string) => (await generateText({ model: script(), prompt, ...settings })).text,
+      async (prompt: string) => (await turns.generateText({ model: script(), prompt, ...settings })).text,
     );
     const agent = durable(new ToolLoopAgent({ model: script(), ...settings }), { name: "agent" });
     const store = openSqlite();
@@ -239,5 +258,40 @@ describe("a tool", () => {
     expect([text, steps[0]!.toolResults[0]!.output]).toMatchObject(["Found.", { data: { id: 1 } }]);
     expect(shown).toEqual([{ id: 1 }, { id: 1 }]);
     expect(store.hasSecret()).toBe(false);
+  });
+
+  const uiMessages = [{ id: "m1", role: "user", parts: [{ type: "text", text: "Go" }] }];
+
+  test.each<[string, (settings: Untyped) => Response | Promise<Response>]>([
+    ["its result", (settings) => turns.streamText({ ...settings, prompt: "Go" }).toUIMessageStreamResponse()],
+    [
+      "toUIMessageStream",
+      (settings) => {
+        const { stream } = turns.streamText({ ...settings, prompt: "Go" });
+        return createUIMessageStreamResponse({ stream: turns.toUIMessageStream({ stream }) });
+      },
+    ],
+    [
+      "an agent",
+      (settings) => turns.createAgentUIStreamResponse({ agent: new turns.ToolLoopAgent(settings), uiMessages }),
+    ],
+  ])("with toModelOutput keeps credentials out of the UI stream that a turn makes with %s", async (_, respond) => {
+    const shown: unknown[] = [];
+    const lookUp = tool({
+      inputSchema,
+      execute: async () => ({ own: new Result(), axios: await clients.request("axios", { body: { id: 2 } }) }),
+      toModelOutput({ output }) {
+        shown.push(output.own instanceof Result);
+        return { type: "json", value: output.axios.data };
+      },
+    });
+    const turn = turns.durableTurn({ name: "turn" }, async (_: number) =>
+      respond({ model: script(), tools: { lookUp }, stopWhen: isStepCount(3) }),
+    );
+    const store = openSqlite();
+    const app = await startApp({ turn }, store.url);
+    const page = await (await app.graphs.turn(0, { threadId: "t" })).text();
+    expect(page).toMatch(/"output":\{"own":\{"data":\{"id":1\}.*Found/s);
+    expect([shown, page.includes(secret), store.hasSecret()]).toEqual([[true], false, false]);
   });
 });

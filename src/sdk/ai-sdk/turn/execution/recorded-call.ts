@@ -55,6 +55,9 @@ export class RecordedCall {
     const gone = restoreGoneTools(settings, finished, turn.definition.sdk);
     const tools = gone.settings.tools ?? settings.tools;
     this.recorder.hiddenTools = gone.names;
+    turn.hasPrivateOutputs ||= Object.values((tools ?? {}) as Record<string, Fields>).some(
+      (tool) => tool?.toModelOutput,
+    );
     const own = {
       ...this.#nestCallbacks(settings),
       ...gone.settings,

@@ -99,6 +99,8 @@ export class Turn {
   hasNestedStream = false;
   /** Whether the message's ID comes from a UI helper of ours, which gives a replay the same one. */
   keepsMessageId = false;
+  /** Whether a call has a tool with `toModelOutput`. Other turns skip the stream that hides the credentials in its results. */
+  hasPrivateOutputs = false;
   isClosed = false;
   readonly #writers: Map<string, (part: UIChunk) => void> = new Map();
   readonly #scope: Scope;

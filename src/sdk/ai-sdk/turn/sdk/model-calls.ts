@@ -2,6 +2,7 @@ import type * as ai from "ai";
 import type { Fields } from "../../durable/fields.ts";
 import { RecordedCall } from "../execution/recorded-call.ts";
 import { currentCaller, type Turn } from "../execution/turn.ts";
+import { resultForPage } from "./hide-credentials.ts";
 import { recordUIOptions } from "./record-ui-options.ts";
 import { requireSdk } from "./require-sdk.ts";
 
@@ -64,7 +65,10 @@ export function recordResult<Result>(turn: Turn, result: Result): Result {
   const target = result as StreamResult;
   const { toUIMessageStream, consumeStream } = target;
   target.toUIMessageStream = (options = {}) =>
-    toUIMessageStream.call(target, recordUIOptions("toUIMessageStream", options));
+    toUIMessageStream.call(
+      turn.hasPrivateOutputs ? resultForPage(target) : target,
+      recordUIOptions("toUIMessageStream", options),
+    );
   target.consumeStream = (options) => {
     const consumed = consumeStream.call(target, options);
     turn.waitFor(consumed);

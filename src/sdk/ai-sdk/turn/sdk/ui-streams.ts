@@ -1,10 +1,12 @@
 /** The SDK's UI stream helpers. Outside the body of a turn they are the plain functions. */
 import type * as ai from "ai";
 import { AgentmaticError } from "../../../../errors.ts";
+import { overrideMethods } from "../../../../util/override-methods.ts";
 import type { Fields } from "../../durable/fields.ts";
 import type { UIChunk } from "../../ui-stream/ui-stream-protocol.ts";
 import { markForRetry } from "../execution/recovery-retries.ts";
 import { currentTurn, type Turn } from "../execution/turn.ts";
+import { hideCredentials, resultForPage } from "./hide-credentials.ts";
 import { keepMessages, recordUIOptions } from "./record-ui-options.ts";
 import { requireSdk } from "./require-sdk.ts";
 
@@ -37,7 +39,8 @@ export const createUIMessageStream: typeof ai.createUIMessageStream = ((options:
  */
 export const toUIMessageStream: typeof ai.toUIMessageStream = ((options: Fields) => {
   const convert = requireSdk().toUIMessageStream;
-  if (convert) return convert(recordUIOptions("toUIMessageStream", options) as never);
+  const stream = currentTurn()?.hasPrivateOutputs ? hideCredentials(options.stream as never) : options.stream;
+  if (convert) return convert(recordUIOptions("toUIMessageStream", { ...options, stream }) as never);
   throw new AgentmaticError("Unsupported", 'toUIMessageStream needs "ai" 7. Call result.toUIMessageStream() instead.');
 }) as never;
 
@@ -88,5 +91,12 @@ function recordAgentOptions(options: Fields): Fields {
   const turn = currentTurn();
   if (!turn) return options;
   const uiMessages = keepMessages(turn, turn.keys.next("uiMessages"), options.uiMessages);
-  return recordUIOptions("createAgentUIStream", { ...options, uiMessages }, ["onUIMessageStepEnd"]);
+  const given = options.agent as { stream(parameters: Fields): Promise<object> };
+  const agent = overrideMethods(given, {
+    async stream(parameters: Fields) {
+      const result = await given.stream(parameters);
+      return turn.hasPrivateOutputs ? resultForPage(result) : result;
+    },
+  });
+  return recordUIOptions("createAgentUIStream", { ...options, agent, uiMessages }, ["onUIMessageStepEnd"]);
 }
