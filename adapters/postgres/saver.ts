@@ -66,7 +66,7 @@ import { deleteDocument, getDocument, listDocuments, putDocument } from "./opera
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
 import { deleteRun, prune } from "./operations/prune.ts";
 import { renewLeases } from "./operations/renew-leases.ts";
-import { admit, getRun, listOwnedRunIds, listRuns, updateRun } from "./operations/runs.ts";
+import { admit, claim, getRun, listOwnedRunIds, listRuns, updateRun } from "./operations/runs.ts";
 import { createSearchIndex } from "./operations/search.ts";
 import { checkOptions, optionNames, type PostgresSaverOptions } from "./options.ts";
 import { nameRow } from "./sql/rows.ts";
@@ -273,7 +273,7 @@ export class PostgresSaver implements Saver {
     const { threadId, runId } = request;
     await this.#store.checkIds({ threadId, runId });
     checkClaimer(request);
-    return this.#batchers.claims.add(request);
+    return claim(this.#store, this.#batchers.claims, request);
   }
 
   async renew(batch: readonly RenewRequest[]): Promise<readonly RenewResult[]> {

@@ -210,7 +210,12 @@ function listRequiredWrites(entries: readonly TaskWritesRequest[]): (WriteKey & 
   );
 }
 
-export function claimParameters(entries: readonly ClaimRequest[]): string[] {
+export interface ClaimEntry extends ClaimRequest {
+  /** The run's input, if it is too large for the claim to return. */
+  readonly input?: Uint8Array;
+}
+
+export function claimParameters(entries: readonly ClaimEntry[]): string[] {
   return [
     textArray(entries.map(({ threadId }) => threadId)),
     textArray(entries.map(({ runId }) => runId)),
@@ -218,6 +223,7 @@ export function claimParameters(entries: readonly ClaimRequest[]): string[] {
     textArray(entries.map(({ nonce }) => nonce)),
     intArray(entries.map(({ proposedEpoch }) => proposedEpoch ?? null)),
     textArray(entries.map(({ owner }) => owner)),
+    intArray(entries.map(({ input }) => (input ? 1 : 0))),
   ];
 }
 

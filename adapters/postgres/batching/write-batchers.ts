@@ -5,13 +5,7 @@ import { claimedState } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
-import type {
-  Claim,
-  ClaimRequest,
-  Commit,
-  TaskWritesRequest,
-  WriteResult,
-} from "../../../src/storage/checkpoint/saver.ts";
+import type { Claim, Commit, TaskWritesRequest, WriteResult } from "../../../src/storage/checkpoint/saver.ts";
 import {
   commitConflict,
   fencedOutResult,
@@ -31,6 +25,7 @@ import {
   admitParameters,
   type BatchedCommit,
   bytesOf,
+  type ClaimEntry,
   claimParameters,
   commitParameters,
   putWritesParameters,
@@ -50,6 +45,9 @@ export type AdmitResult = Admitted | "known" | "busy";
 
 export type AdmitBatcher = Batcher<AdmitEntry, AdmitResult>;
 
+/** `large` means that nothing was claimed, because the entry lacks the run's large input. */
+export type ClaimBatcher = Batcher<ClaimEntry, Claim | "large">;
+
 /** Each write resolves with false if it conflicts. */
 export type DocumentBatcher = Batcher<DocumentEntry, boolean>;
 
@@ -57,7 +55,7 @@ export interface WriteBatchers {
   /** Each commit resolves with a one-element array, which `Saver.commit` can return directly. */
   readonly commits: Batcher<BatchedCommit, readonly WriteResult[]>;
   readonly writes: Batcher<TaskWritesRequest, WriteResult>;
-  readonly claims: Batcher<ClaimRequest, Claim>;
+  readonly claims: ClaimBatcher;
   readonly admits: { readonly enqueue: AdmitBatcher; readonly reject: AdmitBatcher };
   readonly documents: DocumentBatcher;
 }
@@ -163,8 +161,8 @@ function writesBatcher(store: StoreContext, concurrency: () => number): Batcher<
   });
 }
 
-function claimBatcher(store: StoreContext, concurrency: () => number): Batcher<ClaimRequest, Claim> {
-  return new Batcher<ClaimRequest, Claim>({
+function claimBatcher(store: StoreContext, concurrency: () => number): ClaimBatcher {
+  return new Batcher<ClaimEntry, Claim | "large">({
     ...commonOptions(concurrency),
     threadId: ({ threadId }) => threadId,
     bytes: () => 0,
@@ -179,15 +177,17 @@ function claimBatcher(store: StoreContext, concurrency: () => number): Batcher<C
 }
 
 function toClaim(
-  request: ClaimRequest,
+  request: ClaimEntry,
   row: NamedRow<RecordField | (typeof claimFields)[number]> | undefined,
-): Claim | AgentmaticError {
+): Claim | "large" | AgentmaticError {
   if (!row) return staleAttempt(request, "it is not the thread's active run");
   const { verdict, storedStatus: status, storedAttempt: attempt } = row;
   if (verdict === "inactive") return staleAttempt(request, "it is not the thread's active run");
   if (verdict === "ended") return staleAttempt(request, `the run is already ${String(status)}`);
   if (verdict === "attempt") return staleAttempt(request, `the run is now on attempt ${String(attempt)}`);
-  return { ...toTaken(request.threadId, request.nonce, row), record: toRecord(row) };
+  if (verdict === "large") return verdict;
+  const record = toRecord({ ...row, input: row.input ?? request.input });
+  return { ...toTaken(request.threadId, request.nonce, row), record };
 }
 
 function admitBatcher(store: StoreContext, concurrency: () => number, whenBusy: Admission["whenBusy"]): AdmitBatcher {

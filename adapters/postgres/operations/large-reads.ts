@@ -6,11 +6,8 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { processWarningLogger } from "../../host/logging/process-warning-logger.ts";
 import type { Parameter, RetryingClient } from "../connection/retrying-client.ts";
-import type { ResultSize } from "../sql/result-size.ts";
+import { bytesPerTimeout, type ResultSize } from "../sql/result-size.ts";
 import type { Row } from "../sql/rows.ts";
-
-/** The most that one statement timeout must cover. Bytes travel as hex, so 2 s are enough at 9 Mbit/s. */
-const bytesPerTimeout = 1024 * 1024;
 
 export class LargeReads {
   readonly #client: Pick<RetryingClient, "run">;

@@ -11,14 +11,15 @@ import {
   type RunQuery,
   type RunReadOptions,
 } from "../../../src/run/store/run-store-interface.ts";
+import type { Claim } from "../../../src/storage/checkpoint/saver.ts";
 import {
   checkLimit,
   revisionConflict,
   runIdReused,
   runNotFound,
 } from "../../../src/storage/checkpoint/store-errors.ts";
-import { admitEntry } from "../batching/statement-parameters.ts";
-import { type AdmitBatcher, toTaken } from "../batching/write-batchers.ts";
+import { admitEntry, type ClaimEntry } from "../batching/statement-parameters.ts";
+import { type AdmitBatcher, type ClaimBatcher, toTaken } from "../batching/write-batchers.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { runListSize } from "../sql/result-size.ts";
 import { encodeJson, type Row } from "../sql/rows.ts";
@@ -42,7 +43,7 @@ export async function admit(store: StoreContext, admits: AdmitBatcher, admission
     if (typeof answer === "object") return answer;
     // An interrupted earlier attempt may have committed on the primary without reaching the synchronous standby.
     const [row] = await store.client.run(store.statements.confirmRun, [runId]);
-    if (row) return existingAdmission(admission, row);
+    if (row) return await existingAdmission(store, admission, row);
     if (answer === "busy")
       throw new AgentmaticError(
         "ThreadBusy",
@@ -62,15 +63,29 @@ function handleDuplicateKey(error: unknown): "known" {
 }
 
 /** Includes the claim if this same admission succeeded earlier and its response was lost (P7). */
-function existingAdmission({ spec, claimer }: Admission, values: Row): Admitted {
+async function existingAdmission(store: StoreContext, { spec, claimer }: Admission, values: Row): Promise<Admitted> {
   const row = nameRecordRow(values, confirmRunFields);
-  const record = toRecord(row);
+  const record = toRecord({ ...row, input: row.input ?? (await readLargeInput(store, spec.runId)) });
   if (record.spec.inputHash !== spec.inputHash) {
     throw runIdReused(spec.runId);
   }
 
   const holds = claimer && claimer.nonce === row.nonce && record.active && record.spec.threadId === spec.threadId;
   return { record, created: false, ...(holds && { claim: toTaken(spec.threadId, claimer.nonce, row) }) };
+}
+
+/** A large input is read before the claim, because nothing would renew the lease during a read after it. */
+export async function claim(store: StoreContext, claims: ClaimBatcher, entry: ClaimEntry): Promise<Claim> {
+  const answer = await claims.add(entry);
+  if (answer !== "large") return answer;
+  return await claim(store, claims, { ...entry, input: await readLargeInput(store, entry.runId) });
+}
+
+/** Reads the input that a statement which takes locks has left out. */
+async function readLargeInput(store: StoreContext, runId: string): Promise<Uint8Array> {
+  const run = await getRun(store, runId);
+  if (!run) throw runNotFound(runId);
+  return run.spec.input;
 }
 
 export async function getRun(
@@ -123,7 +138,7 @@ export async function updateRun(store: StoreContext, runId: string, next: RunSta
     if (!row) throw runNotFound(runId);
     const { verdict, ...fields } = nameRecordRow(row, updateRunFields);
     if (verdict === "again") continue;
-    const record = toRecord(fields);
+    const record = toRecord({ ...fields, input: fields.input ?? (await readLargeInput(store, runId)) });
     // After a lost response, finding our own state means that the update succeeded (P7).
     if (verdict === "ok" || (lost && sameState(record.state, next))) return record;
     throw revisionConflict(runId, record.state.revision);

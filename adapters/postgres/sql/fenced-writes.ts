@@ -8,6 +8,7 @@
  * other's changes, so later steps read RETURNING.
  */
 import { batchTableSql, type Columns, nextParameterNumber } from "./batch-as-array-parameters.ts";
+import { bytesPerTimeout } from "./result-size.ts";
 import { recordColumns } from "./run-record-columns.ts";
 import { notifySql, setLastUsed, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
 
@@ -245,11 +246,12 @@ const claimColumns: Columns = [
   ["my_nonce", "text"],
   ["proposed", "bigint"],
   ["my_owner", "text"],
+  ["has_input", "bigint"],
 ];
 
 /**
- * Returns a row for each entry whose thread exists. The verdict is `take`, `same` (a repeated claim) or a rejection
- * reason, in which case the record columns are null. The run is looked up by ID to avoid scanning the thread's runs.
+ * Returns a row for each entry whose thread exists. The verdict is `take`, `same` (a repeated claim), `large` (the claimer
+ * must read the input first) or a rejection reason. With the last two, the record columns are null. The run is looked up by ID to avoid scanning the thread's runs.
  */
 export function claim(schema: string): string {
   return `WITH verdicts AS MATERIALIZED (
@@ -257,6 +259,8 @@ export function claim(schema: string): string {
         WHEN r.run_id IS NULL OR h.active_run IS DISTINCT FROM r.run_id THEN 'inactive'
         WHEN r.status NOT IN ${unfinishedStatuses} THEN 'ended'
         WHEN r.attempt <> e.my_attempt THEN 'attempt'
+        WHEN e.has_input = 0 AND (SELECT length(s.input) FROM ${schema}.specs s WHERE s.run_id = e.my_run) > ${bytesPerTimeout}
+          THEN 'large'
         WHEN h.held_by = e.my_nonce THEN 'same'
         ELSE 'take' END AS verdict
       FROM ${lockedEntries(schema, claimColumns)} LEFT JOIN LATERAL (
@@ -274,7 +278,7 @@ export function claim(schema: string): string {
       WHERE j.verdict IN ('take', 'same') AND r.run_id = j.my_run
       RETURNING j.n, r.*, s.spec, s.input
     )
-    SELECT ${recordColumns("r")}, true, j.seq, j.n, j.verdict, coalesce(t.epoch, j.epoch), j.commit_id,
+    SELECT ${recordColumns("r", "small")}, true, j.seq, j.n, j.verdict, coalesce(t.epoch, j.epoch), j.commit_id,
       j.checkpoint_id, j.run_id, j.status, j.attempt
     FROM verdicts j LEFT JOIN started r ON r.n = j.n LEFT JOIN taken t ON t.n = j.n`;
 }

@@ -1,5 +1,8 @@
 /** Describes the results that can be large. The server knows a value's length without reading the value. */
 
+/** The most that one statement timeout must cover. Bytes travel as hex, so 2 s are enough at 9 Mbit/s. */
+export const bytesPerTimeout: number = 1024 * 1024;
+
 export interface ResultSize {
   /** An expression for the size of one row. */
   readonly rowBytes: string;

@@ -2,11 +2,19 @@
 
 import type { RunRecord, RunStatus } from "../../../src/run/run-record.ts";
 import { runSpecFromJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
+import { bytesPerTimeout } from "./result-size.ts";
 import { bytes, json, type NamedRow, nameRow, type Row, text } from "./rows.ts";
 
+/** `small` gives null for a large input. A statement that takes locks uses it, because it keeps the short timeout (P19). */
+export type InputSelection = "any" | "small" | "none";
+
 /** The select list for a run record. The run has the alias `r`, and `spec` is the alias of its spec. */
-export function recordColumns(spec: string, omitInput = false): string {
-  const input = omitInput ? "''::bytea" : `${spec}.input`;
+export function recordColumns(spec: string, selection: InputSelection): string {
+  const input = {
+    any: `${spec}.input`,
+    small: `CASE WHEN length(${spec}.input) <= ${bytesPerTimeout} THEN ${spec}.input END`,
+    none: "''::bytea",
+  }[selection];
   return `${spec}.spec, ${input}, r.status, r.revision, r.attempt, r.poison, r.owner, r.coordinator, r.lease,
       r.claimed_seq, r.base_set, r.base, r.cancel_requested, r.outcome, r.history, r.ticket`;
 }

@@ -1,7 +1,7 @@
 /** SQL for run records. Statements that modify a run lock its thread's head first (P17). */
 import { batchTableSql, type Columns } from "./batch-as-array-parameters.ts";
 import { hourMs } from "./migrations.ts";
-import { recordColumns } from "./run-record-columns.ts";
+import { type InputSelection, recordColumns } from "./run-record-columns.ts";
 import { notifySql, runsOf, setLastUsed, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
 
 export interface RunStatements {
@@ -20,9 +20,9 @@ export interface RunStatements {
 }
 
 export function runStatements(schema: string): RunStatements {
-  const { getRun, listRuns, listThreadRuns } = readStatements(schema, true);
+  const { getRun, listRuns, listThreadRuns } = readStatements(schema, "none");
   return {
-    ...readStatements(schema, false),
+    ...readStatements(schema, "any"),
     withoutInput: { getRun, listRuns, listThreadRuns },
     admit: { enqueue: admit(schema, true), reject: admit(schema, false) },
     updateRun: updateRun(schema),
@@ -31,12 +31,13 @@ export function runStatements(schema: string): RunStatements {
 
 function readStatements(
   schema: string,
-  omitInput: boolean,
+  input: InputSelection,
 ): Omit<RunStatements, "admit" | "updateRun" | "withoutInput"> {
   // LATERAL forces index lookups. A join planned for small tables would scan all specs and threads.
   const joinSpecAndThread = `CROSS JOIN LATERAL (SELECT * FROM ${schema}.specs WHERE run_id = r.run_id LIMIT 1) s
       CROSS JOIN LATERAL (SELECT * FROM ${schema}.threads WHERE thread_id = r.thread_id LIMIT 1) h`;
-  const record = `${recordColumns("s", omitInput)}, h.active_run IS NOT DISTINCT FROM r.run_id, h.seq`;
+  const threadColumns = "h.active_run IS NOT DISTINCT FROM r.run_id, h.seq";
+  const record = `${recordColumns("s", input)}, ${threadColumns}`;
   const coordinatorFilter = `AND ($2::text IS NULL OR r.coordinator = $2)
     AND ($3::text IS NULL OR r.coordinator IS DISTINCT FROM $3)`;
   const activeTicket = `SELECT a.ticket FROM ${schema}.runs a
@@ -46,7 +47,7 @@ function readStatements(
     // A row lock is written to the WAL, so the commit waits for a synchronous standby. It is taken in a subquery,
     // because after a lock wait the run would be newer than the thread row read with it.
     findSpec: `SELECT FROM ${schema}.specs s WHERE s.run_id = $1 AND position($2 in s.spec) > 0`,
-    confirmRun: `SELECT ${record}, h.held_by, h.epoch, h.commit_id, h.checkpoint_id, h.run_id
+    confirmRun: `SELECT ${recordColumns("s", "small")}, ${threadColumns}, h.held_by, h.epoch, h.commit_id, h.checkpoint_id, h.run_id
       FROM ${schema}.runs r ${joinSpecAndThread}
       WHERE r.run_id = $1 AND EXISTS (SELECT FROM ${schema}.runs l WHERE l.run_id = $1 FOR UPDATE)`,
     // One index range scan per status stays short however many runs have finished. The row comparison stops the planner
@@ -190,7 +191,7 @@ function updateRun(schema: string): string {
     ), r AS (
       SELECT * FROM written UNION ALL SELECT t.* FROM subject t JOIN verdicts j ON j.verdict <> 'ok'
     )
-    SELECT ${recordColumns("s")}, j.active AND NOT (j.ending AND j.verdict = 'ok'), j.seq, j.verdict,
+    SELECT ${recordColumns("s", "small")}, j.active AND NOT (j.ending AND j.verdict = 'ok'), j.seq, j.verdict,
       ${notifySql(schema, "j.verdict = 'ok' AND j.ending AND j.active AND j.next_run IS NOT NULL", "j.")}
     FROM verdicts j JOIN r ON true JOIN ${schema}.specs s ON s.run_id = r.run_id`;
 }

@@ -4,6 +4,8 @@ import { Transform } from "node:stream";
 import { expect, test } from "vitest";
 import type { PostgresSaverOptions } from "../../../../adapters/postgres/mod.ts";
 import { type Saver, systemPorts, workflow } from "../../../../src/mod.ts";
+import { handOff } from "../../../../src/run/lifecycle/state-transitions.ts";
+import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { startPgBouncer } from "../../../support/pgbouncer.ts";
 import { until } from "../../../support/wait.ts";
@@ -77,6 +79,32 @@ test.concurrent.each(["directly", "through PgBouncer"])(
     await expect(saver.deleteThread("t")).rejects.toEqual(errorWith("DeadlineExceeded"));
   },
 );
+
+test.concurrent("the writes that return a run get its large input from a large read", async () => {
+  await using fixture = await PostgresFixture.open();
+  const [ids, input] = [{ runId: "r", threadId: "t" }, new Uint8Array(8 * mebibyte).fill(7)];
+  const spec = buildRunSpec(
+    { ...ids, kind: "input", graph: { name: "scan", version: "1" }, maxSteps: 10, input },
+    systemPorts,
+  );
+  const admission = { spec, coordinator: null, whenBusy: "reject" } as const;
+  await (await fixture.saver({ statementTimeoutMs: 60_000 })).admit(admission);
+  using link = await openSlowLink(fixture.url, 2.5 * timeoutMs);
+  const saver = await fixture.saver({ url: link.url, statementTimeoutMs: timeoutMs });
+
+  const claimed = (await saver.claim({ ...ids, attempt: 1, owner: "worker", nonce: "n" })).record;
+  const updated = await saver.updateRun("r", handOff(claimed, "coordinator", "lost", 0));
+  // A repeated admission is recognized by its hash, so it need not send the input again.
+  const repeated = (await saver.admit({ ...admission, spec: { ...spec, input: input.slice(0, 1) } })).record;
+
+  expect(
+    [claimed, updated, repeated].map(({ spec, state }) => [Buffer.compare(spec.input, input), state]),
+  ).toMatchObject([
+    [0, { status: "running", attempt: 1, lease: 1 }],
+    [0, { status: "queued", attempt: 2 }],
+    [0, { status: "queued", attempt: 2 }],
+  ]);
+});
 
 test.concurrent("a large read that times out names its run and the fix, and delays no other statement", async () => {
   await using fixture = await PostgresFixture.open();
