@@ -277,5 +277,12 @@ export function isTerminal(status: RunStatus): boolean {
   return terminalStatuses.has(status);
 }
 
+/** Returns true if a run with this status has ended its work, instead of pausing it. */
+export function isEnding(
+  status: RunStatus,
+): status is Extract<RunStatus, "succeeded" | "failed" | "cancelled" | "dead"> {
+  return isTerminal(status) && status !== "interrupted";
+}
+
 /** The version of each document that deleting a thread or erasing its owner would write, by key. */
 export type DeletionMarkers = Readonly<Record<string, string | null>>;

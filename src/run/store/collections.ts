@@ -35,6 +35,7 @@ export type CollectionName =
   | "timer"
   | "turnfile"
   | "unscheduled"
+  | "usage"
   | "webhook";
 
 export type DocumentKey = `${CollectionName}/${string}`;

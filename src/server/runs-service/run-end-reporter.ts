@@ -8,16 +8,16 @@ import { type Owner, ownerOf } from "../../run/owner.ts";
 import {
   anyone,
   currentGraph,
-  isTerminal,
+  isEnding,
   type ResidencyRule,
   type RunRecord,
   type RunStatus,
 } from "../../run/run-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { readUnreportedUsage, sinceLastEnding } from "../../storage/model-calls/unreported-usage.ts";
 import { readChain } from "../../storage/waits/chain/read-chain.ts";
 import { Semaphore } from "../../util/semaphore.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
-import { readUsage } from "./operations/read-usage.ts";
 
 /** The argument of `onRunEnd`. */
 export interface EndedRun {
@@ -107,15 +107,11 @@ export class RunEndReporter {
       graph: currentGraph(run),
       owner: ownerOf(spec),
       ...(error && { error: fromRunErrorValue(error) }),
-      usage: await readUsage(saver, runs),
+      usage: await readUnreportedUsage(saver, runs),
       ...(spec.residency && { residency: spec.residency }),
       ...(spec.parent && { parentRunId: spec.parent.runId }),
     };
   }
-}
-
-function isEnding(status: RunStatus): status is EndedRun["status"] {
-  return isTerminal(status) && status !== "interrupted";
 }
 
 /** Returns none if the run ends nothing: a state update, a rejected answer, an overtaken wake run or a second cancellation. */
@@ -125,5 +121,5 @@ async function readRunsSinceLastEnding(saver: Saver, run: RunRecord): Promise<re
   const earlier = chain.filter(({ ticket }) => ticket < run.ticket);
   const isRepeated = linkKindOf(run.spec) === "wake" && earlier.at(-1)?.state.status === "cancelled";
   if (chain.length === 0 || isRepeated) return [];
-  return [...earlier.slice(earlier.findLastIndex(({ state }) => isEnding(state.status)) + 1), run];
+  return [...sinceLastEnding(earlier), run];
 }

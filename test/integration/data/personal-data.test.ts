@@ -64,6 +64,10 @@ test.each(sampled(stores, 3))("%s holds exactly the strings that should remain a
   // A worker that dies while it reads a thread's signals leaves its registration behind.
   for (const { tenant, tag } of people)
     await new InputReaders(saver, `${tenant}/${tag}-asleep`, portsAt(Date.now)).register(region);
+  // Run expiry leaves this for a chain that goes on.
+  const value = new TextEncoder().encode('{ "format": 1 }');
+  for (const { spec } of await saver.listRuns({ threadId: `${people[0]!.tenant}/${people[0]!.tag}-asleep`, limit: 1 }))
+    await saver.putDocument({ key: `usage/${spec.runId}`, value, version: "1", expected: null });
   // A new collection fails here until the application writes to it. Markers exist only during a deletion.
   expect(await usedPrefixes(saver, allPrefixes)).toEqual(
     allPrefixes.filter((prefix) => !/^(deletion|erasure)/.test(prefix)),

@@ -15,11 +15,11 @@ import type { RunRecord } from "../../../run/run-record.ts";
 import { isTerminal } from "../../../run/run-record.ts";
 import { noHead, type ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
+import { CommitReader } from "../../../storage/checkpoint/commit-reader.ts";
 import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
 import type { NewCheckpoint, Saver, StoredCommit, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/stored-task-reports.ts";
 import { collectWaits, type FoundWait } from "./collect-waits.ts";
-import { CommitReader } from "./commit-reader.ts";
 import { countAttempts, listTaskAttempts } from "./list-task-attempts.ts";
 import { createDiscardedSubgraphTest, markRetriedTasks } from "./mark-retried-tasks.ts";
 

@@ -14,6 +14,7 @@ import { installedAuditKey } from "../../../run/residency/audit/signing-key.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { decodeBody, sendTargets } from "../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { CommitReader } from "../../../storage/checkpoint/commit-reader.ts";
 import type { NewCheckpoint, Saver } from "../../../storage/checkpoint/saver.ts";
 import {
   type StoredSpan,
@@ -21,7 +22,6 @@ import {
   type TimelineTail,
   timelineTailTaskId,
 } from "../../../storage/checkpoint/stored-timing-spans.ts";
-import { CommitReader } from "./commit-reader.ts";
 import { listTimelineTasks, type RunRange } from "./read-tasks.ts";
 
 const maxTasks = 500;

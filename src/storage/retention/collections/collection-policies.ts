@@ -69,6 +69,8 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
       return { threadId: record.threadId, owners: ownersOfApprover(record), usedAtMs: record.answer.atMs };
     },
   },
+  // These totals are about the operator's costs, and name nobody.
+  usage: { owner: "run", deletion: "before-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },
   // An audit record proves where a run's data was, so it outlives the data.
   evidence: {
     owner: "run",

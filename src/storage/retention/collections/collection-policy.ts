@@ -32,7 +32,7 @@ export interface OwnedPolicy {
   readonly deletion: "before-thread" | "after-thread" | "keep";
   /** Whether thread expiry deletes a document whose run or thread is gone, once its `usedAtMs` is older than the TTL. */
   readonly expiry: "with-owner" | "keep";
-  /** How a personal export shows a document. Use `omit`, or read undefined, only if it holds nothing but IDs and times. */
+  /** How a personal export shows a document. Use `omit`, or read undefined, only if it holds nothing but IDs, times and counts. */
   readonly export: "omit" | { readonly type: string; read(document: StoredDocument, reader: ExportReader): unknown };
   /** Throws `DataLoss` if the document is corrupt. */
   readonly describe: (document: StoredDocument) => DocumentFacts;

@@ -7,6 +7,7 @@ import { fromCompanionId } from "../../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
 import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
+import { saveUnreportedUsage } from "../../model-calls/unreported-usage.ts";
 import { chatWritesOf, findLastTurn, isAborted, readKeptRuns } from "../../waits/held/kept-messages.ts";
 import { hasPendingChildren } from "../deletion/child-logs.ts";
 import { awaitsResume, loadThreadRuns } from "../deletion/cleanup-eligibility.ts";
@@ -74,8 +75,10 @@ export class RunExpiry extends PeriodicSweep {
   async #sweepThread(threadId: string, beforeMs: number): Promise<number> {
     let deleted = 0;
     try {
-      const expired = await this.#findExpired(threadId, beforeMs);
+      const runs = await loadThreadRuns(this.#saver, threadId);
+      const expired = await this.#findExpired(threadId, runs, beforeMs);
       if (expired.length === 0) return 0;
+      await this.#saveUsage(runs, new Set(expired));
       const claims = await loadDeletableClaims(this.#saver, threadId);
       const runIds = expired.map(({ runId }) => runId);
       await deleteHistoryDocuments(this.#saver, threadId, runIds);
@@ -94,8 +97,7 @@ export class RunExpiry extends PeriodicSweep {
    * Returns the runs to delete, oldest first. A wake run must outlive the run that waited, because its record is the only
    * proof that the wait was cancelled.
    */
-  async #findExpired(threadId: string, beforeMs: number): Promise<RunSpec[]> {
-    const runs = await loadThreadRuns(this.#saver, threadId);
+  async #findExpired(threadId: string, runs: readonly RunRecord[], beforeMs: number): Promise<RunSpec[]> {
     const candidates = new Set(supersededRuns(runs));
     if (candidates.size === 0) return [];
     const chains = groupIntoChains(runs);
@@ -129,6 +131,13 @@ export class RunExpiry extends PeriodicSweep {
     const kept = await readKeptRuns(this.#saver, runs.filter(isAborted), writerId);
     const turn = await findLastTurn(this.#saver, runs);
     return turn ? [...kept, turn] : kept;
+  }
+
+  /** A chain that loses its first run is over, and gets no further report. */
+  async #saveUsage(runs: readonly RunRecord[], expired: ReadonlySet<RunSpec>): Promise<void> {
+    for (const chain of groupIntoChains(runs))
+      if (chain.findIndex(({ spec }) => expired.has(spec)) > 0)
+        await saveUnreportedUsage(this.#saver, chain, this.ports.ids);
   }
 
   /** The run record goes last, so that the next sweep finds the rest after a crash. */

@@ -1,4 +1,4 @@
-import type { Saver, StoredCommit } from "../../../storage/checkpoint/saver.ts";
+import type { Saver, StoredCommit } from "./saver.ts";
 
 /** A page ends once it has read this much. An entry is a commit, or something that the caller has counted. */
 const maxEntriesPerPage = 25_000;

@@ -1,20 +1,20 @@
 /** Adds up the stored model calls of consecutive runs of a chain. See `src/storage/checkpoint/stored-timing-spans.ts`. */
 
-import type { RunRecord } from "../../../run/run-record.ts";
-import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
-import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { seqBeforeSubgraphs } from "../../../storage/checkpoint/commit-types.ts";
-import type { Saver, StoredCommit } from "../../../storage/checkpoint/saver.ts";
+import type { RunRecord } from "../../run/run-record.ts";
+import { decodeBody } from "../checkpoint/checkpoint-body.ts";
+import { decodeValue } from "../checkpoint/codec/state-codec.ts";
+import { CommitReader } from "../checkpoint/commit-reader.ts";
+import { seqBeforeSubgraphs } from "../checkpoint/commit-types.ts";
+import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
 import {
   type AttemptUsage,
   type StoredTimeline,
   timelineTailTaskId,
   type UsageWrite,
   usageTaskPrefix,
-} from "../../../storage/checkpoint/stored-timing-spans.ts";
-import { CommitReader } from "./commit-reader.ts";
+} from "../checkpoint/stored-timing-spans.ts";
 
-type Usage = Omit<AttemptUsage, "attempt">;
+export type Usage = Omit<AttemptUsage, "attempt">;
 
 /** Reads each commit once, although all runs of a workflow store their calls on one checkpoint. `runs` are in ticket order. */
 export async function readUsage(saver: Saver, runs: readonly RunRecord[]): Promise<Usage> {
@@ -77,13 +77,11 @@ class UsageCounter {
   }
 
   total(): Usage {
-    const parts = [...this.#byAttempt.values(), ...this.#spans];
-    const sum = (field: keyof Usage) => parts.reduce((total, part) => total + part[field], 0);
-    return {
-      calls: sum("calls"),
-      inputTokens: sum("inputTokens"),
-      outputTokens: sum("outputTokens"),
-      cost: sum("cost"),
-    };
+    return sumUsage([...this.#byAttempt.values(), ...this.#spans]);
   }
+}
+
+export function sumUsage(parts: readonly Usage[]): Usage {
+  const sum = (field: keyof Usage) => parts.reduce((total, part) => total + part[field], 0);
+  return { calls: sum("calls"), inputTokens: sum("inputTokens"), outputTokens: sum("outputTokens"), cost: sum("cost") };
 }
