@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
+import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import type { TraceContext } from "../../run/run-record.ts";
 import { withEndTime } from "../../run/run-record.ts";
 import { type Attributes, noSpan, type Span, type Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
@@ -18,6 +19,7 @@ import type {
   TaskWrites,
   TaskWritesRequest,
 } from "../../storage/checkpoint/saver.ts";
+import { Semaphore } from "../../util/semaphore.ts";
 import type { ProgressRecorder } from "../events/progress-recorder.ts";
 import type { TimelineRecorder } from "../events/timeline-recorder.ts";
 import { asInfrastructureCall, InfrastructureError } from "../execution/infrastructure-error.ts";
@@ -41,6 +43,9 @@ export interface StoreJournalOptions {
   readonly traced?: (() => { spans: Spans; trace: TraceContext | undefined; ids: Attributes }) | undefined;
 }
 
+/** All runs of a process share the store's write queue, and one fan-out must not fill it. */
+const maxWritesInFlight = 256;
+
 /** Implements `sync` durability: each call resolves when its write is durable. */
 export class StoreJournal implements Journal {
   readonly persists = true;
@@ -53,6 +58,7 @@ export class StoreJournal implements Journal {
   readonly #fence: Fence;
   readonly #traced: StoreJournalOptions["traced"];
   readonly #chain: PendingWriteChain | undefined;
+  #writeSlots: Semaphore | undefined;
   #commitId: string | null;
   #seq: number;
   /** The run's latest root checkpoint that the store has accepted. */
@@ -190,9 +196,26 @@ export class StoreJournal implements Journal {
 
   #putWrites(request: Omit<TaskWritesRequest, "fence">): Promise<void> {
     const fenced = { ...request, fence: this.#fence, afterSeq: this.#seq };
-    const { ports, holdWrite } = this.options;
-    const send = (complete: TaskWritesRequest) => putWritesDurably(this.#saver, complete, ports, holdWrite);
+    const send = (complete: TaskWritesRequest) => this.#sendWrites(complete);
     return this.#noteReceipts(request, this.#sendWithProgress(this.#withReceipt(fenced), send));
+  }
+
+  /** The limit of calls per node already bounds how many requests can wait. */
+  #sendWrites(request: TaskWritesRequest): Promise<void> {
+    const { ports, holdWrite } = this.options;
+    this.#writeSlots ??= new Semaphore({
+      permits: maxWritesInFlight,
+      maxWaiting: Number.POSITIVE_INFINITY,
+      resource: "the store",
+    });
+    const slots = this.#writeSlots;
+    return slots.run(() =>
+      putWritesDurably(this.#saver, request, ports, holdWrite).catch((thrown: unknown) => {
+        // Otherwise each waiting request would retry through the same outage in turn.
+        if (isInfrastructureError(thrown)) slots.rejectWaiting(thrown);
+        throw thrown;
+      }),
+    );
   }
 
   #sendWithProgress<Request extends Pick<Commit, "checkpoint" | "writes" | "finish">>(
