@@ -196,6 +196,7 @@ export class ChildLogWriter {
       | "follows"
       | "trace"
       | "checkpointId"
+      | "ns"
       | "isInTask"
       | "hasHandle"
       | "startId"

@@ -1,9 +1,11 @@
 /** Enforces the permission that each operation declares: on the route before the body is read, and again on the call. */
+
 import { AgentmaticError } from "../../errors.ts";
 import { type Call, type Middleware, runOptionsOf, withMiddleware } from "../api/middleware.ts";
 import { findRoute, type Operation, operations } from "../api/operations.ts";
 import type { RunsApi, RunView } from "../api/runs-api.ts";
 import { copyRetryId } from "../errors/idempotent-retry-advice.ts";
+import { isRetryRefusal } from "../errors/retry-refusals.ts";
 import type { Action } from "./grant.ts";
 
 export type Permission = Operation["permission"];
@@ -84,7 +86,12 @@ function redactContent(run: RunView): RunView {
 }
 
 /** Writing a checkpoint runs the graph's reducers, validators and routers, whose errors may quote state. */
-function redactGraphError(thrown: unknown, { operation }: Call): unknown {
+function redactGraphError(thrown: unknown, { name, operation }: Call): unknown {
+  // A refusal may name the run's tasks and signals.
+  if (name === "retryFrom" && isRetryRefusal(thrown))
+    return new AgentmaticError("FailedPrecondition", redactedMessage, {
+      details: AgentmaticError.from(thrown).details,
+    });
   if (operation.returns !== "checkpoint") return thrown;
   const { code, retryAfterMs } = AgentmaticError.from(thrown);
   const redacted = new AgentmaticError(code, redactedMessage, retryAfterMs === undefined ? {} : { retryAfterMs });

@@ -45,7 +45,7 @@ export async function* executeRunCall(graph: StoredGraph, call: RunCall): AsyncG
       return yield await signalRun(graph, thread, run, call);
     case "retryRun":
     case "previewRetry":
-      return yield await executeRetryCall(graph, saver, run, call);
+      return yield await executeRetryCall(graph, thread, run, call);
     case "cancelRun":
       return void (await thread.waits.chain.cancel(run));
   }

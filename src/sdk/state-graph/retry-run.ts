@@ -12,31 +12,31 @@ import { AgentmaticError } from "../../errors.ts";
 import { checkRetryOptions } from "../../run/api/check-retry-options.ts";
 import type { RetryOptions, RetryPreview, RetryReceipt } from "../../run/api/retry-api.ts";
 import type { RunRecord } from "../../run/run-record.ts";
-import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { buildRetryRequest } from "../../storage/waits/chain/build-retry-request.ts";
 import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import type { RunCall } from "../run-handle/open-run.ts";
-import type { StoredGraph } from "./stored-graph-interface.ts";
+import type { StoredGraph, StoredThread } from "./stored-graph-interface.ts";
 
 export async function executeRetryCall(
   graph: StoredGraph,
-  saver: Saver,
+  thread: StoredThread,
   run: RunRecord,
   { name, args }: RunCall,
 ): Promise<RetryPreview | RetryReceipt> {
   if (args.asEndUser) throw new AgentmaticError("PermissionDenied", "Only staff can retry a run.");
+  const { saver } = thread;
   const options = args.options as RetryOptions;
   checkRetryOptions(options);
   const latest = await readLatestRun(saver, run);
-  if (name === "previewRetry") return await previewRetry(saver, latest, options);
+  if (name === "previewRetry") return await previewRetry(thread, latest, options);
   const { from } = options;
   if (from) {
     if (await findConfirmedRetry(saver, run, { ...options, from })) return {};
-    await graph.startRetry(await prepareRetryFrom(saver, latest, { ...options, from })).catch(rethrowAsLostRace);
+    await graph.startRetry(await prepareRetryFrom(thread, latest, { ...options, from })).catch(rethrowAsLostRace);
     return {};
   }
   checkRetryable(latest);
-  const notice = await readRetryNotice(saver, latest);
+  const notice = await readRetryNotice(thread, latest);
   await graph.startRetry(await buildRetryRequest(saver, latest)).catch(rethrowAsLostRace);
   return notice ? { notice } : {};
 }

@@ -17,12 +17,9 @@ const url = "http://localhost";
 
 const access: Access = (headers) => {
   const [kind, name] = (headers.has("authorization") ? readBearerToken(headers)! : "tenant:acme").split(":");
-  return {
-    subject: name!,
-    actions: ["read", "run"],
-    tenant: kind === "user" ? "acme" : name!,
-    ...(kind === "user" && { user: name! }),
-  };
+  if (kind === "user")
+    return { subject: name!, actions: [], userActions: ["read", "run"], tenant: "acme", user: name! };
+  return { subject: name!, actions: kind === "writer" ? ["run"] : ["read", "run"], tenant: name! };
 };
 
 /** Serves a run `r` of the tenant acme that has failed. */
@@ -79,6 +76,22 @@ test("over HTTP, only the new route takes `from`", async () => {
   const answer = { ...spec, runId: "acme/answer", input: (await saver.getRun("acme/r"))!.spec.input };
   await saver.admit({ spec: answer, coordinator: "elsewhere", whenBusy: "reject" });
   expect(await readStoredNeeds({ saver, ports: systemPorts }, answer.runId)).toContain("retry-from");
+});
+
+test("an end user cannot reach the runs API, and a caller who may not read learns no names from a refusal", async () => {
+  const { fetch } = await serveFailedRun();
+  const post = (path: string, body: object, token: string) => {
+    const headers = { "content-type": "application/json", authorization: `Bearer ${token}` };
+    return fetch(url + path, { method: "POST", headers, body: JSON.stringify(body) });
+  };
+  for (const action of ["retry-preview", "retry-from"])
+    expect((await post(`/runs/r/${action}`, { from }, "user:ada")).status).toBe(403);
+  expect((await post("/agentmatic.v1.RunService/ListTasks", { runId: "r" }, "user:ada")).status).toBe(403);
+  const refuse = async (token: string) => (await post("/runs/r/retry-from", { from: { name: "?" } }, token)).text();
+  expect(await refuse("tenant:acme")).toContain("extract");
+  const redacted = await refuse("writer:acme");
+  expect(redacted).toContain("retry-not-found");
+  expect(redacted).not.toContain("extract");
 });
 
 test("through the URL client, a backend retries a run and an end user cannot", async () => {

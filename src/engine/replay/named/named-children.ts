@@ -153,7 +153,7 @@ export class NamedChildren implements ChildOperations, AwaitedChildren, WaitingT
   }
 
   async #start(call: Call, request: ChildCall, hasHandle: boolean): Promise<FoundChild> {
-    const { scope, trace } = this.#attempt.options;
+    const { scope, trace, location } = this.#attempt.options;
     const namedCall = this.#keyOf(call);
     const key = `${namedCall}.${hashName([namedCall, request.input])}`;
     const follows = this.#kernel.lastResultId;
@@ -169,6 +169,7 @@ export class NamedChildren implements ChildOperations, AwaitedChildren, WaitingT
         ? known
         : await this.#writer.start(scope, request, {
             ...identity,
+            ns: (hasHandle && location.ns) || undefined,
             startId: hasHandle ? scope.ports.ids.next() : undefined,
           });
     this.#writer.checkHandleReceipt(log, child);

@@ -55,7 +55,9 @@ export class RunRetries {
       await enforcer.checkThread(threadId);
     });
     await this.#coordinator.connect();
-    const notice = (await enforcer.mayReadRun(latest.spec)) ? await readRetryNotice(saver, latest) : undefined;
+    const notice = (await enforcer.mayReadRun(latest.spec))
+      ? await readRetryNotice(this.#coordinator, latest)
+      : undefined;
     const view = await this.#start(named, latest, request, callerRule);
     return notice ? { ...view, notice } : view;
   }
@@ -66,12 +68,12 @@ export class RunRetries {
     if (!options.from) throw invalid("from", 'is required, as in { name: "extract" }');
     const earlier = await findConfirmedRetry(saver, named, options);
     if (earlier) return await this.#host.view(earlier);
-    const request = await prepareRetryFrom(saver, latest, options);
+    const request = await prepareRetryFrom(this.#coordinator, latest, options);
     return await this.#start(named, latest, request, callerRule).catch(rethrowAsLostRace);
   }
 
   async preview(named: RunRecord, options: RetryOptions): Promise<RetryPreview> {
-    return await previewRetry(this.#coordinator.saver, await this.#readLatest(named, options), options);
+    return await previewRetry(this.#coordinator, await this.#readLatest(named, options), options);
   }
 
   async #readLatest(named: RunRecord, options: RetryOptions): Promise<RunRecord> {

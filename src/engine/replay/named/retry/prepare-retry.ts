@@ -1,18 +1,20 @@
 /** Previews the retry of a chain's latest run, and builds the request for a retry from a task. The caller must have checked residency. */
 import { AgentmaticError } from "../../../../errors.ts";
+import type { Ports } from "../../../../ports.ts";
 import { describeFinalFailure } from "../../../../run/api/describe-retry-preview.ts";
 import type { RetryFromOptions, RetryOptions, RetryPreview } from "../../../../run/api/retry-api.ts";
-import { linkKindOf } from "../../../../run/chain-links.ts";
+import { linkKindOf, submittedRunId } from "../../../../run/chain-links.ts";
 import { canRetry } from "../../../../run/classify-run-end.ts";
 import { refuseRetry } from "../../../../run/errors/retry-refusals.ts";
 import { hashJson } from "../../../../run/request/metadata.ts";
 import type { RunRecord } from "../../../../run/run-record.ts";
 import { decodeBody } from "../../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue, encodeValue } from "../../../../storage/checkpoint/codec/state-codec.ts";
-import { createCallSelector } from "../../../../storage/checkpoint/discarded-calls.ts";
+import { createCallSelector, isWithinDiscarded } from "../../../../storage/checkpoint/discarded-calls.ts";
 import type { Saver, StoredCheckpoint } from "../../../../storage/checkpoint/saver.ts";
 import { buildRetryRequest, type RetryRequest } from "../../../../storage/waits/chain/build-retry-request.ts";
 import { readChain } from "../../../../storage/waits/chain/read-chain.ts";
+import { ChildLog } from "../../../../storage/waits/children/child-log.ts";
 import { readProperty } from "../../../../util/read-property.ts";
 import { hasCleanupRecord } from "../../../cleanup/durable-cleanup.ts";
 import { START } from "../../../graph/execution-plan.ts";
@@ -20,13 +22,19 @@ import type { ResumeInput } from "../../../interrupts/resume-values.ts";
 import { finalFailureHint } from "../retryable-failures.ts";
 import { isTaskOrSubgraph } from "./find-retry-start.ts";
 import { listStepCalls } from "./list-step-calls.ts";
-import { planRetry } from "./plan-retry.ts";
+import { planRetry, type RetryPlan } from "./plan-retry.ts";
+
+interface RetryStore {
+  readonly saver: Saver;
+  readonly ports: Ports;
+}
 
 /** Throws `FailedPrecondition` if the retry would be refused whatever its `siblings` and `confirm`. */
-export async function previewRetry(saver: Saver, run: RunRecord, options: RetryOptions): Promise<RetryPreview> {
+export async function previewRetry(store: RetryStore, run: RunRecord, options: RetryOptions): Promise<RetryPreview> {
+  const { saver } = store;
   const { step } = await readFailedStep(saver, run);
   const { from } = options;
-  if (from) return await previewRetryFrom(saver, run, requireWorkflowStep(step), { ...options, from });
+  if (from) return await previewRetryFrom(store, run, requireWorkflowStep(step), { ...options, from });
   const finalFailure = step && (await findFinalFailure(saver, run, step));
   const cleanedUp = step !== undefined && hasCleanupRecord(step);
   const preview = { discarded: [], siblingCount: 0, cleanedUp, needsConfirm: false, confirm: "" };
@@ -34,17 +42,21 @@ export async function previewRetry(saver: Saver, run: RunRecord, options: RetryO
 }
 
 /** Returns the notice for a plain retry that can only replay a final failure. The retry does not depend on it, so it never throws. */
-export async function readRetryNotice(saver: Saver, run: RunRecord): Promise<string | undefined> {
+export async function readRetryNotice(store: RetryStore, run: RunRecord): Promise<string | undefined> {
   if (!hasFinalFailure(run)) return undefined;
-  const preview = await previewRetry(saver, run, {}).catch(() => undefined);
+  const preview = await previewRetry(store, run, {}).catch(() => undefined);
   return preview?.finalFailure && describeFinalFailure(preview.finalFailure);
 }
 
 /** Throws `FailedPrecondition` unless the caller has made the choices that the preview asks for. */
-export async function prepareRetryFrom(saver: Saver, run: RunRecord, options: RetryFromOptions): Promise<RetryRequest> {
-  const { request, step: found } = await readFailedStep(saver, run);
+export async function prepareRetryFrom(
+  store: RetryStore,
+  run: RunRecord,
+  options: RetryFromOptions,
+): Promise<RetryRequest> {
+  const { request, step: found } = await readFailedStep(store.saver, run);
   const step = requireWorkflowStep(found);
-  const { siblingCount, needsConfirm, cleanedUp } = await previewRetryFrom(saver, run, step, options);
+  const { siblingCount, needsConfirm, cleanedUp } = await previewRetryFrom(store, run, step, options);
   const { from, siblings, confirm } = options;
   if (siblingCount > 0 && !siblings) {
     const text = `${siblingCount} of the later calls may not depend on this task. Set siblings to "keep" or "rerun"`;
@@ -113,15 +125,33 @@ function isWorkflowStep({ checkpoint }: StoredCheckpoint): boolean {
 }
 
 async function previewRetryFrom(
-  saver: Saver,
+  store: RetryStore,
   run: RunRecord,
   step: StoredCheckpoint,
   options: RetryFromOptions,
 ): Promise<RetryPreview> {
-  const { discarded, siblingCount, losesOtherWork } = await planRetry(saver, step, options);
+  const { discarded, siblingCount, losesOtherWork, moved } = await planRetry(store.saver, step, options);
+  await checkChildrenOfSubgraphs(store, run, step, moved);
   const cleanedUp = hasCleanupRecord(step);
   const confirm = confirmationOf(run, siblingCount > 0 ? options : { from: options.from });
   return { discarded, siblingCount, cleanedUp, needsConfirm: cleanedUp || losesOtherWork, confirm };
+}
+
+/** The step's own writes do not show the calls inside its subgraphs, but the child log says which subgraph has started a child. */
+async function checkChildrenOfSubgraphs(
+  { saver, ports }: RetryStore,
+  { spec }: RunRecord,
+  { checkpoint: { checkpointId } }: StoredCheckpoint,
+  moved: RetryPlan["moved"],
+): Promise<void> {
+  const movedIds = new Set(moved.map(({ taskId }) => taskId));
+  const log = await ChildLog.read(saver, { threadId: spec.threadId, runId: submittedRunId(spec) }, ports);
+  const child = log.state.children.find(
+    ({ start }) => start.checkpointId === checkpointId && start.ns && isWithinDiscarded(movedIds, start.ns),
+  );
+  if (!child) return;
+  const text = `that would discard an agent or graph that has started the child "${child.start.graph}", which may still be running. Retry from a task after that call, or start a new run`;
+  throw refuseRetry("passes-child", text);
 }
 
 /** A run that has ended never changes its step, so its ID stands for everything that the preview has shown. */

@@ -229,6 +229,7 @@ export class ChildCalls {
     const startId = scope.isStrict ? scope.ports.ids.next() : undefined;
     const child = await this.#writer.start(scope, call, {
       ...identity,
+      ns: (hasHandle && this.#attempt.options.location.ns) || undefined,
       place,
       isInTask,
       hasHandle,
