@@ -1,6 +1,6 @@
 /** Formats runs, their events and their results for the terminal. */
 
-import { labelRun } from "../../../src/run/api/run-labels.ts";
+import { isQueueTransfer, labelRun } from "../../../src/run/api/run-labels.ts";
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
@@ -61,7 +61,8 @@ export function formatRun(run: RunView, latest: RunView): string {
 
 export function formatHandoff({ worker, reason, atMs, nextVersion }: AttemptRecord): string {
   const where = reason === "moved" ? `to version ${nextVersion}` : `on ${worker || "no worker"}`;
-  return `${reason} ${where}, ${new Date(atMs).toISOString()}`;
+  const event = isQueueTransfer(reason, worker) ? "passed on while queued" : `${reason} ${where}`;
+  return `${event}, ${new Date(atMs).toISOString()}`;
 }
 
 export function formatStatus({ status, superseded }: RunView): string {

@@ -1,6 +1,6 @@
 /** Formats a workflow's input, and a page of its tasks, waits and crashes as one table. */
 
-import { labelHandoff, labelTask, labelWait } from "../../../src/run/api/run-labels.ts";
+import { isQueueTransfer, labelHandoff, labelTask, labelWait } from "../../../src/run/api/run-labels.ts";
 import type { RunTaskView, RunWaitView, TasksPage } from "../../../src/run/api/run-tasks-api.ts";
 import type { AttemptRecord } from "../../../src/run/run-record.ts";
 import { formatTable, previewJson } from "../output.ts";
@@ -34,8 +34,7 @@ export function formatTimeline(page: TasksPage, handoffs: readonly AttemptRecord
   const times = entries.map(({ startMs }) => startMs);
   const [hasPrevious, hasNext] = [paging.isContinued, next !== undefined];
   const [hasEarlier, hasLater] = paging.fromEnd ? [hasNext, hasPrevious] : [hasPrevious, hasNext];
-  // A run that was only passed to another coordinator, as by a command with --store, has lost nothing.
-  for (const handoff of handoffs.filter(({ reason, worker }) => reason !== "drained" || worker)) {
+  for (const handoff of handoffs.filter(({ reason, worker }) => !isQueueTransfer(reason, worker))) {
     const isOnOtherPage =
       (hasEarlier && handoff.atMs < Math.min(...times)) || (hasLater && handoff.atMs > Math.max(...times));
     if (times.length > 0 && !isOnOtherPage) entries.push(describeHandoff(handoff));

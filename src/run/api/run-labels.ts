@@ -86,6 +86,11 @@ export function labelHandoff(reason: string): string {
   return handoffLabels[reason] ?? `Handed off: ${reason}`;
 }
 
+/** Whether a queued run has only passed to another coordinator, as after a command with `--store`. No worker has lost anything. */
+export function isQueueTransfer(reason: string, workerId: string): boolean {
+  return reason === "drained" && workerId === "";
+}
+
 /** Formats a local time: "14:05:09" today, "4 March, 14:05" on another day, and with the year if that differs too. */
 export function formatMoment(atMs: number, nowMs: number): string {
   const [at, now] = [new Date(atMs), new Date(nowMs)];

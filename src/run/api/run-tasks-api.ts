@@ -99,5 +99,7 @@ export interface TasksPage {
   readonly running: readonly RunTaskView[];
   /** The page's waits in the order of their start, if they were requested. */
   readonly waits?: readonly RunWaitView[] | undefined;
+  /** The namespaces of the calls of agents and graphs on this page that a retry from a task has discarded. */
+  readonly discardedSubgraphs?: readonly string[] | undefined;
   readonly next?: string | undefined;
 }

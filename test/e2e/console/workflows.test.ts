@@ -4,11 +4,15 @@ import { createUIMessageStreamResponse, isStepCount, tool } from "ai";
 import { afterAll, afterEach, beforeAll, expect, it, vi } from "vitest";
 import { z } from "zod";
 import { ClusterConfig, Coordinator, dataApiOf, type RunsApi, serveRuns } from "../../../adapters/cluster/mod.ts";
+import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { buildConsole } from "../../../scripts/build-console.ts";
+import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { Agent, entrypoint, forStaff, MemorySaver, workflow } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { durableTurn, streamText, toUIMessageStream } from "../../../src/sdk/ai-sdk/turn/mod.ts";
+import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { openBrowser } from "../../support/browser.ts";
 import { ConsolePage, desktop } from "./console-page.ts";
@@ -91,6 +95,15 @@ const reply = workflow("reply", async () => {
   if (text.includes("[")) throw new Error("The draft has a placeholder");
   return text;
 });
+const translator = Agent.builder("translator")
+  .llm(scriptedModel(() => "Hallo"))
+  .replay("named")
+  .build();
+const translate = workflow("translate", async (_input, ctx) => {
+  await translator.invoke("Hello");
+  await ctx.task("footer", () => translator.invoke("Regards").then(({ text }) => text));
+  throw new Error("The printer is offline");
+});
 
 const chat = durableTurn({ name: "chat" }, () => {
   const model = scriptedModel([toolCall("refund", { order: "7" }), "Order 7 is refunded."]);
@@ -135,6 +148,7 @@ beforeAll(async () => {
     poll,
     reply,
     writer,
+    translate,
     chat,
     sync,
     changed,
@@ -316,6 +330,33 @@ it("retries from a call of an agent", async () => {
   await ui.see('discarded: "writer"', "dialog");
   await ui.press("Retry from writer");
   await ui.see("Dear Mia", ".run-output");
+  await ui.see("Discarded", `${row("writer")}[data-discarded=true]`);
+  expect(await ui.count("[data-kind=agent]:not([data-discarded=true])")).toBe(1);
+});
+
+it("offers the enclosing task instead of an agent that is called inside it", async () => {
+  await runs.wait((await runs.submit({ graph: "translate", runId: "translate", input: null })).runId);
+  await ui.open("runs?id=translate");
+  await ui.page.click(`${row("translator")} >> nth=1`);
+  await ui.see("Started at", ".row-details");
+  expect(await ui.count(".row-details button")).toBe(0);
+  await ui.page.click(`${row("translator")} >> nth=0`);
+  await ui.see("Retry from this task", ".row-details");
+});
+
+it("shows no hand-off for a run that a short-lived coordinator has only stored", async () => {
+  const dialer = createDialer({ transport: "grpc" });
+  const sender = new CoordinatorCore({ saver, workers: [], dialer, ports: systemPorts, requestScoped: true });
+  const service = new RunsService(sender, { ownsThread: () => false });
+  const { graph } = await runs.get((await runs.submit({ graph: "batch", input: 0 })).runId);
+  await service.api.submit({ graph: "batch", version: graph.version, runId: "stored", input: 1 });
+  service.close();
+  await sender.close();
+  expect((await runs.wait("stored")).run.history).toMatchObject([{ reason: "drained", worker: "" }]);
+  await ui.open("runs?id=stored");
+  await ui.see("row-1", row("import"));
+  await ui.see("Duration", "dl");
+  expect(await ui.page.innerText("main")).not.toMatch(/Handed off|Attempts/);
 });
 
 it("shows a turn's answer, model calls and tool calls without its records", async () => {

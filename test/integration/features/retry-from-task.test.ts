@@ -301,7 +301,8 @@ describe("the calls of a retried workflow", () => {
       { child },
     );
     expect(await repair({ from })).toEqual(["good", "good"]);
-    const { tasks } = await app.runs.listTasks({ runId: "r" });
+    const { tasks, discardedSubgraphs } = await app.runs.listTasks({ runId: "r" });
+    expect(discardedSubgraphs).toEqual([tasks.find(({ name }) => name === "inner")!.ns]);
     expect(tasks.filter(({ name }) => name === "inner").map((task) => task.discarded)).toEqual([true, undefined]);
   });
 
@@ -375,6 +376,30 @@ describe("refusals", () => {
     const { run } = await fail(body, {}, { child });
     await expect(run.retry({ from })).rejects.toEqual(refusal("passes-child", "startChild"));
   });
+
+  it.each(["named", "positional"] as const)(
+    "does not discard a %s subgraph that has started a child",
+    async (replay) => {
+      const child = workflow("child", async () => "done");
+      const starter = new StateGraph(Text)
+        .addNode("start", async (_state, ctx) => {
+          await ctx.startChild(child, {}, { detached: true });
+          return {};
+        })
+        .addEdge(START, "start")
+        .compile({ name: "starter", ...(replay === "named" && { replay }) });
+      const body: Body = async (ctx, world) => {
+        await world.send(ctx, "charge");
+        await ctx.task("notify", () => ctx.invoke(starter, {}));
+        return check(await world.send(ctx, "extract", world.model));
+      };
+      const { app, run, repair } = await fail(body, {}, { child });
+      for (const name of ["charge", "notify", "starter"])
+        await expect(run.previewRetry({ from: { name } })).rejects.toEqual(refusal("passes-child", '"child"'));
+      await expect(app.runs.retry("r", { from: { name: "charge" } })).rejects.toEqual(refusal("passes-child"));
+      expect(await repair({ from })).toBe("good");
+    },
+  );
 
   it("asks for a confirmation after a cleanup", async () => {
     const { run, repair } = await fail(invoice, { cleanup: () => {} });

@@ -99,6 +99,7 @@ test("repairs a run from a task, answers it and signals it, while only the app e
     /^Waiting for an answer\nasks .*"Pay it\?"\nanswer with: agentmatic runs resume r '<json>' --app/,
   );
   expect(asking).toMatch(/^extract +- +discarded/m);
+  expect((await cli("runs show r --follow --app")).output).not.toMatch(/drained|shutdown/);
   await cli(`runs resume r true --store ${store}`);
   await reach(handle, "interrupted", "signal");
   expect((await cli(`runs show r --store ${store}`)).output).toMatch(/^Waiting for the signal paid\n/);

@@ -5,6 +5,7 @@ import { Facts } from "../../components/page.tsx";
 import { formatCost, formatCount, formatDuration, formatTime, formatTokens, sumOf } from "../../format.ts";
 import type { ChildUsage } from "./use-child-usage.ts";
 import { VersionLabel } from "./version-label.tsx";
+import { listHandoffs } from "./waterfall-rows.ts";
 
 export function RunFacts({
   runs,
@@ -36,7 +37,7 @@ export function RunFacts({
         ...links,
         Created: formatTime(toMs(runs[0]!.createdAt)),
         Duration: durationMs > 0 && formatDuration(durationMs),
-        Attempts: run.attempt > 1 && run.attempt,
+        Attempts: listHandoffs(run).length > 0 && run.attempt,
         Regions: [...new Set(steps.flatMap(({ attempt }) => attempt?.region || []))].join(", "),
         Tokens: qualify(formatTokens(input, output)),
         Cost: qualify(describeCost(spans)),

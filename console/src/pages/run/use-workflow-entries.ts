@@ -39,6 +39,7 @@ export function useWorkflowEntries(run: Run, enabled: boolean) {
     return {
       tasks: oldestFirst.flatMap(({ tasks }) => simplifyTurnTasks(tasks)),
       waits: oldestFirst.flatMap(({ waits }) => waits),
+      discardedSubgraphs: new Set(oldestFirst.flatMap(({ discardedSubgraphs }) => discardedSubgraphs)),
     };
   }, [pages]);
   return { ...lists, query, search, inputJson: pages?.[0]?.inputJson };

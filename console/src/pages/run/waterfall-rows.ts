@@ -1,5 +1,5 @@
 /** Merges a run's record and its timeline into the rows of the waterfall. */
-import { labelHandoff, labelRun, labelTask } from "../../../../src/run/api/run-labels.ts";
+import { isQueueTransfer, labelHandoff, labelRun, labelTask } from "../../../../src/run/api/run-labels.ts";
 import {
   isUnfinished,
   type Run,
@@ -146,9 +146,13 @@ function unfinishedLook({ status, waiting }: Run): Pick<WaterfallRow, "note" | "
   return { note: status === RunStatus.CANCELLED ? statusName(status) : "not finished", tone: "neutral" };
 }
 
+export function listHandoffs({ history }: Run): Run["history"] {
+  return history.filter(({ reason, workerId }) => !isQueueTransfer(reason, workerId));
+}
+
 /** The hand-offs of attempts `from` up to `to`. Each covers the time to find another worker. */
 export function handoffRows(run: Run, from: number, to: number, startMs: number, resumedMs?: number): WaterfallRow[] {
-  const handoffs = run.history.filter(({ attempt }) => attempt >= from && attempt < to);
+  const handoffs = listHandoffs(run).filter(({ attempt }) => attempt >= from && attempt < to);
   return handoffs.map(({ reason, at }, index) => ({
     kind: "handoff",
     label: labelHandoff(reason),

@@ -31,17 +31,17 @@ export function WorkflowHistory({
   entries,
 }: HistoryProps & { entries: WorkflowEntries }): ReactNode {
   const { params } = useRoute();
-  const { tasks, waits, query, search } = entries;
+  const { tasks, waits, discardedSubgraphs, query, search } = entries;
   const inputJson = entries.inputJson === "null" ? undefined : entries.inputJson;
   const hasEarlier = query.hasNextPage;
   const childUsage = useChildUsage(run);
   const { children } = childUsage;
   const rows = useMemo(() => {
     const others = search ? { parts: [], children: [] } : { parts, children };
-    const all = toWorkflowRows({ tasks, waits, hasEarlier, ...others }, nowMs);
+    const all = toWorkflowRows({ tasks, waits, discardedSubgraphs, hasEarlier, ...others }, nowMs);
     const times = onlyPart && timesOf(onlyPart, nowMs);
     return times ? all.filter(({ startMs, endMs }) => endMs >= times.startMs && startMs <= times.endMs) : all;
-  }, [tasks, waits, hasEarlier, search, parts, children, onlyPart, nowMs]);
+  }, [tasks, waits, discardedSubgraphs, hasEarlier, search, parts, children, onlyPart, nowMs]);
   const runs = parts.map((part) => part.run);
   const steps = parts.flatMap((part) => part.steps);
   const calls = parts.flatMap(modelCallsOf);

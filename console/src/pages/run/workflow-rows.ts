@@ -17,7 +17,7 @@ import { findSubgraphCalls } from "./subgraph-calls.ts";
 import { type Interval, timeRangeOf } from "./time-scale.ts";
 import type { TimedChild } from "./use-child-usage.ts";
 import { type ChainPart, timesOf } from "./use-timeline.ts";
-import { handoffRows, outcomeTones, taskTones, workerLabel } from "./waterfall-rows.ts";
+import { handoffRows, listHandoffs, outcomeTones, taskTones, workerLabel } from "./waterfall-rows.ts";
 
 export interface WorkflowRow extends Interval {
   readonly key: string;
@@ -45,6 +45,7 @@ export interface WorkflowRow extends Interval {
   readonly wait?: TimelineWait;
   readonly span?: TimelineSpan;
   readonly childId?: string;
+  readonly isDiscarded?: boolean | undefined;
   /** Selects a call of `ctx.invoke` for a retry. */
   readonly from?: RetryFrom;
 }
@@ -54,6 +55,7 @@ export interface WorkflowRecords {
   readonly waits: readonly TimelineWait[];
   readonly parts: readonly ChainPart[];
   readonly children: readonly TimedChild[];
+  readonly discardedSubgraphs: ReadonlySet<string>;
   /** Whether earlier tasks and waits exist. What else happened before the first listed one is then left out too. */
   readonly hasEarlier: boolean;
 }
@@ -62,15 +64,17 @@ export interface WorkflowRecords {
 const minQueuedMs = 1_000;
 
 export function toWorkflowRows(
-  { tasks, waits, parts, children, hasEarlier }: WorkflowRecords,
+  { tasks, waits, parts, children, discardedSubgraphs, hasEarlier }: WorkflowRecords,
   nowMs: number,
 ): WorkflowRow[] {
   const listed = [...tasks.map((task) => taskRow(task, nowMs)), ...waits.map((wait) => waitRow(wait, nowMs))];
   const sinceMs = hasEarlier ? listed.reduce((min, { startMs }) => Math.min(min, startMs), Infinity) : 0;
+  const markDiscarded = ({ ns = "", ...row }: SubgraphRow): Row =>
+    discardedSubgraphs.has(ns.split("|")[0]!) ? toDiscarded(row) : row;
   const others = [
     ...children.map((child) => childRow(child, nowMs)),
-    ...subgraphRows(parts.flatMap(({ steps }) => steps)),
-    ...parts.flatMap(callRows),
+    ...subgraphRows(parts.flatMap(({ steps }) => steps)).map(markDiscarded),
+    ...parts.flatMap(callRows).map(markDiscarded),
     ...parts.flatMap((part, index) => eventRows(part, parts[index + 1], nowMs)),
   ];
   const rows = [...listed, ...others.filter(({ startMs }) => startMs >= sinceMs)].sort((a, b) => a.startMs - b.startMs);
@@ -84,6 +88,11 @@ export function toWorkflowRows(
 }
 
 type Row = Omit<WorkflowRow, "key">;
+type SubgraphRow = Row & { readonly ns?: string | undefined };
+
+function toDiscarded({ from: _from, ...row }: Row): Row {
+  return { ...row, isDiscarded: true, tone: "neutral", outcome: labelTask({ status: "", discarded: true }, 0) };
+}
 
 function taskRow(task: RunTask, nowMs: number): Row {
   const { name, id, status, error, resultJson, discarded, retryAtMs, history, round } = task;
@@ -107,6 +116,7 @@ function taskRow(task: RunTask, nowMs: number): Row {
     bars,
     round,
     task,
+    isDiscarded: discarded,
   };
 }
 
@@ -141,14 +151,16 @@ function childRow({ run, parts }: TimedChild, nowMs: number): Row {
 }
 
 /** The agents and graphs that the function has invoked. Their times are those of their nodes. */
-function subgraphRows(steps: readonly TimelineStep[]): Row[] {
+function subgraphRows(steps: readonly TimelineStep[]): SubgraphRow[] {
   const nodes = steps.flatMap(({ spans }) => spans).filter(({ kind }) => kind === "node");
   const nodesByNs = Map.groupBy(nodes, ({ ns }) => ns);
   const calls = [...findSubgraphCalls(steps).values()].filter(({ ns, parentNs }) => !parentNs && nodesByNs.has(ns));
   // A namespace ends with the number of the call among those of its name.
   const indexOf = (ns: string) => Number(ns.slice(ns.lastIndexOf("-") + 1));
   // A retry or a new round repeats these numbers, which then select only the newest call.
-  const newest = new Map(calls.map(({ ns, name }) => [`${indexOf(ns)} ${name}`, ns]));
+  const newest = new Map(
+    calls.filter(({ ns }) => !isInsideTask(ns)).map(({ ns, name }) => [`${indexOf(ns)} ${name}`, ns]),
+  );
   return calls.map(({ ns, name }) => {
     const spans = nodesByNs.get(ns)!;
     const bars = spans.map(({ startMs, durationMs }) => ({ startMs, endMs: startMs + durationMs }));
@@ -158,6 +170,7 @@ function subgraphRows(steps: readonly TimelineStep[]): Row[] {
     const tone = outcomeTones[spans.at(-1)!.outcome] ?? "accent";
     return {
       kind: "agent",
+      ns,
       label: name,
       tone,
       startMs,
@@ -168,7 +181,12 @@ function subgraphRows(steps: readonly TimelineStep[]): Row[] {
   });
 }
 
-function callRows({ steps }: ChainPart): Row[] {
+/** Such a call's namespace has the slot of the task before its own. The page offers a retry from that task instead. */
+function isInsideTask(ns: string): boolean {
+  return ns.includes(".id-");
+}
+
+function callRows({ steps }: ChainPart): SubgraphRow[] {
   return steps
     .flatMap(({ spans }) => spans)
     .flatMap((span) => {
@@ -187,6 +205,7 @@ function callRows({ steps }: ChainPart): Row[] {
         ...times,
         bars: [times],
         span,
+        ns: span.ns,
       };
     });
 }
@@ -196,8 +215,10 @@ function eventRows(part: ChainPart, next: ChainPart | undefined, nowMs: number):
   const { run, steps } = part;
   const { startMs, endMs } = timesOf(part, nowMs);
   const workers = steps.flatMap(({ attempt }) => attempt ?? []);
-  const rows = run.history.map(({ attempt, at }): Row => {
-    const successor = workers.find((worker) => worker.attempt === attempt + 1);
+  const handoffs = listHandoffs(run);
+  const rows = handoffs.map(({ attempt, at }, index): Row => {
+    const lastAttempt = handoffs[index + 1]?.attempt ?? Infinity;
+    const successor = workers.find((worker) => worker.attempt > attempt && worker.attempt <= lastAttempt);
     const [{ label, ...times }] = handoffRows(run, attempt, attempt + 1, toMs(at), successor?.startMs) as [Row];
     const outcome =
       successor && `Continued on ${[workerLabel(successor), successor.region].filter(Boolean).join(", ")}`;
@@ -206,7 +227,11 @@ function eventRows(part: ChainPart, next: ChainPart | undefined, nowMs: number):
   if (run.status === RunStatus.QUEUED) {
     const label = labelRun({ status: "queued", waiting: run.waiting }, nowMs);
     rows.push({ kind: "queue", label, tone: "neutral pulsing", startMs: rows.at(-1)?.endMs ?? startMs, endMs });
-  } else if (workers[0]?.attempt === 1 && workers[0].startMs - startMs >= minQueuedMs)
+  } else if (
+    workers[0] &&
+    workers[0].attempt <= (handoffs[0]?.attempt ?? Infinity) &&
+    workers[0].startMs - startMs >= minQueuedMs
+  )
     rows.push({ kind: "queue", label: "Queued", tone: "neutral", startMs, endMs: workers[0].startMs });
   if (next && canRetry(run)) {
     const label = `${labelRun({ status: statusName(run.status) }, nowMs)}, and was retried`;

@@ -77,7 +77,7 @@ function Row({ row, scale, run, onSelectCall }: Props & { row: WorkflowRow; scal
         type="button"
         className={`waterfall-row ${tone}`}
         data-kind={kind}
-        data-discarded={task?.discarded}
+        data-discarded={row.isDiscarded}
         aria-expanded={childId || span ? undefined : isOpen}
         onClick={open}
       >

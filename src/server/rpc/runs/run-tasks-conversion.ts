@@ -11,22 +11,26 @@ import type {
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
 import { callSelectorFromWire } from "./retry-conversion.ts";
 
-export function tasksToWire({ input, tasks, running, waits = [], next = "" }: TasksPage): wire.ListTasksResponse {
+export function tasksToWire(page: TasksPage): wire.ListTasksResponse {
+  const { input, tasks, running, waits = [], discardedSubgraphs = [], next = "" } = page;
   return create(wire.ListTasksResponseSchema, {
     inputJson: toJsonText(input),
     tasks: tasks.map(taskToWire),
     running: running.map(taskToWire),
     waits: waits.map(({ result, ...wait }) => ({ ...wait, resultJson: toJsonText(result) })),
+    discardedSubgraphs: [...discardedSubgraphs],
     next,
   });
 }
 
-export function tasksFromWire({ inputJson, tasks, running, waits, next }: wire.ListTasksResponse): TasksPage {
+export function tasksFromWire(page: wire.ListTasksResponse): TasksPage {
+  const { inputJson, tasks, running, waits, discardedSubgraphs, next } = page;
   return {
     ...(inputJson && { input: JSON.parse(inputJson) }),
     tasks: tasks.map(taskFromWire),
     running: running.map(taskFromWire),
     ...(waits.length > 0 && { waits: waits.map(waitFromWire) }),
+    ...(discardedSubgraphs.length > 0 && { discardedSubgraphs }),
     ...(next && { next }),
   };
 }

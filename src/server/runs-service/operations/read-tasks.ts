@@ -67,11 +67,15 @@ export async function readTasks(saver: Saver, range: RunRange, request: ListTask
   // The first commit has the input and the step of the first round. It can be large, so it is read only once.
   let first: StoredCommit | undefined;
   const isDiscarded = createDiscardedSubgraphTest(saver, threadId);
+  const discardedSubgraphs = new Set<string>();
   const collect: Collect = async (commit) => {
     if (commit.seq === start.afterSeq + 1 && isCommitOf(range.first, commit)) first = commit;
-    let tasks = collectTasks(commit.checkpoint.ns, commit.writes, range);
-    if (tasks.length > 0 && range.latest.ticket > range.first.ticket && (await isDiscarded(commit.checkpoint.ns)))
+    const { ns } = commit.checkpoint;
+    let tasks = collectTasks(ns, commit.writes, range);
+    if (range.latest.ticket > range.first.ticket && (await isDiscarded(ns))) {
+      discardedSubgraphs.add(ns.split("|")[0]!);
       tasks = tasks.map((task) => ({ ...task, discarded: true }));
+    }
     // A retry can start only in the current round, where this selector would mean another task.
     const isEarlierRound =
       range.latest.state.status !== "succeeded" && commit.checkpoint.checkpointId !== head.checkpointId;
@@ -92,6 +96,7 @@ export async function readTasks(saver: Saver, range: RunRange, request: ListTask
     tasks: views.filter((view) => "name" in view),
     running: next && !latest && !search ? await readRunning(saver, range, next, limit, collect) : [],
     ...(waits && { waits: views.filter((view) => "kind" in view) }),
+    ...(discardedSubgraphs.size > 0 && { discardedSubgraphs: [...discardedSubgraphs] }),
     ...(next && { next: `${next.afterSeq}.${next.offset}` }),
   };
 }
