@@ -1,5 +1,5 @@
 import { invalid } from "../../src/errors.ts";
-import { forward, forwardStream, interceptCalls } from "../../src/run/api/middleware.ts";
+import { type Call, forward, forwardStream, interceptCalls } from "../../src/run/api/middleware.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
 import { checkCount } from "../../src/run/request/field-validators.ts";
 import type { RunHandle, Runner } from "../../src/run/runner-interface.ts";
@@ -143,10 +143,15 @@ function trackCallers(lifecycle: AppLifecycle, graph: GraphRef): Runner {
 }
 
 function createRunsApi(lifecycle: AppLifecycle): Required<RunsApi> {
+  const openFor = async ({ name }: Call) => {
+    const { runs } = (await lifecycle.open()).served;
+    if (name === "wait" || name === "join") lifecycle.serveCallerDuringDrain();
+    return runs;
+  };
   return interceptCalls({
-    unary: async (call) => await holdProcessUntil(forward((await lifecycle.open()).served.runs, call)),
+    unary: async (call) => await holdProcessUntil(forward(await openFor(call), call)),
     async *stream(call) {
-      const { runs } = (await lifecycle.open()).served;
+      const runs = await openFor(call);
       const release = holdProcess();
       try {
         yield* forwardStream(runs, call);

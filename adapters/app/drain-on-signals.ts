@@ -64,7 +64,7 @@ class ProcessShutdown {
     const drainMs = Math.max(...apps.map((app) => app.drainMs));
     const hostExit = deferExit(signal);
     // A connection pool of the host, or a store that does not answer, must not keep the process alive.
-    setTimeout(() => this.#exit(hostExit.code), drainMs + closeTimeoutMs).unref();
+    setTimeout(() => this.#exit(hostExit.code ?? process.exitCode), drainMs + closeTimeoutMs).unref();
     const hostStopped = Promise.race([this.#stopHost(apps), hostExit.requested]);
     await Promise.all(
       apps.map(({ lifecycle, drainMs }) =>
@@ -74,7 +74,7 @@ class ProcessShutdown {
     this.#isClosed = true;
     hostExit.restore();
     // The host's own listeners may still be cleaning up, and the process then ends by itself.
-    if (!this.#hostListens || hostExit.isRequested) process.exit(hostExit.code);
+    if (!this.#hostListens || hostExit.isRequested) process.exit(hostExit.code ?? process.exitCode);
   }
 
   /** Resolves once the host needs the store no longer. */
@@ -114,7 +114,7 @@ function deferExit(signal: StopSignal) {
       process.exit = original;
     },
   };
-  process.exit = ((code) => {
+  process.exit = ((code = process.exitCode) => {
     if (code && code !== exitCodeFor(signal)) original.call(process, code);
     Object.assign(deferred, { isRequested: true, code: code ?? undefined });
     resolve();

@@ -36,6 +36,11 @@ const routes = new Hono()
     await waitFor("paid");
     return c.text(await app.graphs.ship.invoke("express", { threadId: "express" }));
   })
+  .post("/by-api", async (c) => {
+    await waitFor("paid");
+    const { runId } = await app.runs.submit({ graph: "ship", input: "by API" });
+    return c.text(String((await app.runs.wait(runId)).output));
+  })
   .onError((error, c) => c.text(AgentmaticError.from(error).code, 500));
 
 const server = serve({ fetch: routes.fetch, hostname: "127.0.0.1", port: 0 });
@@ -45,6 +50,12 @@ await bootApp(app, { drainMs, closeServer: env.HOST === "closeServer" ? () => se
 if (env.HOST === "exits") process.once("SIGTERM", () => server.close(() => process.exit(143)));
 if (env.HOST === "resends") process.once("SIGTERM", () => process.kill(process.pid, "SIGTERM"));
 if (env.HOST === "fails") process.once("SIGTERM", () => process.exit(7));
+if (env.HOST === "sets a code and exits")
+  process.once("SIGTERM", () => {
+    process.exitCode = 7;
+    process.exit();
+  });
+if (env.HOST === "sets a code") process.once("SIGTERM", () => Object.assign(process, { exitCode: 7 }));
 if (env.HOST === "cleans up")
   process.once("SIGTERM", () => server.close(() => waitFor("flushed").then(() => console.log("cleaned up"))));
 console.log(`listening on ${(server.address() as AddressInfo).port}`);

@@ -81,11 +81,11 @@ test(
   timeoutMs,
 );
 
-test(
-  "a request that invokes a run after SIGTERM gets its result",
-  async () => {
+test.each(["/express", "/by-api"])(
+  "a request to %s that starts and awaits a run after SIGTERM gets its result",
+  async (path) => {
     const { child, send, finish, untilRefused } = await startShop({ HOST: "closeServer", DRAIN_MS: "600000" });
-    const answer = send("POST", "/express");
+    const answer = send("POST", path);
     await child.line(/waiting for paid/);
     child.signal("SIGTERM");
     await untilRefused();
@@ -99,6 +99,8 @@ test(
 test.each([
   { when: "drainMs has passed", env: { HOST: "closeServer", DRAIN_MS: "200" }, code: 0 },
   { when: "the host exits with a failure", env: { HOST: "fails" }, code: 7 },
+  { when: "the host exits with process.exitCode", env: { HOST: "sets a code and exits", DRAIN_MS: "600000" }, code: 7 },
+  { when: "the drain of a failed host ends", env: { HOST: "sets a code", DRAIN_MS: "200" }, code: 7 },
 ])(
   "a request and a run that never end do not keep the process once $when",
   async ({ env, code }) => {
