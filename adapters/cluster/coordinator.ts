@@ -2,7 +2,7 @@ import { BaseCoordinator, type BaseCoordinatorOptions } from "./base-coordinator
 import { resolvePorts } from "./cluster-options.ts";
 import { createDialer } from "./transport/worker-dialer.ts";
 
-/** Dispatches runs to workers over the network, and has `runs`, `connect()`, `startBackgroundJobs()` and `close()`. */
+/** Accepts runs and dispatches them to workers over the network. */
 export class Coordinator extends BaseCoordinator {
   constructor(options: BaseCoordinatorOptions) {
     const { transport = "grpc", tls, token, attested = false } = options.config.options;

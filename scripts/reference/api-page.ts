@@ -9,6 +9,7 @@ const expandedTypes = ["ChildRunContext", "Entrypoint", "InvokeConfig", "NodeCon
 /** Exports whose members are declared by a type that is not exported, with that type's name and file. */
 const memberSources: Readonly<Record<string, readonly [name: string, file: string]>> = {
   Annotation: ["AnnotationFunction", "src/engine/graph/state/channels.ts"],
+  Coordinator: ["BaseCoordinator", "adapters/cluster/base-coordinator.ts"],
   StateGraph: ["GraphBuilder", "src/engine/graph/graph-builder.ts"],
 };
 
