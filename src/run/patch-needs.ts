@@ -11,16 +11,21 @@ export function listPatchCapabilities(graph: {
   readonly patches?: ReadonlyMap<string, "active" | "retired">;
 }): string[] {
   return [...(graph.patches ?? [])].flatMap(([id, state]) => [
-    `patch:${graph.name}:${id}`,
+    takenPatchNeed(graph.name, id),
     ...(state === "retired" ? [`retired-patch:${graph.name}:${id}`] : []),
   ]);
+}
+
+/** Returns what a worker needs to continue a run that has taken this patch. */
+export function takenPatchNeed(graph: string, id: string): PatchNeed {
+  return `patch:${graph}:${id}`;
 }
 
 /** Returns what other code must have to continue a run that ended with this error, if a patch is the cause. */
 export function findPatchNeed(graph: string, error: Pick<ErrorValue, "details"> | undefined): PatchNeed | undefined {
   const { reason, patch, childRunId } = error?.details ?? {};
   if (childRunId !== undefined) return undefined;
-  if (reason === "replay-patch-unknown") return `patch:${graph}:${patch}`;
+  if (reason === "replay-patch-unknown") return takenPatchNeed(graph, String(patch));
   return reason === "replay-patch-retired" ? `!retired-patch:${graph}:${patch}` : undefined;
 }
 

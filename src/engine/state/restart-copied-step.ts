@@ -3,11 +3,11 @@
 import { decodeBody } from "../../storage/checkpoint/checkpoint-body.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { isDone, seqBeforeSubgraphs } from "../../storage/checkpoint/commit-types.ts";
+import { isPatchRecord } from "../../storage/checkpoint/patch-records.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import type { Child } from "../../storage/waits/children/child-log-state.ts";
 import { errorHandlerTaskId } from "../durable-calls/failure-tracker.ts";
 import { moveTaskId } from "../interrupts/resume-writes.ts";
-import { isPatchRecord } from "../replay/named/patches.ts";
 import { callNamespace, threadNamespace } from "../subgraphs/namespaces.ts";
 import type { Task } from "../tasks/plan-superstep-tasks.ts";
 import { incompleteCopyPath } from "./incomplete-copy.ts";

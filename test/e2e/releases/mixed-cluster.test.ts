@@ -153,6 +153,30 @@ test("a workflow that a worker of 0.5 has begun is retried from a task, but not 
   expect(cluster.effects()).toEqual(["charge on 0.5.0", "charge on current", "ship fast on current"]);
 });
 
+test("a run that has taken a patch waits for that code, although a worker of 0.5 serves the same version", async () => {
+  const cluster = await createCluster("current");
+  const [first, second] = cluster.addresses as [string, string];
+  const [worker, { runs }] = await Promise.all([
+    cluster.startWorker("current", first),
+    cluster.startCoordinator("current", "current"),
+  ]);
+  for (const id of ["paid", "dropped"]) {
+    await runs.submit({ ...order, graph: "payment", threadId: id, runId: id });
+    await runs.wait(id);
+  }
+  await cluster.startWorker("0.5.0", second);
+  await worker.kill();
+
+  const { runId } = await runs.resume({ threadId: "paid", answer: "fast" });
+
+  const namesPatch = async () => (await runs.get(runId)).waiting?.message.includes('the patch "new-provider"');
+  await until(namesPatch, { what: "the reason for the wait", timeoutMs });
+  expect((await runs.wait((await runs.cancel("dropped")).runId)).run.status).toBe("cancelled");
+  await cluster.startWorker("current", first);
+  expect(await runs.wait(runId)).toMatchObject({ output: "fast" });
+  expect(cluster.effects()).toEqual(["new provider on current", "new provider on current"]);
+});
+
 const changesWithWaits = changes.filter((versions) => !versions.includes("0.1.0"));
 
 test.each(sampled(changesWithWaits))(

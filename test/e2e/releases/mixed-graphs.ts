@@ -62,7 +62,18 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
     const speed = ctx.interrupt<string>("how?");
     return await ctx.task("ship", () => perform(`ship ${speed}`));
   });
+  // Only the code for this release has the patch.
+  const isPatched = label === "current";
+  const payment = (api.workflow ?? api.entrypoint)(
+    { name: "payment", ...(isPatched && { patches: ["new-provider"] }) },
+    async (_: unknown, ctx) => {
+      const provider = isPatched && ctx.patched("new-provider") ? "new" : "old";
+      await ctx.task(provider, () => perform(`${provider} provider`));
+      return ctx.interrupt<string>("how?");
+    },
+  );
   return {
+    payment,
     order,
     reminder,
     nested,

@@ -4,8 +4,9 @@
  */
 
 import type { Ports } from "../../../ports.ts";
+import { takenPatchNeed } from "../../../run/patch-needs.ts";
 import { isWithinRule } from "../../../run/residency/rule.ts";
-import type { RunRecord } from "../../../run/run-record.ts";
+import type { PatchNeed, RunRecord } from "../../../run/run-record.ts";
 import { cachedIdentity } from "../../../run/store/cached-identity.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import type { Capability } from "../../../run/worker-capabilities.ts";
@@ -15,6 +16,7 @@ import { isDone, seqBeforeSubgraphs } from "../../../storage/checkpoint/commit-t
 import { decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
 import { readInterrupts, readResumeValues } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
 import { isDiscardWrite } from "../../../storage/checkpoint/discarded-calls.ts";
+import { listTakenPatches } from "../../../storage/checkpoint/patch-records.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { threadKeyPrefix } from "../../../storage/waits/children/child-documents.ts";
 import { ChildLog } from "../../../storage/waits/children/child-log.ts";
@@ -38,14 +40,17 @@ const nestedPattern = /\/\d+\+*[/!]\d/;
 const namedPattern = /\/id-[0-9a-f]{24}-\d/;
 const namespacesPerPage = 100;
 
-export async function readStoredNeeds(access: StoreAccess, runId: string): Promise<readonly Capability[]> {
+export async function readStoredNeeds(
+  access: StoreAccess,
+  runId: string,
+): Promise<readonly (Capability | PatchNeed)[]> {
   const { saver, ports } = access;
   const record = await saver.getRun(runId);
   if (!record) return [];
   const { threadId, kind } = record.spec;
   const head = await saver.get(threadId, "");
   const replayed = kind === "resume" || head?.checkpoint.runId === runId ? head : undefined;
-  const needs = new Set<Capability>();
+  const needs = new Set<Capability | PatchNeed>();
   if (replayed && (await hasNewerCalls(saver, replayed))) needs.add("call-identity");
   if (replayed && (await someInStep(saver, replayed, hasStepRecords))) needs.add("step-records");
   if (replayed && (await someInStep(saver, replayed, refersToCallOptions))) needs.add("call-options");
@@ -53,6 +58,7 @@ export async function readStoredNeeds(access: StoreAccess, runId: string): Promi
   if (head && (await someInStep(saver, head, hasResultData))) needs.add("result-data");
   const startsFromTask = kind === "resume" && readProperty(decodeValue(record.spec.input), "retryFrom") !== undefined;
   if (startsFromTask || replayed?.writes.some(isDiscardWrite)) needs.add("retry-from");
+  if (replayed) for (const need of await readPatchNeeds(saver, replayed, record)) needs.add(need);
   if (!replayed && settingsOf(record.spec).chat) {
     const kept = await readKeptRuns(saver, await listAbortedRuns(saver, threadId), head?.checkpoint.runId);
     if (kept.some(({ ticket }) => ticket < record.ticket)) needs.add("kept-messages");
@@ -88,6 +94,18 @@ function hasResultData({ checkpoint, writes }: StoredCheckpoint): boolean {
     isDone(write) && write.taskId.includes("/") && readProperty(decodeValue(write.data), "arrayMembers") !== undefined;
   if (writes.some((write) => containsBuffer(write.data) || hasMembers(write))) return true;
   return Object.values(decodeChannelValues(checkpoint)).some((value) => containsBuffer(encodeValue(value)));
+}
+
+/** A worker that knows of patches refuses such a run itself. An older one would run the old branch as well. */
+async function readPatchNeeds(saver: Saver, root: StoredCheckpoint, { spec, state }: RunRecord): Promise<PatchNeed[]> {
+  // Neither run replays the step, so any code may execute it.
+  if (state.cancelRequested || spec.cleanup) return [];
+  const ids: string[] = [];
+  await someInStep(saver, root, ({ writes }) => {
+    ids.push(...listTakenPatches(writes));
+    return false;
+  });
+  return ids.map((id) => takenPatchNeed(spec.graph.name, id));
 }
 
 function hasNewerCalls(saver: Saver, root: StoredCheckpoint): Promise<boolean> {

@@ -6,7 +6,7 @@ import type { SubscriptionOptions } from "../../../run/events/delivery-options.t
 import type { EventKind } from "../../../run/events/run-event.ts";
 import type { Assignment } from "../../../run/peer-ownership-interface.ts";
 import { type RunSettings, readSettings } from "../../../run/request/run-settings.ts";
-import { isTerminal, keyOf, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
+import { isTerminal, keyOf, type PatchNeed, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
 import { payloadBytesOf, type RunSummary, summarizeRun } from "../../../run/run-summary.ts";
 import type { RunHandle } from "../../../run/runner-interface.ts";
 import type { Span } from "../../../run/telemetry/tracing/tracing-interface.ts";
@@ -61,7 +61,7 @@ export class TrackedRun {
   #record!: RunSummary;
   #settings: StreamSettings = noSettings;
   #capabilities: readonly Capability[] = noCapabilities;
-  #storedNeeds: readonly Capability[] | undefined;
+  #storedNeeds: readonly (Capability | PatchNeed)[] | undefined;
   #payloadBytes = 0;
   #fullSpec: RunSpec | undefined;
   readonly #keepsPayload: boolean;
@@ -119,7 +119,7 @@ export class TrackedRun {
   }
 
   /** What a worker needs to execute the run. */
-  get capabilities(): readonly Capability[] {
+  get capabilities(): readonly (Capability | PatchNeed)[] {
     return this.#storedNeeds ? [...this.#capabilities, ...this.#storedNeeds] : this.#capabilities;
   }
 
@@ -128,7 +128,7 @@ export class TrackedRun {
     return this.#storedNeeds !== undefined;
   }
 
-  setStoredNeeds(capabilities: readonly Capability[]): void {
+  setStoredNeeds(capabilities: readonly (Capability | PatchNeed)[]): void {
     this.#storedNeeds = capabilities;
   }
 

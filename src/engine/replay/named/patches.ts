@@ -1,26 +1,19 @@
 /** Implements `ctx.patched`, and keeps a run away from code that lacks the branch which the run needs. */
 import { type AgentmaticError, invalid } from "../../../errors.ts";
-import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { isDone } from "../../../storage/checkpoint/commit-types.ts";
+import {
+  listTakenPatches,
+  type PatchRecord,
+  patchRecordName,
+  readPatchId,
+  takenPatchPath,
+} from "../../../storage/checkpoint/patch-records.ts";
 import type { TaskWrites } from "../../../storage/checkpoint/saver.ts";
-import type { StoredCall } from "../../durable-calls/call-signature.ts";
 import type { PatchState, Plan } from "../../graph/execution-plan.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
 import type { CallLog } from "./call-log.ts";
 import { formatSlot, hashName } from "./named-slot.ts";
 import { refusal } from "./problems.ts";
 import type { ReplayPosition } from "./replay-position.ts";
-
-/** Only the first `true` of a patch is stored. Whatever made an earlier call false is in the store already. */
-interface PatchRecord {
-  readonly id: string;
-  /** The number of the first call that was true. */
-  readonly trueFrom: number;
-}
-
-const recordName = "ctx.patched";
-/** Ends the path of a taken patch's record, so that finding those records decodes no other write. */
-const takenPatchPath = "~patch";
 
 /** The patches of one attempt of a function. */
 export class Patches {
@@ -47,7 +40,10 @@ export class Patches {
       const value: PatchRecord = { id, trueFrom: calls.count };
       // A retired patch's record is for the release that still has the old branch. It must not stop the release that drops the ID.
       const path = state === "retired" ? "waits" : takenPatchPath;
-      this.saving = Promise.all([this.saving, this.#log.save(slot, { name: recordName, outcome: { value } }, path)]);
+      this.saving = Promise.all([
+        this.saving,
+        this.#log.save(slot, { name: patchRecordName, outcome: { value } }, path),
+      ]);
     }
     return calls.count++ >= (calls.trueFrom ?? Number.POSITIVE_INFINITY);
   }
@@ -72,17 +68,6 @@ export function readPatchState(attempt: TaskAttempt, id: string): PatchState {
   throw invalid("patched", `"${id}" is not listed; add patches: ["${id}"] to the options of the run's outermost graph`);
 }
 
-/** Returns the IDs of the patches that a step has taken while they were not retired. */
-export function listTakenPatches(writes: readonly TaskWrites[]): string[] {
-  return writes
-    .filter((write) => isPatchRecord(write) && isDone(write))
-    .flatMap(({ data }) => readPatchId(decodeValue(data) as StoredCall));
-}
-
-export function isPatchRecord({ path }: TaskWrites): boolean {
-  return path.endsWith(`/${takenPatchPath}`);
-}
-
 /** Throws if the step has taken a patch that this code does not list. */
 export function checkTakenPatches(patches: Plan["patches"], writes: readonly TaskWrites[]): void {
   const patch = listTakenPatches(writes).find((id) => !patches?.has(id));
@@ -94,9 +79,4 @@ export function checkTakenPatches(patches: Plan["patches"], writes: readonly Tas
 export function retiredPatchError(patch: string): AgentmaticError {
   const text = `The run needs the old branch of the patch "${patch}", which this code has retired. Deploy code that has both branches, and retry the run.`;
   return refusal("replay-patch-retired", text, { patch });
-}
-
-function readPatchId({ name, result }: StoredCall): string[] {
-  const id = name === recordName ? (result as Partial<PatchRecord> | undefined)?.id : undefined;
-  return id === undefined ? [] : [id];
 }
