@@ -44,8 +44,10 @@ export class TaskRetries implements StoredRetries {
     return this.#state;
   }
 
+  /** A pause would fail a turn, whose caller is reading its stream. */
   get canPause(): boolean {
-    return this.#options.parent.options.scope.waits !== undefined;
+    const { parent } = this.#options;
+    return parent.options.scope.waits !== undefined && !parent.outermost.options.location.plan.isTurn;
   }
 
   async backOff(attempt: number, thrown: unknown, { delayMs, pauses }: RetryDelay): Promise<void> {

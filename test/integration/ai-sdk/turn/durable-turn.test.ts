@@ -286,6 +286,13 @@ describe("the caller", () => {
 });
 
 describe("a failure", () => {
+  it("waits in memory for a retry that would pause a workflow", async () => {
+    const retryPolicy = { maxAttempts: 2, initialInterval: 1_000, jitter: false, pause: true };
+    const load = vi.fn().mockRejectedValueOnce(new Error("busy")).mockResolvedValue("loaded");
+    const { answer } = await startApp((_input, ctx) => ctx.task({ name: "load", retryPolicy }, load));
+    expect(await answer({}, ann)).toBe("loaded");
+  });
+
   it("of the provider shows the route's own error, fails the run, and is tried again by a retry", async () => {
     const log: string[] = [];
     let isDown = true;
