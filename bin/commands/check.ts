@@ -41,8 +41,8 @@ export function addCheck(program: Command): void {
       // What the checked code prints must not mix with the report.
       Object.assign(console, { log: console.error, info: console.error, debug: console.error });
       const progress = createProgressLine();
-      const report = await checkModule(module, flags, progress?.update).finally(progress?.clear);
-      outputFor(command).print(report, () => formatDeployReport(report));
+      const { report, storeName } = await checkModule(module, flags, progress?.update).finally(progress?.clear);
+      outputFor(command).print(report, () => formatDeployReport(report, storeName));
       if (!report.ok) process.exitCode = 1;
     });
 }
@@ -51,7 +51,7 @@ async function checkModule(
   given: string | undefined,
   { graph: graphs, allow, strict, ...flags }: CheckFlags,
   onProgress: DeployCheckOptions["onProgress"],
-): Promise<DeployReport> {
+): Promise<{ report: DeployReport; storeName: string }> {
   const folder = process.cwd();
   const module = given ?? defaultModule(environment(), folder);
   const exported = await loadGraphs(module, folder);
@@ -64,10 +64,18 @@ async function checkModule(
     (app && `sqlite:./${defaultAppStoreFile}`);
   const region = app?.region ?? env.AGENTMATIC_REGION ?? "";
   const zones = new Zones(app?.zones ?? zonesFrom(env));
-  return await withConfiguredStore({ store }, (saver) => {
+  return await withConfiguredStore({ store }, async (saver) => {
     if (!saver.shared) throw flagError("--store", "is a memory store, whose runs only its own process can see");
-    return checkWaitingRuns(plans, { saver, ports: systemPorts, region, zones }, { graphs, allow, strict, onProgress });
+    const options = { graphs, allow, strict, onProgress };
+    const report = await checkWaitingRuns(plans, { saver, ports: systemPorts, region, zones }, options);
+    return { report, storeName: (typeof store === "string" && withoutSecrets(store)) || saver.kind };
   });
+}
+
+/** Drops the user, the password and the query, which may have a password too. Returns undefined for text that is no URL. */
+function withoutSecrets(url: string): string | undefined {
+  if (!URL.canParse(url)) return undefined;
+  return Object.assign(new URL(url), { username: "", password: "", search: "", hash: "" }).href;
 }
 
 /** Returns undefined unless stderr is a terminal. */

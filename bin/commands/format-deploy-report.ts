@@ -6,7 +6,8 @@ import { formatCount } from "./format-count.ts";
 /** Names that contain an ID give each run a cause of its own. */
 const maxGroups = 50;
 
-export function formatDeployReport(report: DeployReport): string {
+/** The store is named, because a forgotten variable selects a development store, whose report would pass too. */
+export function formatDeployReport(report: DeployReport, storeName: string): string {
   const { groups, patches } = report;
   const omitted = groups.length - maxGroups;
   const blocks = [
@@ -16,7 +17,7 @@ export function formatDeployReport(report: DeployReport): string {
       ({ graph, id, state, advice }) =>
         `${state === "active" ? "Patch" : "Retired patch"} "${id}" of ${graph}: ${advice}`,
     ),
-    [summarize(report)],
+    [`Store: ${storeName}`, summarize(report)],
   ];
   return blocks
     .filter((lines) => lines.length > 0)

@@ -77,6 +77,7 @@ test("checks the exported app on its default store, and never passes a store tha
     'ctx.patched("',
     `--allow 'new task "bill"'`,
     'Patch "receipts"',
+    "Store: sqlite:",
   ])
     expect(renamed.output).toContain(text);
   expect(renamed.output).not.toMatch(/EXECUTED|secret/);
@@ -109,6 +110,14 @@ test.each([
   const { code, output } = await command(runtime, cwd, ["check", "--strict", "--json", "--store", await prepare()]);
   expect(code, output).toBe(0);
   expect(reportIn(output)).toMatchObject({ ok: true, groups: [{ verdict: "continues", examples: ["order-7"] }] });
+});
+
+test("names the store without its credentials", async () => {
+  const cwd = createProject({ "agentmatic.config.mjs": config });
+  const url = await readOnlyPostgres();
+  const { output } = await command("node", cwd, ["check", "--store", `${url}?application_name=secret`]);
+  const { host, pathname } = new URL(url);
+  expect(output).toContain(`Store: postgres://${host}${pathname}\nPASSED`);
 });
 
 test("works on S3", async () => {

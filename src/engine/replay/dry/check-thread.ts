@@ -69,8 +69,7 @@ export class ThreadChecker {
       return only(findings.unchecked("refused earlier", "they have failed and wait for a retry or a cancellation"));
     if (state.status !== "interrupted" || state.cancelRequested) return undefined;
     const residency = (await this.#read(() => this.#readThreadRule(spec.threadId))) ?? spec.residency;
-    if (residency && !allowsRegion(residency, region))
-      return only(findings.unchecked("other region", "their residency excludes the region of this process"));
+    if (residency && !allowsRegion(residency, region)) return only(findings.otherRegion);
     const head = await this.#read(() => saver.get(spec.threadId, ""));
     const body = head && decodeBody(head.checkpoint);
     if (!head || body!.next.length + body!.sends.length === 0) return undefined;

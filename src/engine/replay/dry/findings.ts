@@ -43,6 +43,10 @@ export function unchecked(cause: string, reason: string): DeployFinding {
 
 export const queued: DeployFinding = unchecked("queued", "they are waiting for a worker");
 export const running: DeployFinding = unchecked("running", "they are executing now");
+export const otherRegion: DeployFinding = unchecked(
+  "other region",
+  "their residency excludes the region of this process. Run the check in their region, with AGENTMATIC_REGION set",
+);
 
 /** `call` is a task, subgraph or child. */
 export function newCall(call: string): DeployFinding {
