@@ -28,6 +28,8 @@ interface AppCoordinatorOptions extends Pick<AppSettings, "background" | "isInPr
 
 /** A coordinator that leaves to other processes the work that its own should not execute. */
 export class AppCoordinator extends BaseCoordinator {
+  /** Called for each child run that this coordinator accepts. */
+  onChildStarted: (() => void) | undefined;
   /** With `background: false`, the threads on which this process has started a run. It touches no others. */
   readonly #ownThreads: Set<string> | undefined;
   readonly #isInProcess: boolean;
@@ -47,7 +49,8 @@ export class AppCoordinator extends BaseCoordinator {
   override async start(request: BoundRequest, signal?: AbortSignal): Promise<AcceptedRun> {
     this.#ownThreads?.add(request.threadId);
     const accepted = await super.start(request, signal);
-    const { chain } = accepted.record.spec;
+    const { chain, parent } = accepted.record.spec;
+    if (parent) this.onChildStarted?.();
     if (chain) for (const listener of this.#continuationListeners) listener(chain.after);
     return accepted;
   }

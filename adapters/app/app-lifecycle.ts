@@ -146,6 +146,9 @@ export class AppLifecycle {
     const remainingMs = () => Math.max(0, Math.round(deadlineMs - clock.monotonicMs()));
     const shared = this.#shared;
     shared?.stopping.abort();
+    // An open request may be waiting for the child's parent.
+    const coordinator = this.#connection?.coordinator;
+    if (coordinator) coordinator.onChildStarted = () => this.serveCallerDuringDrain();
     // `close` reports a failure of either step.
     shared?.lastJoin.then(async () => await (await shared.connection)?.drain(remainingMs())).catch(() => undefined);
     const deadline = Promise.withResolvers<void>();

@@ -18,7 +18,11 @@ const ship = workflow("ship", async (order: string, ctx) => {
   await ctx.task("send", () => console.log(`shipped ${order}`));
   return "shipped";
 });
-const define = () => createApp({ graphs: { ship } });
+const bundle = workflow("bundle", async (order: string, ctx) => {
+  await ctx.task("pay", () => waitFor("paid"));
+  return await ctx.runChild(ship, order, { id: "ship" });
+});
+const define = () => createApp({ graphs: { ship, bundle } });
 const app = define();
 const handler = app.handler({ basePath: "/agents" });
 
@@ -41,6 +45,7 @@ const routes = new Hono()
     const { runId } = await app.runs.submit({ graph: "ship", input: "by API" });
     return c.text(String((await app.runs.wait(runId)).output));
   })
+  .post("/with-child", async (c) => c.text(await app.graphs.bundle.invoke("bundle", { threadId: "bundle" })))
   .onError((error, c) => c.text(AgentmaticError.from(error).code, 500));
 
 const server = serve({ fetch: routes.fetch, hostname: "127.0.0.1", port: 0 });

@@ -81,8 +81,8 @@ test(
   timeoutMs,
 );
 
-test.each(["/express", "/by-api"])(
-  "a request to %s that starts and awaits a run after SIGTERM gets its result",
+test.each(["/express", "/by-api", "/with-child"])(
+  "a request to %s whose run starts after SIGTERM gets its result",
   async (path) => {
     const { child, send, finish, untilRefused } = await startShop({ HOST: "closeServer", DRAIN_MS: "600000" });
     const answer = send("POST", path);
