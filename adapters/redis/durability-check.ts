@@ -42,7 +42,7 @@ export async function checkDurability(
   );
   if (problem) {
     const text = `${problem.setting}: is "${problem.found}" on this server: ${problem.why}`;
-    const advice = `set it to "${problem.wanted}", or accept the risk with durability: "${problem.level}"`;
+    const advice = `set it to "${problem.wanted}", or accept the risk with ${describeOption(problem.level)}`;
     throw new AgentmaticError("FailedPrecondition", `${text}; ${advice}`, { details: { setting: problem.setting } });
   }
   const hidden = servers.filter(({ settings }) => settings.size === 0).map(({ info }) => info);
@@ -51,8 +51,13 @@ export async function checkDurability(
   if (durability === "always" && servers.some(({ info }) => Number(info.get("connected_slaves")) > 0))
     logger.log("warn", "Redis replicates asynchronously, so promoting a replica can lose runs and repeat steps", {
       store: "redis",
-      needed: 'Postgres with a synchronous standby, or durability: "everysec" to accept the risk',
+      needed: `Postgres with a synchronous standby, or ${describeOption("everysec")} to accept the risk`,
     });
+}
+
+/** Names both spellings of the option, because the saver may have been opened from a URL. */
+function describeOption(level: Durability): string {
+  return `durability: "${level}" (in a URL, agentmatic_durability=${level})`;
 }
 
 /** The parsed output of `CONFIG GET` or `INFO`; empty if the server withheld it. */
@@ -64,7 +69,7 @@ function checkRole(info: ServerFields, durability: Durability, logger: Logger): 
   const text = "the server is a writable replica, so its writes are lost at the next full sync with the primary";
   if (durability !== "none") {
     const setting = "replica-read-only";
-    const advice = 'use the URL of the primary, or accept the risk with durability: "none"';
+    const advice = `use the URL of the primary, or accept the risk with ${describeOption("none")}`;
     throw new AgentmaticError("FailedPrecondition", `${setting}: ${text}; ${advice}`, { details: { setting } });
   }
   logger.log("warn", text, { store: "redis", setting: "replica-read-only" });

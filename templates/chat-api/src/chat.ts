@@ -7,7 +7,7 @@ export const chat = chatHandler(app.graphs.support, {
   authorize({ request, chatId }) {
     // Replace this with your session's user before you expose the page: any caller can send any name.
     const user = request.headers.get("x-demo-user") ?? "demo";
-    return { threadId: `${user}/${chatId}`, user, residency: env.RESIDENCY || undefined };
+    return { threadId: `${user}/${chatId}`, user };
   },
   reauthorize: true,
   // A message that is sent during an approved refund waits for it, instead of cancelling it.

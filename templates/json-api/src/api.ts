@@ -1,4 +1,3 @@
-import { env } from "node:process";
 import { AgentmaticError, Command } from "agentmatic";
 import { Hono } from "hono";
 import { z } from "zod";
@@ -7,7 +6,7 @@ import { app } from "./app.ts";
 async function reply(threadId: string, input: string | Command) {
   // Replace this with the signed-in user, whose name selects their private memories and lets you erase their data.
   const user = "demo";
-  const result = await app.graphs.support.invoke(input, { threadId, user, residency: env.RESIDENCY || undefined });
+  const result = await app.graphs.support.invoke(input, { threadId, user });
   return { text: result.text, approvals: result.__interrupt__?.map(({ value }) => value) ?? [] };
 }
 

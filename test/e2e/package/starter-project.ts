@@ -127,7 +127,7 @@ export async function expectToFitWindow(page: Page, screenshotName: string): Pro
 /** Approves a refund on two EU workers with an encrypted store, and kills the worker that is making it. */
 export async function expectRefundToSurviveKill(cwd: string, runtime: RuntimeName): Promise<void> {
   configure(cwd, `DATABASE_URL=${await createDatabase()}`, "AGENTMATIC_STORE_REGION=eu-west-1");
-  configure(cwd, "AGENTMATIC_REGION=eu-west-1", "RESIDENCY=eu", "REFUND_DELAY_MS=600000");
+  configure(cwd, "AGENTMATIC_REGION=eu-west-1", "AGENTMATIC_RESIDENCY=eu", "REFUND_DELAY_MS=600000");
   const settings = join(cwd, ".env");
   writeFileSync(settings, readFileSync(settings, "utf8").replace("GUARD=enforce", "GUARD=pinned"));
   configure(cwd, `AGENTMATIC_ENCRYPTION_KEYS=k1:${Buffer.alloc(32, "key").toString("base64")}`);
