@@ -56,7 +56,9 @@ test.each(unsafeSettings)(
   "P21: setup() rejects %s %s unless the durability option allows it",
   async (name, value, level) => {
     await configure({ [name]: value });
-    await expect(fixture.saver()).rejects.toThrow(errorWith("FailedPrecondition", { setting: name }, `"${level}"`));
+    await expect(fixture.saver()).rejects.toThrow(
+      errorWith("FailedPrecondition", { setting: name }, `"${level}" (in a URL, agentmatic_durability=${level})`),
+    );
     if (level === "none") {
       await expect(fixture.saver({ durability: "everysec" })).rejects.toMatchObject({ code: "FailedPrecondition" });
     }
