@@ -185,7 +185,7 @@ export function markRepeatedFailure(thrown: unknown): void {
 }
 
 export function isRepeatedFailure(thrown: unknown): boolean {
-  return [...collectCauses(thrown)].some((cause) => isObject(cause) && repeatedFailures.has(cause));
+  return [...collectCauses(thrown)].some((cause) => repeatedFailures.has(cause as object));
 }
 
 const subgraphKeepers: WeakSet<object> = new WeakSet();
@@ -197,7 +197,7 @@ export function markKeepsSubgraphs(thrown: unknown): void {
 
 export function restartsSubgraphs(thrown: unknown): boolean {
   return ![...collectCauses(thrown)].some(
-    (cause) => isObject(cause) && (repeatedFailures.has(cause) || subgraphKeepers.has(cause)),
+    (cause) => repeatedFailures.has(cause as object) || subgraphKeepers.has(cause as object),
   );
 }
 

@@ -281,7 +281,7 @@ export class Superstep implements DurableCalls {
       await journal.save(this.#saving);
       this.#saving = [];
       if (journal.durable && this.#isCommitDeferred) this.#reportOutcomes(savedCount);
-      if (this.#running > 0 && !this.#failing && !cancellation.stopped) await journal.recordProgress?.();
+      if (this.#running > 0 && !this.#failing && !cancellation.stopped) await journal.recordProgress?.("node");
     }
     this.#saved = undefined;
   }

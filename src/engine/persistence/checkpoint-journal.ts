@@ -42,7 +42,7 @@ export interface Journal {
   /** Commits a superstep and resolves with the commit's sequence number. Rejects with `InfrastructureError`. */
   commit(entry: JournalEntry): Promise<number>;
   /** Notes that work has finished inside a superstep, so that a crash after it does not count (P14). */
-  recordProgress?(): Promise<unknown> | undefined;
+  recordProgress?(finished: "task" | "node"): Promise<unknown> | undefined;
   /** Makes the run's final commit. All earlier commits are durable once it resolves. */
   finish(entry: JournalEntry): Promise<number>;
   /** Makes all commits durable before the run is handed off. Rejects with `InfrastructureError`. */

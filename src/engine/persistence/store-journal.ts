@@ -116,10 +116,16 @@ export class StoreJournal implements Journal {
     return this.enqueueCommit(entry.build, entry.ns);
   }
 
-  /** Any commit resets the crash count, so an empty one does. A first attempt has no count, and pays nothing. */
-  recordProgress(): Promise<unknown> | undefined {
-    const isNeeded = this.durable && this.options.claim.record.state.attempt > 1 && this.#commitCount === 0;
-    return isNeeded && !this.#tail ? this.enqueueCommit(() => ({})) : undefined;
+  /**
+   * Any commit resets the crash count, so an empty one does. A first attempt has no count, and pays nothing. A superstep of nodes
+   * usually commits soon, and pays only once the run has used half of its attempts.
+   */
+  recordProgress(finished: "task" | "node"): Promise<unknown> | undefined {
+    const { state, spec } = this.options.claim.record;
+    const isAtRisk = finished === "task" ? state.attempt > 1 : state.poison >= spec.maxAttempts / 2;
+    return isAtRisk && this.durable && this.#commitCount === 0 && !this.#tail
+      ? this.enqueueCommit(() => ({}))
+      : undefined;
   }
 
   finish(entry: JournalEntry): Promise<number> {

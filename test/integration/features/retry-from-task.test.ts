@@ -16,7 +16,7 @@ import { errorWith, invalidField, mentioning } from "../../support/error-matcher
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
-expectWarnings("Run failed", "use positional replay");
+expectWarnings("Attempt failed; retrying", "Run is waiting for a worker", "Run failed", "use positional replay");
 
 /** A service that logs each request with its idempotency key, and a model that answers badly until it is fixed. */
 class World {

@@ -376,7 +376,7 @@ export class NamedReplay implements Replay<TaskAttempt> {
       const value = await (this.#dryCalls ? this.#dryCalls.standIn(call, run) : run());
       if (request.kind !== "task") await save({ value: omitUntracked(request, value) });
       else if (!this.#isStopped && this.#isPastStoredCalls) {
-        const recording = this.#attempt.options.scope.journal.recordProgress?.();
+        const recording = this.#attempt.options.scope.journal.recordProgress?.("task");
         if (recording) await recording;
       }
       return { value };

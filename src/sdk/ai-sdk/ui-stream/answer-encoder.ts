@@ -35,6 +35,8 @@ export class AnswerEncoder {
   #nestedDraft: { readonly ns: string; readonly id: string } | undefined;
   /** The packed tokens of a message share one payload, which is decoded once. */
   #payload: { readonly data: Uint8Array; readonly decoded: readonly unknown[] } | undefined;
+  /** The answer to a steering message also gets the events of its run's earlier calls, which belong to the previous answer. */
+  #storedCallIds: ReadonlySet<string> = new Set();
   #steps = 0;
   #unsent = "";
   #hasStartMetadata = false;
@@ -70,6 +72,8 @@ export class AnswerEncoder {
     this.#hasStartMetadata ||= turn !== undefined;
     this.#complete(turn?.replies ?? []);
     this.#tracker.markStored(messages.map(({ id }) => id));
+    const parts = messages.flatMap(({ role, content }) => (role === "tool" ? content : []));
+    this.#storedCallIds = new Set(parts.flatMap((part) => (part.type === "tool-result" ? [part.toolCallId] : [])));
   }
 
   writeEvent(received: RunEvent): void {
@@ -125,7 +129,7 @@ export class AnswerEncoder {
       else this.#write({ type, data, transient: true });
     } else if (isObject(event) && event.type === toolOutputEventType && this.#visibility.toolOutput === "result")
       this.writer.writeToolOutput(event as unknown as ToolOutputEvent);
-    else if (isObject(event) && event.type === toolStartEventType)
+    else if (isObject(event) && event.type === toolStartEventType && !this.#storedCallIds.has(String(event.toolCallId)))
       this.writer.writeToolStart(event as unknown as ToolStartEvent);
   }
 

@@ -45,9 +45,11 @@ export async function streamRelay(cluster: Cluster, runner: Runner, runId: strin
 export function expectEvents({ runId, events, broken }: Stream, input: RelayInput): void {
   const values = events.filter(({ kind }) => kind === "values");
   const seqs = values.map(({ seq }) => seq);
-  // One commit for the input, three for each round.
-  const all = Array.from({ length: 1 + 3 * input.rounds }, (_, n) => n + 1);
-  expect(seqs, `${runId}: streamed commits`).toEqual(broken ? all.slice(0, seqs.length) : all);
+  // One commit for the input, three for each round. Each further attempt may add an empty one to record its progress (P14).
+  const emptyCount = seqs.length === 0 ? 0 : seqs.at(-1)! - seqs.length;
+  expect(seqs, `${runId}: streamed commits`).toEqual([...new Set(seqs)].sort((a, b) => a - b));
+  expect(emptyCount, `${runId}: gaps in ${seqs}`).toBeLessThan(Math.max(1, ...events.map(({ attempt }) => attempt)));
+  if (!broken) expect(seqs, `${runId}: streamed commits`).toHaveLength(1 + 3 * input.rounds);
   if (!broken) expect(decodeValue(values.at(-1)!.data), runId).toMatchObject({ sum: relayResult(input).sum });
   const epochs = events.map(({ epoch }) => epoch);
   expect(epochs, `${runId}: epochs`).toEqual(epochs.toSorted((a, b) => a - b));

@@ -89,16 +89,17 @@ test.each<[string, Parameters<typeof countCrashes>[0]]>([
         .addEdge(START, "copy")
         .compile({ replay: "named" }),
   ],
-  [
-    "a node of a fan-out",
-    ({ work }) =>
-      builder()
-        .addNode("copy", work)
-        .addConditionalEdges(START, () => Array.from({ length: 20 }, () => new Send("copy", {})))
-        .compile({ maxConcurrency: 1 }),
-  ],
 ])("finishing %s is progress", async (_what, define) => {
   expect(await countCrashes(define)).toEqual([0, 0, 0, 0, 0]);
+});
+
+test("finishing a node of a fan-out resets the count before it reaches maxAttempts", async () => {
+  const define = ({ work }: Process) =>
+    builder()
+      .addNode("copy", work)
+      .addConditionalEdges(START, () => Array.from({ length: 20 }, () => new Send("copy", {})))
+      .compile({ maxConcurrency: 1 });
+  expect(await countCrashes(define)).toEqual([0, 1, 2, 3, 0]);
 });
 
 test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
