@@ -15,10 +15,12 @@ export interface WorkflowOptions<
     JobOptions<Input, Schema, Signals, Progress> {}
 
 /**
- * Creates a durable function: an `entrypoint` with `replay: "named"`, which needs no `install()`. After a crash or a pause the
- * function runs again, and each finished call returns its stored result. A call is identified by its name and `id`, so the code
- * may change while runs wait. See docs/reference/replay.md, docs/guides/graphs/versioning.md for deploys, and docs/guides/jobs.md for
- * schemas, limits and schedules.
+ * Defines a workflow: an async function that survives crashes, waits and deploys. Wrap each step in `ctx.task`, list the workflow
+ * in `createApp`, and call its copy in `app.graphs`.
+ *
+ * After a crash or a pause the function runs again from its start, and each finished call returns its stored result. A call is
+ * identified by its name and `id`, so the code may change while runs wait. See docs/guides/graphs/functional-api.md, and
+ * docs/guides/jobs.md for schemas, limits and schedules.
  *
  * @throws `InvalidArgument` if an option is invalid.
  * @example
