@@ -84,7 +84,7 @@ const queries: readonly (readonly [
     ["t0", "line:/0", null, page.limit, null] as never,
     60,
   ],
-  ["claim", (all) => all.claim, ["{t1000}", "{r1000}", "{1}", "{nonce}", "{NULL}", "{owner}"], 60],
+  ["claim", (all) => all.claim, ["{t1000}", "{r1000}", "{1}", "{nonce}", "{NULL}", "{owner}", "{0}"], 60],
   [
     "find orphaned runs",
     (all) => all.listRuns,
