@@ -81,8 +81,13 @@ describe.each(["node", "bun", "deno"] as const)("the image of a new %s project",
       await host.waitUntilReady(address, started[index]!, container.readinessProbe!.httpGet);
     }
     await expectRefundToSurviveKill(host.url(host.addresses[2]!, 9095), started.slice(0, 2));
+    await askForRefund(host.url(host.addresses[2]!, 9095), "waiting");
     for (const child of started.filter(({ exitStatus }) => !exitStatus))
       expect(await child.stop(40_000), child.output).toEqual({ code: 0, signal: null });
+
+    const hook = namespace.admitJob(chart, "templates/check-job.yaml", [...values, "check.enabled=true"]);
+    const report = await host.complete(host.addresses[2]!, namespace.resolve(hook, hook.containers[0]!));
+    expect(report).toMatch(/PASSED: 1 unfinished run.* 1 checked/);
   });
 
   it("runs as the services of compose.production.yaml", async () => {
@@ -127,13 +132,18 @@ it.each(["e90907e", "892e0b95"])("adds servers to a release of the chart at %s w
 async function expectRefundToSurviveKill(server: string, workers: readonly Child[]): Promise<void> {
   expect((await fetch(`${server}/runs`)).status).toBe(401);
   expect(await (await fetch(`${server}/console/`)).text()).toContain("<script");
-  const input = { messages: [{ role: "user", content: "Refund order 7" }] };
-  const first = await call(`${server}/runs`, { graph: "support", threadId: "42", context: { residency: "eu" }, input });
-  expect(JSON.stringify(await call(`${server}/runs/${first.runId}/result`))).toContain('"interrupted"');
+  await askForRefund(server, "42");
   const second = await call(`${server}/threads/42/resume`, { answer: { approved: true } });
   const busy = await until(() => workers.find(({ output }) => output.includes("Refunding")), { what: "the refund" });
   await busy.kill();
   expect(JSON.stringify(await call(`${server}/runs/${second.runId}/result`))).toContain("Order 7 is refunded.");
+}
+
+/** Leaves an EU run waiting for its approval. */
+async function askForRefund(server: string, threadId: string): Promise<void> {
+  const input = { messages: [{ role: "user", content: "Refund order 7" }] };
+  const { runId } = await call(`${server}/runs`, { graph: "support", threadId, context: { residency: "eu" }, input });
+  expect(JSON.stringify(await call(`${server}/runs/${runId}/result`))).toContain('"interrupted"');
 }
 
 async function call(url: string, body?: object): Promise<{ readonly runId?: string }> {

@@ -90,6 +90,14 @@ export class Namespace {
     return until(find, { what, everyMs: 500, timeoutMs: 120_000 });
   }
 
+  /** Returns the pod of a hook's Job as the API server admits it. Helm itself would wait for a kubelet to run it. */
+  admitJob(chart: string, template: string, values: readonly string[]): PodSpec {
+    const file = `${this.#kubeconfig}.job.yaml`;
+    writeFileSync(file, this.helm("template", "agents", chart, `--show-only=${template}`, `--set=${values}`));
+    return JSON.parse(this.kubectl("create", "--dry-run=server", "--output=json", `--filename=${file}`)).spec.template
+      .spec;
+  }
+
   /** Resolves a container's Secrets and volumes, as the kubelet does. */
   resolve({ volumes, securityContext }: PodSpec, container: Container): ContainerSpec {
     const env = Object.assign({}, ...(container.envFrom ?? []).map(({ secretRef }) => this.#secret(secretRef.name)));
