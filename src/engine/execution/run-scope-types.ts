@@ -75,7 +75,7 @@ export interface RunScope extends ScopedRun {
   readonly slot?: RunSlot | undefined;
   /** Whether the run should stop at the next superstep boundary so that another worker can continue it. */
   readonly draining: () => boolean;
-  /** While the worker drains, returns how long it will go on executing runs. */
+  /** While the worker drains, returns how long it will keep executing runs. */
   readonly drainLeftMs?: (() => number | undefined) | undefined;
   /** This process's region, if a narrower rule of the thread could exclude it. */
   readonly excludableRegion?: string | undefined;

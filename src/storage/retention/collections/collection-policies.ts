@@ -69,7 +69,7 @@ export const collectionPolicies: Readonly<Record<CollectionName, CollectionPolic
       return { threadId: record.threadId, owners: ownersOfApprover(record), usedAtMs: record.answer.atMs };
     },
   },
-  // These totals are about the operator's costs, and name nobody.
+  // These totals are about the operator's costs, and identify no user.
   usage: { owner: "run", deletion: "before-thread", expiry: "with-owner", export: "omit", describe: () => ({}) },
   // An audit record proves where a run's data was, so it outlives the data.
   evidence: {
