@@ -99,8 +99,9 @@ test("rejects a reused run ID with different input, and lists every peer as a wo
   await expect(remote.invoke({ at: new Date() }, { threadId: "e", runId: "r1" })).rejects.toMatchObject({
     code: "AlreadyExists",
   });
-  const { workers, consensus } = await config.runs.workers();
-  expect([workers.length, consensus]).toEqual([3, "store"]);
+  // The peers start together, so one may find another's port still closed, and reach it only after a backoff.
+  await expect.poll(async () => (await config.runs.workers()).workers).toHaveLength(3);
+  expect((await config.runs.workers()).consensus).toBe("store");
 });
 
 test("rejects a client whose store or consensus backend differs from the cluster's", async () => {
