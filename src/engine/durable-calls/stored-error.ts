@@ -6,7 +6,7 @@
 import { AgentmaticError, type ErrorCode } from "../../errors.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
 import { removeLikelyKeys } from "../../util/client-keys.ts";
-import { selectHttpFields } from "./stored-response.ts";
+import { restoreResponse, selectHttpFields } from "./stored-response.ts";
 
 export interface StoredError {
   readonly class: string;
@@ -62,7 +62,8 @@ export function restoreError(stored: StoredError): Error {
     Object.defineProperty(error, key, { value, enumerable, writable: true, configurable: true });
   if (error.name !== stored.name) define("name", stored.name, false);
   if (stored.cause) define("cause", restoreThrown(stored.cause), false);
-  for (const [key, value] of Object.entries(stored.fields)) define(key, value, true);
+  for (const [key, value] of Object.entries(stored.fields))
+    define(key, key === "response" ? restoreResponse(value) : value, true);
   if (stored.isPartial) partialErrors.add(error);
   // The stack of the replay would be misleading.
   define("stack", `${stored.name}: ${stored.message}`, false);

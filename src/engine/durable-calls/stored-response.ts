@@ -2,7 +2,7 @@
  * What a stored error keeps of its HTTP response. Code such as `error.response?.data.message` expects a whole response or none, so a
  * response never keeps its status alone.
  */
-import { isPlainObject } from "../../run/request/field-validators.ts";
+import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
 import { removeLikelyKeys } from "../../util/client-keys.ts";
 import { isCredential, isPublicName } from "../../util/credential-names.ts";
 import { readProperty } from "../../util/read-property.ts";
@@ -27,15 +27,32 @@ export function selectHttpFields(error: Error): Fields {
   return fields;
 }
 
-/** Objects such as `request` and `config` are emptied instead of removed, so that reading one of their fields does not throw. */
+/** Gives a stored response's headers the `get` and `has` that axios has. */
+export function restoreResponse(response: unknown): unknown {
+  if (!isPlainObject(response) || !isPlainObject(response.headers)) return response;
+  const { headers } = response;
+  const has = (name: string) => Object.hasOwn(headers, name.toLowerCase());
+  const methods: Fields = { has, get: (name: string) => (has(name) ? headers[name.toLowerCase()] : undefined) };
+  // A prototype or a hidden property would keep the headers, and with them the error, out of state and outputs.
+  const get = (target: Fields, name: string) => (name in target ? target[name] : methods[name]);
+  return { ...response, headers: new Proxy(headers, { get }) };
+}
+
 function copyResponse(response: object, status: number): Fields {
   const copy: Fields = {};
   for (const name of new Set([...Object.keys(response).filter(isPublicName), ...answerNames])) {
     const value = readProperty(response, name);
     if (value !== undefined && answerNames.includes(name)) copy[name] = copyAnswer(value, status);
-    else if (typeof value === "object" && value !== null) copy[name] = {};
+    else if (Array.isArray(value)) copy[name] = [];
+    else if (isObject(value)) copy[name] = copyShape(value);
   }
   return copy;
+}
+
+/** `request` and `config` keep their objects without any value, so that reading `config.headers.accept` does not throw. */
+function copyShape(object: object): Fields {
+  const names = Object.keys(object).filter((name) => isPublicName(name) && isObject(readProperty(object, name)));
+  return Object.fromEntries(names.map((name) => [name, {}]));
 }
 
 /** Copies plain data without keys, which a server may quote. Long text is cut, and an object that is too large or a stream is emptied. */

@@ -192,6 +192,10 @@ describe("the error of a client", () => {
       response?.headers["x-request-id"],
       response?.statusText.toLowerCase(),
       response?.config.url,
+      response?.config.headers.Authorization,
+      response?.request.res.responseUrl,
+      response?.headers.get("X-Request-Id"),
+      response?.headers.has("retry-after"),
     ];
     const [store, seen] = [openSqlite(), [] as unknown[]];
     const flow = workflow("flow", async (_: number, ctx) => {
@@ -199,8 +203,24 @@ describe("the error of a client", () => {
       await ctx.sleep(1);
     });
     await (await startApp({ flow }, store.url)).graphs.flow.invoke(0, { threadId: "t" });
-    expect(seen).toEqual(Array(2).fill(["No", "r1", "forbidden", undefined]));
+    expect(seen).toEqual(Array(2).fill(["No", "r1", "forbidden", undefined, undefined, undefined, "r1", false]));
     expect(store.hasSecret()).toBe(false);
+  });
+
+  test("keeps its headers through an enclosing task and in the output", async () => {
+    const flow = workflow("flow", async (_: number, ctx) => {
+      const call = () => ctx.task("inner", () => clients.request("axios", notFound));
+      const error: Untyped = await ctx.task("outer", call).catch((thrown) => thrown);
+      await ctx.sleep(1);
+      return { error, headers: error.response.headers, id: error.response.headers.get("x-request-id") };
+    });
+    const headers = { "x-request-id": "r1" };
+    const app = await startApp({ flow }, openSqlite().url);
+    expect(await app.graphs.flow.invoke(0, { threadId: "t" })).toMatchObject({
+      error: { status: 404 },
+      headers,
+      id: "r1",
+    });
   });
 });
 
