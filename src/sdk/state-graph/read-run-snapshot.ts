@@ -3,7 +3,7 @@
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import { visibleOutput } from "../../engine/state/select-graph-output.ts";
 import { AgentmaticError, type ErrorValue } from "../../errors.ts";
-import { isHeldRun, isRejectedAnswer, submittedRunId } from "../../run/chain-links.ts";
+import { isHeldRun, isRejectedAnswer, linkKindOf, submittedRunId } from "../../run/chain-links.ts";
 import type { ProgressReport } from "../../run/events/progress-event.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../../run/run-record.ts";
 import { pendingInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
@@ -11,6 +11,7 @@ import { decodeOutput } from "../../storage/checkpoint/load-run-result.ts";
 import type { Saver, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { readProgress } from "../../storage/checkpoint/stored-progress.ts";
 import {
+  mayChangeThread,
   readCurrentRun,
   readLastAdmitted,
   readLatestRun,
@@ -40,6 +41,9 @@ export async function readRunStanding(saver: Saver, run: RunRecord): Promise<Run
   if (state.status !== "interrupted") return { latest, status: state.status, error: state.outcome?.error };
   const last = (await readLastAdmitted(saver, spec.threadId)) ?? lastOf(await readThreadRuns(saver, spec.threadId));
   if (!last || last.ticket <= ticket) return { latest, status: "interrupted" };
+  // A busy loop often wakes between the two reads above. Finding its current run would list all of its rounds.
+  const hasWoken = linkKindOf(last.spec) === "wake" && submittedRunId(last.spec) === submittedRunId(spec);
+  if (hasWoken && mayChangeThread(last)) return { latest, status: "interrupted" };
   const current = await readCurrentRun(saver, spec.threadId);
   // Input that has not ended may yet be held behind the wait.
   const isReplaced =

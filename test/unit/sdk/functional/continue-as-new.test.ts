@@ -173,3 +173,22 @@ test("following a loop does not list its earlier rounds", async () => {
   expect(await (await app.graphs.loop.submit(5, { runId: "loop" })).result()).toBe("done");
   expect(listRuns.mock.calls.filter(([{ threadId }]) => threadId)).toEqual([]);
 });
+
+test("a loop that wakes while its handle is being read is not listed either", async () => {
+  const store = new SqliteSaver({ path: join(createProject({}), "runs.db") });
+  const query = { threadId: "t", terms: [], limit: 1 };
+  const checked = Promise.withResolvers<string>();
+  const loop = workflow("loop", async (_: number, ctx): Promise<void> => {
+    const beforeSleep = await ctx.task("index", () => store.searchIndex.threads(query));
+    await ctx.sleep(1);
+    await ctx.task("check", async () => {
+      vi.spyOn(store.searchIndex, "threads").mockResolvedValueOnce(beforeSleep);
+      checked.resolve((await app.graphs.loop.run("loop").get()).status);
+    });
+  });
+  const { app } = await startApp({ loop }, store);
+  const listRuns = vi.spyOn(store, "listRuns");
+  await app.graphs.loop.submit(0, { runId: "loop", threadId: "t" });
+  expect(await checked.promise).toBeOneOf(["interrupted", "running"]);
+  expect(listRuns.mock.calls.filter(([{ threadId }]) => threadId)).toEqual([]);
+});
