@@ -1,4 +1,4 @@
-// Starts five peers without a central coordinator, kills two at random, and checks that every run completes.
+// Starts five peers without a central coordinator, kills two during the runs, and checks that every run completes.
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -23,7 +23,10 @@ try {
   const pending = Array.from({ length: runs }, (_, n) => app.graphs.walk.invoke({}, { threadId: `walk-${n}` }));
   await until(() => readJournal().length > runs, "the runs to start");
 
-  const victims = peers.toSorted(() => Math.random() - 0.5).slice(0, 2);
+  // A peer executes the runs that it accepts until it is overloaded, so most of the others may be idle.
+  const journal = readJournal();
+  const countSteps = ({ child }: Peer): number => journal.filter(({ pid }) => pid === child.pid).length;
+  const victims = peers.toSorted((a, b) => countSteps(b) - countSteps(a)).slice(0, 2);
   await Promise.all(victims.map(kill));
   const dead = new Set(victims.map(({ child }) => child.pid!));
   console.log(`Killed ${victims.map(({ address }) => address).join(" and ")} with ${runs} runs in progress`);
@@ -36,13 +39,14 @@ try {
     complete: ended.filter(({ trail }) => trail.length === maxSteps).length,
     movedOn,
     stepsDoneTwice: countRepeatedSteps(),
+    finishedStepsRepeated: ended.flatMap(({ trail }, n) => findRepeatsAfterCommit(`walk-${n}`, trail)).length,
     takenAfterwards: late.trail.length === maxSteps,
   };
   console.log(
     `${result.complete} of ${runs} runs completed. ${movedOn} started on a killed peer and finished on another.`,
   );
   console.log(`RESULT ${JSON.stringify(result)}`);
-  process.exitCode = result.complete === runs && result.takenAfterwards ? 0 : 1;
+  process.exitCode = result.complete === runs && result.finishedStepsRepeated === 0 && result.takenAfterwards ? 0 : 1;
 } finally {
   await app.close();
   await Promise.all(peers.map(kill));
@@ -61,6 +65,18 @@ function readJournal(): readonly StepRecord[] {
 function countRepeatedSteps(): number {
   const steps = readJournal().map(({ run, step }) => `${run} ${step}`);
   return steps.length - new Set(steps).size;
+}
+
+/** Finds executions of a step that came after that step or a later one was committed. `trail` names the committers. */
+function findRepeatsAfterCommit(threadId: string, trail: readonly number[]): readonly StepRecord[] {
+  const repeats: StepRecord[] = [];
+  let committed = 0;
+  for (const record of readJournal().filter(({ run }) => run === threadId)) {
+    if (record.step <= committed) repeats.push(record);
+    // A step starts only after the previous one is committed.
+    else committed = record.pid === trail[record.step - 1] ? record.step : record.step - 1;
+  }
+  return repeats;
 }
 
 async function until(condition: () => boolean, what: string): Promise<void> {

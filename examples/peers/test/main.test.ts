@@ -11,8 +11,8 @@ it("completes every run after two of five peers are killed", async () => {
   const last = output.trimEnd().split("\n").at(-1)!;
   expect(last, output).toMatch(/^RESULT \{/);
   const result = JSON.parse(last.slice("RESULT ".length)) as Record<string, unknown>;
-  expect(result).toMatchObject({ runs: 20, complete: 20, takenAfterwards: true });
-  // Only steps that were in flight during the kill may be repeated.
-  expect(result.stepsDoneTwice).toBeLessThan(20);
+  expect(result).toMatchObject({ runs: 20, complete: 20, finishedStepsRepeated: 0, takenAfterwards: true });
+  // Each run has one step in flight, and one peer may be executing all twenty.
+  expect(result.stepsDoneTwice).toBeLessThanOrEqual(20);
   expect(code).toBe(0);
 }, 300_000);
