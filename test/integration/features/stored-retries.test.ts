@@ -21,7 +21,8 @@ function setup(retryPolicy: RetryPolicy, { failures = Number.POSITIVE_INFINITY, 
     };
     await ctx.task("outer", () => ctx.task({ name: "send", retryPolicy }, send));
   });
-  const start = () => ports.settle(deployment.start({ job }, { slots: 1 }));
+  // Starting an app imports modules, which can take longer than `ports.settle` waits for real I/O.
+  const start = () => deployment.start({ job }, { slots: 1 });
   const readSend = async (app: Awaited<ReturnType<typeof start>>, runId: string) =>
     (await app.runs.listTasks({ runId })).tasks.find(({ name }) => name === "send");
   return { ...deployment, calls, start, readSend };
