@@ -180,11 +180,17 @@ describe("a crashed run of the old version", () => {
     expect(error.message).toEqual(mentioning("in-flight-0", "paper", 1, 3));
     expect(await dump("in-flight")).toEqual(before);
     expect(plan.version).toBe("3");
-    const old = buildVersion1({ checkpointer: saver, ports });
+    // The deadline is on the wall clock, which stands still until the takeover because a pause of this process delays that.
+    let wallMs = Date.now();
+    const clock = { ...ports.clock, wallMs: () => wallMs };
+    const old = buildVersion1({ checkpointer: saver, ports: { ...ports, clock } });
     // The original version can still take over the run.
     const waiting = old.invoke({ title: "next", hang: false }, { threadId: "in-flight", timeout: 2_000 });
+    const readAttempt = async () => (await saver.getRun("in-flight-0"))?.state.attempt;
+    await expect.poll(readAttempt).toBe(2);
+    wallMs += 2_000;
     await expect(waiting).rejects.toMatchObject({ code: "DeadlineExceeded" });
-    expect((await saver.getRun("in-flight-0"))?.state.attempt).toBe(2);
+    expect(await readAttempt()).toBe(2);
   });
 
   test("waits for a worker of its version on a cluster, which rejects outdated clients", async () => {
