@@ -221,8 +221,8 @@ test("P19: a blocked statement times out, and no session is ever idle in a trans
   const watching = (async () => {
     while (running) {
       idle.push(
-        ...(await fixture.admin`SELECT query FROM pg_stat_activity
-          WHERE application_name = 'agentmatic' AND state LIKE 'idle in transaction%'`),
+        ...(await fixture.admin`SELECT query FROM pg_stat_activity WHERE datname = current_database()
+          AND application_name = 'agentmatic' AND state LIKE 'idle in transaction%'`),
       );
     }
   })();
