@@ -6,6 +6,7 @@ import { openStore } from "../../../adapters/host/config/open-store-from-url.ts"
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ServeWorkerOptions, serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { START, StateGraph } from "../../../src/mod.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import type { NewRun } from "../../../src/run/worker-protocol-types.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
@@ -130,19 +131,28 @@ describe("serveWorker", () => {
   });
 
   it("becomes unready as soon as it starts draining", async () => {
-    const server = await serve();
+    // The drain ends with the current step, so the step must outlast the probes.
+    const [started, probed] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const gated = new StateGraph({})
+      .addNode("first", async () => {
+        started.resolve();
+        await probed.promise;
+      })
+      .addNode("second", () => ({}))
+      .addEdge(START, "first")
+      .addEdge("first", "second")
+      .compile({ name: "gated" });
+    const server = await serve({ graphs: [gated] });
     await until(() => server.ready().ok, { what: "the worker to be ready" });
     const client = createDialer({ transport: "grpc" }).dial(formatAddress(server.address));
-    const run = collectFrames(client.execute(newRun("steps", { steps: 100, stepMs: 100 }), neverAborted)).catch(
-      (thrown) => thrown,
-    );
-    await until(async () => (await get(server, "/metrics")).text.includes("agentmatic_active_runs 1\n"), {
-      what: "the run to begin",
-    });
-    const closing = server.close({ drainMs: 5_000 });
+    const run = collectFrames(client.execute(newRun("gated", {}), neverAborted)).catch((thrown) => thrown);
+    await started.promise;
+    expect((await get(server, "/metrics")).text).toContain("agentmatic_active_runs 1\n");
+    const closing = server.close({ drainMs: 30_000 });
     const { status, text } = await get(server, "/readyz");
     expect([status, JSON.parse(text)]).toEqual([503, { ok: false, reasons: ["draining"] }]);
     expect((await get(server, "/healthz")).status).toBe(200);
+    probed.resolve();
     await closing;
     // No coordinator reassigns a direct call, so the caller gets Unavailable and the run stays queued in the store.
     expect(await run).toMatchObject({ code: "Unavailable" });
