@@ -181,8 +181,13 @@ export const cases: Readonly<Record<string, Call>> = {
 
   async "deadline: ends unary and streaming calls"(client) {
     await expectServerCancellation(client, async () => {
-      const frames = await collectFrames(client.execute(newRun({ waitMs: 60_000 }), AbortSignal.timeout(150)));
-      assert.deepEqual(frames, []);
+      let { seen } = await stats(client);
+      const deadline = new AbortController();
+      const frames = collectFrames(client.execute(newRun({ waitMs: 60_000 }), deadline.signal));
+      // A server drops a call that ends before its handler starts. Each call of `stats` also counts as seen.
+      await until(async () => (await stats(client)).seen > ++seen, { what: "the call to arrive" });
+      deadline.abort(new DOMException("The deadline has passed.", "TimeoutError"));
+      assert.deepEqual(await frames, []);
     });
     const expired = AbortSignal.timeout(1);
     await until(() => expired.aborted, { what: "the deadline" });
