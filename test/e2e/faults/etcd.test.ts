@@ -27,11 +27,24 @@ const workloadRuns = isLong ? 3_000 : 600;
 /** A server is killed each time this many runs are done. */
 const killThresholds = isLong ? [500, 1_500] : [100];
 
-/** A clock at 20 times the speed, which shortens the client's ten-second retry deadline. */
-const fastClockPorts: Ports = {
-  ...systemPorts,
-  clock: { ...systemPorts.clock, monotonicMs: () => systemPorts.clock.monotonicMs() * 20 },
-};
+/**
+ * A clock that runs at 20 times the speed during `fastForward`, which shortens the client's ten-second retry deadline.
+ * At other times it keeps the normal speed, because a healthy server on a busy machine could miss the shorter deadline.
+ */
+function createAdjustableClock() {
+  const { clock } = systemPorts;
+  let [baseMs, sinceMs, speed] = [0, 0, 1];
+  const monotonicMs = () => baseMs + (clock.monotonicMs() - sinceMs) * speed;
+  const setSpeed = (next: number) => {
+    [baseMs, sinceMs, speed] = [monotonicMs(), clock.monotonicMs(), next];
+  };
+  const ports: Ports = { ...systemPorts, clock: { ...clock, monotonicMs } };
+  const fastForward = <T>(work: Promise<T>): Promise<T> => {
+    setSpeed(20);
+    return work.finally(() => setSpeed(1));
+  };
+  return { ports, fastForward };
+}
 
 let clusters = 0;
 
@@ -193,7 +206,8 @@ describe("one server", () => {
     async (after) => {
       const cluster = `taking-${after}`;
       await using proxy = await FaultProxy.to(server.port);
-      await using peer = await joinPeer([`http://127.0.0.1:${proxy.port}`], cluster, "a", { ports: fastClockPorts });
+      const { ports, fastForward } = createAdjustableClock();
+      await using peer = await joinPeer([`http://127.0.0.1:${proxy.port}`], cluster, "a", { ports });
       await using leaving = await joinPeer([server.url], cluster, "b");
       const runIds = ["1", "2", "3"];
       await Promise.all(runIds.map((runId) => leaving.ownership.admit(runId)));
@@ -201,7 +215,8 @@ describe("one server", () => {
       const wasHit = proxy.arm({ on: "response", after, action: "cut", outage: true });
       await leaving.ownership.leave();
       await Promise.race([wasHit, until(() => peer.taken.length > 0, { what: "the runs to be taken" })]);
-      if (proxy.wasHit) await expect(peer.ownership.admit("late")).rejects.toMatchObject({ code: "Unavailable" });
+      if (proxy.wasHit)
+        await expect(fastForward(peer.ownership.admit("late"))).rejects.toMatchObject({ code: "Unavailable" });
       proxy.heal();
       await until(() => peer.taken.length > 0, { what: "the takeover notification" });
       expect(peer.taken.sort()).toEqual(runIds);
@@ -283,14 +298,15 @@ test(
   async () => {
     await using etcd = await startEtcd();
     const [server] = etcd.servers as [EtcdServer];
-    await using peer = await joinPeer([server.url], "away", "a", { leaseMs: 3_000, ports: fastClockPorts });
+    const { ports, fastForward } = createAdjustableClock();
+    await using peer = await joinPeer([server.url], "away", "a", { leaseMs: 3_000, ports });
     const { ownership } = peer;
     const problems: (string | undefined)[] = [];
     ownership.onChange(() => problems.push(ownership.problem));
     await server.kill();
     // The peer must detect the outage without a call to trigger it.
     await until(() => ownership.problem, { what: "the peer to notice" });
-    await expect(ownership.admit("run")).rejects.toMatchObject({ code: "Unavailable" });
+    await expect(fastForward(ownership.admit("run"))).rejects.toMatchObject({ code: "Unavailable" });
     await server.start();
     await until(() => ownership.problem === undefined, { what: "the peer to recover" });
     await ownership.admit("run");
