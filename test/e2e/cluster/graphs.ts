@@ -1,5 +1,5 @@
 /** The graphs of these tests: served by the worker processes, and bound to the coordinator by the test. */
-import { existsSync } from "node:fs";
+import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Annotation, END, Send, START, StateGraph } from "../../../src/mod.ts";
@@ -144,15 +144,28 @@ export const hog = new StateGraph({
   attempts: Annotation<number>(),
   /** Blocks like synchronous I/O instead of spinning, which leaves the CPU to other tests. */
   idle: Annotation<boolean>(),
+  /** If set, each attempt records itself in this file and first blocks until a later attempt has started. */
+  attemptsFile: Annotation<string>(),
   trail: trail(),
 })
   .addNode("hold", (state, ctx) => {
     const { end } = logNodeStart(ctx, state.trail);
+    if (state.attemptsFile) blockUntilLaterAttempt(state.attemptsFile, ctx.attempt);
     const endMs = ctx.attempt > state.attempts ? 0 : performance.now() + state.ms;
-    if (state.idle) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, endMs - performance.now());
+    if (state.idle) blockFor(endMs - performance.now());
     while (performance.now() < endMs);
     return { trail: [end()] };
   })
   .addEdge(START, "hold")
   .addEdge("hold", END)
   .compile({ name: "hog", replay: "named" });
+
+function blockUntilLaterAttempt(file: string, attempt: number): void {
+  appendFileSync(file, `${attempt}\n`);
+  const latestAttempt = () => Math.max(...readFileSync(file, "utf8").split("\n").map(Number));
+  while (latestAttempt() === attempt) blockFor(10);
+}
+
+function blockFor(ms: number): void {
+  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+}

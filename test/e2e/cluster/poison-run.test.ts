@@ -1,4 +1,5 @@
 /** A run that kills whatever process executes it (docs/internals/protocol.md, P14). */
+import { join } from "node:path";
 import { expect, test } from "vitest";
 import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
@@ -77,7 +78,9 @@ test.concurrent.each(storeKinds)(
     await cluster.ready(coordinator, 2);
     const graph = bindGraph(hog, coordinator, cluster.saver);
     // With the liveness signal disabled, a blocked event loop looks like a frozen worker.
-    const handle = await graph.start({ ms: 2_500, idle: !isLong }, { threadId: "t", runId: "hog", maxAttempts }, []);
+    // A block of fixed length could end first, because a pause of this process restarts the heartbeat timeout.
+    const input = { ms: 0, attemptsFile: join(cluster.folder, "attempts") };
+    const handle = await graph.start(input, { threadId: "t", runId: "hog", maxAttempts }, []);
     cluster.accepted.push("hog");
     expect(await handle.end).toMatchObject({ status: "dead", error: { code: "DeadLettered" } });
     const [stored] = await readStoredRuns(cluster.saver, ["hog"]);
