@@ -1,13 +1,15 @@
 /**
  * Breaks and stalls the connections between a coordinator and its workers (docs/internals/protocol.md, P3, P14, P16).
  */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import { isLong, replayable } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, storeKinds } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
-import { LoadGenerator, runsInFlight } from "./support/load-generator.ts";
+import { LoadGenerator, runsInFlight, startGated } from "./support/load-generator.ts";
 import { shuffleFaults } from "./support/shuffle-faults.ts";
 import { expectEvents, type Stream, streamRelay } from "./support/stream-assertions.ts";
 import { TcpProxy } from "./support/tcp-proxy.ts";
@@ -39,6 +41,11 @@ describe.concurrent("network", () => {
 
         let handoffs = 0;
         coordinator.observe(({ type }) => void (type === "handoff" && handoffs++));
+        // A pause of this process restarts the heartbeat timeout, so only a gated run is sure to outlast it.
+        const gate = join(cluster.folder, "gate");
+        const held = await startGated(cluster, coordinator, "held", gate);
+        const { pid } = await until(() => cluster.starts("held")[0], { what: "the gated run to start" });
+        const firstProxy = proxies[workers.findIndex((worker) => worker.pid === pid)]!;
         const streams: Stream[] = [];
         const load = new LoadGenerator(lanes, async (runId) => {
           const stream = await streamRelay(cluster, coordinator, runId, input);
@@ -46,10 +53,11 @@ describe.concurrent("network", () => {
           await stream.done;
         });
         // The first stall lasts until it causes a hand-off. The other faults are random.
-        await until(() => runsInFlight(cluster, workers[0]!.pid).size > 0, { what: "the first worker to be busy" });
-        proxies[0]!.stall(true);
+        await until(() => runsInFlight(cluster, pid).size > 1, { what: "a streamed run beside the gated one" });
+        firstProxy.stall(true);
         await until(() => handoffs > 0, { what: "a hand-off from the stalled worker" });
-        proxies[0]!.stall(false);
+        firstProxy.stall(false);
+        writeFileSync(gate, "");
         const countsByKind: Record<string, number> = {};
         await Promise.all(
           proxies.map(async (proxy) => {
@@ -63,6 +71,7 @@ describe.concurrent("network", () => {
           }),
         );
         await load.stop();
+        await held.end;
         await Promise.all(proxies.map((proxy) => proxy.close()));
 
         const attempts = await Promise.all(cluster.accepted.map(async (id) => (await cluster.saver.getRun(id))!.state));
