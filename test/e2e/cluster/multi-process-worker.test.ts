@@ -1,4 +1,6 @@
 /** Tests worker processes that share a port. Coordinators see each process, and other clients see one worker. */
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
 import { expect, test } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { collectFrames, newRun } from "../../integration/rpc/worker-protocol-cases.ts";
@@ -8,7 +10,7 @@ import { hog, leak, type RelayInput } from "./graphs.ts";
 import { bindGraph } from "./support/bind-graph.ts";
 import { Cluster, readMetric, readyz, type WorkerOptions } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
-import { LoadGenerator, startRelay } from "./support/load-generator.ts";
+import { LoadGenerator, startGated, startRelay } from "./support/load-generator.ts";
 
 const processCount = 2;
 const input: RelayInput = isLong ? { rounds: 6, width: 2, ms: 40 } : { rounds: 3, width: 2, ms: 120 };
@@ -52,6 +54,10 @@ test("SIGTERM drains every process and the parent exits with 0", async () => {
   await using cluster = await Cluster.open("sqlite");
   const { worker, coordinator } = await startPool(cluster);
   const other = await cluster.startWorker();
+  // The gated run keeps the worker draining until the probe has been answered.
+  const gate = join(cluster.folder, "gate");
+  const held = await startGated(cluster, coordinator, "held", gate);
+  await until(() => cluster.starts("held").some(({ node }) => node === "long"), { what: "the blocking step" });
   const load = new LoadGenerator(6, async (runId) => (await startRelay(cluster, coordinator, runId, input)).end);
   await until(() => executingPids(cluster).size === processCount, {
     what: "every process to be busy",
@@ -61,7 +67,9 @@ test("SIGTERM drains every process and the parent exits with 0", async () => {
   await cluster.ready(coordinator, processCount + 1);
   worker.child.signal("SIGTERM");
   await until(async () => (await readyz(worker)) === 503, { what: "the readiness probe to fail", everyMs: 1 });
+  writeFileSync(gate, "");
   expect(await worker.child.exited).toEqual({ code: 0, signal: null });
+  await held.end;
   await load.stop();
   expect(await cluster.verdict()).toMatchObject({ ...cleanVerdict(cluster.accepted.length), repeatedInFlight: 0 });
 });
