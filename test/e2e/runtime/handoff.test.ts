@@ -1,4 +1,5 @@
 /** Hands one run off across all three runtimes, on SQLite and Redis, or in a long run on every store. */
+import { join } from "node:path";
 import { expect, test } from "vitest";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 import { sampled } from "../../support/seed.ts";
@@ -10,8 +11,8 @@ import { startRelay } from "../cluster/support/load-generator.ts";
 import { openStoreVariant, storeVariants } from "./store-variants.ts";
 
 const input: RelayInput = { rounds: 8, width: 2, ms: 60 };
-/** The number of node executions after which each of the first two workers is killed. */
-const executionsPerWorker = 8;
+/** Each of the first two workers kills itself after eight node executions. A kill by the test could come after the run's end. */
+const doomed = { graphs: join(import.meta.dirname, "handoff-graphs.ts"), env: { EXECUTIONS: "8" } };
 
 const [node, deno, bun] = runtimes();
 const orders = [
@@ -28,9 +29,8 @@ test.each(sampled(cases, 2, 3))("$store: continues one run on $names", async ({ 
   const { cluster } = opened;
   const workers: WorkerProcess[] = [];
   const runtimeByPid = new Map<number, RuntimeName>();
-  // All workers start first, because on a loaded machine the run could finish before the next one is up.
   for (const runtime of order) {
-    const worker = await cluster.startWorker({ runtime, leaseMs: 3_000 });
+    const worker = await cluster.startWorker({ runtime, leaseMs: 3_000, ...(runtime !== order.at(-1) && doomed) });
     workers.push(worker);
     runtimeByPid.set(worker.pid, runtime.name);
   }
@@ -39,15 +39,13 @@ test.each(sampled(cases, 2, 3))("$store: continues one run on $names", async ({ 
   const run = await startRelay(cluster, coordinator, "r0", input);
   for (const [index, next] of workers.slice(1).entries()) {
     const previous = workers[index]!;
-    coordinator.addWorker(next.address);
-    const hasDoneEnough = () =>
-      cluster.starts("r0").filter(({ pid }) => pid === previous.pid).length >= executionsPerWorker;
-    await until(hasDoneEnough, {
+    const exit = await until(() => previous.child.exitStatus, {
       what: `the worker on ${runtimeByPid.get(previous.pid)} to do its share`,
       timeoutMs: 60_000,
     });
+    expect(exit.signal, previous.child.output).toBe("SIGKILL");
     await cluster.recordStoredTasks(previous.pid);
-    await previous.child.kill();
+    coordinator.addWorker(next.address);
   }
   await run.end;
   // The runtimes' monotonic clocks have different origins, so sort by superstep.

@@ -21,7 +21,7 @@ import { until } from "../../support/wait.ts";
 
 const root = join(import.meta.dirname, "../../..");
 const program = join(root, "bin", "agentmatic-worker.ts");
-const fixtures = join(root, "test", "fixtures", "graphs.ts");
+const fixtures = join(import.meta.dirname, "smoke-graphs.ts");
 const protocols: readonly DialProtocol[] = ["grpc", "connect", "grpc-web"];
 const never = new AbortController().signal;
 const cleanups: (() => Promise<unknown> | unknown)[] = [];
@@ -140,15 +140,10 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
       maxSteps: 1000,
       events: [],
     });
-    const first = await until(
-      () => readExecutionLog(folder).filter(({ at }) => at === "end").length >= 5 && readExecutionLog(folder)[0],
-      {
-        what: "five steps to be done",
-        timeoutMs: 20_000,
-      },
-    );
-    const victim = workers.find(({ child }) => child.pid === first.pid);
-    await victim!.child.kill();
+    const { child: first } = await until(() => workers.find(({ child }) => child.exitStatus), {
+      what: "a worker to kill itself after five steps",
+    });
+    expect(first.exitStatus?.signal, first.output).toBe("SIGKILL");
     const end = await handle.end;
     expect(end).toMatchObject({ status: "succeeded" });
     expect(valueToJson(end.values!)).toMatchObject({ done: Array.from({ length: 30 }, (_, step) => step) });
