@@ -192,7 +192,8 @@ it("shows the input and every task, and follows the running one to its result", 
   await ui.page.click(row("recognize"));
   await ui.see(`vendor: "${markup}"`, ".row-details");
   await ui.see("4 tasks");
-  expect(await ui.count(".waterfall-row")).toBe(4);
+  // A run that takes a second to start also gets a row for its time in the queue.
+  expect(await ui.count(".waterfall-row:not([data-kind=queue])")).toBe(4);
   expect(await ui.count(".graph, .change")).toBe(0);
   await ui.audit("workflow-tasks");
   ledger.resolve("entry 17");
@@ -232,6 +233,8 @@ it("takes an invoice through a failed task, a retry from an earlier one, and an 
   await ui.audit("retry-from");
   await ui.press("Retry from extract");
 
+  // The question can appear while the page still follows the run that slept. Its form is reset when the page catches up.
+  await ui.see("Waiting for an answer", ".badge");
   await ui.see("Pay ACME 990 EUR?", ".question");
   await ui.see("Discarded", row("extract"));
   await ui.see("Failed, and was retried");
@@ -331,7 +334,8 @@ it("retries from a call of an agent", async () => {
   await ui.press("Retry from writer");
   await ui.see("Dear Mia", ".run-output");
   await ui.see("Discarded", `${row("writer")}[data-discarded=true]`);
-  expect(await ui.count("[data-kind=agent]:not([data-discarded=true])")).toBe(1);
+  // The page polls the timeline separately, so the new call can appear after the output.
+  await expect.poll(() => ui.count("[data-kind=agent]:not([data-discarded=true])")).toBe(1);
 });
 
 it("offers the enclosing task instead of an agent that is called inside it", async () => {
