@@ -114,7 +114,8 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
   process.kill(Number(pid), "SIGKILL");
   await first.stop(20_000);
   if (script === "start") await chat.see("Reconnecting", "output");
-  expect(first.output).not.toMatch(/warn|⚠/i);
+  // `next dev` times a few disk writes, and warns if they take over 200 ms, as they can on a busy machine.
+  expect(first.output).not.toMatch(/warn|⚠(?!.*Slow filesystem)/i);
 
   // The open page knows only the first port, so in production too the refund resumes without a request.
   const second = await serve(cwd, script, script === "dev" ? port : await freePort(), {});
