@@ -21,7 +21,8 @@ const noViolations = { lost: 0, committedTwice: 0, finishedTasksRerun: 0, vanish
 
 describe("the main job", () => {
   it("loses no runs on SQLite while workers are killed and frozen", async () => {
-    const mails = isLong ? 600 : 400;
+    // The job keeps running while each fault waits for its moment, so a shorter one could end before the freeze.
+    const mails = 600;
     const { code, output } = await triage("--mails", `${mails}`, "--kills", "2", "--freezes", "1");
     expect(output, output).toMatch(/SIGKILL/);
     expect(output, output).toMatch(/SIGSTOP/);
