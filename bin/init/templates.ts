@@ -22,7 +22,7 @@ export interface Framework extends Pick<Toolchain, "scripts" | "devDependencies"
   readonly envFile: string;
 }
 
-const hono = { hono: "^4.13.0" };
+const hono = { hono: "^5.0.8" };
 
 export const templates: Readonly<Record<TemplateName, Template>> = {
   chat: { layers: ["common", "server", "json-api", "chat-api", "chat"], prefersTarball: true, dependencies: hono },

@@ -28,7 +28,7 @@ export const toolchains: Readonly<Record<RuntimeName, Toolchain>> = {
       check: "agentmatic check",
       test: "node --test",
     },
-    dependencies: { "@hono/node-server": "^2.1.9" },
+    dependencies: { "@hono/node-server": "^2.2.0" },
   },
   deno: {
     install: "deno install",

@@ -1,5 +1,4 @@
-/** Workarounds that depend on the internals of `postgres` 3.4.12. Review them when upgrading the driver. */
-import type { Socket } from "node:net";
+/** Workarounds that depend on the internals of `postgres` 3.4.13. Review them when upgrading the driver. */
 import type { Sql } from "postgres";
 import type { Rows } from "../sql/rows.ts";
 
@@ -24,28 +23,6 @@ export async function executeQuery(
 /** The driver keeps mutable state in its resolved settings, which a new connection must not inherit. */
 export function freshDriverState(): object {
   return { parameters: {}, shared: { retries: 0, typeArrayMap: {} } };
-}
-
-/**
- * The driver hashes the password on another thread, and then writes its response. If it has seen the socket close in between,
- * that write throws inside a timer and ends the process. So this delays the `close` event until the next write.
- */
-export function delayCloseUntilWrite(socket: Socket): void {
-  const { emit, write } = socket;
-  let closed: unknown[] | undefined;
-  socket.emit = (...args: unknown[]) => {
-    if (args[0] !== "close") return Reflect.apply(emit, socket, args);
-    closed = args;
-    return true;
-  };
-  const writeResponse = (...args: unknown[]) => {
-    Object.defineProperty(socket, "write", { value: write, writable: true }).emit = emit;
-    if (!closed) return Reflect.apply(write, socket, args);
-    queueMicrotask(() => Reflect.apply(emit, socket, closed!));
-    return false;
-  };
-  // Node assigns its own `write` when the server ends the connection.
-  Object.defineProperty(socket, "write", { configurable: true, get: () => writeResponse, set: () => {} });
 }
 
 /**

@@ -5,7 +5,7 @@
 import type { Socket } from "node:net";
 import postgres, { type Sql } from "postgres";
 import type { Ports } from "../../../src/ports.ts";
-import { delayCloseUntilWrite, freshDriverState } from "./driver-workarounds.ts";
+import { freshDriverState } from "./driver-workarounds.ts";
 import { connectionError } from "./errors.ts";
 import { openSocket, type SocketSettings } from "./open-socket.ts";
 import type { HostPort } from "./url.ts";
@@ -94,7 +94,6 @@ export class Session {
       .then(pass)
       .catch(() => void this.destroy());
     if (password === undefined || this.isClosed || this.#socket?.destroyed) return new Promise(() => {});
-    delayCloseUntilWrite(this.#socket!);
     return password;
   }
 }

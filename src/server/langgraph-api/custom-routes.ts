@@ -1,5 +1,5 @@
 /** Puts a project's own Hono app between authentication and the built-in routes, as LangGraph.js's server does. */
-import type { Hono, MiddlewareHandler } from "hono";
+import type { Hono, HonoRequest, MiddlewareHandler } from "hono";
 import { invalid } from "../../errors.ts";
 import { copyRequest, withUsedBody } from "../http/copy-request.ts";
 import type { ApiEnv } from "./request/api-call-context.ts";
@@ -8,6 +8,8 @@ import type { ApiEnv } from "./request/api-call-context.ts";
 export interface CustomApp {
   readonly routes: readonly unknown[];
 }
+
+const parsedBodies: WeakMap<HonoRequest, Promise<unknown>> = new WeakMap();
 
 export function addCustomRoutes(app: Hono<ApiEnv>, custom: CustomApp): void {
   if (!Array.isArray(custom?.routes)) throw invalid("app", "must be a Hono app");
@@ -22,7 +24,10 @@ const prepareContext: MiddlewareHandler = async (c, next) => {
   if (c.req.raw.bodyUsed) c.req.raw = withUsedBody(c.req.raw);
   // Middleware edits a request by changing the parsed body, so every reader must get the same object.
   const parse = c.req.json.bind(c.req);
-  c.req.json = () => (c.req.bodyCache.json ??= parse());
+  c.req.json = <Body>() => {
+    if (!parsedBodies.has(c.req)) parsedBodies.set(c.req, parse());
+    return parsedBodies.get(c.req) as Promise<Body>;
+  };
   await next();
   // CORS headers are added later, and those of a redirect or a fetched response are immutable.
   c.res = new Response(c.res.body, c.res);
@@ -31,7 +36,7 @@ const prepareContext: MiddlewareHandler = async (c, next) => {
 /** The built-in routes read the raw request, which middleware may have consumed. */
 const restoreBody: MiddlewareHandler = async ({ req }, next) => {
   if (req.raw.bodyUsed) {
-    const json: unknown = await Promise.resolve(req.bodyCache.json).catch(() => undefined);
+    const json: unknown = await parsedBodies.get(req)?.catch(() => undefined);
     const text = json === undefined ? await req.text() : JSON.stringify(json);
     req.raw = copyRequest(req.raw, { body: new TextEncoder().encode(text) });
   }

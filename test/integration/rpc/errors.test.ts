@@ -1,7 +1,9 @@
 import { Code, ConnectError } from "@connectrpc/connect";
+import { createConnectTransport } from "@connectrpc/connect-web";
 import { describe, expect, it } from "vitest";
 import { AgentmaticError, type ErrorCode, errorCodes } from "../../../src/errors.ts";
 import { abortError, fromConnectError, toConnectError } from "../../../src/server/rpc/conversion/errors.ts";
+import { runClient } from "../../../src/server/rpc/runs/client.ts";
 
 describe("toConnectError", () => {
   it.each(Object.entries(errorCodes))("maps %s to its Connect code and drops the cause", (code, { connect }) => {
@@ -42,6 +44,13 @@ describe("fromConnectError", () => {
     ["a gateway's rejection", Code.Unauthenticated, "Unauthenticated"],
   ])("maps %s by its Connect code", (_name, code, expected) => {
     expect(fromConnectError(new ConnectError("m", code))).toMatchObject({ code: expected, message: "m" });
+  });
+
+  it("reports a stream that is cut inside a message as unavailable, so that the call is repeated", async () => {
+    const headers = { "content-type": "application/connect+json" };
+    const fetch = async () => new Response(Uint8Array.of(0, 0, 0, 0, 9, 123), { headers });
+    const runs = runClient(createConnectTransport({ baseUrl: "http://localhost", fetch }));
+    await expect(runs.join("r1")[Symbol.asyncIterator]().next()).rejects.toMatchObject({ code: "Unavailable" });
   });
 
   it("ignores malformed metadata and falls back to the Connect code", () => {
