@@ -11,12 +11,16 @@ const commits = {
   "0.3.0": "81ba2af588d9334bf426cd1952039f71058a24ed",
   "0.4.0": "0deed194c36e8a8bb4b52c22dda42905e75d4956",
   "0.5.0": "b830cb87109250b7b7e6e00869028b44fd538281",
+  "0.6.0": "997f1282082f3fbb1a5ced17d3ded398111965d6",
 } as const;
 
 export type Release = keyof typeof commits;
 
 /** Oldest first. */
 export const releases = Object.keys(commits) as readonly Release[];
+
+/** The only release whose processes may share a store or a cluster with those of this checkout. */
+export const previousRelease: Release = releases.at(-1)!;
 
 /** Inside the repository, so that a release finds its dependencies in this checkout's node_modules. */
 const releasesFolder = join(root, ".agentmatic", "releases");
@@ -30,8 +34,8 @@ export function checkoutRelease(release: Release): string {
   return folder;
 }
 
-/** Extracts a release into a new folder, which the caller must remove. */
-export function extractRelease(release: Release): string {
+/** Extracts a release into a new folder, so that an interrupted extraction leaves no partial checkout. */
+function extractRelease(release: Release): string {
   const commit = commits[release];
   if (spawnSync("git", ["cat-file", "-e", commit], { cwd: root }).status !== 0)
     throw new Error(`Release ${release} is commit ${commit}, which this clone lacks. Run "git fetch --unshallow".`);

@@ -1,5 +1,5 @@
 // Usage: node test/integration/compatibility/record-release.ts CHECKOUT OUTPUT
-// Records the public surface and sample data of a release. CHECKOUT is its source tree, with dependencies installed.
+// Records the sample data of a release. CHECKOUT is its source tree, with dependencies installed.
 // Files that already exist in OUTPUT are kept.
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
@@ -7,59 +7,30 @@ import { gzipSync } from "node:zlib";
 import { rolldown } from "rolldown";
 import { loadPublicApi, readEntryPoints } from "./checkout.ts";
 import { recordPeerDirectories } from "./peer-directories.ts";
-import { runtimeSurfaces } from "./runtime-surface.ts";
 import { listDocumentFields, readHistories, writeInFlightRun, writeInterruptedThreads } from "./sample-app.ts";
+import { leaveStepsInFlight, loadAppApi } from "./steps-in-flight.ts";
 import { rawStores, type StoreFixture } from "./store-dumps.ts";
-import { TypeSurface } from "./type-surface.ts";
-
-/** Implementation details that the exported types expose, but that applications have no use for. */
-const internalPaths = [
-  /^\. MemoryStore /,
-  /^\. Plan (?!(name|version|nodes|channels)$)/,
-  / (binder|enforcer|onInterrupted|gateways|callSpan|checkRegion)$/,
-  /^\. SupervisedAgent own$/,
-  /\wSaver opener$/,
-  / (WorkerServer endpoint|Telemetry spans|ClusterOptions transport dial|RunsEnv Variables|createOperationsApp \(\)) /,
-];
 
 const [checkout, output] = process.argv.slice(2).map((path) => resolve(path));
 if (!checkout || !output) throw new Error("Usage: record-release.ts CHECKOUT OUTPUT");
 mkdirSync(output, { recursive: true });
 const recorders: Record<string, () => Promise<string>> = {
-  "surface.json": async () => `${JSON.stringify(await recordSurface(checkout), null, 2)}\n`,
-  "signatures.txt": async () => {
-    using surface = new TypeSurface(checkout);
-    return surface.reportSignatures();
-  },
   "memory-saver.js.gz": () => bundleMemorySaver(checkout),
   "peers.json.gz": async () => JSON.stringify(await recordPeerDirectories(checkout)),
 };
 for (const store of Object.keys(rawStores)) {
   recorders[`${store}.json.gz`] = async () => JSON.stringify(await recordStore(checkout, store));
 }
+for (const store of ["sqlite", "postgres", "redis"]) {
+  recorders[`steps-${store}.json.gz`] = async () => JSON.stringify(await recordSteps(checkout, store));
+}
 for (const [name, record] of Object.entries(recorders)) {
   if (existsSync(join(output, name))) continue;
   const text = await record();
-  writeFileSync(join(output, name), name.endsWith(".gz") ? gzipSync(text) : text);
+  writeFileSync(join(output, name), gzipSync(text));
 }
 // The in-flight runs would keep the process alive.
 process.exit(0);
-
-async function recordSurface(checkout: string): Promise<object> {
-  using surface = new TypeSurface(checkout);
-  const types = Object.entries(surface.list((path) => internalPaths.some((pattern) => pattern.test(path))));
-  const runtime: Record<string, string[]> = {};
-  for (const [kind, list] of Object.entries(runtimeSurfaces)) runtime[kind] = (await list(checkout)).sort();
-  return {
-    types: Object.fromEntries(types.map(([path, names]) => [path, names.join(" ")]).sort()),
-    requiredMembers: Object.fromEntries(
-      surface
-        .listInterfaces()
-        .map(([entry, name]) => [`${entry} ${name}`, surface.requiredMembers(entry, name).join(" ")]),
-    ),
-    runtime,
-  };
-}
 
 async function recordStore(checkout: string, name: string): Promise<StoreFixture> {
   await using cleanup = new AsyncDisposableStack();
@@ -75,6 +46,14 @@ async function recordStore(checkout: string, name: string): Promise<StoreFixture
   const documentFields = await listDocumentFields(saver);
   await saver.close();
   return { dump: await store.dump(), histories, documentFields, exportedThread };
+}
+
+async function recordSteps(checkout: string, name: string): Promise<object> {
+  await using cleanup = new AsyncDisposableStack();
+  const api = await loadAppApi(checkout);
+  const store = await rawStores[name]!(cleanup);
+  const steps = await leaveStepsInFlight(api, store.open(api));
+  return { ...steps, dump: await store.dump() };
 }
 
 /**

@@ -16,7 +16,7 @@ import type { PublicApi } from "./checkout.ts";
 import { region } from "./sample-app.ts";
 
 /** Contents by file name or key. Binary contents are in base64. */
-type Dump = Record<string, string>;
+export type Dump = Record<string, string>;
 
 /** The contents of a `STORE.json.gz` fixture. */
 export interface StoreFixture {
