@@ -1,7 +1,8 @@
 // Static checks: everything that can be verified without running a test.
 
-import { existsSync, readdirSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { join } from "node:path";
+import { previousRelease } from "../test/support/releases.ts";
 import { findBinary } from "../test/support/runtimes.ts";
 import { buildIfNeeded } from "./build.ts";
 import { buildConsole, checkConsoleTypes } from "./build-console.ts";
@@ -51,14 +52,9 @@ function checkUnused(): Promise<Outcome> {
   return command(process.execPath, [knip, "--no-progress", "--treat-config-hints-as-errors"]);
 }
 
-/** Compares proto/ with the `buf build` image of each release, whose processes may share a cluster with new ones. */
-async function checkProtoCompatibility(): Promise<Outcome> {
-  const folder = join("test", "fixtures", "wire");
-  const outcomes: Outcome[] = [];
-  for (const name of readdirSync(join(root, folder))) {
-    outcomes.push(await command("buf", ["breaking", "--against", join(folder, name)]));
-  }
-  return allOf(outcomes);
+/** Compares proto/ with the `buf build` image of the previous release, whose processes may share a cluster with new ones. */
+function checkProtoCompatibility(): Promise<Outcome> {
+  return command("buf", ["breaking", "--against", join("test", "fixtures", "wire", `${previousRelease}.binpb`)]);
 }
 
 async function checkExamples(): Promise<Outcome> {

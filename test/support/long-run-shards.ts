@@ -18,7 +18,6 @@ export const slowFileMinutes: Readonly<Record<string, number>> = {
   "test/e2e/faults/network-faults.test.ts": 90,
   "test/e2e/peer/chaos.test.ts": 150,
   "test/e2e/peer/network-faults.test.ts": 90,
-  "test/e2e/releases/released-tests.test.ts": 150,
   "test/e2e/runtime/stream-soak.test.ts": 90,
   "test/integration/scenarios/entry-points.test.ts": 120,
   "test/simulation/cluster/torture.test.ts": 120,

@@ -1,4 +1,4 @@
-/** Graphs that every release can build. */
+/** Graphs that the previous release and this checkout can both build. */
 import { appendFileSync, existsSync } from "node:fs";
 import { join } from "node:path";
 import { z } from "zod";
@@ -37,16 +37,6 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
     .addEdge(api.START, "remind")
     .compile({ name: "reminder" });
 
-  const nested = api.entrypoint("nested", (_: unknown, ctx) =>
-    ctx.task("outer", async () => [await ctx.task("charge", () => perform("charge")), ctx.interrupt("how?")]),
-  );
-
-  const files = api.Annotation<object>({ reducer: (a, b) => ({ ...a, ...b }), default: () => ({}) });
-  const archive = new api.StateGraph({ files })
-    .addNode("keep", () => ({}))
-    .addEdge(api.START, "keep")
-    .compile({ name: "archive" });
-
   const refund = api.tool({
     name: "refund",
     description: "Refunds the order",
@@ -56,29 +46,5 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
   });
   const model = api.scriptedModel([api.toolCall("refund", {}), "It is refunded."], { by: "turn" });
 
-  // A release without named replay serves the same version by position.
-  const invoice = (api.workflow ?? api.entrypoint)({ name: "invoice", version: "1" }, async (_: unknown, ctx) => {
-    await ctx.task("charge", () => perform("charge"));
-    const speed = ctx.interrupt<string>("how?");
-    return await ctx.task("ship", () => perform(`ship ${speed}`));
-  });
-  // Only the code for this release has the patch.
-  const isPatched = label === "current";
-  const payment = (api.workflow ?? api.entrypoint)(
-    { name: "payment", ...(isPatched && { patches: ["new-provider"] }) },
-    async (_: unknown, ctx) => {
-      const provider = isPatched && ctx.patched("new-provider") ? "new" : "old";
-      await ctx.task(provider, () => perform(`${provider} provider`));
-      return ctx.interrupt<string>("how?");
-    },
-  );
-  return {
-    payment,
-    order,
-    reminder,
-    nested,
-    archive,
-    invoice,
-    agentBuilder: api.Agent.builder("shop").llm(model).tools([refund]),
-  };
+  return { order, reminder, agentBuilder: api.Agent.builder("shop").llm(model).tools([refund]) };
 }

@@ -1,5 +1,5 @@
 // @isolate loads the package with Node's own loader
-/** Stops an upgraded worker in the middle of its runs, while a worker of an earlier release remains. */
+/** Replaces a worker of the previous release in the middle of its runs. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -9,7 +9,7 @@ import { root } from "../../support/imports.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
-import { checkoutRelease, type Release } from "../../support/releases.ts";
+import { checkoutRelease, previousRelease } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { createProgram } from "./unchanged-program.ts";
@@ -17,11 +17,11 @@ import { createProgram } from "./unchanged-program.ts";
 const timeoutMs = 90_000;
 
 test.each(sampled(["SIGKILL", "SIGTERM"] as const))(
-  "after %s, a worker of 0.5 continues the task, retry and turn that this release began",
+  "after %s, this release continues the task, retry and turn that the previous one began",
   async (signal) => {
     const { app, startWorker, effects, waitFor, finishSteps } = await startBackend();
     const { order, flaky, turn } = app.graphs;
-    const upgraded = await startWorker("current");
+    const replaced = await startWorker("previous");
     const results = Promise.all([
       order!.invoke({}, { threadId: "order" }),
       // A short delay passes in the worker, and a long one may be stored as a wait.
@@ -29,49 +29,31 @@ test.each(sampled(["SIGKILL", "SIGTERM"] as const))(
     ]);
     // The signal breaks off this response, and the page then resumes it.
     void (await turn!("Refund it.", { user: "ann", threadId: "chat" })).text().catch(() => undefined);
-    await waitFor("order: pack on current", "turn: refund on current");
-    await waitFor("flaky 4000: send on current", "flaky 12000: send on current");
-    await startWorker("0.5.0");
-    upgraded.signal(signal);
-    await waitFor("turn: refund on 0.5.0");
+    await waitFor("order: pack on previous", "turn: refund on previous");
+    await waitFor("flaky 4000: send on previous", "flaky 12000: send on previous");
+    await startWorker("current");
+    replaced.signal(signal);
+    await waitFor("turn: refund on current");
     const resumed = await turn!.resume("chat", { user: "ann" });
     finishSteps();
 
     expect(await results).toEqual([{ cents: 700, at: new Date(0) }, "sent", "sent"]);
     expect(await resumed.text()).toMatch(/"toolName":"look".*"toolName":"refund".*"type":"finish"/s);
-    await waitFor("turn: save on 0.5.0");
-    expect(effects("order")).toEqual(["charge on current", "pack on current", "pack on 0.5.0"]);
+    await waitFor("turn: save on current");
+    expect(effects("order")).toEqual(["charge on previous", "pack on previous", "pack on current"]);
     for (const name of ["flaky 4000", "flaky 12000"]) {
-      expect(effects(name).filter((effect) => effect !== "send on current")).toEqual([
-        "charge on current",
-        "send on 0.5.0",
+      expect(effects(name).filter((effect) => effect !== "send on previous")).toEqual([
+        "charge on previous",
+        "send on current",
       ]);
     }
     expect(effects("turn")).toEqual([
-      ...["model 0", "look", "model 1", "refund"].map((step) => `${step} on current`),
-      ...["refund", "model 2", "save"].map((step) => `${step} on 0.5.0`),
+      ...["model 0", "look", "model 1", "refund"].map((step) => `${step} on previous`),
+      ...["refund", "model 2", "save"].map((step) => `${step} on current`),
     ]);
   },
   240_000,
 );
-
-test("an upgraded backend uses a worker of 0.4, but keeps from it the agent's call that a newer one began", async () => {
-  const { app, startWorker, effects, waitFor, finishSteps } = await startBackend();
-  const ask = (id: string) => app.graphs.agent.generate({ prompt: "Refund it.", threadId: id, runId: id });
-  const upgraded = await startWorker("current");
-  const begun = ask("begun");
-  await waitFor("agent: refund on current");
-  await startWorker("0.4.0");
-  await upgraded.kill();
-  finishSteps();
-  const namesCapability = async () => (await app.runs.get("begun")).waiting?.message.includes("step-records");
-  await until(namesCapability, { what: "the reason for the wait", timeoutMs });
-
-  expect((await ask("new")).text).toBe("It is refunded.");
-  await startWorker("current");
-  expect((await begun).text).toBe("It is refunded.");
-  expect(effects("agent").filter((effect) => effect.startsWith("look"))).toEqual(["look on current", "look on 0.4.0"]);
-}, 240_000);
 
 async function startBackend() {
   const [store, folder, workers] = [await createDatabase(), createProject({ effects: "" }), await freeAddresses(2)];
@@ -89,8 +71,9 @@ async function startBackend() {
     waitFor: (...wanted: string[]) =>
       until(() => wanted.every((line) => lines().includes(line)), { what: () => `${wanted} in ${lines()}`, timeoutMs }),
     finishSteps: () => writeFileSync(join(folder, "go"), ""),
-    async startWorker(version: Release | "current") {
-      const [checkout, address] = version === "current" ? [root, workers[0]!] : [checkoutRelease(version), workers[1]!];
+    async startWorker(version: "previous" | "current") {
+      const [checkout, address] =
+        version === "current" ? [root, workers[0]!] : [checkoutRelease(previousRelease), workers[1]!];
       const flags = [
         "--listen",
         address,

@@ -1,9 +1,9 @@
-/** A program without features of 0.6. As a worker's `--graphs` module, it is built with the package in CHECKOUT. */
+/** A program that the previous release can run too. As a worker's `--graphs` module, it is built with the package in CHECKOUT. */
 import { appendFileSync, existsSync } from "node:fs";
 import { join } from "node:path";
 import { isStepCount, ToolLoopAgent, tool } from "ai";
 import { z } from "zod";
-import { loadPublicApi, readEntryPoints } from "../../integration/compatibility/checkout.ts";
+import { loadPublicApi } from "../../integration/compatibility/checkout.ts";
 import { until } from "../../support/wait.ts";
 
 type ProgramApi = Awaited<ReturnType<typeof loadPublicApi>> &
@@ -12,8 +12,7 @@ type ProgramApi = Awaited<ReturnType<typeof loadPublicApi>> &
 
 /** Effects are appended to `effects` in `folder`. Each slow step waits until the file `go` exists there. */
 export async function createProgram(checkout: string, folder: string, label: string) {
-  const entries = [".", "./testing", "./ai-sdk", "./ai-sdk/turn"].filter((name) => readEntryPoints(checkout).has(name));
-  const api = (await loadPublicApi(checkout, entries)) as ProgramApi;
+  const api = (await loadPublicApi(checkout, [".", "./testing", "./ai-sdk", "./ai-sdk/turn"])) as ProgramApi;
   const perform = (name: string, result: unknown = "done") => {
     appendFileSync(join(folder, "effects"), `${name} on ${label}\n`);
     return result;
@@ -36,7 +35,6 @@ export async function createProgram(checkout: string, folder: string, label: str
     stopWhen: isStepCount(5),
   });
   const agent = api.durable(new ToolLoopAgent(settingsFor("agent")), { name: "agent" });
-  if (!api.workflow) return { agent };
 
   const order = api.workflow("order", async (_: unknown, ctx) => {
     const receipt = await ctx.task("charge", () => perform("order: charge", { cents: 700, at: new Date(0) }));
@@ -47,7 +45,7 @@ export async function createProgram(checkout: string, folder: string, label: str
     await ctx.task("charge", () => perform(`flaky ${initialInterval}: charge`));
     return await ctx.task({ name: "send", retryPolicy: { maxAttempts: 9, initialInterval, jitter: false } }, () => {
       perform(`flaky ${initialInterval}: send`);
-      if (label === "current") throw new Error("This worker cannot reach the mail server.");
+      if (label !== "current") throw new Error("This worker cannot reach the mail server.");
       return "sent";
     });
   });

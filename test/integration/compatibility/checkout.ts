@@ -49,8 +49,7 @@ export async function importFrom(checkout: string, file: string) {
 
 /** Reads what `record-release.ts` recorded from a release. Never edit these files to make a test pass. */
 export function readFixture(release: Release, name: string): string {
-  const bytes = readFileSync(join(root, "test", "fixtures", `release-${release}`, name));
-  return (name.endsWith(".gz") ? gunzipSync(bytes) : bytes).toString();
+  return gunzipSync(readFileSync(join(root, "test", "fixtures", `release-${release}`, name))).toString();
 }
 
 export async function loadPublicApi(checkout: string, entries: readonly string[] = allEntries): Promise<PublicApi> {

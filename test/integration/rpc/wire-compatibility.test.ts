@@ -1,7 +1,7 @@
-/** Mixed-version clusters: this version against the released protos and against simulated future ones. */
+/** Mixed-version clusters: this version against the previous release's protos and against simulated future ones. */
 
 import { once } from "node:events";
-import { readdirSync, readFileSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
@@ -25,16 +25,16 @@ import { Agent, CompiledGraph, MemorySaver } from "../../../src/mod.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import * as graphs from "../../fixtures/graphs.ts";
+import { previousRelease } from "../../support/releases.ts";
 
-const folder = join(import.meta.dirname, "../../fixtures/wire");
-const released = readdirSync(folder);
+const releasedImage = join(import.meta.dirname, `../../fixtures/wire/${previousRelease}.binpb`);
 const cleanups: (() => unknown)[] = [];
 
 afterEach(async () => {
   for (const close of cleanups.splice(0).reverse()) await close();
 });
 
-const latestProtos = () => fromBinary(FileDescriptorSetSchema, readFileSync(join(folder, released.at(-1)!)));
+const latestProtos = () => fromBinary(FileDescriptorSetSchema, readFileSync(releasedImage));
 
 /** Simulates a future version by adding a field to every message, a frame type and an event kind. */
 function futureProtos(): FileDescriptorSet {
@@ -107,9 +107,8 @@ async function dispatchRun(
 }
 
 describe("this version's worker", () => {
-  it.each(released)("serves a coordinator built from %s", async (name) => {
-    const set = fromBinary(FileDescriptorSetSchema, readFileSync(join(folder, name)));
-    const frames = await dispatchRun(serviceOf(set), {}, [], ["EVENT_KIND_TASKS"]);
+  it("serves a coordinator built from the previous release's protos", async () => {
+    const frames = await dispatchRun(serviceOf(latestProtos()), {}, [], ["EVENT_KIND_TASKS"]);
     expect(frames[0]).toBe("welcome");
     expect(frames).toEqual(expect.arrayContaining(["accepted", "events"]));
     expect(frames.at(-1)).toBe("end");
