@@ -13,7 +13,9 @@ import { formatAddress } from "../adapters/host/network/address.ts";
 import { serveWorker } from "../adapters/node/mod.ts";
 import { PostgresSaver } from "../adapters/postgres/mod.ts";
 import { LocalRunner } from "../src/engine/local/local-runner.ts";
-import { Annotation, encodeValue, type Saver, START, StateGraph, systemPorts } from "../src/mod.ts";
+import { Annotation, type Saver, START, StateGraph } from "../src/mod.ts";
+import { systemPorts } from "../src/ports.ts";
+import { encodeValue } from "../src/storage/checkpoint/codec/state-codec.ts";
 import { startPostgres } from "../test/support/postgres.ts";
 import { retainedMemory } from "../test/support/retained-memory.ts";
 

@@ -46,8 +46,6 @@ export interface ClusterOptions {
   readonly loadBalancing?: LoadBalancing | Strategy;
   /** Time without a heartbeat after which a worker's runs are handed off. Default: 3,000. */
   readonly heartbeatTimeoutMs?: number;
-  /** @deprecated Use `heartbeatTimeoutMs`. */
-  readonly silentMs?: number;
   /** Time without renewal after which a coordinator's runs or a lease are taken over. Default: 6,000. */
   readonly takeoverMs?: number;
   /**
@@ -112,7 +110,6 @@ const names: OptionNames<ClusterOptions> = {
   consensus: true,
   loadBalancing: true,
   heartbeatTimeoutMs: true,
-  silentMs: true,
   takeoverMs: true,
   recoverOnStart: true,
   queue: true,
@@ -171,7 +168,6 @@ function checkPeers(options: ClusterOptions): void {
     "discovery",
     "loadBalancing",
     "heartbeatTimeoutMs",
-    "silentMs",
     "takeoverMs",
     "recoverOnStart",
     "queue",
@@ -200,7 +196,7 @@ function checkWorkers(options: ClusterOptions): void {
     decodeWebhookSecret(options.webhooks.secret);
     checkRegions(options.webhooks.regions);
   }
-  for (const field of ["heartbeatTimeoutMs", "silentMs", "takeoverMs"] as const) {
+  for (const field of ["heartbeatTimeoutMs", "takeoverMs"] as const) {
     const value = options[field];
     if (value !== undefined && !(Number.isFinite(value) && value > 0))
       throw invalid(field, `must be a number of milliseconds above 0, got ${String(value)}`);

@@ -7,4 +7,4 @@ export { type JwtOptions, jwtAccess } from "../host/auth/jwt.ts";
 export { type EdgeContext, type EdgeWorker, edgeWorker } from "./edge-worker.ts";
 export { connectRuns, type FetchOptions, overFetch } from "./fetch-rpc-clients.ts";
 export type { EdgeChatOptions, EdgeWorkerOptions } from "./options.ts";
-export type { RequestScopeOptions, VisitOptions } from "./request-scoped-cluster.ts";
+export type { RequestScopeOptions } from "./request-scoped-cluster.ts";

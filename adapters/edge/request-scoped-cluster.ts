@@ -30,9 +30,6 @@ import { lazyFetchDialer } from "./lazy-fetch-dialer.ts";
 import { RequestCoordinator } from "./request-coordinator.ts";
 import { TimeLimitedWorker } from "./time-limited-worker.ts";
 
-/** @deprecated Use `RequestScopeOptions`. */
-export type VisitOptions = RequestScopeOptions;
-
 /** Configures the worker and coordinator that an edge runtime creates for each request. */
 export interface RequestScopeOptions {
   /** Compiled graphs or agents to execute here. Optional if `workers` is set. */

@@ -8,7 +8,6 @@ export {
   type LangGraphConfig,
   type LangGraphGraph,
 } from "./hosted-graph/from-langgraph.ts";
-export type { LangGraphRunOptions } from "./hosted-graph/invocation/decode-run-settings.ts";
 export type { HostedStoreOptions } from "./hosted-graph/invocation/server-environment.ts";
 export {
   type ImportCounts,

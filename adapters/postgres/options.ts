@@ -33,8 +33,6 @@ export interface PostgresSaverOptions {
   connections?: number;
   /** The maximum number of concurrent commit statements. Defaults to 4, or `connections - 1` if that is lower. */
   commitConcurrency?: number;
-  /** @deprecated Use `commitConcurrency`. */
-  lanes?: number;
   /** The store's residency zone. Like `region`, it is recorded by `setup()` and verified at every start. */
   zone?: string;
   /** The store's region, such as `eu-west-1`, for residency rules. */
@@ -68,7 +66,6 @@ export const optionNames: OptionNames<PostgresSaverOptions> = {
   schema: true,
   connections: true,
   commitConcurrency: true,
-  lanes: true,
   zone: true,
   region: true,
   pooler: true,
@@ -99,10 +96,9 @@ export function checkOptions(options: ResolvedOptions): void {
   checkSchema(schema);
   if (!Number.isInteger(connections) || connections < 1)
     throw invalid("connections", `must be a positive integer, got ${connections}`);
-  for (const field of ["commitConcurrency", "lanes"] as const) {
-    const value = options[field] ?? 1;
-    if (!Number.isInteger(value) || value < 1) throw invalid(field, `must be a positive integer, got ${value}`);
-  }
+  const { commitConcurrency = 1 } = options;
+  if (!Number.isInteger(commitConcurrency) || commitConcurrency < 1)
+    throw invalid("commitConcurrency", `must be a positive integer, got ${commitConcurrency}`);
   if (!Number.isInteger(statementTimeoutMs) || statementTimeoutMs < 0) {
     throw invalid("statementTimeoutMs", `must be a non-negative integer, got ${statementTimeoutMs}`);
   }
@@ -116,7 +112,6 @@ interface ResolvedOptions
   readonly schema: string;
   readonly connections: number;
   readonly commitConcurrency?: number;
-  readonly lanes?: number;
   readonly zone: string | undefined;
   readonly region: string | undefined;
 }

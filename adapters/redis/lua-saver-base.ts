@@ -25,7 +25,6 @@ import type {
   CommitsQuery,
   ExpireRequest,
   NamespaceQuery,
-  Opener,
   PruneRequest,
   RenewRequest,
   RenewResult,
@@ -103,11 +102,6 @@ export class LuaSaverBase implements Saver {
   }
 
   // The run store.
-
-  /** @deprecated Always undefined: a run is admitted before its first commit. */
-  get opener(): Opener | undefined {
-    return undefined;
-  }
 
   admit(admission: Admission): Promise<Admitted> {
     return admit(this.#store, admission);

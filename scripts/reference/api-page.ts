@@ -33,11 +33,9 @@ export function apiPage(types: SourceTypes): string {
 function listExports(types: SourceTypes, file: string): string[] {
   const saver = types.checker.getDeclaredTypeOfSymbol(types.exportsOf("src/mod.ts").get("Saver")!);
   const saverMethods = types.checker.getPropertiesOfType(saver).map(({ name }) => name);
-  const deprecated = file === manifest.exports["."] ? [...types.exportsOf("src/deprecated.ts").keys()].sort() : [];
   const declarations: string[] = [];
   const typeNames: string[] = [];
   for (const [name, symbol] of [...types.exportsOf(file)].sort(([a], [b]) => a.localeCompare(b, "en"))) {
-    if (deprecated.includes(name)) continue;
     const isExpanded = name === "Saver" ? file === manifest.exports["./storage"] : expandedTypes.includes(name);
     if (symbol.flags & SymbolFlags.Value || isExpanded) {
       const declaration = printDeclaration(
@@ -52,11 +50,7 @@ function listExports(types: SourceTypes, file: string): string[] {
     } else typeNames.push(name);
   }
   const block = ["```ts", ...declarations, "```"].join("\n");
-  return [block, ...listNames("Types", typeNames), ...listNames("Deprecated", deprecated)];
-}
-
-function listNames(label: string, names: readonly string[]): string[] {
-  return names.length > 0 ? [`${label}: ${names.map(code).join(", ")}.`] : [];
+  return [block, ...(typeNames.length > 0 ? [`Types: ${typeNames.map(code).join(", ")}.`] : [])];
 }
 
 function firstSentence(text: string): string {

@@ -19,7 +19,7 @@ export type {
   RunStatus,
   TraceContext,
 } from "../run/run-record.ts";
-export { decodeValue, encodeValue } from "./checkpoint/codec/state-codec.ts";
+export { decodeValue } from "./checkpoint/codec/state-codec.ts";
 export { MemoryStore } from "./checkpoint/memory/shared-memory-store-state.ts";
 export type {
   Checkpoint,
@@ -34,7 +34,6 @@ export type {
   HistoryStore,
   NamespaceQuery,
   NewCheckpoint,
-  Opener,
   PruneRequest,
   ReadHint,
   Releases,

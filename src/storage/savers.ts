@@ -5,7 +5,7 @@ export type { SizeLimits } from "./checkpoint/size-limits.ts";
 export { deleteExpiredItems } from "./long-term-store/delete-expired-items.ts";
 export { longTermStore, type SaverStoreOptions } from "./long-term-store/store-for-saver.ts";
 export { type DeleteThreadOptions, deleteThread } from "./retention/deletion/delete-thread.ts";
-export { type Erased, type EraseOptions, type ErasureSubject, erase, type Whose } from "./retention/erasure/erasure.ts";
+export { type Erased, type EraseOptions, type ErasureSubject, erase } from "./retention/erasure/erasure.ts";
 export { RunExpiry, type RunExpiryOptions } from "./retention/expiry/run-expiry.ts";
 export { ThreadExpiry, type ThreadExpiryOptions } from "./retention/expiry/thread-expiry.ts";
 export { type RefreshedOptions, refreshed } from "./retention/expiry/ttl-refreshing-saver.ts";

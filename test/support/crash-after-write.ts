@@ -1,5 +1,8 @@
 /** Simulates process crashes in-process, over a shared memory store. */
-import { MemorySaver, type MemoryStore, type Ports, systemPorts } from "../../src/mod.ts";
+
+import { MemorySaver, type Ports } from "../../src/mod.ts";
+import { systemPorts } from "../../src/ports.ts";
+import type { MemoryStore } from "../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 
 export interface CrashingProcess {
   readonly saver: MemorySaver;

@@ -1,12 +1,14 @@
 /** A store that loses some consecutive writes in a failover, and whose worker dies a few writes later (P32). */
 import type { Plan } from "../../src/engine/graph/execution-plan.ts";
-import { AgentmaticError, MemorySaver, MemoryStore, type Saver, systemPorts } from "../../src/mod.ts";
+import { AgentmaticError, MemorySaver, type Saver } from "../../src/mod.ts";
+import { systemPorts } from "../../src/ports.ts";
 import { buildRunSpec } from "../../src/run/request/build-run-spec.ts";
 import type { RunSettings } from "../../src/run/request/run-settings.ts";
 import { isTerminal, type RunSpec } from "../../src/run/run-record.ts";
 import { decodeValue, encodeValue } from "../../src/storage/checkpoint/codec/state-codec.ts";
 import type { OpenInterrupt } from "../../src/storage/checkpoint/decode-stored-interrupts.ts";
 import { loadRunResult } from "../../src/storage/checkpoint/load-run-result.ts";
+import { MemoryStore } from "../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 import { executeAttempt } from "../integration/langgraph/execute-attempt.ts";
 import { snapshotStore } from "../simulation/cluster/store-failovers.ts";

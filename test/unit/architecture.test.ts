@@ -24,7 +24,7 @@ const files = readSources(["src", "adapters", "bin"]);
 
 describe("the layers in ARCHITECTURE.md", () => {
   const layers = readFileSync(join(root, "ARCHITECTURE.md"), "utf8").match(/(?<=^\| \[`)\w+/gm) ?? [];
-  const topDown = ["testing", "mod.ts", "deprecated.ts", ...layers, "util", "ports.ts", "errors.ts"];
+  const topDown = ["testing", "mod.ts", ...layers, "util", "ports.ts", "errors.ts"];
   const depthOf = (path: string) => topDown.indexOf(path.split("/")[1]!);
   const sources = files.filter(({ path }) => path.startsWith("src/"));
 

@@ -18,7 +18,7 @@ import { logCallError } from "../../host/logging/log-call-error.ts";
 import { isConsolePath, serveConsoleFile } from "../../host/server/web-console-files.ts";
 import { clientApiFetch } from "./client-api-fetch-handler.ts";
 import { checkRunsFetchOptions, type RunsFetchOptions } from "./runs-fetch-options.ts";
-import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
+import type { ServedRuns } from "./runs-server-dependencies.ts";
 
 /**
  * Returns a fetch handler that serves the runs API over Connect, gRPC-web, and JSON with server-sent events.
@@ -43,8 +43,8 @@ export function createRunsFetch(
   { access, basePath, origins, hosts, console, ...options }: RunsFetchOptions,
   renderMetrics?: () => Promise<string>,
 ): (request: Request) => Promise<Response> {
-  const { runs, ports, saver, enforcer = coordinator.binder } = coordinator;
-  startBackgroundJobs(coordinator);
+  const { runs, ports, saver, enforcer } = coordinator;
+  coordinator.startBackgroundJobs?.();
   const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);
   const createHandlers = (api: RunsApi, accessError?: unknown) => {
     const rpc = rpcFetch(runRoutes(api, { ...options, onError }), accessError);

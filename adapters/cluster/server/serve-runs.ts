@@ -18,7 +18,7 @@ import type { Handlers, MountOptions } from "../../host/server/request-listener.
 import { listen, type PortLimits } from "../../host/server/rpc-server.ts";
 import { yieldToIo } from "../../host/server/yield-to-io.ts";
 import { clientApiFetch } from "./client-api-fetch-handler.ts";
-import { type ServedRuns, startBackgroundJobs } from "./runs-server-dependencies.ts";
+import type { ServedRuns } from "./runs-server-dependencies.ts";
 
 /** Options for `serveRuns`. */
 export interface ServeRunsOptions extends HttpGuardOptions, MountOptions, Pick<RunsAppOptions, "contextOf"> {
@@ -86,7 +86,7 @@ export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> 
   const badPath = Object.keys(mounts ?? {}).find((path) => !/^\/[\w.-]+$/.test(path));
   if (badPath !== undefined) throw invalid("mounts", `"${badPath}" must be a top-level path, such as "/langgraph"`);
   if (tls) checkTls(tls, "server");
-  const { runs, ports, saver, enforcer = coordinator.binder } = coordinator;
+  const { runs, ports, saver, enforcer } = coordinator;
   const boundary = new RegionBoundary(saver, enforcer);
   const { clock, logger, timers } = ports;
   const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);
@@ -96,7 +96,7 @@ export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> 
   };
   // Only the runs API accepts a sign-in, so that no change by a signed-in person can bypass the log.
   const signIn = oidc && createOidcSignIn(oidc, access ?? requireSignIn, logger);
-  startBackgroundJobs(coordinator);
+  coordinator.startBackgroundJobs?.();
   return await listen({
     ...limits,
     address: parseAddress("listen", address),

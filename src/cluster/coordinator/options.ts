@@ -24,8 +24,6 @@ export interface CoordinatorOptions {
   readonly graphs?: readonly GraphRef[];
   /** The heartbeat timeout after which a worker's runs are handed off. Default: 3,000. */
   readonly heartbeatTimeoutMs?: number | undefined;
-  /** @deprecated Use `heartbeatTimeoutMs`. */
-  readonly silentMs?: number | undefined;
   /**
    * How long another coordinator's heartbeat or a run's lease may go unrenewed before its runs are adopted. Default:
    * 6,000.

@@ -30,16 +30,6 @@ import { validateChange } from "./validate-message.ts";
  * A Raft member. Feed it ticks, messages and proposals, then process each `Ready`.
  *
  * @throws `InvalidArgument` for invalid options; `DataLoss` if the stored log ends before its commit index.
- * @example
- * const node = new RaftNode({ id: 1, storage, electionTicks: 10, heartbeatTicks: 1, random });
- * node.tick();
- * while (node.hasReady()) {
- *   const ready = node.ready();
- *   await persist(ready);
- *   send(ready.messages);
- *   apply(ready);
- *   node.advance();
- * }
  */
 export class RaftNode implements RaftMachine {
   readonly #state: RaftState;

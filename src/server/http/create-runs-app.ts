@@ -6,8 +6,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import { systemPorts, type Timers } from "../../ports.ts";
 import { dataApiOf } from "../../run/api/data-api-of.ts";
 import { findRoute, maxBodyBytes } from "../../run/api/operations.ts";
-import type { ContextOf } from "../../run/api/runs-api.ts";
-import { type PolledRuns, startPollers } from "../../run/api/runs-api.ts";
+import type { ContextOf, RunsApi } from "../../run/api/runs-api.ts";
 import { overridingOwner } from "../../run/owner.ts";
 import { pickContextFields } from "../../run/request/normalize-run-context.ts";
 import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";
@@ -38,13 +37,10 @@ const defaultMaxBodyBytes = 16 * 1024 * 1024;
 
 /**
  * Creates a Hono app with the routes for runs, threads, schedules and workers. Mount it or serve its `fetch`.
- *
- * @example hono.route("/agents", createRunsApp(coordinator.runs));
  */
-export function createRunsApp(api: PolledRuns, options: RunsAppOptions = {}): Hono<RunsEnv> {
+export function createRunsApp(api: RunsApi, options: RunsAppOptions = {}): Hono<RunsEnv> {
   const { timers = systemPorts.timers, bodyMaxBytes = defaultMaxBodyBytes, contextOf, onError } = options;
   if (!(bodyMaxBytes >= 0)) throw invalid("bodyMaxBytes", `must be a number of bytes, got ${bodyMaxBytes}`);
-  api[startPollers]?.();
   const runs = rejectIdentityKeys(api);
   const data = dataApiOf(runs);
   const app = new Hono<RunsEnv>();

@@ -14,7 +14,7 @@ const small: RelayInput = isLong ? { rounds: 3, width: 2, ms: 20 } : { rounds: 2
 async function runBlockingNode(
   cluster: Cluster,
   ms: number,
-  { busyMs, ...limits }: { busyMs?: number; silentMs?: number },
+  { busyMs, ...limits }: { busyMs?: number; heartbeatTimeoutMs?: number },
 ) {
   const workers = await cluster.startWorkers(2, busyMs === undefined ? {} : { busyMs });
   const coordinator = cluster.coordinator(
@@ -43,10 +43,10 @@ async function runBlockingNode(
 
 // The first timeout is the default. The second outlasts the ping timeouts of two successive connections.
 test.concurrent.each(sampled([3_000, 30_000]))(
-  "does not hand off or repeat tasks when a node blocks for ten seconds (silentMs %i)",
-  async (silentMs) => {
+  "does not hand off or repeat tasks when a node blocks for ten seconds (heartbeatTimeoutMs %i)",
+  async (heartbeatTimeoutMs) => {
     await using cluster = await Cluster.open("sqlite");
-    const { worker, handedOff } = await runBlockingNode(cluster, 10_000, { silentMs });
+    const { worker, handedOff } = await runBlockingNode(cluster, 10_000, { heartbeatTimeoutMs });
     const verdict = await cluster.verdict();
     const delay = await readMetric(worker, "agentmatic_event_loop_delay_seconds");
     console.info(`${verdict.accepted} runs, ${handedOff.length} hand-offs, ${verdict.repeatedInFlight} repeated tasks`);

@@ -28,7 +28,7 @@ const lanes = 4;
 const runsPerThread = 3;
 const input = isLong ? { rounds: 5, width: 2, ms: 40 } : { rounds: 3, width: 2, ms: 80 };
 /** A worker may start tasks for two thirds of its lease, so that window has closed when its heartbeat times out. */
-const limits = { silentMs: 2_000, leaseMs: 3_000, takeoverMs: 3_000 };
+const limits = { heartbeatTimeoutMs: 2_000, leaseMs: 3_000, takeoverMs: 3_000 };
 /** All runs must finish within this time after the last fault, even on a loaded machine. */
 const settleTimeoutMs = 180_000;
 
@@ -60,7 +60,7 @@ describe.runIf(process.platform === "linux").concurrent("chaos", () => {
         };
         const coordinator = cluster.coordinator(
           [...workerProxies.values()].map(({ address }) => address),
-          { silentMs: limits.silentMs, takeoverMs: limits.takeoverMs },
+          { heartbeatTimeoutMs: limits.heartbeatTimeoutMs, takeoverMs: limits.takeoverMs },
         );
         await cluster.ready(coordinator, workerCount);
 

@@ -1,7 +1,8 @@
 /** The CLI names the wrong TLS setting, instead of printing OpenSSL's error. */
 import { test } from "vitest";
 import { ClusterConfig, serveRuns } from "../../../adapters/cluster/mod.ts";
-import { MemorySaver, silentLogger } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
+import { silentLogger } from "../../../src/ports.ts";
 import { bundled } from "../../support/bundle.ts";
 import { run } from "../../support/process.ts";
 import { certificate } from "../../support/tls.ts";

@@ -2,7 +2,8 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
-import { decodeValue, type RunState } from "../../../src/mod.ts";
+import type { RunState } from "../../../src/run/run-record.ts";
+import { decodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { gated, relay } from "./graphs.ts";

@@ -128,7 +128,7 @@ describe.runIf(process.platform === "linux")("zombies", () => {
       });
       const coordinator = cluster.coordinator(
         workers.map(({ address }) => address),
-        { silentMs: 1_000 },
+        { heartbeatTimeoutMs: 1_000 },
       );
       await cluster.ready(coordinator, workerCount);
       const ends = await Promise.all(

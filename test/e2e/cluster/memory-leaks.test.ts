@@ -11,16 +11,8 @@ import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import {
-  Annotation,
-  END,
-  MemorySaver,
-  type Saver,
-  START,
-  StateGraph,
-  silentLogger,
-  systemPorts,
-} from "../../../src/mod.ts";
+import { Annotation, END, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
+import { silentLogger, systemPorts } from "../../../src/ports.ts";
 import { retainedMemory } from "../../support/retained-memory.ts";
 import { bindGraph } from "./support/bind-graph.ts";
 

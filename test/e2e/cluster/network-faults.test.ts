@@ -19,7 +19,7 @@ const faultCount = isLong ? 200 : 12;
 /** A fault may be shorter or longer than the heartbeat timeout. */
 const maxFaultMs = 2_000;
 const maxPauseMs = 400;
-const silentMs = 1_000;
+const heartbeatTimeoutMs = 1_000;
 const lanes = isLong ? 8 : 4;
 /** Runs outlast the heartbeat timeout, so they are still active when a stall is detected. */
 const input = isLong ? { rounds: 16, width: 2, ms: 40 } : { rounds: 8, width: 2, ms: 120 };
@@ -35,7 +35,7 @@ describe.concurrent("network", () => {
         const proxies = await Promise.all(workers.map(({ address }) => TcpProxy.open(address)));
         const coordinator = cluster.coordinator(
           proxies.map(({ address }) => address),
-          { silentMs },
+          { heartbeatTimeoutMs },
         );
         await cluster.ready(coordinator, 2);
 

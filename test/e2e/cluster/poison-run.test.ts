@@ -74,7 +74,7 @@ test.concurrent.each(storeKinds)(
     await using cluster = await Cluster.open(kind);
     const workers = await cluster.startWorkers(2, { busyMs: 0, flags: ["--heartbeat-ms", "200"] });
     const addresses = workers.map(({ address }) => address);
-    const coordinator = cluster.coordinator(addresses, { silentMs: 1_000 });
+    const coordinator = cluster.coordinator(addresses, { heartbeatTimeoutMs: 1_000 });
     await cluster.ready(coordinator, 2);
     const graph = bindGraph(hog, coordinator, cluster.saver);
     // With the liveness signal disabled, a blocked event loop looks like a frozen worker.

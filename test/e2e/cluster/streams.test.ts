@@ -3,8 +3,9 @@
 import { writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { Command, CompiledGraph, decodeValue, MemorySaver, type StreamMode } from "../../../src/mod.ts";
+import { Command, CompiledGraph, MemorySaver, type StreamMode } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
+import { decodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { retainedMemory } from "../../support/retained-memory.ts";
 import { until } from "../../support/wait.ts";
 import { counter, everything } from "./stream-graphs.ts";

@@ -9,7 +9,8 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { buildConsole } from "../../../scripts/build-console.ts";
-import { Agent, Annotation, createSupervisor, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { Agent, Annotation, createSupervisor, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { RunsApi, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { tokenAccess } from "../../../src/run/auth/bearer-tokens.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
@@ -131,7 +132,7 @@ beforeAll(async () => {
   const config = new ClusterConfig({
     topology: "coordinator-worker",
     workers: [formatAddress(worker.address)],
-    silentMs: 60_000,
+    heartbeatTimeoutMs: 60_000,
     region,
   });
   const coordinator = closing(new Coordinator({ config, saver }));

@@ -82,7 +82,7 @@ beforeAll(async () => {
   const config = new ClusterConfig({
     topology: "coordinator-worker",
     workers: workers.map(({ address }) => address),
-    silentMs: 30_000,
+    heartbeatTimeoutMs: 30_000,
     region: "eu-west-1",
   });
   coordinator = closing(new Coordinator({ config, saver }));

@@ -9,7 +9,8 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { buildConsole } from "../../../scripts/build-console.ts";
-import { Agent, systemPorts, tool } from "../../../src/mod.ts";
+import { Agent, tool } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { tokenAccess } from "../../../src/run/auth/bearer-tokens.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
@@ -86,7 +87,7 @@ beforeAll(async () => {
   const graphs = [support, concierge, tracker];
   const worker = closing(await serveWorker({ listen, name: "dublin-1", region, store: saver, graphs, drainMs: 0 }));
   const workers = [formatAddress(worker.address)];
-  const config = new ClusterConfig({ topology: "coordinator-worker", workers, silentMs: 600_000, region });
+  const config = new ClusterConfig({ topology: "coordinator-worker", workers, heartbeatTimeoutMs: 600_000, region });
   const coordinator = closing(new Coordinator({ config, saver }));
   const server = closing(await serveRuns({ listen, coordinator, access, console: true }));
   acme = scopeRunsToTenant(coordinator.runs, "acme", systemPorts.ids);

@@ -156,7 +156,7 @@ beforeAll(async () => {
   const worker = closing(await serveWorker({ listen, store: saver, graphs, drainMs: 0 }));
   doomed = await startPayoutWorker(listen, () => new Promise(() => {}));
   const workers = [worker, doomed].map(({ address }) => formatAddress(address));
-  const config = new ClusterConfig({ topology: "coordinator-worker", workers, silentMs: 600_000 });
+  const config = new ClusterConfig({ topology: "coordinator-worker", workers, heartbeatTimeoutMs: 600_000 });
   const coordinator = closing(new Coordinator({ config, saver }));
   const server = closing(await serveRuns({ listen, coordinator, console: true }));
   runs = coordinator.runs;

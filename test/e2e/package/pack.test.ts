@@ -11,7 +11,6 @@ import {
   symlinkSync,
   writeFileSync,
 } from "node:fs";
-import { createRequire } from "node:module";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
@@ -111,23 +110,6 @@ describe("the packed package", () => {
     });
     expect(targets).toContain("examples/chat");
     expect(targets.filter((target) => !existsSync(join(installed, target)))).toEqual([]);
-  });
-
-  it("makes editors mark the root's storage names as deprecated, and only those", () => {
-    const file = join(project, "deprecated.ts");
-    const text = `import { type Fence, MemoryStore, type Saver, sleep } from "agentmatic";
-      import { type Commit, decodeValue } from "agentmatic/storage";
-      export type Types = [Fence, Saver, Commit];
-      export const values = [MemoryStore, sleep, decodeValue];`;
-    writeFileSync(file, text);
-    onTestFinished(() => rmSync(file));
-    const ts = createRequire(import.meta.url)(join(requirePackages("package"), "typescript-5"));
-    const program = ts.createProgram([file], { module: ts.ModuleKind.NodeNext, types: [] });
-    const hints: { reportsDeprecated?: boolean; messageText: string }[] = program.getSuggestionDiagnostics(
-      program.getSourceFile(file),
-    );
-    const names = hints.filter((hint) => hint.reportsDeprecated).map((hint) => hint.messageText.split("'")[1]);
-    expect(new Set(names)).toEqual(new Set(["Fence", "MemoryStore", "sleep"]));
   });
 
   it.each(Object.entries(manifest.bin))("ships %s as an executable script", (_, path) => {

@@ -36,9 +36,6 @@ test("the site has a short sidebar, search, diagrams and the API, and loads noth
   await page.click(".VPNavBarMenu a[href$='api/index.html']");
   await page.click(".col-content a[href='modules/agentmatic.html']");
   await page.waitForSelector(".col-content details:has(h2:text-is('Functions')) a:text-is('workflow')");
-  const deprecated = await page.innerText(".col-content details:has(h2:text-is('Deprecated'))");
-  expect(deprecated).toMatch(/\bsleep\b/);
-  expect(deprecated).not.toMatch(/\bworkflow\b/);
   expect(problems).toEqual([]);
 }, 900_000);
 

@@ -1,10 +1,12 @@
 /** Release 0.2 leaves threads in every kind of wait, and a cluster of this release finishes them. */
+
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import type { NodeContext, StateGraphCompileOptions } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { loadPublicApi, type PublicApi } from "../../integration/compatibility/checkout.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { root } from "../../support/imports.ts";
@@ -39,7 +41,7 @@ async function leaveThreadsWaiting(store: string, effects: string[]): Promise<vo
   const api = await loadPublicApi(checkoutRelease("0.2.0"));
   const checkpointer = api.SqliteSaver.fromUrl(store);
   await checkpointer.setup();
-  const ports = { ...api.systemPorts, clock: { ...api.systemPorts.clock, wallMs: () => Date.now() - 2 * hour } };
+  const ports = { ...systemPorts, clock: { ...systemPorts.clock, wallMs: () => Date.now() - 2 * hour } };
   const { order, agent } = defineGraphs(api, effects, { checkpointer, ports });
   for (const id of [...Object.keys(pauses), "agent"]) {
     const config = { threadId: id, runId: id, onWait: "return", context: { customer: "ada" } } as const;

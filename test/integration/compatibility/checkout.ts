@@ -9,7 +9,6 @@ import type { Release } from "../../support/releases.ts";
 const allEntries = [
   ".",
   "./cluster",
-  "./http",
   "./langgraph",
   "./node",
   "./postgres",
@@ -23,7 +22,6 @@ const allEntries = [
 
 export type PublicApi = typeof import("../../../src/mod.ts") &
   typeof import("../../../adapters/cluster/mod.ts") &
-  typeof import("../../../src/server/http/mod.ts") &
   typeof import("../../../adapters/langgraph/mod.ts") &
   typeof import("../../../adapters/node/mod.ts") &
   typeof import("../../../adapters/postgres/mod.ts") &

@@ -1,10 +1,12 @@
 // @tier integration
 /** Each release's engine leaves typical programs at each of their pauses, and this checkout finishes them. */
+
 import { copyFile, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, test, vi } from "vitest";
 import type { NodeContext } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { checkoutRelease, releases } from "../../support/releases.ts";
@@ -176,7 +178,7 @@ async function openThread(
   api.install();
   const checkpointer = api.SqliteSaver.fromUrl(store);
   await checkpointer.setup();
-  const ports = { ...api.systemPorts, clock: { ...api.systemPorts.clock, wallMs: () => Date.now() + skewMs } };
+  const ports = { ...systemPorts, clock: { ...systemPorts.clock, wallMs: () => Date.now() + skewMs } };
   const effect = (name: string) => {
     effects.push(name);
     return name;

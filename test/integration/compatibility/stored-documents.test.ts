@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { systemPorts } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
 import { ChatLoadMarker } from "../../../src/sdk/ai-sdk/chat-load-marker.ts";
 import { erase, longTermStore } from "../../../src/storage/savers.ts";

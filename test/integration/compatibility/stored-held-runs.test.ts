@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { systemPorts } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { buildGraph } from "../../fixtures/held-runs/graph.ts";
 import { until } from "../../support/wait.ts";
 

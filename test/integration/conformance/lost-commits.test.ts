@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { RedisSaver } from "../../../adapters/redis/mod.ts";
-import { MemorySaver, systemPorts } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { compressed } from "../../../src/storage/savers.ts";
 import { admitAndClaim, commitStep, taskWrites } from "../../../src/testing/conformance/fixtures.ts";

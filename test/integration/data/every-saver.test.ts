@@ -14,8 +14,8 @@ import {
   type Saver,
   START,
   StateGraph,
-  systemPorts,
 } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type {
   DataApi,
   SearchRunsRequest,

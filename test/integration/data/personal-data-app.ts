@@ -5,16 +5,8 @@ import { ClusterConfig, langGraphFetch, runsFetch, tokenAccess } from "../../../
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import {
-  Annotation,
-  Command,
-  createReactAgent,
-  entrypoint,
-  type Saver,
-  START,
-  StateGraph,
-  systemPorts,
-} from "../../../src/mod.ts";
+import { Annotation, Command, createReactAgent, entrypoint, type Saver, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { durableTurn } from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { copyThread } from "../../../src/storage/transfer/mod.ts";

@@ -1,9 +1,11 @@
 /** Checks the migration guide's tables and claims against both LangGraph.js and this package. */
+
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, it } from "vitest";
 import { install } from "../../../adapters/node/mod.ts";
+import { errorCodes } from "../../../src/errors.ts";
 import * as ours from "../../../src/mod.ts";
 import { CompiledGraph, type NodeContext, StateGraph } from "../../../src/mod.ts";
 import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
@@ -74,7 +76,7 @@ function methodsOf(type: unknown): string[] {
 function ourNames(): Set<string> {
   const read = (path: string): string => readFileSync(join(root, "src", path), "utf8");
   const names = new Set<string>();
-  const mod = (read("mod.ts") + read("deprecated.ts")).replace(/\/\*\*[\s\S]*?\*\//g, "");
+  const mod = read("mod.ts").replace(/\/\*\*[\s\S]*?\*\//g, "");
   for (const [, list = ""] of mod.matchAll(/export (?:type )?\{([^}]*)\}/g))
     for (const name of list.split(","))
       names.add(
@@ -146,7 +148,7 @@ describe("docs/guides/langgraph/migrate.md", () => {
     await compiled.invoke({});
     const known = ourNames();
     const replacements = readTableRows(sections.other).flatMap(([, second = ""]) => extractCodeSpans(second));
-    const errors = new Set<string>(Object.keys(ours.errorCodes));
+    const errors = new Set<string>(Object.keys(errorCodes));
     const options = new Set(
       "retryPolicy errorHandler durability correlationId caller trace output input debug code compile addEdge metadata commit clear drained catch subgraph drawMermaid".split(
         " ",

@@ -6,7 +6,7 @@ import { variableNames } from "../../../bin/settings/variable-names.ts";
 import { generateReference } from "../../../scripts/reference/generate-reference.ts";
 import { llmsIndex } from "../../../scripts/reference/llms-index.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import { createRunsApp } from "../../../src/server/http/mod.ts";
+import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
 import { root } from "../../support/imports.ts";
 
 interface OpenApi {

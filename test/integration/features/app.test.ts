@@ -11,19 +11,9 @@ import { type App, type AppOptions, createApp } from "../../../adapters/app/mod.
 import { ClusterConfig, parseTokens, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import {
-  Agent,
-  Command,
-  END,
-  entrypoint,
-  MemorySaver,
-  MemoryStore,
-  START,
-  StateGraph,
-  tool,
-  workflow,
-} from "../../../src/mod.ts";
+import { Agent, Command, END, entrypoint, MemorySaver, START, StateGraph, tool, workflow } from "../../../src/mod.ts";
 import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { erase } from "../../../src/storage/savers.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";

@@ -11,19 +11,18 @@ import {
   entrypoint,
   type InvokeConfig,
   MemorySaver,
-  MemoryStore,
   type NodeRunContext,
   type Ports,
   Send,
   START,
   StateGraph,
-  systemPorts,
   tool,
 } from "../../../src/mod.ts";
-import { sleep } from "../../../src/ports.ts";
+import { sleep, systemPorts } from "../../../src/ports.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { deleteThread } from "../../../src/storage/retention/deletion/delete-thread.ts";
 import { RunExpiry } from "../../../src/storage/retention/expiry/run-expiry.ts";
 import { ThreadExpiry } from "../../../src/storage/retention/expiry/thread-expiry.ts";

@@ -5,15 +5,8 @@
  */
 import { setImmediate } from "node:timers/promises";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import {
-  Annotation,
-  type Durability,
-  END,
-  type NodeContext,
-  START,
-  StateGraph,
-  systemPorts,
-} from "../../../src/mod.ts";
+import { Annotation, type Durability, END, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 
 export interface ChildOptions {
   readonly graph: "count" | "wide" | "nested";

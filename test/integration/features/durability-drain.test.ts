@@ -1,6 +1,7 @@
 /** A draining worker hands off its runs without losing progress, in every durability mode. */
 import { expect, test } from "vitest";
-import { Annotation, encodeValue, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, START, StateGraph } from "../../../src/mod.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { TestCluster } from "../../unit/cluster/test-cluster.ts";
 
 const log = () => ({ log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }) });

@@ -1,7 +1,8 @@
 import { expect, onTestFinished, test } from "vitest";
 import { ClusterConfig, registerGraphs, retireGraph } from "../../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 

@@ -5,15 +5,8 @@ import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-co
 import type { QueueOptions } from "../../../src/cluster/coordinator/queue/limits.ts";
 import { Worker, type WorkerOptions } from "../../../src/cluster/worker/worker.ts";
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
-import {
-  type ChannelSpec,
-  CompiledGraph,
-  MemorySaver,
-  MemoryStore,
-  type Ports,
-  type Saver,
-  systemPorts,
-} from "../../../src/mod.ts";
+import { type ChannelSpec, CompiledGraph, MemorySaver, type Ports, type Saver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { Dialer, ToCoordinator, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { LinkRequestSchema, LinkResponseSchema } from "../../../src/server/rpc/gen/agentmatic/v1/worker_pb.ts";
 import { runClient } from "../../../src/server/rpc/runs/client.ts";
@@ -26,6 +19,7 @@ import {
 } from "../../../src/server/rpc/worker/proto-conversion.ts";
 import { RemoteRunner } from "../../../src/server/runs-service/remote-runner.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 
 export interface InProcessClusterOptions {
   readonly workers?: number;

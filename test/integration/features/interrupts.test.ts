@@ -2,12 +2,12 @@
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { install } from "../../../adapters/node/mod.ts";
+import { installAsyncContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,
   Command,
   END,
   InMemoryCache,
-  installAsyncContext,
   interrupt,
   MemorySaver,
   type NodeContext,

@@ -1,7 +1,8 @@
 /** Apps on one memory store and one virtual clock, for the tests of a job's options. */
 import { onTestFinished } from "vitest";
 import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
-import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 
 export interface Deployment {

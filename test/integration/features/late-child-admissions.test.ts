@@ -1,9 +1,11 @@
 /** A process dies as soon as it has stored a child's run, and the parent was cancelled or deleted just before. */
 import { expect, test } from "vitest";
-import { CompiledGraph, entrypoint, MemorySaver, MemoryStore, systemPorts } from "../../../src/mod.ts";
+import { CompiledGraph, entrypoint, MemorySaver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { anyone } from "../../../src/run/run-record.ts";
 import type { Admission } from "../../../src/run/store/run-store-interface.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { deleteThread } from "../../../src/storage/retention/deletion/delete-thread.ts";
 import { ChildLog } from "../../../src/storage/waits/children/child-log.ts";
 import { buildFailureEntry } from "../../../src/storage/waits/children/child-outcomes.ts";

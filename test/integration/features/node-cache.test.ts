@@ -13,9 +13,9 @@ import {
   Send,
   START,
   StateGraph,
-  systemPorts,
   untracked,
 } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 import { settle, virtualPorts, watched } from "../../unit/engine/policy/async-helpers.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";

@@ -1,15 +1,7 @@
 /** Error handlers, idempotency keys and retries when a second process resumes a crashed run. */
 import { describe, expect, it } from "vitest";
-import {
-  Command,
-  MemorySaver,
-  MemoryStore,
-  type Ports,
-  type Saver,
-  Send,
-  START,
-  StateGraph,
-} from "../../../src/mod.ts";
+import { Command, MemorySaver, type Ports, type Saver, Send, START, StateGraph } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { crashAfterWrite, fastClockPorts } from "../../support/crash-after-write.ts";
 import { until } from "../../support/wait.ts";
 import { listChannel } from "./helpers.ts";

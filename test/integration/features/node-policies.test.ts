@@ -14,8 +14,8 @@ import {
   Send,
   START,
   StateGraph,
-  systemPorts,
 } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 import { settle, virtualPorts, watched } from "../../unit/engine/policy/async-helpers.ts";

@@ -9,7 +9,6 @@ import {
   Command,
   entrypoint,
   MemorySaver,
-  MemoryStore,
   type NodeRunContext,
   type PatchContext,
   raceWaits,
@@ -19,6 +18,7 @@ import {
   workflow,
 } from "../../../src/mod.ts";
 import { durable, toolContext } from "../../../src/sdk/ai-sdk/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { checkCrashes, scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { hourMs, Site } from "../../support/site.ts";

@@ -1,15 +1,10 @@
 /** The replay checks hold for an EU tenant's encrypted run that fails on one replica's worker and is retried on another's. */
 import { expect, test } from "vitest";
-import {
-  entrypoint,
-  MemorySaver,
-  MemoryStore,
-  type NodeRunContext,
-  type Saver,
-  systemPorts,
-} from "../../../src/mod.ts";
+import { entrypoint, MemorySaver, type NodeRunContext, type Saver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { encrypted, erase, KeyRing } from "../../../src/storage/savers.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 

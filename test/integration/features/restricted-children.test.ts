@@ -1,17 +1,11 @@
 /** What a child with a stricter residency rule hands to its parent stays under that rule. */
 // @tier both
 import { expect, test } from "vitest";
-import {
-  type AgentmaticError,
-  Command,
-  entrypoint,
-  MemorySaver,
-  MemoryStore,
-  type NodeRunContext,
-  systemPorts,
-} from "../../../src/mod.ts";
+import { type AgentmaticError, Command, entrypoint, MemorySaver, type NodeRunContext } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
 import { CompiledGraph } from "../../../src/sdk/state-graph/compiled-graph.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { exportPersonalData } from "../../../src/storage/savers.ts";
 import { collect } from "../../support/collect.ts";
 import { integrationOnly } from "../../support/tier.ts";

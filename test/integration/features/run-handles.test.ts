@@ -10,7 +10,6 @@ import {
   Command,
   forStaff,
   MemorySaver,
-  MemoryStore,
   START,
   StateGraph,
   type SubmittedRun,
@@ -20,6 +19,7 @@ import {
 } from "../../../src/mod.ts";
 import { type Access, readBearerToken } from "../../../src/run/auth/grant.ts";
 import { connect, connectGraph, createRunStore, runHandler } from "../../../src/sdk/agent/remote/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";

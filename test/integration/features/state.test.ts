@@ -1,5 +1,6 @@
 /** How each channel type applies writes, with and without a checkpointer. */
 import { describe, expect, it } from "vitest";
+import { removeMessage } from "../../../src/engine/graph/state/messages-channel.ts";
 import {
   Annotation,
   addMessages,
@@ -14,7 +15,6 @@ import {
   Overwrite,
   REMOVE_ALL_MESSAGES,
   RemoveMessage,
-  removeMessage,
   Send,
   START,
   StateGraph,

@@ -8,13 +8,13 @@ import {
   CompiledGraph,
   END,
   MemorySaver,
-  MemoryStore,
   type NodeContext,
   Send,
   START,
   StateGraph,
   type StreamMode,
 } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { until, waitUntilStable } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 

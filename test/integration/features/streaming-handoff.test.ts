@@ -1,8 +1,9 @@
 /** When a worker is lost, a reader gets every committed event once, and uncommitted events are retracted. */
 import { expect, test } from "vitest";
-import { Annotation, decodeValue, END, encodeValue, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, END, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { RunSettings } from "../../../src/run/request/run-settings.ts";
+import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { mentioning } from "../../support/error-matchers.ts";
 import { collectEvents, TestCluster } from "../../unit/cluster/test-cluster.ts";
 

@@ -2,18 +2,18 @@
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { z } from "zod";
 import { install } from "../../../adapters/node/mod.ts";
+import { installAsyncContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,
   Command,
   type CompiledGraph,
   type InvokeConfig,
-  installAsyncContext,
   MemorySaver,
   type NodeContext,
   START,
   StateGraph,
-  systemPorts,
 } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { invalidField, mentioning, nodeFailedWith } from "../../support/error-matchers.ts";
 import { settle, virtualPorts, watched } from "../../unit/engine/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";

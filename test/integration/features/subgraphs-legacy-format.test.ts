@@ -1,6 +1,7 @@
 /** Resumes subgraphs on threads from before the stored format recorded subgraph calls and failure counts. */
 import { expect, it } from "vitest";
-import { Annotation, Command, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Commit, Saver, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 import { thread } from "./helpers.ts";

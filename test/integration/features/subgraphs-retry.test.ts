@@ -4,7 +4,6 @@ import {
   Annotation,
   Command,
   MemorySaver,
-  MemoryStore,
   type NodeContext,
   type Ports,
   type Saver,
@@ -12,6 +11,7 @@ import {
   StateGraph,
   untracked,
 } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Commit } from "../../../src/storage/checkpoint/saver.ts";
 import { crashAfterWrite, fastClockPorts } from "../../support/crash-after-write.ts";
 import { until } from "../../support/wait.ts";

@@ -1,19 +1,19 @@
 /** Subgraphs added as nodes or invoked inside nodes: state, errors, cancellation and events. */
 import { describe, expect, it } from "vitest";
 import { install } from "../../../adapters/node/mod.ts";
+import { installAsyncContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import {
   type AgentMessage,
   Annotation,
   type CompiledGraph,
   createReactAgent,
-  installAsyncContext,
   MemorySaver,
   MessagesAnnotation,
   Send,
   START,
   StateGraph,
-  systemPorts,
 } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { invalidField, mentioning, nodeFailedWith } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";

@@ -13,7 +13,6 @@ import {
   Command,
   entrypoint,
   MemorySaver,
-  MemoryStore,
   Overwrite,
   START,
   StateGraph,
@@ -23,6 +22,7 @@ import { systemPorts } from "../../../src/ports.ts";
 import { type Access, readBearerToken } from "../../../src/run/auth/grant.ts";
 import { connect, connectGraph, type ServerOptions } from "../../../src/sdk/agent/remote/mod.ts";
 import { type ChatHandlerOptions, chatHandler, connectDurable, durable } from "../../../src/sdk/ai-sdk/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/model/scripted-model.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";

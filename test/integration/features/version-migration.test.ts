@@ -15,8 +15,8 @@ import {
   type Migrate,
   START,
   StateGraph,
-  systemPorts,
 } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { decodeBody } from "../../../src/storage/checkpoint/checkpoint-body.ts";
 import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";

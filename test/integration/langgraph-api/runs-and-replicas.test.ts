@@ -1,8 +1,9 @@
 /** Features that cannot be compared with the development server: native agents, replicas, crons and delays. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { z } from "zod";
-import { createReactAgent, MessagesAnnotation, START, StateGraph, systemPorts, tool } from "../../../src/mod.ts";
+import { createReactAgent, MessagesAnnotation, START, StateGraph, tool } from "../../../src/mod.ts";
 import type { Timers } from "../../../src/ports.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import {
   type Api,

@@ -8,7 +8,8 @@ import {
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import * as referenceGraphs from "./reference-graphs.ts";
 
 export interface Api {

@@ -1,7 +1,8 @@
 /** `useStream` v2 when its commands and its two event connections overtake each other. */
 import { expect, it, onTestFinished } from "vitest";
-import { interrupt, MessagesAnnotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { interrupt, MessagesAnnotation, START, StateGraph } from "../../../src/mod.ts";
 import type { Timers } from "../../../src/ports.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { until } from "../../support/wait.ts";
 import { trackRunEnds } from "../scenarios/run-end-tracker.ts";
 import { answersIn, graphName, openStreamController, threadId } from "../scenarios/stock-clients.ts";

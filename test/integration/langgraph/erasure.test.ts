@@ -3,9 +3,10 @@ import { Annotation, DeltaChannel, END, START, StateGraph } from "@langchain/lan
 import { InMemoryCache } from "@langchain/langgraph-checkpoint";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver, systemPorts } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
-import { erase, RunExpiry, ThreadExpiry, type Whose } from "../../../src/storage/savers.ts";
+import { type ErasureSubject, erase, RunExpiry, ThreadExpiry } from "../../../src/storage/savers.ts";
 import { portsAt, seedRun } from "../../support/data-api.ts";
 
 const builder = new StateGraph(Annotation.Root({ text: Annotation<string> }))
@@ -13,7 +14,7 @@ const builder = new StateGraph(Annotation.Root({ text: Annotation<string> }))
   .addEdge(START, "shout")
   .addEdge("shout", END);
 
-it.each<[string, string, Whose]>([
+it.each<[string, string, ErasureSubject]>([
   ["a tenant", "", { tenant: "acme" }],
   ["a tenant, in a zone", "eu", { tenant: "acme" }],
   ["a caller", "", { caller: "mia" }],

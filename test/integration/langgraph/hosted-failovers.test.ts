@@ -2,12 +2,14 @@
 import { Command, DeltaChannel, entrypoint, interrupt, START, StateGraph, task } from "@langchain/langgraph";
 import { expect, it } from "vitest";
 import { AgentmaticSaver, fromLangGraph, type LangGraphGraph } from "../../../adapters/langgraph/mod.ts";
-import { MemorySaver, MemoryStore, systemPorts } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { pendingInterrupts } from "../../../src/storage/checkpoint/decode-stored-interrupts.ts";
 import { hasRunsOrState } from "../../../src/storage/checkpoint/has-runs-or-state.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { snapshotShard } from "../../simulation/cluster/store-failovers.ts";
 import { type FailingOverThread, listFailures } from "../../support/failover-then-crash.ts";
 import { until } from "../../support/wait.ts";

@@ -8,7 +8,7 @@ import { type Address, formatAddress } from "../../../adapters/host/network/addr
 import { startConnectionRouter } from "../../../adapters/host/processes/connection-router.ts";
 import { createSecret, secretHeader } from "../../../adapters/host/processes/parent-authentication.ts";
 import { serveWorker } from "../../../adapters/host/serve-worker.ts";
-import { node } from "../../../adapters/node/mod.ts";
+import { node } from "../../../adapters/node/runtime.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { certificate } from "../../support/tls.ts";

@@ -12,18 +12,12 @@ import {
 } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import {
-  AgentmaticError,
-  Annotation,
-  encodeValue,
-  interrupt,
-  MemoryStore,
-  START,
-  StateGraph,
-} from "../../../src/mod.ts";
+import { AgentmaticError, Annotation, interrupt, START, StateGraph } from "../../../src/mod.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { regionHeader } from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { collect } from "../../support/collect.ts";

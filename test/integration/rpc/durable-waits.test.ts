@@ -7,7 +7,8 @@ import { ClusterConfig, connectRuns, serveRuns } from "../../../adapters/cluster
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { Annotation, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";

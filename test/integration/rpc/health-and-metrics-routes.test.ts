@@ -2,7 +2,11 @@
 import { Hono } from "hono";
 import { describe, expect, it } from "vitest";
 import { startOperationsServer } from "../../../adapters/host/server/operations-server.ts";
-import { createOperationsApp, type Health, prometheusContentType } from "../../../src/server/http/mod.ts";
+import {
+  createOperationsApp,
+  type Health,
+  prometheusContentType,
+} from "../../../src/server/http/routes/health-and-metrics-routes.ts";
 
 function app(ready: Health = { ok: true, reasons: [] }, health: Health = { ok: true, reasons: [] }) {
   return createOperationsApp({ health: () => health, ready: () => ready, metrics: async () => "agentmatic_slots 1\n" });

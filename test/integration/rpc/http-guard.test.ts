@@ -2,7 +2,8 @@
 import { expect, test } from "vitest";
 import { runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { langGraphFetch } from "../../../adapters/cluster/server/langgraph-fetch-handler.ts";
-import { Agent, MemorySaver, systemPorts } from "../../../src/mod.ts";
+import { Agent, MemorySaver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import type { HttpGuardOptions } from "../../../src/server/http/http-guard.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";

@@ -4,7 +4,7 @@ import { afterEach, expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { encodeValue, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { buildRunSpec, maxSettingsBytes, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
 import { anyone, type RunSpec } from "../../../src/run/run-record.ts";
@@ -17,6 +17,8 @@ import {
   encodeLinkRequests,
   estimateFrameBytes,
 } from "../../../src/server/rpc/worker/proto-conversion.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { until } from "../../support/wait.ts";
 
 const cleanups: (() => unknown)[] = [];

@@ -13,8 +13,10 @@ import {
 } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
-import { Annotation, encodeValue, interrupt, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, interrupt, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { checkValueCount, maxInputValues } from "../../../src/run/request/input-limits.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 
 const nested = (levels: number): unknown => (levels === 0 ? "bottom" : { a: nested(levels - 1) });

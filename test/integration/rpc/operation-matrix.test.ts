@@ -5,7 +5,8 @@ import { createGrpcTransport, Http2SessionManager } from "@connectrpc/connect-no
 import { createConnectTransport } from "@connectrpc/connect-web";
 import { expect, test } from "vitest";
 import { runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
-import { AgentmaticError, systemPorts } from "../../../src/mod.ts";
+import { AgentmaticError } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { Grant } from "../../../src/run/auth/grant.ts";
 import { runClient } from "../../../src/server/rpc/runs/client.ts";

@@ -3,7 +3,8 @@ import { expect, test } from "vitest";
 import { ClusterConfig, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { AgentmaticError, entrypoint, MemorySaver, MemoryStore } from "../../../src/mod.ts";
+import { AgentmaticError, entrypoint, MemorySaver } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { createCli } from "../../e2e/cluster/support/cli.ts";
 

@@ -9,8 +9,9 @@ import {
 } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
-import { AgentmaticError, Annotation, interrupt, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { AgentmaticError, Annotation, interrupt, START, StateGraph } from "../../../src/mod.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { until } from "../../support/wait.ts";
 
 let gate = Promise.withResolvers<void>();

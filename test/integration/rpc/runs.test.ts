@@ -12,10 +12,11 @@ import {
 } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
-import { Annotation, entrypoint, interrupt, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, entrypoint, interrupt, START, StateGraph } from "../../../src/mod.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { collect } from "../../support/collect.ts";
 import { until } from "../../support/wait.ts";
 

@@ -2,8 +2,8 @@
 import { expect, onTestFinished, test } from "vitest";
 import { ClusterConfig, connectRuns, runsFetch, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
-import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
 import { until } from "../../support/wait.ts";
 
@@ -57,11 +57,10 @@ test("overlap and pauses survive HTTP and RPC", async () => {
   expect((await client.schedules())[0]).not.toHaveProperty("isPaused");
 });
 
-test.each(["runsFetch", "createRunsApp"])("%s runs stored schedules without any request", async (entry) => {
+test("runsFetch runs stored schedules without any request", async () => {
   const { coordinator, stored, executed, executions } = await startCluster();
   await stored.put("s", { scheduleId: "s", atMs: 0, nextMs: 0, run }, null);
-  if (entry === "runsFetch") runsFetch(coordinator);
-  else createRunsApp(coordinator.runs);
+  runsFetch(coordinator);
   await executions(1);
   expect(executed).toEqual(["s@1970-01-01T00:00:00.000Z"]);
 });

@@ -5,7 +5,8 @@ import { ClusterConfig, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { type AccessSettings, accessPolicy } from "../../../bin/server/access-policy.ts";
-import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 
 const listen = "127.0.0.1:0";
 const graph = new StateGraph({ n: Annotation<number>() })

@@ -8,7 +8,8 @@ import { ClusterConfig, connectRuns, dataApiOf, type RunsApi, serveRuns } from "
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { entrypoint, forStaff, systemPorts, workflow } from "../../../src/mod.ts";
+import { entrypoint, forStaff, workflow } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import type { Json } from "../../../src/run/request/json-types.ts";
 import { createCli } from "../../e2e/cluster/support/cli.ts";

@@ -3,8 +3,9 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { ClusterConfig, type Coordinator, type RunsServer, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
-import { Annotation, interrupt, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, interrupt, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { sleep, systemPorts } from "../../../src/ports.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { collect } from "../../support/collect.ts";
 
 /** Includes what JSON must escape, a byte order mark, and an emoji that is split between two tokens. */

@@ -15,7 +15,6 @@ import {
   CompiledGraph,
   createReactAgent,
   MemorySaver,
-  MemoryStore,
   type TextUpdate,
 } from "../../../src/mod.ts";
 import { stoppedNote } from "../../../src/run/events/message-chunk-type.ts";
@@ -23,6 +22,7 @@ import { requestCancel } from "../../../src/run/lifecycle/state-transitions.ts";
 import { updateRunRecord } from "../../../src/run/store/update-run-record.ts";
 import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { RecordStore } from "../../../src/server/langgraph-api/record-store.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { TestChat } from "../../unit/sdk/ai-sdk/test-chat.ts";
 import { collect, userInput, type Wire } from "../langgraph-api/test-cluster.ts";

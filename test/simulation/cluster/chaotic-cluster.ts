@@ -67,7 +67,7 @@ export class ChaoticCluster {
       ...shared,
       dialer,
       workers: addresses,
-      silentMs: 1_500,
+      heartbeatTimeoutMs: 1_500,
       takeoverMs: 3_000,
     });
     const service = new RunsService(coordinator);

@@ -1,6 +1,7 @@
 /** Sleeps, deadlines and signals on a simulated cluster whose processes crash and freeze and whose store fails. */
 import { expect, test } from "vitest";
-import { Annotation, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { Annotation, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";

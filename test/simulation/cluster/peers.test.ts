@@ -2,8 +2,9 @@
 import { expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { Worker } from "../../../src/cluster/worker/worker.ts";
-import { Annotation, encodeValue, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import type { RunRequest } from "../../../src/run/runner-interface.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { generator } from "../../support/seed.ts";
 import { SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 import { SimConsensus } from "./simulated-consensus.ts";
@@ -62,7 +63,7 @@ class PeerCluster {
       ...common,
       dialer: this.world.dialer(proc),
       workers: addresses,
-      silentMs: 1_000,
+      heartbeatTimeoutMs: 1_000,
       takeoverMs: this.takeoverMs,
       peer: { ownership: this.group.ownership(address, proc), workerId: worker.id },
     });

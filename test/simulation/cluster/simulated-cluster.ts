@@ -6,11 +6,12 @@
 import { Code, ConnectError } from "@connectrpc/connect";
 import { loadPositionalReplay } from "../../../src/engine/replay/load-positional-replay.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { MemorySaver, MemoryStore } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
 import { type Ports, silentLogger } from "../../../src/ports.ts";
 import { isTerminal, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
 import type { Dialer, Dispatch, NewRun, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { CallPerRunLink } from "../../../src/server/rpc/worker/call-per-run-link.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { EventHeap, type TimedEvent } from "../../support/event-heap.ts";
 

@@ -1,7 +1,8 @@
 /** Waits, children and held input on a simulated cluster whose store keeps going back in time (P32, P33). */
 import { describe, expect, test } from "vitest";
 import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
-import { Annotation, entrypoint, MemorySaver, Send, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { Annotation, entrypoint, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";

@@ -1,5 +1,5 @@
 /** Promotes a lagging replica again and again: the store loses its latest writes, while every process keeps its memory. */
-import type { MemoryStore } from "../../../src/mod.ts";
+import type { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { SimCluster } from "./simulated-cluster.ts";
 
 const maxLagMs = 1_000;

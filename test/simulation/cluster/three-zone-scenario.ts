@@ -9,12 +9,13 @@ import type { WorkerView } from "../../../src/cluster/placement/placement-input-
 import { leastLoaded, type Strategy } from "../../../src/cluster/placement/strategies.ts";
 import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { Annotation, encodeValue, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { auditRuns } from "../../../src/run/residency/audit/audit-runs.ts";
 import type { EnforcementPoint } from "../../../src/run/residency/enforcement-points.ts";
 import { isTerminal, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Dispatch } from "../../../src/run/worker-protocol-types.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { generator } from "../../support/seed.ts";
 import { LeakDetector, taintMarker } from "./residency-leak-detector.ts";
 import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
@@ -137,7 +138,7 @@ class ThreeZoneScenario {
       strategy,
       workers: [...this.#workers.keys()],
       region: regions[zone],
-      silentMs: 1_500,
+      heartbeatTimeoutMs: 1_500,
       takeoverMs: 3_000,
     });
   }

@@ -9,11 +9,12 @@ import { Worker } from "../../../src/cluster/worker/worker.ts";
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { Annotation, decodeValue, END, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, END, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import { isTerminal, type RunStatus } from "../../../src/run/run-record.ts";
 import type { RunRequest } from "../../../src/run/runner-interface.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
+import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { generator } from "../../support/seed.ts";
 import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 import { SimConsensus } from "./simulated-consensus.ts";
@@ -204,7 +205,7 @@ class Torture {
       workers: addresses,
       ...(peer ? { peer } : {}),
       ports: proc.ports,
-      silentMs: 1_500,
+      heartbeatTimeoutMs: 1_500,
       takeoverMs,
       // With a limit of one, a leaked concurrency slot blocks its key forever and fails the test.
       queue: { perKey: { concurrency: 1 } },
@@ -236,7 +237,7 @@ class Torture {
       dialer: this.cluster.dialer(proc),
       workers: [sim.pick(addresses)],
       ports: proc.ports,
-      silentMs: 1_500,
+      heartbeatTimeoutMs: 1_500,
       takeoverMs,
       requestScoped: true,
     });

@@ -7,7 +7,7 @@ import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts"
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
-import { createRunsApp } from "../../../src/server/http/mod.ts";
+import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
 import { rpcFetch } from "../../../src/server/rpc/fetch-handler.ts";
 import { runClient } from "../../../src/server/rpc/runs/client.ts";
 import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";

@@ -2,9 +2,11 @@
  * Compares a generated program under named replay with the same program as plain code. It uses only web standards, so that every
  * runtime can run it.
  */
-import { MemorySaver, MemoryStore, type NodeRunContext, type RetryPolicy, workflow } from "../../../src/mod.ts";
+
+import { MemorySaver, type NodeRunContext, type RetryPolicy, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { encodeInput } from "../../../src/sdk/state-graph/validate-input.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { CrashPoint } from "../../../src/testing/crash/crashing-saver.ts";
 import { type Question, ScenarioRunner } from "../../../src/testing/crash/scenario-runner.ts";
 import { type VirtualPorts, virtualPorts } from "../../../src/testing/mod.ts";

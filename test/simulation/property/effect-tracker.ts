@@ -1,5 +1,7 @@
 // Tracks a graph's side effects, as reported by its nodes rather than by the engine.
-import { MemorySaver, MemoryStore, type NodeContext, type Saver } from "../../../src/mod.ts";
+
+import { MemorySaver, type NodeContext, type Saver } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 
 interface Execution {
   readonly ns: string;

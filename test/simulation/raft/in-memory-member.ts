@@ -1,13 +1,16 @@
 // A Raft member with an in-memory log and a minimal driver. Only stored state survives a restart.
-import {
-  type ConfState,
-  type Entry,
-  MemoryLog,
-  type Message,
-  RaftNode,
-  type ReadState,
-} from "../../../src/cluster/raft/mod.ts";
-import type { RaftOptions, Ready, Snapshot } from "../../../src/cluster/raft/types.ts";
+
+import { MemoryLog } from "../../../src/cluster/raft/log/memory-log.ts";
+import { RaftNode } from "../../../src/cluster/raft/raft-node.ts";
+import type {
+  ConfState,
+  Entry,
+  Message,
+  RaftOptions,
+  ReadState,
+  Ready,
+  Snapshot,
+} from "../../../src/cluster/raft/types.ts";
 
 export type MemberOptions = Omit<RaftOptions, "storage" | "applied">;
 

@@ -1,7 +1,8 @@
 /** What outlives a crash: the store, the clock and the outside services. Time passes only while nothing else can happen. */
 import { setImmediate } from "node:timers/promises";
 import { vi } from "vitest";
-import { MemorySaver, MemoryStore, type Ports, type Saver } from "../../../src/mod.ts";
+import { MemorySaver, type Ports, type Saver } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { generator } from "../../support/seed.ts";

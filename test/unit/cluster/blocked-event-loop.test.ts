@@ -6,7 +6,7 @@ import type { Strategy } from "../../../src/cluster/placement/strategies.ts";
 import type { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
-/** Much longer than the test cluster's `silentMs`, `leaseMs` and `takeoverMs`. */
+/** Much longer than the test cluster's `heartbeatTimeoutMs`, `leaseMs` and `takeoverMs`. */
 const blockedMs = 10_000;
 
 /** The transport drops a connection, even one still in its handshake, after pings go unanswered for this long. */
@@ -107,12 +107,12 @@ test.each([
 );
 
 test.each([1_500, 20_000])(
-  "after a takeover, the new coordinator honors the lease of a blocked but live worker (silentMs %i)",
-  async (silentMs) => {
+  "after a takeover, the new coordinator honors the lease of a blocked but live worker (heartbeatTimeoutMs %i)",
+  async (heartbeatTimeoutMs) => {
     const { cluster, starts, reached } = await setUp();
     const first = cluster.addCoordinator();
     await cluster.settle(first.coordinator.start(cluster.request()));
-    const second = cluster.addCoordinator({ silentMs });
+    const second = cluster.addCoordinator({ heartbeatTimeoutMs });
     await cluster.settle(second.coordinator.connect());
     const events = recordEvents(second.coordinator);
     const proc = await cluster.settle(reached);
@@ -148,9 +148,9 @@ test.each([
 });
 
 /** Starts a run whose worker stops responding. The transport drops each connection after `pingTimeoutMs`. */
-async function startUnresponsiveWorker(silentMs: number, hasLiveness: boolean) {
+async function startUnresponsiveWorker(heartbeatTimeoutMs: number, hasLiveness: boolean) {
   const { cluster, starts, reached } = await setUp({ hasLiveness });
-  const app = cluster.addCoordinator({ silentMs });
+  const app = cluster.addCoordinator({ heartbeatTimeoutMs });
   const events = recordEvents(app.coordinator);
   const handle = await cluster.settle(app.coordinator.start(cluster.request()));
   const proc = await cluster.settle(reached);
@@ -167,13 +167,13 @@ async function startUnresponsiveWorker(silentMs: number, hasLiveness: boolean) {
 }
 
 test.each([1_500, 3_000, 4_000, 20_000])(
-  "declares a worker down after a silentMs of %i, regardless of reconnects",
-  async (silentMs) => {
-    const { cluster, events, handle, downAfterMs } = await startUnresponsiveWorker(silentMs, false);
-    const afterMs = await downAfterMs(2 * silentMs);
+  "declares a worker down after a heartbeatTimeoutMs of %i, regardless of reconnects",
+  async (heartbeatTimeoutMs) => {
+    const { cluster, events, handle, downAfterMs } = await startUnresponsiveWorker(heartbeatTimeoutMs, false);
+    const afterMs = await downAfterMs(2 * heartbeatTimeoutMs);
     // The last heartbeat may be up to 500 ms old.
-    expect(afterMs).toBeGreaterThanOrEqual(silentMs - 500);
-    expect(afterMs).toBeLessThan(1.5 * silentMs);
+    expect(afterMs).toBeGreaterThanOrEqual(heartbeatTimeoutMs - 500);
+    expect(afterMs).toBeLessThan(1.5 * heartbeatTimeoutMs);
     expect(events[0]).toMatchObject({ type: "worker-down", reason: "silent" });
     expect(await cluster.settle(handle.end)).toMatchObject({ status: "succeeded" });
   },
@@ -182,7 +182,7 @@ test.each([1_500, 3_000, 4_000, 20_000])(
 test.each([
   ["beyond the timeout with a liveness signal", true, 60_000],
   ["within the timeout without a liveness signal", false, 15_000],
-])("with a long silentMs, a blocked worker keeps its run %s", async (_what, hasLiveness, forMs) => {
+])("with a long heartbeatTimeoutMs, a blocked worker keeps its run %s", async (_what, hasLiveness, forMs) => {
   const { cluster, starts, handle, proc, downAfterMs } = await startUnresponsiveWorker(20_000, hasLiveness);
   expect(await downAfterMs(forMs)).toBeUndefined();
   proc.resume();
@@ -227,7 +227,7 @@ test("gives each reconnect to a down worker the full heartbeat timeout", async (
   await cluster.settle(app.coordinator.close());
 });
 
-test("detects a dead worker immediately despite a long silentMs", async () => {
+test("detects a dead worker immediately despite a long heartbeatTimeoutMs", async () => {
   const { cluster, events, proc, downAfterMs } = await startUnresponsiveWorker(60_000, false);
   expect(await downAfterMs(10_000)).toBeUndefined();
   await cluster.advance(pingTimeoutMs);

@@ -17,7 +17,7 @@ test.each([
   ["workers[1]", { workers: ["w:1", "w:1"] }],
   ["workers[0]", { workers: [5] }],
   ["loadBalancing", { loadBalancing: "fair" }],
-  ["silentMs", { silentMs: 0 }],
+  ["heartbeatTimeoutMs", { heartbeatTimeoutMs: 0 }],
   ["queue.max", { queue: { max: Number.NaN } }],
   ["peers", { peers: ["p:1"] }],
 ])("rejects an invalid %s", (field, change) => {
@@ -44,8 +44,10 @@ test("rejects coordinator() in the p2p topology, and runs in the coordinator-wor
 });
 
 test("fromDns() configures discovery and passes the other options through", () => {
-  const { options } = ClusterConfig.fromDns("agentmatic-worker.default.svc.cluster.local:9090", { silentMs: 500 });
-  expect(options).toMatchObject({ topology: "coordinator-worker", silentMs: 500, discovery: {} });
+  const { options } = ClusterConfig.fromDns("agentmatic-worker.default.svc.cluster.local:9090", {
+    heartbeatTimeoutMs: 500,
+  });
+  expect(options).toMatchObject({ topology: "coordinator-worker", heartbeatTimeoutMs: 500, discovery: {} });
 });
 
 test.each([

@@ -1,6 +1,7 @@
 /** A sleeping run across a deploy, and its webhook, in virtual time. */
 import { expect, test, vi } from "vitest";
-import { MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { readHeldWebhook } from "../../../src/run/store/webhook-documents.ts";
 import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";

@@ -3,7 +3,8 @@
 import { expect, test, vi } from "vitest";
 import type { Worker } from "../../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { Annotation, Command, encodeValue, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, Command, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { ReadCounter } from "../../support/read-counter.ts";
 import { collectGarbage, retainedMemory } from "../../support/retained-memory.ts";
 import { until } from "../../support/wait.ts";
@@ -79,10 +80,10 @@ test("an `updates` subscriber either receives the events missed during a disconn
   if (streamError === undefined) expect(nodes).toEqual(["one", "two", "three"]);
 });
 
-test("a coordinator with a long silentMs keeps its idle links alive", async () => {
+test("a coordinator with a long heartbeatTimeoutMs keeps its idle links alive", async () => {
   const cluster = new TestCluster(stepsGraph(() => undefined));
   await cluster.addWorker("w");
-  const { coordinator } = cluster.addCoordinator({ silentMs: 300_000 });
+  const { coordinator } = cluster.addCoordinator({ heartbeatTimeoutMs: 300_000 });
   await cluster.settle(coordinator.connect());
   let reconnects = 0;
   coordinator.observe((event) => {

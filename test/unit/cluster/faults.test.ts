@@ -2,7 +2,8 @@
 import { expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { MemorySaver, systemPorts } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { EventKind } from "../../../src/run/events/run-event.ts";
 import type { Dialer, ToCoordinator, WorkerEndpoint, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";

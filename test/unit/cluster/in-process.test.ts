@@ -3,9 +3,11 @@ import { afterEach, expect, test } from "vitest";
 import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import type { WorkerView } from "../../../src/cluster/placement/placement-input-types.ts";
 import { Worker } from "../../../src/cluster/worker/worker.ts";
-import { Annotation, MemorySaver, MemoryStore, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
 import type { Dialer, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { until } from "../../support/wait.ts";
 
@@ -69,7 +71,10 @@ class InProcessNetwork implements Dialer {
   }
 }
 
-async function startCluster(count: number, options: { slots?: number; regions?: string[]; silentMs?: number } = {}) {
+async function startCluster(
+  count: number,
+  options: { slots?: number; regions?: string[]; heartbeatTimeoutMs?: number } = {},
+) {
   const store = new MemoryStore();
   const net = new InProcessNetwork();
   const workers: Worker[] = [];
@@ -93,7 +98,7 @@ async function startCluster(count: number, options: { slots?: number; regions?: 
       dialer: net,
       workers: workers.map((_, i) => `w${i}`),
       ports: systemPorts,
-      silentMs: options.silentMs ?? 3_000,
+      heartbeatTimeoutMs: options.heartbeatTimeoutMs ?? 3_000,
       region: "eu-west-1",
       takeoverMs: 300,
     });

@@ -5,15 +5,8 @@ import { withStoreMetrics } from "../../../adapters/host/telemetry/store-metrics
 import { ClusterLimits } from "../../../src/cluster/coordinator/queue/cluster-scope/cluster-limits.ts";
 import type { QueueOptions } from "../../../src/cluster/coordinator/queue/limits.ts";
 import { countStartableRuns } from "../../../src/cluster/placement/count-startable-runs.ts";
-import {
-  AgentmaticError,
-  Annotation,
-  MemorySaver,
-  type Saver,
-  START,
-  StateGraph,
-  systemPorts,
-} from "../../../src/mod.ts";
+import { AgentmaticError, Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";
 import { PrometheusTextMetrics } from "../../../src/run/telemetry/metrics/prometheus-text.ts";
 import type { WorkerInfo } from "../../../src/run/worker-protocol-types.ts";

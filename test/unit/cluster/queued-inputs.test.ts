@@ -1,9 +1,9 @@
 // @isolate It measures the process's memory.
 /** A coordinator's memory does not depend on the size of the inputs and settings of its queued runs. */
 import { expect, test } from "vitest";
-import { decodeValue, encodeValue } from "../../../src/mod.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { FeedRegistry, toFeedRun } from "../../../src/storage/feed/feed-registry.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";

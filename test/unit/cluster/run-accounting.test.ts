@@ -1,8 +1,9 @@
 /** A coordinator's counters and caches must not accumulate rejected or finished runs. */
 import { expect, test } from "vitest";
 import type { AgentmaticError } from "../../../src/errors.ts";
-import { encodeValue, MemorySaver } from "../../../src/mod.ts";
+import { MemorySaver } from "../../../src/mod.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const codeOf = (thrown: AgentmaticError) => thrown.code;

@@ -1,7 +1,8 @@
 /** Inheritance, cancellation, answers, `follow` and webhooks along a chain of runs, in virtual time. */
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { Annotation, Command, END, MemorySaver, START, StateGraph, systemPorts } from "../../../src/mod.ts";
+import { Annotation, Command, END, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { JoinedEvent, RunView, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { restrictToPrincipal } from "../../../src/run/auth/principal.ts";
 import { writeDocument } from "../../../src/run/store/collections.ts";

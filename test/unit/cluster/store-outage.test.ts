@@ -5,7 +5,7 @@ import { RegionBoundary } from "../../../adapters/host/auth/caller-authorization
 import { bindStoreToCluster } from "../../../src/cluster/peer/membership/bind-store-to-cluster.ts";
 import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
-import { Annotation, END, encodeValue, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, END, START, StateGraph } from "../../../src/mod.ts";
 import { type Ids, systemPorts } from "../../../src/ports.ts";
 import type { JoinFrame, RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { DataApi } from "../../../src/run/api/thread-search-and-store-api.ts";
@@ -16,6 +16,7 @@ import { createRunsApp } from "../../../src/server/http/create-runs-app.ts";
 import { eventStream } from "../../../src/server/http/run-event-stream.ts";
 import { RemoteRunner } from "../../../src/server/runs-service/remote-runner.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";

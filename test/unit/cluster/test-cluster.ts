@@ -4,11 +4,12 @@ import type { CoordinatorOptions } from "../../../src/cluster/coordinator/option
 import { Worker, type WorkerOptions } from "../../../src/cluster/worker/worker.ts";
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
-import { Annotation, decodeValue, encodeValue, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import type { RunEvent } from "../../../src/run/events/run-event.ts";
 import type { RunHandle, RunRequest } from "../../../src/run/runner-interface.ts";
 import type { NewRun } from "../../../src/run/worker-protocol-types.ts";
 import { loadRecordsApi } from "../../../src/server/runs-service/data/data-api.ts";
+import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { SimCluster, SimProcess, Simulator } from "../../simulation/cluster/simulated-cluster.ts";
 import { generator } from "../../support/seed.ts";
 
@@ -75,7 +76,7 @@ export class TestCluster {
       dialer: this.world.dialer(proc),
       workers: this.addresses,
       ports: proc.ports,
-      silentMs: 1_500,
+      heartbeatTimeoutMs: 1_500,
       takeoverMs: 3_000,
       ...options,
     });

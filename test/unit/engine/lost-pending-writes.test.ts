@@ -1,6 +1,7 @@
 /** P32: whenever a worker dies after a failover, the store has every result that a stored result was computed from. */
 import { describe, expect, test, vi } from "vitest";
-import { Annotation, Command, entrypoint, MemorySaver, MemoryStore, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, Command, entrypoint, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";

@@ -197,7 +197,8 @@ describe("checkCrashes detects", () => {
   });
 
   test("a store that loses acknowledged writes", async () => {
-    const { MemorySaver, MemoryStore } = await import("../../../src/mod.ts");
+    const { MemorySaver } = await import("../../../src/mod.ts");
+    const { MemoryStore } = await import("../../../src/storage/mod.ts");
     const graph = fanOut().compile({ name: "fan" });
     const forgetful = () => {
       const store = new MemoryStore();

@@ -1,6 +1,7 @@
 import { describe, expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
-import { Annotation, MemorySaver, START, StateGraph, sleep, workflow } from "../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { VirtualClock, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 

@@ -26,8 +26,6 @@ export const prometheusContentType = "text/plain; version=0.0.4; charset=utf-8";
 
 /**
  * Creates a Hono app that serves GET and HEAD on `/healthz`, `/readyz` and `/metrics`. A failed check returns 503.
- *
- * @example hono.route("/", createOperationsApp({ health, ready, metrics }));
  */
 export function createOperationsApp(options: OperationsOptions): Hono {
   const app = new Hono();

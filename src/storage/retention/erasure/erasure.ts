@@ -45,9 +45,6 @@ import { SubjectRecords } from "./subject-records.ts";
 /** The tenant or person whose data `erase` deletes. */
 export type ErasureSubject = DataSubject;
 
-/** @deprecated Use `ErasureSubject`. */
-export type Whose = ErasureSubject;
-
 /** Options for `erase`. */
 export interface EraseOptions {
   /** Counts the matching data without deleting it. Default: false. */

@@ -19,7 +19,7 @@ export interface ChaosContext {
   /** Proxies between each worker and the store, keyed by worker address. Empty for SQLite. */
   readonly storeProxies: ReadonlyMap<string, TcpProxy>;
   readonly random: () => number;
-  readonly limits: { readonly silentMs: number; readonly leaseMs: number; readonly takeoverMs: number };
+  readonly limits: { readonly heartbeatTimeoutMs: number; readonly leaseMs: number; readonly takeoverMs: number };
   readonly input: RelayInput;
   /** Workers that were lost, and when. */
   readonly losses: { readonly fault: FaultKind; readonly t: number; readonly pid: number }[];
@@ -70,7 +70,7 @@ const faults: Record<FaultKind, (context: ChaosContext, n: number) => Promise<vo
     await freeze(victim.child);
     await cluster.recordStoredTasks(victim.pid);
     // A worker that holds the write lock is killed and has to be replaced.
-    if (await keepFrozen(context, victim, context.limits.silentMs)) victim.child.signal("SIGCONT");
+    if (await keepFrozen(context, victim, context.limits.heartbeatTimeoutMs)) victim.child.signal("SIGCONT");
     else await replace(context, [victim]);
   },
 
@@ -94,7 +94,7 @@ const faults: Record<FaultKind, (context: ChaosContext, n: number) => Promise<vo
   },
 
   async "worker partitioned"(context) {
-    await partition(context, context.workerProxies, context.limits.silentMs);
+    await partition(context, context.workerProxies, context.limits.heartbeatTimeoutMs);
   },
 
   async "worker partitioned from the store"(context) {

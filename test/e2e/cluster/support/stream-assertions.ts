@@ -2,9 +2,10 @@
  * Streams relay runs and asserts the event invariants that must hold under any fault (docs/internals/protocol.md, P16).
  */
 import { expect } from "vitest";
-import { AgentmaticError, decodeValue } from "../../../../src/mod.ts";
+import { AgentmaticError } from "../../../../src/mod.ts";
 import type { RunEvent } from "../../../../src/run/events/run-event.ts";
 import type { Runner } from "../../../../src/run/runner-interface.ts";
+import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { type RelayInput, relayFor, relayResult, relayStart } from "../graphs.ts";
 import { bindGraph } from "./bind-graph.ts";
 import type { Cluster } from "./cluster.ts";

@@ -2,7 +2,8 @@
 /** A durable agent whose tools or approval settings differ between its caller and its worker. */
 import { expect, test, vi } from "vitest";
 import { LocalRunner } from "../../../../src/engine/local/local-runner.ts";
-import { Command, MemorySaver, systemPorts } from "../../../../src/mod.ts";
+import { Command, MemorySaver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { graphRefOf } from "../../../../src/run/graph-version.ts";
 import { toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";

@@ -1,8 +1,9 @@
 /** Holds the same conversation with a plain `ToolLoopAgent` and with its durable form, and compares everything observable. */
 import { readUIMessageStream } from "ai";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { AgentmaticError, MemorySaver, MemoryStore, type Saver } from "../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver, type Saver } from "../../../../src/mod.ts";
 import { connectDurable, durable } from "../../../../src/sdk/ai-sdk/mod.ts";
+import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { chooseSeed, isLong } from "../../../support/seed.ts";

@@ -14,8 +14,8 @@ import {
   tool as ownTool,
   START,
   StateGraph,
-  systemPorts,
 } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { chatHandler, type DurableOptions, durable, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { threadState } from "../../../../src/server/runs-service/response-views.ts";
 import { erase } from "../../../../src/storage/retention/erasure/erasure.ts";

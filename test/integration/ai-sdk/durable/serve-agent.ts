@@ -1,6 +1,7 @@
 import { onTestFinished } from "vitest";
 import { ClusterConfig, serveRuns } from "../../../../adapters/cluster/mod.ts";
-import { MemorySaver, MemoryStore } from "../../../../src/mod.ts";
+import { MemorySaver } from "../../../../src/mod.ts";
+import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { startWorker } from "../../scenarios/loopback.ts";
 

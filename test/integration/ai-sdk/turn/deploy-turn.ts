@@ -2,8 +2,9 @@
 import { AbstractChat, type ChatOnToolCallCallback, type ChatState, DefaultChatTransport, type UIMessage } from "ai";
 import { onTestFinished } from "vitest";
 import { type App, type AppOptions, createApp } from "../../../../adapters/app/mod.ts";
-import { AgentmaticError, MemorySaver, MemoryStore, type NodeContext, type Saver } from "../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver, type NodeContext, type Saver } from "../../../../src/mod.ts";
 import { type DurableTurn, type DurableTurnOptions, durableTurn } from "../../../../src/sdk/ai-sdk/turn/mod.ts";
+import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { InProcessCluster } from "../../features/in-process-cluster.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 

@@ -4,7 +4,7 @@ import * as ai from "ai";
 import { describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { dataApiOf } from "../../../../adapters/cluster/mod.ts";
-import { AgentmaticError, MemorySaver, MemoryStore, type NodeContext } from "../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver, type NodeContext } from "../../../../src/mod.ts";
 import { sleep, systemPorts } from "../../../../src/ports.ts";
 import { durable, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import {
@@ -16,6 +16,7 @@ import {
   ToolLoopAgent,
   toUIMessageStream,
 } from "../../../../src/sdk/ai-sdk/turn/mod.ts";
+import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { erase } from "../../../../src/storage/savers.ts";
 import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { until as waitUntil } from "../../../support/wait.ts";

@@ -49,9 +49,9 @@ test("P18: shuffled batches from three pools never deadlock or store a zombie's 
   const next = seeded(seed);
   await using fixture = await PostgresFixture.open();
   const savers = [
-    await fixture.saver({ lanes: 2 }),
-    await fixture.saver({ lanes: 2 }),
-    await fixture.saver({ lanes: 2 }),
+    await fixture.saver({ commitConcurrency: 2 }),
+    await fixture.saver({ commitConcurrency: 2 }),
+    await fixture.saver({ commitConcurrency: 2 }),
   ];
   const records = await Promise.all(Array.from({ length: threads }, () => admitRun(savers[0]!)));
   const zombies = await Promise.all(
@@ -122,7 +122,7 @@ test("P18: locks heads in ID order behind a pooler, where the planner may scan a
 
 test("P18: entries that the server rejects do not fail the rest of their batch", async () => {
   await using fixture = await PostgresFixture.open();
-  const saver = await fixture.saver({ lanes: 1 });
+  const saver = await fixture.saver({ commitConcurrency: 1 });
   const claims = await Promise.all(Array.from({ length: 16 }, () => admitAndClaim(saver)));
   const commits = claims.map((held, index) => {
     // Even compressed, this exceeds the 2,704-byte index entry limit, which fails the whole statement.
@@ -225,7 +225,7 @@ test("P10, P18: batches the writes of 100 tasks that finish together", async () 
 
 test("rejects only the entries that overflow the queue, with ResourceExhausted", async () => {
   await using fixture = await PostgresFixture.open();
-  const saver = await fixture.saver({ lanes: 1 });
+  const saver = await fixture.saver({ commitConcurrency: 1 });
   const owner = await admitAndClaim(saver);
   const release = await fixture.lockHead(owner.threadId);
   const maxQueued = 10_000;

@@ -176,7 +176,7 @@ test("P17: a deletion that waited behind a run's last commit removes that commit
 
 test("P18, P19: a locked thread's commit times out, and the rest of its batch succeeds", async () => {
   await using fixture = await PostgresFixture.open();
-  const saver = await fixture.saver({ statementTimeoutMs: 300, lanes: 1 });
+  const saver = await fixture.saver({ statementTimeoutMs: 300, commitConcurrency: 1 });
   const claims = await Promise.all(Array.from({ length: 8 }, () => admitAndClaim(saver)));
   const locked = claims[3]!;
   const release = await fixture.lockHead(locked.threadId);

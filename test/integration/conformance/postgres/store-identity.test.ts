@@ -97,7 +97,9 @@ test("rejects invalid options by name without leaking the password", async () =>
   expect(() => new PostgresSaver({ url, connections: 0 })).toThrow(
     errorWith("InvalidArgument", { field: "connections" }),
   );
-  expect(() => new PostgresSaver({ url, lanes: 1.5 })).toThrow(errorWith("InvalidArgument", { field: "lanes" }));
+  expect(() => new PostgresSaver({ url, commitConcurrency: 1.5 })).toThrow(
+    errorWith("InvalidArgument", { field: "commitConcurrency" }),
+  );
   expect(() => new PostgresSaver({ url, statementTimeoutMs: -1 })).toThrow(
     errorWith("InvalidArgument", { field: "statementTimeoutMs" }),
   );

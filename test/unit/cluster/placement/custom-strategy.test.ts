@@ -6,9 +6,10 @@ import { afterEach, expect, it } from "vitest";
 import { ClusterConfig, type Strategy } from "../../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../../adapters/host/serve-worker.ts";
-import { node } from "../../../../adapters/node/mod.ts";
+import { node } from "../../../../adapters/node/runtime.ts";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
-import { Annotation, START, StateGraph, silentLogger } from "../../../../src/mod.ts";
+import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
+import { silentLogger } from "../../../../src/ports.ts";
 
 const closers: (() => Promise<unknown>)[] = [];
 afterEach(async () => {

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import { MemoryLog } from "../../../../src/cluster/raft/mod.ts";
+import { MemoryLog } from "../../../../src/cluster/raft/log/memory-log.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { append, conf, follower, Member, Network, termsOf } from "./in-memory-network.ts";
 

@@ -1,5 +1,5 @@
 import { describe, expect, it } from "vitest";
-import type { Message } from "../../../../src/cluster/raft/mod.ts";
+import type { Message } from "../../../../src/cluster/raft/types.ts";
 import { append, electionTicks, follower, Network } from "./in-memory-network.ts";
 
 function request(type: "vote" | "pre-vote", term: number, lastTerm: number, lastIndex: number, from = 3): Message {

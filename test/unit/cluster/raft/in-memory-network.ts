@@ -2,17 +2,18 @@
  * Drives Raft members in one process over a network that delivers immediately and in order. Time advances only through
  * `tick`, so the test decides which member times out first.
  */
-import {
-  type ConfState,
-  type Entry,
-  type MemberId,
-  MemoryLog,
-  type Message,
-  RaftNode,
-  type RaftOptions,
-  type ReadState,
-  type Ready,
-} from "../../../../src/cluster/raft/mod.ts";
+
+import { MemoryLog } from "../../../../src/cluster/raft/log/memory-log.ts";
+import { RaftNode } from "../../../../src/cluster/raft/raft-node.ts";
+import type {
+  ConfState,
+  Entry,
+  MemberId,
+  Message,
+  RaftOptions,
+  ReadState,
+  Ready,
+} from "../../../../src/cluster/raft/types.ts";
 
 export const electionTicks = 10;
 const maxDeliveries = 100_000;

@@ -1,5 +1,6 @@
 import { describe, expect, it } from "vitest";
-import { MemoryLog, type RaftOptions } from "../../../../src/cluster/raft/mod.ts";
+import { MemoryLog } from "../../../../src/cluster/raft/log/memory-log.ts";
+import type { RaftOptions } from "../../../../src/cluster/raft/types.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
 import { append, bytes, conf, follower, Member, Network } from "./in-memory-network.ts";
 

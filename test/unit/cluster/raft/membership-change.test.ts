@@ -1,6 +1,6 @@
 import { describe, expect, it } from "vitest";
 import { applyChange } from "../../../../src/cluster/raft/membership-change.ts";
-import type { ConfChange, ConfChangeStep, ConfState, Entry } from "../../../../src/cluster/raft/mod.ts";
+import type { ConfChange, ConfChangeStep, ConfState, Entry } from "../../../../src/cluster/raft/types.ts";
 import { invalidBecause, invalidField } from "../../../support/error-matchers.ts";
 import { bytes, conf, electionTicks, follower, Network } from "./in-memory-network.ts";
 

@@ -1,7 +1,8 @@
 /** Regression tests for unusual graphs. */
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../../src/errors.ts";
-import { Annotation, Command, END, MemorySaver, Send, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { Annotation, Command, END, MemorySaver, Send, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { errorWith, invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { until } from "../../../support/wait.ts";

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { Annotation, END, type Ports, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { Annotation, END, type Ports, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 
 // Sets up a graph that loops `steps` times and advances a fake clock by `stepMs` per step.
 function setUpLoop(steps: number, stepMs: number) {

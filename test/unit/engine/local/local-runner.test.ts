@@ -2,10 +2,11 @@
 /** Regression tests for in-process runs. */
 import { expect, test, vi } from "vitest";
 import type { AgentmaticError } from "../../../../src/errors.ts";
-import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { end as endState } from "../../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
+import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 
 test("leaves no timer that keeps the process alive after the last run", async () => {
   const waiting = new Map<() => void, number>();

@@ -2,8 +2,9 @@
 import { describe, expect, it } from "vitest";
 import { LocalRunner } from "../../../../src/engine/local/local-runner.ts";
 import { AgentmaticError, type ErrorCode } from "../../../../src/errors.ts";
-import { Annotation, encodeValue, MemorySaver, type NodeContext, START, StateGraph } from "../../../../src/mod.ts";
+import { Annotation, MemorySaver, type NodeContext, START, StateGraph } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
+import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { limited } from "../../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";

@@ -1,6 +1,7 @@
 import { expect, it } from "vitest";
 import { AgentmaticError, type ErrorCode } from "../../../../src/errors.ts";
-import { Annotation, type Commit, MemorySaver, START, StateGraph, type WriteResult } from "../../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import type { Commit, WriteResult } from "../../../../src/storage/checkpoint/saver.ts";
 
 /** Applies the first commit but reports it as failed. */
 class LostAckSaver extends MemorySaver {

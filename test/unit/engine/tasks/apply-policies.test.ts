@@ -1,5 +1,6 @@
 import { expect, test, vi } from "vitest";
-import { Annotation, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 
 test("a retry warning names the node", async () => {
   const log = vi.fn();

@@ -1,10 +1,10 @@
 /** What the runs API hides from a principal, and the declarations that it is derived from. */
 import { expect, expectTypeOf, test, vi } from "vitest";
-import { systemPorts } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { type OperationTable, operations } from "../../../../src/run/api/operations.ts";
 import type { RunsApi } from "../../../../src/run/api/runs-api.ts";
 import { restrictToPrincipal } from "../../../../src/run/auth/principal.ts";
-import { createRunsApp } from "../../../../src/server/http/mod.ts";
+import { createRunsApp } from "../../../../src/server/http/create-runs-app.ts";
 import { RunService } from "../../../../src/server/rpc/gen/agentmatic/v1/service_pb.ts";
 import { collect } from "../../../support/collect.ts";
 import { startCluster } from "../../server/runs-service/eu-cluster.ts";

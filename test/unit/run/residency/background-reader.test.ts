@@ -28,7 +28,7 @@ async function setUp() {
   cluster.world.open = open;
   const graphs = [cluster.plan, graph.plan({ name: "eu-only", ...context })];
   await cluster.addWorker("w", { graphs, region: eu, heartbeatMs: 20_000, leaseMs: 90_000 });
-  const timeouts = { silentMs: 60_000, takeoverMs: 120_000 };
+  const timeouts = { heartbeatTimeoutMs: 60_000, takeoverMs: 120_000 };
   const serve = (region: string, options: object = {}) => {
     const { coordinator, proc } = cluster.addCoordinator({ region, ...timeouts, ...options });
     const fetch = vi.fn(async () => new Response(null, { status: 503 }));

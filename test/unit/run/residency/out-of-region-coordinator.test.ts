@@ -2,10 +2,12 @@
 import { expect, test, vi } from "vitest";
 import { CoordinatorCore } from "../../../../src/cluster/coordinator/coordinator-core.ts";
 import { Worker } from "../../../../src/cluster/worker/worker.ts";
-import { Annotation, encodeValue, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
 import type { Logger } from "../../../../src/ports.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import type { Dialer, ToCoordinator } from "../../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { erase } from "../../../../src/storage/savers.ts";

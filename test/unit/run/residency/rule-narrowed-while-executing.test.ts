@@ -2,9 +2,11 @@
 import { expect, test } from "vitest";
 import type { NodeContext } from "../../../../src/engine/graph/nodes/node-context.ts";
 import { LocalRunner } from "../../../../src/engine/local/local-runner.ts";
-import { AgentmaticError, encodeValue, MemorySaver, type Saver, systemPorts } from "../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver, type Saver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import type { RunRequest } from "../../../../src/run/runner-interface.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";

@@ -2,21 +2,15 @@
 import { expect, test } from "vitest";
 import { CoordinatorCore } from "../../../../src/cluster/coordinator/coordinator-core.ts";
 import { Worker } from "../../../../src/cluster/worker/worker.ts";
-import {
-  AgentmaticError,
-  Annotation,
-  encodeValue,
-  MemorySaver,
-  START,
-  StateGraph,
-  systemPorts,
-} from "../../../../src/mod.ts";
+import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import type { RunsApi } from "../../../../src/run/api/runs-api.ts";
 import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
 import { checkEachEvent, maxReadAhead } from "../../../../src/run/residency/check-each-event.ts";
 import { filterRunsByRegion } from "../../../../src/run/residency/cross-zone/filter-runs-by-region.ts";
 import type { Dialer, ToCoordinator } from "../../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
+import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 
@@ -62,7 +56,7 @@ async function startCluster(stack: AsyncDisposableStack) {
     const coordinator = stack.use(new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports: systemPorts }));
     const service = new RunsService(coordinator);
     stack.defer(() => service.close());
-    return { runs: service.api, binder: coordinator.enforcer };
+    return { runs: service.api, enforcer: coordinator.enforcer };
   };
   const home = serve("eu-west-1");
   const subscribe = async (runs: RunsApi) => {
@@ -83,7 +77,7 @@ async function startCluster(stack: AsyncDisposableStack) {
 test("a remote caller outside the new rule gets only redacted events and results", async () => {
   await using stack = new AsyncDisposableStack();
   const { home, subscribe, narrow } = await startCluster(stack);
-  const { rest, result } = await subscribe(filterRunsByRegion(home.runs, "us-east-1", home.binder));
+  const { rest, result } = await subscribe(filterRunsByRegion(home.runs, "us-east-1", home.enforcer));
   await narrow();
   expect(await rest()).toMatchObject([{ data: null }, { data: null }, { type: "end", output: null }]);
   expect(await result).toMatchObject({ run: { status: "succeeded" }, output: null });
@@ -124,8 +118,8 @@ test.each([
 test("a subscriber inside the new rule gets everything", async () => {
   await using stack = new AsyncDisposableStack();
   const { serve, subscribe, narrow } = await startCluster(stack);
-  const { runs, binder } = serve("eu-north-1");
-  const { rest } = await subscribe(filterRunsByRegion(runs, "eu-central-1", binder));
+  const { runs, enforcer } = serve("eu-north-1");
+  const { rest } = await subscribe(filterRunsByRegion(runs, "eu-central-1", enforcer));
   await narrow();
   expect(await rest()).toMatchObject([{ data: secret }, { kind: "updates" }, { output: { text: secret } }]);
 });

@@ -15,9 +15,9 @@ import {
   createSupervisor,
   keywordRetriever,
   MemorySaver,
-  systemPorts,
   tool,
 } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { toIdempotencyUuid } from "../../../../src/run/idempotency-uuid.ts";
 import type { SupervisedGraph } from "../../../../src/sdk/agent/supervisor/sub-agents.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";

@@ -1,7 +1,8 @@
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { collectPlans } from "../../../../adapters/host/config/exported-graphs.ts";
-import { Agent, Command, MemorySaver, removeMessage, tool } from "../../../../src/mod.ts";
+import { removeMessage } from "../../../../src/engine/graph/state/messages-channel.ts";
+import { Agent, Command, MemorySaver, tool } from "../../../../src/mod.ts";
 import type { RunRequest } from "../../../../src/run/runner-interface.ts";
 import { invalidBecause, invalidField, type Mention } from "../../../support/error-matchers.ts";
 import { scripted, toolCallPart } from "./model-helpers.ts";

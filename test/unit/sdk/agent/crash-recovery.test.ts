@@ -1,7 +1,8 @@
 /** An agent's process crashes between or during steps, and another process resumes from the store. */
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { createReactAgent, MemorySaver, MemoryStore, type Ports, tool } from "../../../../src/mod.ts";
+import { createReactAgent, MemorySaver, type Ports, tool } from "../../../../src/mod.ts";
+import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
 import { crashAfterWrite, fastClockPorts } from "../../../support/crash-after-write.ts";
 import { until } from "../../../support/wait.ts";

@@ -4,6 +4,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
+import { installAsyncContext } from "../../../../src/engine/graph/nodes/node-context.ts";
 import {
   Agent,
   Annotation,
@@ -11,7 +12,6 @@ import {
   createRetrievalAgent,
   createSupervisor,
   InMemoryCache,
-  installAsyncContext,
   type LanguageModel,
   MemorySaver,
   type NodeContext,

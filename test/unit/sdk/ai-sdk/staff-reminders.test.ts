@@ -1,7 +1,8 @@
 /** A request for staff returns to the Inbox after a failed turn that no chat handler has seen end. */
 import { expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
-import { Command, createReactAgent, MemorySaver, systemPorts, tool } from "../../../../src/mod.ts";
+import { Command, createReactAgent, MemorySaver, tool } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { readCurrentRun } from "../../../../src/storage/waits/chain/read-chain.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";

@@ -2,7 +2,8 @@
 import type { LanguageModelV4Prompt } from "@ai-sdk/provider";
 import { z } from "zod";
 import { Worker } from "../../../../src/cluster/worker/worker.ts";
-import { createReactAgent, entrypoint, systemPorts, tool } from "../../../../src/mod.ts";
+import { createReactAgent, entrypoint, tool } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { liveRuns } from "../../../../src/run/store/run-store-interface.ts";
 import { type ChatHandlerOptions, chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { FetchHandler } from "../../../../src/server/http/cors.ts";

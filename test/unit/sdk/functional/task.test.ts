@@ -1,12 +1,12 @@
 import { beforeAll, describe, expect, test } from "vitest";
 import { install } from "../../../../adapters/node/mod.ts";
+import { installAsyncContext } from "../../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,
   Command,
   entrypoint,
   getConfig,
   InMemoryCache,
-  installAsyncContext,
   interrupt,
   MemorySaver,
   START,

@@ -3,7 +3,8 @@ import { describe, expect, test } from "vitest";
 import { CoordinatorCore } from "../../../../src/cluster/coordinator/coordinator-core.ts";
 import { Worker } from "../../../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
-import { Annotation, Command, MemorySaver, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { Annotation, Command, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { collect } from "../../../support/collect.ts";
 
 const builder = () => new StateGraph({ n: Annotation<number>() }).addNode("a", () => ({ n: 1 })).addEdge(START, "a");
@@ -203,8 +204,8 @@ describe("Coordinator", () => {
   };
   const base = { saver: new MemorySaver(), dialer, workers: ["w:1"], ports: systemPorts };
   const cases: readonly [string, unknown][] = [
-    ["silentMs", 0],
-    ["silentMs", Number.NaN],
+    ["heartbeatTimeoutMs", 0],
+    ["heartbeatTimeoutMs", Number.NaN],
     ["takeoverMs", 0],
     ["takeoverMs", Number.NaN],
     ["queue", { max: 0 }],

@@ -1,6 +1,6 @@
 import { expect, test, vi } from "vitest";
 import type { RunsApi } from "../../../../src/run/api/runs-api.ts";
-import { createRunsApp } from "../../../../src/server/http/mod.ts";
+import { createRunsApp } from "../../../../src/server/http/create-runs-app.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
 
 const unexpected = new Error("confidential");

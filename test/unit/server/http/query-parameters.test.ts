@@ -2,7 +2,7 @@ import { Hono } from "hono";
 import { expect, test } from "vitest";
 import { operations } from "../../../../src/run/api/operations.ts";
 import type { RunsApi } from "../../../../src/run/api/runs-api.ts";
-import { createRunsApp } from "../../../../src/server/http/mod.ts";
+import { createRunsApp } from "../../../../src/server/http/create-runs-app.ts";
 import { routeParameters } from "../../../../src/server/http/query-parameters.ts";
 
 const echo = async (request: object) => request;

@@ -1,7 +1,8 @@
 /** A worker, a store and a runs service in eu-west-1, all in this process. */
 import { CoordinatorCore } from "../../../../src/cluster/coordinator/coordinator-core.ts";
 import { Worker } from "../../../../src/cluster/worker/worker.ts";
-import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { filterRunsByRegion } from "../../../../src/run/residency/cross-zone/filter-runs-by-region.ts";
 import type { Dialer } from "../../../../src/run/worker-protocol-types.ts";
 import { RunsService, type RunsServiceOptions } from "../../../../src/server/runs-service/runs-service.ts";
@@ -38,13 +39,13 @@ export async function startCluster(
     const coordinator = stack.use(new CoordinatorCore({ saver, dialer, workers: ["a"], region, ports: systemPorts }));
     const service = new RunsService(coordinator, options);
     stack.defer(() => service.close());
-    return { runs: service.api, binder: coordinator.enforcer };
+    return { runs: service.api, enforcer: coordinator.enforcer };
   };
-  const { runs, binder } = serve("eu-west-1");
+  const { runs, enforcer } = serve("eu-west-1");
   return {
     saver,
     runs,
-    enforcer: binder,
-    outsiders: [serve("us-east-1").runs, filterRunsByRegion(runs, "us-east-1", binder)],
+    enforcer,
+    outsiders: [serve("us-east-1").runs, filterRunsByRegion(runs, "us-east-1", enforcer)],
   };
 }

@@ -1,7 +1,8 @@
 import { readFileSync } from "node:fs";
 import { createOpenAI } from "@ai-sdk/openai";
 import { expect, test, vi } from "vitest";
-import { Agent, MemorySaver, type Saver, systemPorts } from "../../../../src/mod.ts";
+import { Agent, MemorySaver, type Saver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import type { ObservedModelCall } from "../../../../src/run/api/model-call.ts";
 import { eachDocument } from "../../../../src/run/store/document-scans-and-updates.ts";
 import { type ContentOptions, createContentRecorder } from "../../../../src/run/telemetry/tracing/content-recorder.ts";

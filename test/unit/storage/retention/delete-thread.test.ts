@@ -1,5 +1,6 @@
 import { expect, test, vi } from "vitest";
-import { Annotation, MemorySaver, type Saver, START, StateGraph, systemPorts } from "../../../../src/mod.ts";
+import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import type { DocumentKey } from "../../../../src/run/store/collections.ts";
 import { DocumentCollection } from "../../../../src/server/runs-service/document-collection.ts";
 import { collectionPolicies } from "../../../../src/storage/retention/collections/collection-policies.ts";

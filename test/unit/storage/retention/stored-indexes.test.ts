@@ -1,7 +1,8 @@
 /** The index entries, markers and owner fields of releases 0.3.0 and 0.5.0 must stay readable. */
 import { readFileSync } from "node:fs";
 import { beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { MemorySaver, systemPorts } from "../../../../src/mod.ts";
+import { MemorySaver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { decodeIndexEntry } from "../../../../src/run/store/document-index.ts";
 import { DueDocuments } from "../../../../src/storage/retention/collections/due-documents.ts";
 import { finishThreadDeletions } from "../../../../src/storage/retention/deletion/delete-thread.ts";

@@ -1,7 +1,8 @@
 import * as langgraph from "@langchain/langgraph";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { fromLangGraph } from "../../../../adapters/langgraph/mod.ts";
-import { MemorySaver, systemPorts } from "../../../../src/mod.ts";
+import { MemorySaver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { ThreadHistory } from "../../../../src/storage/retention/deletion/thread-history.ts";
 import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";

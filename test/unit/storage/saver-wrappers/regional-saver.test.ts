@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { Annotation, MemorySaver, MemoryStore, START, StateGraph } from "../../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { compressed, RegionalSaver } from "../../../../src/storage/savers.ts";
 import { copyThread } from "../../../../src/storage/transfer/mod.ts";

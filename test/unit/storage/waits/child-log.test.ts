@@ -1,6 +1,8 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { MemorySaver, MemoryStore, systemPorts } from "../../../../src/mod.ts";
+import { MemorySaver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
+import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { logKeyPrefix } from "../../../../src/storage/waits/children/child-documents.ts";
 import { ChildLog } from "../../../../src/storage/waits/children/child-log.ts";
 import type { Payload, StartEntry } from "../../../../src/storage/waits/children/child-log-entries.ts";

@@ -1,5 +1,6 @@
 import { expect, test, vi } from "vitest";
-import { AgentmaticError, MemorySaver, systemPorts } from "../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { SignalInbox } from "../../../../src/storage/waits/signal-inbox.ts";
 
 test.each([undefined, "key"])("a signal whose stored write is reported as a conflict is new (key: %s)", async (key) => {

@@ -1,7 +1,8 @@
 /** Reads the optional fields that release 0.4 added for failovers. Never regenerate the fixture. */
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { MemorySaver, systemPorts } from "../../../../src/mod.ts";
+import { MemorySaver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { runSpecFromJson } from "../../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import type { Child } from "../../../../src/storage/waits/children/child-log-state.ts";
 import { isForLostCall } from "../../../../src/storage/waits/children/late-admissions.ts";

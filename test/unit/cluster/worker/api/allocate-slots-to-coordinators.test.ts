@@ -6,8 +6,10 @@ import {
   turnOf,
 } from "../../../../../src/cluster/worker/api/allocate-slots-to-coordinators.ts";
 import { Worker } from "../../../../../src/cluster/worker/worker.ts";
-import { Annotation, MemorySaver, MemoryStore, START, StateGraph, systemPorts } from "../../../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
+import { systemPorts } from "../../../../../src/ports.ts";
 import type { Dialer } from "../../../../../src/run/worker-protocol-types.ts";
+import { MemoryStore } from "../../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 
 test("divides free slots evenly and rotates the remainder", () => {
   for (let free = 0; free < 9; free++) {
@@ -58,7 +60,7 @@ test("the last free slot goes to the coordinator that has a run for it, without 
       close: async () => undefined,
     }),
   };
-  const options = { saver, dialer, workers: ["w"], ports: systemPorts, silentMs: heartbeatMs * 2 };
+  const options = { saver, dialer, workers: ["w"], ports: systemPorts, heartbeatTimeoutMs: heartbeatMs * 2 };
   const coordinators = [new CoordinatorCore(options), new CoordinatorCore(options), new CoordinatorCore(options)];
   for (const coordinator of coordinators) await coordinator.connect();
   for (const [index, coordinator] of [...coordinators, ...coordinators].entries()) {

@@ -1,20 +1,12 @@
 import { expect, test } from "vitest";
 import { CheckpointCache, defaultCacheLimits } from "../../../../../src/cluster/worker/execution/checkpoint-cache.ts";
 import { Worker } from "../../../../../src/cluster/worker/worker.ts";
-import {
-  AgentmaticError,
-  Annotation,
-  Command,
-  decodeValue,
-  encodeValue,
-  MemorySaver,
-  MemoryStore,
-  START,
-  StateGraph,
-  systemPorts,
-} from "../../../../../src/mod.ts";
+import { AgentmaticError, Annotation, Command, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
+import { systemPorts } from "../../../../../src/ports.ts";
 import { handOff } from "../../../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../../../src/run/request/build-run-spec.ts";
+import { decodeValue, encodeValue } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
+import { MemoryStore } from "../../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type {
   Claim,
   Commit,

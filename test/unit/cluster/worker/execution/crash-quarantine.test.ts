@@ -48,7 +48,7 @@ async function startCluster({ workers = 1, coordinators = 1, crashAfterMs = 300 
   await cluster.settle(Promise.all(cluster.addresses.map(startWorker)));
   const allCoordinators: CoordinatorCore[] = Array.from(
     { length: coordinators },
-    () => cluster.addCoordinator({ silentMs: 3_000 }).coordinator,
+    () => cluster.addCoordinator({ heartbeatTimeoutMs: 3_000 }).coordinator,
   );
   await cluster.settle(Promise.all(allCoordinators.map((coordinator) => coordinator.connect())));
   const withStatus = (status: string) =>

@@ -11,7 +11,8 @@ import {
   RemoveMessage,
   type WithId,
 } from "../../../../../src/engine/graph/state/messages-channel.ts";
-import { decodeValue, encodeValue, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
+import { MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
+import { decodeValue, encodeValue } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { invalidField, mentioning } from "../../../../support/error-matchers.ts";
 
 interface Line extends WithId {

@@ -2,7 +2,8 @@
 import { expect, test, vi } from "vitest";
 import { LimitRegistry } from "../../../../../src/engine/policy/rate-limit/limit-registry.ts";
 import type { Documents, LimitPorts } from "../../../../../src/engine/policy/rate-limit/shared-limit.ts";
-import { AgentmaticError, MemorySaver, sleep, systemPorts } from "../../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver } from "../../../../../src/mod.ts";
+import { sleep, systemPorts } from "../../../../../src/ports.ts";
 import { SimCluster, SimProcess, Simulator } from "../../../../simulation/cluster/simulated-cluster.ts";
 import { invalidField } from "../../../../support/error-matchers.ts";
 import { rateLimitExcess } from "../../../../support/rate-limit-excess.ts";

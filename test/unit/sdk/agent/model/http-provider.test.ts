@@ -2,7 +2,8 @@
 import { createOpenAICompatible } from "@ai-sdk/openai-compatible";
 import { afterEach, expect, test, vi } from "vitest";
 import { z } from "zod";
-import { Agent, createReactAgent, MemorySaver, systemPorts, tool } from "../../../../../src/mod.ts";
+import { Agent, createReactAgent, MemorySaver, tool } from "../../../../../src/mod.ts";
+import { systemPorts } from "../../../../../src/ports.ts";
 import { collect } from "../../../../support/collect.ts";
 import { errorWith, invalidField, mentioning } from "../../../../support/error-matchers.ts";
 import { byTurn, ModelServer, type Script } from "../../../../support/model-server.ts";

@@ -5,7 +5,6 @@ import {
   Command,
   createReactAgent,
   MemorySaver,
-  MemoryStore,
   messagesChannel,
   START,
   StateGraph,
@@ -15,6 +14,7 @@ import {
 import { keywordRetriever } from "../../../../../src/sdk/agent/retrieval/keyword-retriever.ts";
 import { createRetrievalAgent } from "../../../../../src/sdk/agent/retrieval/retrieval-agent.ts";
 import { createSupervisor, type SupervisorOptions } from "../../../../../src/sdk/agent/supervisor/supervisor.ts";
+import { MemoryStore } from "../../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { errorWith, invalidField, type Mention, mentioning } from "../../../../support/error-matchers.ts";
 import { type Answer, lastToolResults, scripted, toolCallPart } from "../model-helpers.ts";
 

@@ -13,10 +13,10 @@ import {
   mcpTools,
   START,
   StateGraph,
-  systemPorts,
   type Tool,
   tool,
 } from "../../../../../src/mod.ts";
+import { systemPorts } from "../../../../../src/ports.ts";
 import { graphRefOf, servesVersion } from "../../../../../src/run/graph-version.ts";
 import type { Runner } from "../../../../../src/run/runner-interface.ts";
 import { createConversationChannel } from "../../../../../src/sdk/agent/messages.ts";

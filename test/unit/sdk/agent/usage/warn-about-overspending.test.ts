@@ -1,5 +1,6 @@
 import { expect, onTestFinished, test } from "vitest";
-import { createReactAgent, entrypoint, MemorySaver, systemPorts } from "../../../../../src/mod.ts";
+import { createReactAgent, entrypoint, MemorySaver } from "../../../../../src/mod.ts";
+import { systemPorts } from "../../../../../src/ports.ts";
 import { scriptedModel } from "../../../../../src/testing/model/scripted-model.ts";
 
 /** Each step is a sleep, or a call of an agent that spends 10 tokens at a cost of 10. */

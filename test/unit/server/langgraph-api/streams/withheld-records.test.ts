@@ -1,5 +1,6 @@
 import { expect, it } from "vitest";
-import { MemorySaver, systemPorts as ports } from "../../../../../src/mod.ts";
+import { MemorySaver } from "../../../../../src/mod.ts";
+import { systemPorts as ports } from "../../../../../src/ports.ts";
 import { RecordStore } from "../../../../../src/server/langgraph-api/record-store.ts";
 import type { ApiCall } from "../../../../../src/server/langgraph-api/request/api-call-context.ts";
 import { AbandonedMessageRemover } from "../../../../../src/server/langgraph-api/streams/protocol-v2/abandoned-message-remover.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { encodeValue } from "../../../../../src/mod.ts";
 import { decodeMemoized, memoizeDecoding } from "../../../../../src/storage/checkpoint/codec/memoized-decode.ts";
+import { encodeValue } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
 
 test.each([
   ["plain data", { tags: ["a"] }],

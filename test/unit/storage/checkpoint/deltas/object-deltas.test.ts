@@ -5,7 +5,8 @@ import { setImmediate } from "node:timers/promises";
 import { gunzipSync } from "node:zlib";
 import { afterEach, expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../../../adapters/sqlite/mod.ts";
-import { Annotation, MemorySaver, START, StateGraph, systemPorts } from "../../../../../src/mod.ts";
+import { Annotation, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
+import { systemPorts } from "../../../../../src/ports.ts";
 import { encodeValue } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { decodeChannelValues } from "../../../../../src/storage/checkpoint/decode-channel-values.ts";
 import {

@@ -1,6 +1,7 @@
 import { deflateRawSync } from "node:zlib";
 import { describe, expect, it } from "vitest";
-import { MemorySaver, MemoryStore } from "../../../../../src/mod.ts";
+import { MemorySaver } from "../../../../../src/mod.ts";
+import { MemoryStore } from "../../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../../../src/storage/checkpoint/saver.ts";
 import { channelValueLocation } from "../../../../../src/storage/saver-wrappers/transform/value-location.ts";
 import { compressed, encrypted, KeyRing } from "../../../../../src/storage/savers.ts";

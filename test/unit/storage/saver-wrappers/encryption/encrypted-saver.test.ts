@@ -1,6 +1,8 @@
 import { describe, expect, it } from "vitest";
-import { AgentmaticError, MemorySaver, MemoryStore, type RunSpec } from "../../../../../src/mod.ts";
+import { AgentmaticError, MemorySaver } from "../../../../../src/mod.ts";
 import { auditRuns } from "../../../../../src/run/residency/audit/audit-runs.ts";
+import type { RunSpec } from "../../../../../src/run/run-record.ts";
+import { MemoryStore } from "../../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver, TaskWritesRequest, WriteResult } from "../../../../../src/storage/checkpoint/saver.ts";
 import { TransformedSaver } from "../../../../../src/storage/saver-wrappers/transform/transformed-saver.ts";
 import {

@@ -1,9 +1,10 @@
 import { describe, expect, test } from "vitest";
 import { AgentmaticError } from "../../../../../src/errors.ts";
-import { Annotation, END, MemorySaver, MemoryStore, START, StateGraph } from "../../../../../src/mod.ts";
+import { Annotation, END, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../../../src/run/residency/thread-rule-store.ts";
 import { langgraphFeed, toCompanionId } from "../../../../../src/run/store/langgraph-thread-ids.ts";
+import { MemoryStore } from "../../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../../../src/storage/checkpoint/saver.ts";
 import { encrypted, KeyRing } from "../../../../../src/storage/savers.ts";
 import { copyThread, exportThread, importThread } from "../../../../../src/storage/transfer/mod.ts";

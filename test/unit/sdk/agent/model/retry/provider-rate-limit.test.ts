@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
-import { type NodeContext, systemPorts } from "../../../../../../src/mod.ts";
+import type { NodeContext } from "../../../../../../src/mod.ts";
+import { systemPorts } from "../../../../../../src/ports.ts";
 import { noSpan } from "../../../../../../src/run/telemetry/tracing/tracing-interface.ts";
 import { requestModel } from "../../../../../../src/sdk/agent/model/request-model.ts";
 import { AssistantMessageStream } from "../../../../../../src/sdk/agent/model/response/assistant-message-stream.ts";
