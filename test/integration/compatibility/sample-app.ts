@@ -2,6 +2,7 @@
 import * as langgraph from "@langchain/langgraph";
 import { z } from "zod";
 import type { Saver } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { until } from "../../support/wait.ts";
 import type { PublicApi } from "./checkout.ts";
 
@@ -25,7 +26,7 @@ export type SampleApp = ReturnType<typeof createSampleApp>;
 
 /** With `hang`, the node `slow` never returns, which leaves a run in flight. */
 export function createSampleApp(api: PublicApi, saver: Saver, { hang = false } = {}) {
-  const { Annotation, StateGraph, START, systemPorts } = api;
+  const { Annotation, StateGraph, START } = api;
   /** Side effects performed by this instance. Finished work must not appear here after a resume. */
   const effects: string[] = [];
   const perform = (name: string) => {
