@@ -38,9 +38,13 @@ export function findEnvironmentKeys(): string[] {
  * Removes keys from the message of whatever a node threw, whose client is unknown. Most such errors quote no key and must stay
  * useful, so words of unknown shape go only if the error is about authentication.
  */
-export function removeLikelyKeys(message: string, thrown: unknown): string {
+export function removeLikelyKeys(
+  message: string,
+  thrown: unknown,
+  environmentKeys: readonly string[] = findEnvironmentKeys(),
+): string {
   const isRandom = (word: string) => /\d/.test(word) && /[a-z]/i.test(word);
-  const keys = findEnvironmentKeys().filter((key) => key.length >= (isRandom(key) ? 6 : 16));
+  const keys = environmentKeys.filter((key) => key.length >= (isRandom(key) ? 6 : 16));
   const text = removeKeys(message, keys).replace(/\bsk-[\w*-]{8,}/g, (word) =>
     /[\d*A-Z]/.test(word) ? redacted : word,
   );

@@ -11,6 +11,7 @@ import { describeInstance, isObjectPrototype, tooLarge } from "../../../storage/
 import { isCredential, isPublicName } from "../../../util/credential-names.ts";
 import { restoreError, storeError } from "../stored-error.ts";
 import { type ArrayMembers, hasRestoredMembers } from "./array-members.ts";
+import { readExactNumber } from "./exact-number.ts";
 
 type Fields = Record<string, unknown>;
 type Key = string | number;
@@ -140,7 +141,7 @@ function convertError(error: Error, walk: Walk): Error {
 }
 
 function convertInstance(value: Fields, walk: Walk): unknown {
-  const json = readOwnJson(value);
+  const json = readExactNumber(value) ?? readOwnJson(value);
   if (json !== undefined) {
     walk.lostClass ??= describeLoss(value, walk, typeof json === "string" ? "its JSON text" : "its JSON");
     return convert(json, walk, true);

@@ -12,14 +12,15 @@ test("a question that changes in every replay warns at its second unused answer"
   expect(thread.warnings).toEqual(["replay-answer-unused"]);
 });
 
-test("an error loses its class in the first execution too, which warns once", async () => {
+test("an error loses its instances in the first execution too, which warns once", async () => {
   class Declined extends Error {
     readonly code = "declined";
+    readonly answer = new Response();
   }
   const thread = new TestThread();
   const program: Program = async (ctx) => {
     const charge = () => ctx.task("charge", () => Promise.reject(new Declined()));
-    const describe = (error: Declined) => [error instanceof Declined, error.code];
+    const describe = (error: Declined) => ["answer" in error, error.code];
     return [await charge().catch(describe), await charge().catch(describe)];
   };
   expect(await thread.run(program)).toEqual([
