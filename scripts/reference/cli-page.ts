@@ -13,7 +13,6 @@ export function cliPage(): string {
     "The `--help` text of every command. For an introduction, see [The command line](../guides/integration/command-line.md).",
     ...commandSections(program, []),
     executableSection("agentmatic-worker"),
-    executableSection("agentmatic-import"),
   );
 }
 

@@ -12,7 +12,6 @@ import { root } from "./imports.ts";
 const entries = [
   "bin/agentmatic.ts",
   "bin/agentmatic-worker.ts",
-  "bin/agentmatic-import.ts",
   "adapters/host/liveness/liveness-thread.ts",
   "bin/loader/empty-module.ts",
   "src/mod.ts",

@@ -377,7 +377,15 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "bin/server": { folders: ["bin", "src", "adapters/host", "adapters/cluster"], packages: ["any"] },
   "bin/commands": {
-    folders: ["bin", "bin/server", "src", "adapters/host", "adapters/cluster", "adapters/sqlite (dynamic)"],
+    folders: [
+      "bin",
+      "bin/server",
+      "src",
+      "adapters/host",
+      "adapters/cluster",
+      "adapters/sqlite (dynamic)",
+      "adapters/langgraph (dynamic)",
+    ],
     packages: ["any"],
   },
 };

@@ -92,7 +92,7 @@ const unreachableUrl = `postgres://me:${encodedPassword}@${refusingAddress}/db`;
 const startupCases: Readonly<Record<string, StartupCase>> = {
   help: { args: () => worker("--help"), expected: /--tokens <file>/ },
   "import help with a store in the environment": {
-    args: () => ["agentmatic-import.ts", "--help"],
+    args: () => command("import", "--help"),
     env: () => ({ AGENTMATIC_STORE: unreachableUrl }),
     expected: /--to <url>/,
   },
@@ -253,11 +253,11 @@ const startupCases: Readonly<Record<string, StartupCase>> = {
     expected: /ECONNREFUSED/,
   },
   "a misspelled import flag": {
-    args: () => ["agentmatic-import.ts", "--from", "sqlite:a", `--too=${unreachableUrl}`],
+    args: () => command("import", "--from", "sqlite:a", `--too=${unreachableUrl}`),
     expected: /unknown option/,
   },
   "an import from an unreachable database": {
-    args: () => ["agentmatic-import.ts", "--from", unreachableUrl, "--to", `sqlite://${folder}/to.db`],
+    args: () => command("import", "--from", unreachableUrl, "--to", `sqlite://${folder}/to.db`),
     expected: /from: .*database/,
   },
 };

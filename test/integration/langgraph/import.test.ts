@@ -29,7 +29,7 @@ interface SourceDatabase {
   close(): Promise<void>;
 }
 
-const command = bundled("bin/agentmatic-import.ts");
+const command = bundled("bin/agentmatic.ts");
 
 let folder: string;
 const resources: { close(): Promise<void> }[] = [];
@@ -255,7 +255,7 @@ describe.each([
     await store.setup();
     await chainGraph(new AgentmaticSaver(store), "own").invoke({ log: [] }, threadConfig("waits"));
     await store.close();
-    const args = [command, "--from", from.url, "--to", to];
+    const args = [command, "import", "--from", from.url, "--to", to];
     const dry = await run(process.execPath, [...args, "--dry-run", "--thread", "done"]);
     expect(summaryCounts(dry.output)).toEqual({ imported: 1, existing: 0, conflicting: 0, empty: 0, failed: 0 });
     const { code, output } = await run(process.execPath, args);
@@ -265,12 +265,12 @@ describe.each([
     // The remaining checks do not depend on the kind of source.
     if (name === "postgres" && !isLong) return;
     const fresh = await createDatabase();
-    const early = await run(process.execPath, [command, "--from", from.url, "--to", fresh, "--dry-run"]);
+    const early = await run(process.execPath, [command, "import", "--from", from.url, "--to", fresh, "--dry-run"]);
     expect(summaryCounts(early.output)).toMatchObject({ imported: 3 });
     const untouched = await openStore(fresh);
     resources.push(untouched);
     await expect(untouched.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
-    const wrong = await run(process.execPath, [command, "--from", "mysql://secret@host/x", "--to", to]);
+    const wrong = await run(process.execPath, [command, "import", "--from", "mysql://secret@host/x", "--to", to]);
     expect(wrong.code).toBe(2);
     expect(wrong.output).not.toContain("secret");
   });
@@ -280,7 +280,7 @@ describe.each([
     const to = `sqlite:${join(folder, "encrypted.db")}`;
     const key = `k1:${Buffer.alloc(32, 1).toString("base64")}`;
     const env = { AGENTMATIC_ENCRYPTION_KEYS: key };
-    const args = [command, "--from", from.url, "--to", to];
+    const args = [command, "import", "--from", from.url, "--to", to];
     expect(await run(process.execPath, args, { env })).toMatchObject({ code: 0 });
     const store = await openStore(to);
     resources.push(store);
@@ -352,9 +352,9 @@ describe("the Postgres source", () => {
 
   it("keeps the password out of the command's output", async () => {
     const url = "postgres://u:hunter2#x@127.0.0.1/db";
-    const args = [command, "--from", url, "--to", "memory:"];
+    const args = [command, "import", "--from", url, "--to", "memory:"];
     const { code, output } = await run(process.execPath, args);
-    expect(output).toMatch(/^agentmatic-import: from: .*\n$/);
+    expect(output).toMatch(/^agentmatic: from: .*\n$/);
     expect(output).not.toContain("hunter2");
     expect(code).toBe(2);
   });
@@ -362,7 +362,7 @@ describe("the Postgres source", () => {
   it("is closed, so that the command exits, if the target URL is invalid", async () => {
     const from = await createPostgresSource();
     resources.push(from);
-    const args = [command, "--from", from.url, "--to", "nowhere://x"];
+    const args = [command, "import", "--from", from.url, "--to", "nowhere://x"];
     expect(await run(process.execPath, args)).toMatchObject({ code: 2 });
   });
 });
