@@ -116,8 +116,8 @@ function localSpecs(manifest: Manifest, { withDevelopment }: { withDevelopment: 
 }
 
 function parseManifestFile(path: string): unknown {
+  const text = readTextFile(path);
   try {
-    const text = readTextFile(path);
     if (basename(path) === "package.json") return JSON.parse(text);
     return path.endsWith(".yaml") ? parseYAML(text) : parseJSONC(text, { allowTrailingComma: true });
   } catch (cause) {

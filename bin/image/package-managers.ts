@@ -1,5 +1,5 @@
 /** Detects a project's package manager, and knows how each one installs production dependencies. */
-import { existsSync } from "node:fs";
+import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
@@ -82,7 +82,9 @@ export function detectPackageManager(root: string, manifest: Manifest): PackageM
 
 export function readLockfile(root: string, manager: PackageManagerName): { name: string; text: string } | undefined {
   const name = packageManagers[manager].lockfiles.find((file) => existsSync(join(root, file)));
-  return name === undefined ? undefined : { name, text: readTextFile(join(root, name)) };
+  if (name === undefined) return undefined;
+  // Bun's older lock file is binary.
+  return { name, text: name === "bun.lockb" ? readFileSync(join(root, name), "utf8") : readTextFile(join(root, name)) };
 }
 
 /** For a range, returns its first version. */

@@ -73,7 +73,7 @@ export function createProject(
   }
   for (const name of existing) {
     if (optionalFiles.includes(name)) files.delete(name);
-    else files.set(name, `${decodeText(readFileSync(join(folder, name)))}\n${files.get(name)}`);
+    else files.set(name, `${decodeText(readFileSync(join(folder, name)), name)}\n${files.get(name)}`);
   }
   files.set("package.json", formatJson(buildManifest(folder, runtime, template)));
   if (runtime === "deno") {
@@ -84,7 +84,7 @@ export function createProject(
     files.set("deno.json", formatJson({ ...config, links, exclude }));
   }
   vendorPackage(join(folder, vendorPath));
-  if (usesTarball(runtime, template)) writeFileSync(join(folder, tarballPath), createTarball(join(folder, vendorPath)));
+  if (usesTarball(runtime, template)) createTarball(join(folder, vendorPath), join(folder, tarballPath));
   for (const [name, text] of files) {
     mkdirSync(dirname(join(folder, name)), { recursive: true });
     writeFileSync(join(folder, name), text);
@@ -227,8 +227,9 @@ function vendorPackage(target: string): void {
 }
 
 function readManifest(path: string): Manifest {
+  const text = existsSync(path) ? readTextFile(path) : "{}";
   try {
-    return existsSync(path) ? JSON.parse(readTextFile(path)) : {};
+    return JSON.parse(text);
   } catch (cause) {
     throw new AgentmaticError("FailedPrecondition", `${path} is not valid JSON; fix it or choose another directory`, {
       cause,

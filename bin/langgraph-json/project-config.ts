@@ -99,12 +99,12 @@ export function configError(key: string, problem: string): AgentmaticError {
 }
 
 function readJson(path: string): unknown {
+  const text = readTextFile(path, "langgraph.json");
   try {
-    return JSON.parse(readTextFile(path));
+    return JSON.parse(text);
   } catch (thrown) {
-    if (!(thrown instanceof SyntaxError)) throw configError(path, "cannot be read; check the path and permissions");
     // The parser's message may quote the file, which can hold secrets under `env`.
-    const [position = ""] = / \(line \d+ column \d+\)/.exec(thrown.message) ?? [];
+    const [position = ""] = / \(line \d+ column \d+\)/.exec((thrown as SyntaxError).message) ?? [];
     throw configError(path, `is not valid JSON${position}`);
   }
 }
@@ -120,7 +120,10 @@ function parseEnv(env: unknown, folder: string): ProjectConfig["env"] {
   if (typeof env === "string") return resolve(folder, env);
   // A list names variables to inherit, and every variable is inherited anyway.
   if (Array.isArray(env)) return {};
-  return Object.fromEntries(Object.entries(toSection("env", env)).map(([name, value]) => [name, String(value)]));
+  const variables = Object.entries(toSection("env", env)).filter(([, value]) => value !== null);
+  return Object.fromEntries(
+    variables.map(([name, value]) => [name, typeof value === "string" ? value : JSON.stringify(value)]),
+  );
 }
 
 function parseCors(cors: Section): Section {

@@ -1,12 +1,10 @@
 /** Loads environment variables from `.env` files. */
-import { statSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { basename } from "node:path";
 import process from "node:process";
 import { Option } from "commander";
-import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
-import { redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
+import { decodeText, readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
-import { invalid } from "../../src/errors.ts";
 import { listEnvironmentNames } from "../../src/util/optional-runtime-apis.ts";
 import { describeUnknownName, type EnvFile, parseEnvFile } from "../settings/parse-env-file.ts";
 import { findIntendedName } from "../settings/variable-names.ts";
@@ -38,9 +36,8 @@ export function loadEnvFiles(files: readonly string[] = [], { dotEnv = true }: {
   for (const name of listEnvironmentNames())
     if (!(name in loaded) && findIntendedName(name)) warn(describeUnknownName(name));
   for (const [name, value] of Object.entries(loaded)) {
-    // Bun loads .env before any code runs, which makes its values look like the real environment. It reads only UTF-8.
-    const isGarbled = name in defaults && process.env[name]?.includes("\ufffd");
-    const isFromDotEnv = "Bun" in globalThis && (process.env[name] === defaults[name] || isGarbled);
+    // Bun loads .env before any code runs, which makes its values look like the real environment.
+    const isFromDotEnv = "Bun" in globalThis && process.env[name] === defaults[name];
     if (process.env[name] !== undefined && !isFromDotEnv) continue;
     process.env[name] = value;
     if (!(name in named)) dotEnvNames.add(name);
@@ -77,29 +74,20 @@ export function readDotEnv(): Variables {
 }
 
 function parseDotEnv(): EnvFile {
-  return parseEnvFile(readDotEnvText());
+  return parseEnvFile(decodeText(readDotEnvBytes(), ".env"));
 }
 
-function readDotEnvText(): string {
+function readDotEnvBytes(): Uint8Array {
   try {
-    // In a Python project, .env is often a virtual environment.
-    return statSync(".env").isDirectory() ? "" : readTextFile(".env");
+    return readFileSync(".env");
   } catch {
-    // The file is optional, and may belong to another user or lie outside Deno's permissions.
-    return "";
+    // The file is optional. It may also be a Python virtual environment, another user's, or outside Deno's permissions.
+    return new Uint8Array();
   }
 }
 
 function readEnvFile(file: string): Variables {
-  return reportProblems(basename(file), parseEnvFile(readNamedFile(file), basename(file)));
-}
-
-function readNamedFile(file: string): string {
-  try {
-    return readTextFile(file);
-  } catch {
-    throw invalid("--env-file", `${redactIfSecret(file)} cannot be read; check the path and file permissions`);
-  }
+  return reportProblems(basename(file), parseEnvFile(readTextFile(file, "--env-file"), basename(file)));
 }
 
 function reportProblems(file: string, { variables, problems }: EnvFile): Variables {

@@ -1,7 +1,6 @@
 /** Lists the imports of a project's modules without running them. */
-import { statSync } from "node:fs";
+import { readFileSync, statSync } from "node:fs";
 import { dirname, join, resolve, sep } from "node:path";
-import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { codeFolder } from "../../adapters/host/package-info.ts";
 
 export interface ModuleImport {
@@ -64,7 +63,8 @@ export function isAgentmaticFile(file: string): boolean {
 export function readSource(file: string): string {
   if (!/\.[cm]?[jt]sx?$/.test(file)) return "";
   try {
-    return readTextFile(file).replace(commentLines, "");
+    // Like the runtimes, this tolerates a comment in another encoding.
+    return new TextDecoder().decode(readFileSync(file)).replace(commentLines, "");
   } catch {
     // The import itself reports a file that is missing or unreadable.
     return "";

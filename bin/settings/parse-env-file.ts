@@ -1,8 +1,7 @@
-/** Parses an env file, and reports each line that looks like one of our settings but would not have its effect. */
-import { parseEnv } from "node:util";
+/** Parses an env file with dotenv, and checks the lines of our settings, since dotenv skips what it does not understand. */
+import { parse } from "dotenv";
 import { AgentmaticError } from "../../src/errors.ts";
 import { findIntendedName, resemblesSetting, variableNames } from "./variable-names.ts";
-import { continuesValue, isListOfPairs } from "./wrapped-values.ts";
 
 export interface EnvFile {
   readonly variables: Record<string, string>;
@@ -10,64 +9,69 @@ export interface EnvFile {
   readonly problems: readonly string[];
 }
 
-/**
- * Matches an assignment, or else any one line. Besides `NAME=value`, people paste the forms of YAML, Compose, Dockerfiles,
- * cmd and PowerShell. A quoted value may span lines.
- */
-const entry =
-  /^[^\S\n]*(?<lead>(?:export|set|env|-)[^\S\n]+|\$env:)?(?<name>[^\s=:#]+)[^\S\n]*(?<separator>=|:(?!\S))[^\S\n]*(?<value>(?:"[^"]*"|'[^']*'|`[^`]*`)?[^\n]*)|^[^\n]+/gim;
-const embeddedAssignment = /(?:^|[\s;])(AGENTMATIC_\w+)\s*[=:]/;
-/** Settings whose value may contain `#`, so that what follows it cannot be taken for a comment. */
-const freeTextSetting = /KEY|TOKEN|SECRET|PASSWORD|STORE|OIDC|LABELS|PATH|PREFIX|REDACT|USER/;
+/** A line with a lower-case name, such as `tenant=org`, may be an item of these lists instead of a variable. */
+const listOfPairs = /_(CLAIMS|ROLES|HOST_REGIONS|ZONES|LABELS)$/;
+const usualVariableName = /^([A-Z\d]+|\w*_\w*)$/;
 
-/** Throws `InvalidArgument`, naming `file` and the line, if a part of the value of one of our settings would be dropped. */
-export function parseEnvFile(contents: string, file = ".env"): EnvFile {
-  // PowerShell's `>>` appends UTF-16 to any file, and text from web pages brings invisible characters.
-  const text = contents.replace(/\0|^\u200b+/gm, "");
-  const variables: Record<string, string> = {};
+/** Throws `InvalidArgument`, naming `file` and the line, if one of our settings or a part of its value would be dropped. */
+export function parseEnvFile(text: string, file = ".env"): EnvFile {
+  const variables = parse(text);
+  const lines = text
+    .split(/\r\n?|\n/)
+    .map((line, index) => ({ line: line.trim(), number: index + 1 }))
+    .filter(({ line }) => line !== "" && !line.startsWith("#"));
   const problems: string[] = [];
-  let previous: string | undefined;
-  for (const { 0: line, index, groups = {} } of text.matchAll(entry)) {
-    const locate = (problem: string) => `line ${text.slice(0, index).split("\n").length}: ${problem}`;
-    const report = (problem: string) => problems.push(locate(problem));
-    const refuse = (problem: string) => new AgentmaticError("InvalidArgument", `${file}, ${locate(problem)}`);
-    const { lead = "", name, separator } = groups;
-    if (/^\s*(#|$)/.test(line)) continue;
-    if (previous && !line.includes("AGENTMATIC_") && continuesValue(previous, variables[previous]!, line))
-      throw refuse(`this line would be dropped from ${previous}; write the value on one line, or quote all of it`);
-    previous = name !== undefined && variableNames.includes(name) ? name : undefined;
-    if (name === undefined) {
-      if (resemblesSetting(line.replace(/#.*/, ""))) report("this setting is ignored; write it as NAME=value");
-      continue;
-    }
-    // Each value is parsed alone, because the runtimes' parsers let a malformed line swallow the next one.
-    const value = parseEnv(`value=${groups.value}`).value ?? "";
-    const dropped = previous && describeDroppedText(name, groups.value!);
-    if (dropped) throw refuse(dropped);
-    if (isListOfPairs(name) && variables[name] && !value.includes(variables[name]))
-      report(`this replaces the earlier ${name}; to keep both, write one list`);
-    variables[name] = value;
-    const swallowed = embeddedAssignment.exec(value)?.[1];
-    if (swallowed) report(`${swallowed} is part of the value of ${name}; close its quotes or start a new line`);
-    if (!variableNames.includes(name)) {
-      if (resemblesSetting(name)) report(describeUnknownName(name));
-    } else if (separator !== "=" || !/^(export\s+)?$/.test(lead))
-      report(`${name} applies here, but the --env-file flags of Node and Deno ignore this form; write ${name}=…`);
+  const assigned = new Set<string>();
+  for (const [index, { line, number }] of lines.entries()) {
+    const report = (problem: string) => problems.push(`line ${number}: ${problem}`);
+    const refuse = (problem: string) => new AgentmaticError("InvalidArgument", `${file}, line ${number}: ${problem}`);
+    const [name, value = ""] = parseLine(line);
+    if (name !== undefined && variableNames.includes(name) && name in variables) {
+      const dropped = describeDroppedText(line, variables[name]!, lines[index + 1]?.line);
+      if (dropped) throw refuse(`${name} ${dropped}`);
+      if (listOfPairs.test(name) && assigned.has(name)) report(`this replaces the earlier ${name}; write one list`);
+      assigned.add(name);
+    } else if (name === undefined || !(name in variables)) {
+      const code = line.replace(/\s#.*/, "");
+      const ignored = findAssignedSetting(code);
+      if (ignored)
+        throw refuse(`${ignored} would be ignored; start the line with ${ignored}=, and close earlier quotes`);
+      if (resemblesSetting(code)) report("this setting is ignored; write it as NAME=value");
+    } else if (resemblesSetting(name)) report(describeUnknownName(name));
+    const swallowed = findAssignedSetting(value);
+    if (swallowed) report(`${swallowed} is part of the value of ${name}; start a new line`);
   }
   return { variables, problems };
 }
 
-/** Parsers end a value at its closing quote, or else at the first `#`. */
-function describeDroppedText(name: string, written: string): string | undefined {
-  const quoted = /^(["'`]).*?\1/s.exec(written)?.[0];
-  if (quoted)
-    return /^[\s,;]*(#.*|\s\/\/.*)?$/.test(written.slice(quoted.length))
-      ? undefined
-      : `${name} would end at its first closing quote; put one pair of quotes around the whole value`;
-  const afterHash = /^[^#]*[^\s#]#(\S+)/.exec(written)?.[1];
-  if (afterHash && (freeTextSetting.test(name) || /[,;=]/.test(afterHash)))
-    return `${name} would end at its "#"; quote the value, or put a space before a comment`;
-  return undefined;
+function parseLine(line: string): readonly [name?: string, value?: string] {
+  return Object.entries(parse(line))[0] ?? [];
+}
+
+function findAssignedSetting(text: string): string | undefined {
+  const [, name = ""] = /(?<![\w{])(AGENTMATIC_\w+)\s*[=:]/.exec(text) ?? [];
+  return variableNames.includes(name) ? name : undefined;
+}
+
+/** `value` is that of the whole file, where a quoted value may span lines. */
+function describeDroppedText(line: string, value: string, nextLine: string | undefined): string | undefined {
+  const written = line.slice(line.search(/[=:]/) + 1).trim();
+  const quote = /^["'`]/.exec(written)?.[0];
+  if (quote && value.includes(quote)) return "has a stray quote; put one pair of quotes around the whole value";
+  if (!quote && /^[^#]*[^\s#]#/.test(written))
+    return 'would end at its "#"; quote the value, or put a space before a comment';
+  const endsOnLaterLine = quote !== undefined && !written.includes(quote, 1);
+  if (nextLine === undefined || endsOnLaterLine || !continuesOn(nextLine, line)) return undefined;
+  return "seems to continue on the next line; write the value on one line, or move the next line elsewhere";
+}
+
+/** A list that wraps would lose its remaining items, such as a tenant restriction. */
+function continuesOn(nextLine: string, line: string): boolean {
+  if (nextLine.includes("AGENTMATIC_")) return false;
+  const [name = "", value = ""] = parseLine(line);
+  const [nextName] = parseLine(nextLine);
+  if (nextName === undefined || /[,;?&\\]$/.test(value)) return true;
+  return listOfPairs.test(name) && !usualVariableName.test(nextName);
 }
 
 export function describeUnknownName(name: string): string {

@@ -1,39 +1,29 @@
-/** Reads the times that commands take. `Date.parse` alone would guess the order of day and month, and has no time zones. */
+/** Reads the ISO 8601 times that commands take. `Date.parse` alone would guess at other text, and has no time zones. */
 import { invalid } from "../../src/errors.ts";
 
-const isoPattern =
-  /^(\d{4})[-/](\d\d?)[-/](\d\d?)(?:[T ](\d\d?):(\d\d)(?::(\d\d)(?:\.(\d+))?)?)? ?(Z|UTC|GMT|[+-]\d\d(?::?\d\d)?)?$/i;
-const monthNamePattern = /\b(jan|feb|mar|apr|may|jun|jul|aug|sep|oct|nov|dec)/i;
-const zonePattern = /\b(UTC?|GMT|Z|[ECMP][SD]T)\b|:\d\d ?[+-]\d\d:?\d\d\b/i;
+const isoPattern = /^(\d{4}-\d\d-\d\d)(?:[T ](\d\d:\d\d(?::\d\d(?:\.\d+)?)?)(Z|[+-]\d\d(?::?\d\d)?)?)?$/i;
 const dayMs = 86_400_000;
 
 /**
- * Returns Unix milliseconds, or undefined for text that is invalid or ambiguous. A time without an offset is in `timeZone`.
+ * Returns Unix milliseconds, or undefined for any other text. A time without an offset is in `timeZone`.
  * Without that, it is local, except that a bare ISO date is in UTC, as in JavaScript.
  */
-export function parseTime(given: string, timeZone?: string): number | undefined {
-  const text = given.trim();
-  const iso = isoPattern.exec(text);
-  if (!(iso ? isCalendarDate(iso) : monthNamePattern.test(text) && /\b\d{4}\b/.test(text))) return undefined;
-  const hasZone = iso ? iso[8] !== undefined : zonePattern.test(text);
+export function parseTime(text: string, timeZone?: string): number | undefined {
+  const [, date, time, offset] = isoPattern.exec(text.trim()) ?? [];
+  const wallMs = Date.parse(`${date}T${time ?? "00:00"}Z`);
+  // `Date.parse` turns 30 February into a day in March.
+  if (!date || Number.isNaN(wallMs) || !new Date(date).toISOString().startsWith(date)) return undefined;
+  if (timeZone !== undefined && !offset) return fromWallClock(wallMs, timeZone);
   // `Date.parse` needs the minutes of an offset.
-  const complete = iso?.[4] ? text.replace(/[+-]\d\d$/, "$&:00") : text;
-  const isInZone = timeZone !== undefined && !hasZone;
-  const atMs = Date.parse(isInZone ? `${iso ? text.replace(/T/i, " ") : text} UTC` : complete);
-  if (Number.isNaN(atMs)) return undefined;
-  return isInZone ? fromWallClock(atMs, timeZone) : atMs;
+  const atMs = time ? Date.parse(`${date}T${time}${offset?.replace(/^.\d\d$/, "$&:00") ?? ""}`) : wallMs;
+  return Number.isNaN(atMs) ? undefined : atMs;
 }
 
 /** Like `parseTime`, but throws `InvalidArgument` for the flag. */
 export function requireTime(flag: string, text: string, timeZone?: string): number {
   const atMs = parseTime(text, timeZone);
   if (atMs !== undefined) return atMs;
-  throw invalid(flag, `${text} is not a valid time; put the year first, as in 2027-01-31T07:00:00Z`);
-}
-
-/** `Date.parse` turns 30 February into a day in March. */
-function isCalendarDate([, year, month, day]: RegExpExecArray): boolean {
-  return new Date(Date.UTC(Number(year), Number(month) - 1, Number(day))).getUTCMonth() === Number(month) - 1;
+  throw invalid(flag, `${text} is not an ISO 8601 time; write it as 2027-01-31 or 2027-01-31T07:00:00Z`);
 }
 
 /** Like Temporal, this takes the first of two equal times when clocks go back, and moves a skipped time forward. */

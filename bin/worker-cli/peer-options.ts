@@ -2,8 +2,6 @@
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
 import type { EtcdSettings, PeerOptions } from "../../adapters/host/config/peer-options.ts";
 import { normalizePem, readTextFile } from "../../adapters/host/config/read-text-file.ts";
-import { redactIfSecret } from "../../adapters/host/config/redact-error-values.ts";
-import { invalid } from "../../src/errors.ts";
 import { jwtFrom } from "../settings/auth-options.ts";
 import { queueFrom } from "../settings/queue-flags.ts";
 import { webhooksFrom } from "../settings/webhook-options.ts";
@@ -37,19 +35,11 @@ function etcdCredentials(env: Env): Omit<EtcdSettings, "endpoints"> {
   const { AGENTMATIC_ETCD_USER: user, AGENTMATIC_ETCD_PASSWORD: password } = env;
   const files = { ca: "AGENTMATIC_ETCD_CA", cert: "AGENTMATIC_ETCD_CERT", key: "AGENTMATIC_ETCD_KEY" };
   const tls = Object.entries(files).flatMap(([part, name]) =>
-    env[name] ? [[part, readPemFile(name, env[name])]] : [],
+    env[name] ? [[part, normalizePem(readTextFile(env[name], name))]] : [],
   );
   return {
     ...(user ? { user } : {}),
     ...(password ? { password } : {}),
     ...(tls.length > 0 ? { tls: Object.fromEntries(tls) } : {}),
   };
-}
-
-function readPemFile(name: string, path: string): string {
-  try {
-    return normalizePem(readTextFile(path));
-  } catch {
-    throw invalid(name, `${redactIfSecret(path)} cannot be read; check the path and file permissions`);
-  }
 }

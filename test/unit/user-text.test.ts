@@ -5,9 +5,14 @@ import { join } from "node:path";
 import { afterAll, afterEach, describe, expect, it, vi } from "vitest";
 import { tokenFileAccess } from "../../adapters/host/auth/port-authentication.ts";
 import { readPem } from "../../adapters/host/auth/tls.ts";
+import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { node } from "../../adapters/node/mod.ts";
+import { parseJson } from "../../bin/commands/cluster/json-arguments.ts";
 import { credentials } from "../../bin/commands/cluster/server-connection.ts";
+import { readProjectConfig } from "../../bin/langgraph-json/project-config.ts";
+import { loadEnvFiles } from "../../bin/loader/env-files.ts";
 import { jwtFrom, regionTokenFrom } from "../../bin/settings/auth-options.ts";
+import { parseEnvFile } from "../../bin/settings/parse-env-file.ts";
 import { labelsFrom, parseFlags } from "../../bin/worker-cli/flags.ts";
 import { silentLogger } from "../../src/ports.ts";
 import { parseTokens } from "../../src/run/auth/bearer-tokens.ts";
@@ -28,9 +33,8 @@ const textVariants: Record<string, (text: string) => string> = {
   padding: (text) => `\n  ${text.replaceAll("\n", " \t\n  ")}\n`,
 };
 const utf16 = (text: string) => Buffer.from(`\uFEFF${crlf(text)}`, "utf16le");
-const fileVariants = { ...textVariants, "UTF-16LE": utf16, "UTF-16BE": (text: string) => utf16(text).swap16() };
 
-describe.each(Object.entries(fileVariants))("a file with %s", (name, encode) => {
+describe.each(Object.entries(textVariants))("a file with %s", (name, encode) => {
   function write(text: string): string {
     writeFileSync(join(folder, name), encode(text));
     return join(folder, name);
@@ -43,12 +47,41 @@ describe.each(Object.entries(fileVariants))("a file with %s", (name, encode) => 
     expect(() => use("revoked-0123456789")).toThrow(expect.objectContaining({ code: "Unauthenticated" }));
   });
 
+  it("holds the same variables and JSON", () => {
+    const { variables } = parseEnvFile(readTextFile(write("AGENTMATIC_REGION=eu-west-1\nNAME=Zoë\n")));
+    expect(variables).toEqual({ AGENTMATIC_REGION: "eu-west-1", NAME: "Zoë" });
+    expect(parseJson("--input", `@${write('{\n"id": 7\n}\n')}`)).toEqual({ id: 7 });
+  });
+
   it("holds the same certificate, key set or region token", () => {
     const ca = readFileSync(certificate.authority, "utf8");
     expect(readPem({ ca: write(ca) })).toEqual({ ca });
     const jwt = jwtFrom(flags("--jwt-keys", write('{"keys":[]}\n'), "--jwt-issuer", "i", "--jwt-audience", "a"));
     expect(jwt?.keys).toEqual({ keys: [] });
     expect(regionTokenFrom(flags("--region-token", write("a.b.c\n")))?.()).toBe("a.b.c");
+  });
+});
+
+describe.each(
+  Object.entries({
+    "UTF-16LE": utf16("A=1\n"),
+    "UTF-16BE": utf16("A=1\n").swap16(),
+    "a line that PowerShell appended": Buffer.concat([Buffer.from("A=1\n"), Buffer.from("B=2\r\n", "utf16le")]),
+    "Windows-1252": Buffer.from("A=M\xfcller\n", "latin1"),
+  }),
+)("a file in %s", (_, bytes) => {
+  it.each<[string, (path: string) => unknown]>([
+    ["--tokens", (path) => tokenFileAccess(path, silentLogger)],
+    ["a certificate", (path) => readPem({ ca: path })],
+    ["--jwt-keys", (path) => jwtFrom(flags("--jwt-keys", path, "--jwt-issuer", "i", "--jwt-audience", "a"))],
+    ["--region-token", (path) => regionTokenFrom(flags("--region-token", path))],
+    ["--input", (path) => parseJson("--input", `@${path}`)],
+    ["--env-file", (path) => loadEnvFiles([path], { dotEnv: false })],
+    ["langgraph.json", readProjectConfig],
+  ])("is refused as %s, with its name and the cause", (_, read) => {
+    const path = join(folder, "saved");
+    writeFileSync(path, bytes);
+    expect(() => read(path)).toThrow(`${path} is not in UTF-8`);
   });
 });
 

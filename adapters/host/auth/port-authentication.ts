@@ -1,12 +1,11 @@
 /** Builds a listening port's authentication from a token file, a JWT identity provider, or both. */
 
 import { statSync } from "node:fs";
-import { AgentmaticError, invalid } from "../../../src/errors.ts";
+import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { parseTokens, tokenAccess } from "../../../src/run/auth/bearer-tokens.ts";
 import { type Access, readBearerToken } from "../../../src/run/auth/grant.ts";
 import { readTextFile } from "../config/read-text-file.ts";
-import { redactIfSecret } from "../config/redact-error-values.ts";
 import { isLoopback } from "../network/address.ts";
 import { type JwtOptions, jwtAccess } from "./jwt.ts";
 import type { TlsOptions } from "./tls.ts";
@@ -40,13 +39,7 @@ export function tokenFileAccess(path: string, logger: Logger): Access {
 }
 
 function readTokens(path: string): Access {
-  try {
-    return tokenAccess(parseTokens(readTextFile(path), path));
-  } catch (thrown) {
-    if (thrown instanceof Error && "syscall" in thrown)
-      throw invalid("tokens", `${redactIfSecret(path)} cannot be read; check the path and file permissions`);
-    throw thrown;
-  }
+  return tokenAccess(parseTokens(readTextFile(path, "tokens"), path));
 }
 
 /** Returns a value that changes whenever the file does, or "" if the file is missing. */

@@ -6,7 +6,6 @@ import { createSecureContext, createServer as createTlsServer, connect as dial, 
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { normalizePem, readTextFile } from "../config/read-text-file.ts";
-import { redactIfSecret } from "../config/redact-error-values.ts";
 
 /**
  * TLS credentials. Each value is PEM text or a file path. Files are reloaded, so certificates can be rotated without a
@@ -79,12 +78,7 @@ function checkPem(pem: Pem): void {
 }
 
 function loadPem(value: string, field: string): string {
-  if (value.includes("-----BEGIN ")) return normalizePem(value);
-  try {
-    return normalizePem(readTextFile(value));
-  } catch {
-    throw invalid(field, `${redactIfSecret(value)} cannot be read; check the path and file permissions`);
-  }
+  return normalizePem(value.includes("-----BEGIN ") ? value : readTextFile(value, field));
 }
 
 export interface SocketServerOptions {

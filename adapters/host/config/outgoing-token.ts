@@ -24,19 +24,20 @@ export function rotatingToken(
   path: string,
   { mayStartEmpty = false }: { readonly mayStartEmpty?: boolean } = {},
 ): () => string {
-  let token = "";
-  const read = () => {
-    token = readSingleToken(path) || token;
+  const first = readSingleToken(path, field);
+  if (first === undefined || (first === "" && !mayStartEmpty))
+    throw invalid(field, `${redactIfSecret(path)} must be a readable file that holds one token and nothing else`);
+  let token = first;
+  return () => {
+    try {
+      token = readSingleToken(path, field) || token;
+    } catch {
+      // The file is being replaced.
+    }
     return token;
   };
-  if (read() || (mayStartEmpty && readSingleToken(path) === "")) return read;
-  throw invalid(field, `${redactIfSecret(path)} must be a readable file that holds one token and nothing else`);
 }
 
-function readSingleToken(path: string): string | undefined {
-  try {
-    return /^\S*$/.exec(readTextFile(path).trim())?.[0];
-  } catch {
-    return undefined;
-  }
+function readSingleToken(path: string, field: string): string | undefined {
+  return /^\S*$/.exec(readTextFile(path, field).trim())?.[0];
 }

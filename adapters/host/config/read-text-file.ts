@@ -1,45 +1,37 @@
-/** Reads files that users write by hand, whichever editor or shell saved them. */
-import { Buffer, isUtf8 } from "node:buffer";
+/** Reads files that users write by hand. */
 import { readFileSync } from "node:fs";
+import { invalid } from "../../../src/errors.ts";
+import { redactIfSecret } from "./redact-error-values.ts";
 
 /** The file descriptor of standard input, for `readTextFile`. */
 export const standardInput = 0;
 
 /**
- * Returns a file's text with LF line endings and no byte order mark. Reads UTF-8, Windows-1252, and UTF-16 with a byte
- * order mark, which is what `>` writes in Windows PowerShell. Throws the file system's error.
+ * Returns the text of a UTF-8 file, with LF line endings and no byte order mark.
+ *
+ * @throws `InvalidArgument` for `field` if the file cannot be read or has another encoding.
  */
-export function readTextFile(file: string | typeof standardInput): string {
-  return decodeText(readFileSync(file)).replace(/\r\n?/g, "\n");
+export function readTextFile(file: string | typeof standardInput, field = "file"): string {
+  const name = file === standardInput ? "standard input" : file;
+  let bytes: Uint8Array;
+  try {
+    bytes = readFileSync(file);
+  } catch {
+    throw invalid(field, `${redactIfSecret(name)} cannot be read; check the path and file permissions`);
+  }
+  return decodeText(bytes, name, field).replace(/\r\n?/g, "\n");
 }
 
-/** Decodes like `readTextFile`, but keeps the line endings. */
-export function decodeText(bytes: Buffer): string {
-  const mark = bytes.toString("hex", 0, 2);
-  if (mark === "fffe" || mark === "feff") return decodeUtf16(bytes, mark === "fffe" ? "utf-16le" : "utf-16be");
-  return isUtf8(bytes) ? new TextDecoder().decode(bytes) : decodeByLine(bytes);
-}
-
-/** `echo NAME=value >>` in any other shell appends lines in UTF-8, which would be read as Chinese characters. */
-function decodeUtf16(bytes: Buffer, encoding: "utf-16le" | "utf-16be"): string {
-  const lineFeed = Buffer.from(encoding === "utf-16le" ? [0x0a, 0] : [0, 0x0a]);
-  const lastLineFeed = bytes.lastIndexOf(lineFeed);
-  const tail = bytes.subarray(lastLineFeed + lineFeed.length);
-  const isAppended = lastLineFeed >= 0 && !tail.includes(0) && tail.at(-1) === 0x0a;
-  const text = new TextDecoder(encoding).decode(isAppended ? bytes.subarray(0, -tail.length) : bytes);
-  return isAppended ? text + decodeByLine(tail) : text;
-}
-
-/** Another editor may have added a line in Windows-1252 to a file in UTF-8. */
-function decodeByLine(bytes: Buffer): string {
-  const lines = bytes
-    .toString("latin1")
-    .split("\n")
-    .map((line) => Buffer.from(line, "latin1"));
-  // Without `stream`, some versions of Node decode Windows-1252 as Latin-1, which has no euro sign or curly quotes.
-  const decode = (line: Buffer) =>
-    new TextDecoder(isUtf8(line) ? "utf-8" : "windows-1252").decode(line, { stream: true });
-  return lines.map(decode).join("\n");
+/** Decodes the file `name` like `readTextFile`, but keeps the line endings. */
+export function decodeText(bytes: Uint8Array, name: string, field = "file"): string {
+  const problem = `${name} is not in UTF-8; save it as UTF-8 (Windows PowerShell's > and >> write UTF-16)`;
+  // UTF-16 without a byte order mark, as in an appended line, is valid UTF-8 with zero bytes.
+  if (bytes.includes(0)) throw invalid(field, problem);
+  try {
+    return new TextDecoder("utf-8", { fatal: true }).decode(bytes);
+  } catch {
+    throw invalid(field, problem);
+  }
 }
 
 /** Removes indentation, blank lines and byte order marks from PEM text; TLS libraries differ in which they accept. */

@@ -82,9 +82,5 @@ function expectedAddress(hosts: readonly string[]): { host?: string } {
 }
 
 function readPem(name: string, path: string): string {
-  try {
-    return normalizePem(readTextFile(path));
-  } catch (thrown) {
-    throw invalid(name, `the file ${path} cannot be read (${(thrown as NodeJS.ErrnoException).code})`);
-  }
+  return normalizePem(readTextFile(path, name));
 }

@@ -7,26 +7,32 @@ import type { Json, JsonObject } from "../../../src/run/request/json-types.ts";
 
 /** Parses JSON text, the file in `@FILE`, or stdin for `@-`. Throws `InvalidArgument` that names the option. */
 export function parseJson(field: string, text: string): Json {
-  const json = text.startsWith("@") ? readInput(field, text.slice(1)) : text;
+  const file = text.startsWith("@") ? text.slice(1) : undefined;
+  const json = file === undefined ? text.trim() : readTextFile(file === "-" ? standardInput : file, field);
+  if (json.trim() === "") throw invalid(field, `${text || "the value"} is empty; it must hold JSON`);
   try {
-    return JSON.parse(json.trim()) as Json;
-  } catch {
-    throw invalid(field, `${text} is not JSON; a string needs its own quotes, as in '"yes"'`);
+    return JSON.parse(json, (_, value, parsed?: { source?: string }) => checkExact(field, value, parsed?.source));
+  } catch (thrown) {
+    if (!(thrown instanceof SyntaxError)) throw thrown;
+    const isBareText = file === undefined && !/^["[{]/.test(json);
+    throw invalid(
+      field,
+      `${text} is not JSON; ${isBareText ? `a string needs its own quotes, as in '"yes"'` : thrown.message}`,
+    );
   }
+}
+
+/** A number has 53 bits, so a rounded 64-bit ID would name another record. */
+function checkExact(field: string, value: unknown, source = ""): unknown {
+  if (typeof value !== "number") return value;
+  if (/^-?\d+$/.test(source) ? Number.isSafeInteger(value) : Number.isFinite(value)) return value;
+  throw invalid(field, `${source} is too large for a number and would be rounded; write it as a string, "${source}"`);
 }
 
 export function parseJsonObject(field: string, text: string): JsonObject {
   const value = parseJson(field, text);
   checkObject(field, value);
   return value as JsonObject;
-}
-
-function readInput(field: string, file: string): string {
-  try {
-    return readTextFile(file === "-" ? standardInput : file);
-  } catch {
-    throw invalid(field, `${file} cannot be read; check the path and file permissions`);
-  }
 }
 
 export function parseMetadata(text: string): JsonObject {

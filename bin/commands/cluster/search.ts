@@ -12,6 +12,7 @@ import {
 } from "../../../src/run/api/thread-search-and-store-api.ts";
 import { type RunStatus, runStatuses } from "../../../src/run/run-record.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
+import { parseTime as parseIsoTime } from "../../settings/parse-time.ts";
 import { formatAge, formatTable, previewJson } from "../output.ts";
 import { formatStatus } from "./format-run.ts";
 import { parseMetadata } from "./json-arguments.ts";
@@ -80,9 +81,9 @@ export function parseTime(flag: string, text: string | undefined): number | unde
   if (text === undefined) return undefined;
   const [, count, unit] = /^(\d+)([smhd])$/.exec(text) ?? [];
   if (unit) return Math.max(0, Date.now() - Number(count) * unitMs[unit]!);
-  const atMs = Date.parse(text);
-  if (/^\d{4}-/.test(text) && atMs >= 0) return atMs;
-  throw invalid(flag, `"${text}" is neither an ISO date nor an age such as 30m, 2h or 7d`);
+  const atMs = parseIsoTime(text);
+  if (atMs !== undefined && atMs >= 0) return atMs;
+  throw invalid(flag, `"${text}" is neither an ISO date such as 2027-01-31 nor an age such as 30m, 2h or 7d`);
 }
 
 function runRow(run: RunView): string[] {

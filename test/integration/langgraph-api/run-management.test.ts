@@ -305,7 +305,7 @@ it("copies the selected headers, but never credentials", async () => {
 it("runs custom routes and middleware after authentication", async () => {
   const app = new Hono<{ Variables: { auth: Wire } }>()
     .use("/runs/wait", async (c, next) => {
-      (await c.req.json()).input.log.push("edited");
+      (await c.req.json<{ input: { log: string[] } }>()).input.log.push("edited");
       await next();
     })
     .get("/me", (c) => c.text(c.get("auth").user.identity))

@@ -15,11 +15,11 @@ test("init names the privacy settings that an existing .env lacks, and does not 
   expect(warn).toHaveBeenCalledExactlyOnceWith(expect.stringContaining(template.trim()));
 });
 
-test("init reads a .env that PowerShell saved as UTF-16", () => {
+test("init names a .env that PowerShell saved as UTF-16", () => {
   const template = "AGENTMATIC_REGION=eu-west-1\r\nAGENTMATIC_OUTBOUND_GUARD=pinned\r\n";
   const folder = createProject({});
   writeFileSync(join(folder, ".env"), Buffer.from(`\ufeff${template}`, "utf16le"));
-  expect(() => checkKeptSettings(folder, template, "eu-west-1")).not.toThrow();
+  expect(() => checkKeptSettings(folder, template, "eu-west-1")).toThrow(/\.env is not in UTF-8/);
 });
 
 test.each(["AGENTMATIC_REGION=us-east-1", "AGENTMATIC_RESIDENCY=", "AGENTMATIC_OUTBOUND_GUARD=off"])(
