@@ -1,4 +1,5 @@
 /** Tracks live peers in etcd. Each peer holds a key that expires with its lease, and watches the keys of the others. */
+import { LRUCache } from "lru-cache";
 import { AgentmaticError } from "../../src/errors.ts";
 import { type Ports, sleep } from "../../src/ports.ts";
 import type { PeerProcess } from "../../src/run/peer-ownership-interface.ts";
@@ -49,7 +50,7 @@ export class LeaseMembership {
   #members: ReadonlyMap<string, PeerProcess> = new Map();
   #revision = 0;
   #lease = 0n;
-  readonly #departed: Set<string> = new Set();
+  readonly #departed: LRUCache<string, true> = new LRUCache({ max: maxDeparted });
   #isMember = true;
   #rejoining: Promise<void> | undefined;
 
@@ -72,8 +73,7 @@ export class LeaseMembership {
   /** Reports a departed process to the listener, at most once. */
   reportDeparture(process: PeerProcess): void {
     if (this.#departed.has(process.coordinatorId)) return;
-    this.#departed.add(process.coordinatorId);
-    if (this.#departed.size > maxDeparted) this.#departed.delete(this.#departed.values().next().value!);
+    this.#departed.set(process.coordinatorId, true);
     this.#options.listener.onDeparture(process);
   }
 

@@ -4,9 +4,9 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { RunSpec, RunState } from "../../src/run/run-record.ts";
 import { runSpecFromJson, runSpecToJson } from "../../src/storage/checkpoint/codec/run-spec-json.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
+import { createObjectCache, type ObjectCache } from "./create-object-cache.ts";
 import type { EndEntry } from "./history/log-entries.ts";
 import type { S3Keys } from "./keys.ts";
-import { LruCache } from "./lru-cache.ts";
 import { corruptObjectError, pack, unpack } from "./object-format.ts";
 
 export interface RunObject {
@@ -37,7 +37,7 @@ const threadIdPattern = /"spec":\{"runId":"[^"\\]*","threadId":"([^"\\]*)"/;
 export class RunObjectStore {
   readonly #client: BucketClient;
   readonly #keys: S3Keys;
-  readonly #cache: LruCache<LoadedRunObject> = new LruCache(maxCacheBytes);
+  readonly #cache: ObjectCache<LoadedRunObject> = createObjectCache(maxCacheBytes);
 
   constructor(client: BucketClient, keys: S3Keys) {
     this.#client = client;
@@ -137,11 +137,8 @@ export class RunObjectStore {
 
   #addToCache(found: LoadedRunObject): void {
     const { spec } = found;
-    this.#cache.set(
-      this.#keys.run(spec.runId),
-      found,
-      spec.input.length + (spec.settings?.length ?? 0) + overheadBytes,
-    );
+    const size = spec.input.length + (spec.settings?.length ?? 0) + overheadBytes;
+    this.#cache.set(this.#keys.run(spec.runId), found, { size });
   }
 }
 

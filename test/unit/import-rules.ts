@@ -12,7 +12,7 @@ const base = ["src/util", "src/errors", "src/ports"];
 export const importRules: Record<string, { folders?: string[]; packages?: string[] }> = {
   "src/errors": {},
   "src/ports": { folders: ["src/errors"] },
-  "src/util": { folders: ["src/errors", "src/ports"] },
+  "src/util": { folders: ["src/errors", "src/ports"], packages: ["eventsource-parser"] },
   "src/run": { folders: [...base], packages: ["@noble/hashes"] },
   "src/run/auth": { folders: ["src/run", ...base], packages: ["@noble/hashes"] },
   "src/run/residency": { folders: ["src/run/telemetry", "src/run", ...base], packages: ["@noble/hashes"] },
@@ -60,7 +60,10 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/engine/policy": { folders: ["src/run", ...base] },
   "src/engine/graph": { folders: ["src/storage/long-term-store (types)", "src/engine/policy", ...base] },
-  "src/run/telemetry": { folders: ["src/run (types)", ...base], packages: ["@opentelemetry/api"] },
+  "src/run/telemetry": {
+    folders: ["src/run (types)", ...base],
+    packages: ["@opentelemetry/api", "@opentelemetry/core"],
+  },
   "src/engine": {
     folders: [
       "src/storage/long-term-store",

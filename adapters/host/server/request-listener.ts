@@ -11,6 +11,7 @@ import {
 } from "@connectrpc/connect";
 import type { Compression } from "@connectrpc/connect/protocol";
 import { universalRequestFromNodeRequest, universalResponseToNodeResponse } from "@connectrpc/connect-node";
+import { LRUCache } from "lru-cache";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Logger, systemPorts } from "../../../src/ports.ts";
 import { callingRuleHeader } from "../../../src/run/auth/calling-run.ts";
@@ -155,7 +156,7 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
   const gzip = createLimitedGzip();
   const unrestricted = createResponder(options, options, gzip);
   if (!access && !resolveRegion) return unrestricted;
-  const callers = new Map<string, Responder>();
+  const callers = new LRUCache<string, Responder>({ max: maxCachedCallers });
   const responderFor = (principal: Principal): Responder => {
     const { subject, tenant, residency, callingRule, resolvedRegion, onlyPermission } = principal;
     const isRestricted = [tenant, residency, callingRule, resolvedRegion].some((value) => value !== undefined);
@@ -168,9 +169,7 @@ function createAuthorizingListener(options: HandlerOptions): RequestListener {
       );
     const key = restrictionsKey(principal);
     const responder = callers.get(key) ?? createResponder(handlersFor(principal), options, gzip);
-    callers.delete(key);
     callers.set(key, responder);
-    if (callers.size > maxCachedCallers) callers.delete(callers.keys().next().value!);
     return responder;
   };
   const authorizeAndServe = async (...[request, response]: Parameters<RequestListener>): Promise<void> => {

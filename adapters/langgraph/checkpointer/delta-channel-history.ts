@@ -2,6 +2,7 @@
  * Loads the data that rebuilds a `DeltaChannel`: its writes in each ancestor checkpoint, back to the nearest full
  * value.
  */
+
 import type { RunnableConfig } from "@langchain/core/runnables";
 import {
   type CheckpointPendingWrite,
@@ -9,12 +10,12 @@ import {
   getCheckpointId,
   type SerializerProtocol,
 } from "@langchain/langgraph-checkpoint";
+import { LRUCache } from "lru-cache";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { fromCompanionId } from "../../../src/run/store/langgraph-thread-ids.ts";
 import { unpackValue } from "../../../src/storage/checkpoint/langgraph/channel-value-codec.ts";
 import { encodeNamespace } from "../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver, StoredCheckpoint } from "../../../src/storage/checkpoint/saver.ts";
-import { BoundedMap } from "../bounded-map.ts";
 import { readChannels } from "../codec/checkpoint.ts";
 import { deserializeValue } from "../codec/deserialize-value.ts";
 import { readPendingWrites } from "../codec/pending-writes.ts";
@@ -31,7 +32,10 @@ const maxRememberedCheckpoints = 4_096;
  * never existed (an empty history).
  */
 export class ReturnedCheckpoints {
-  readonly #keys: Map<string, true> = new BoundedMap(maxRememberedCheckpoints);
+  readonly #keys: LRUCache<string, true> = new LRUCache({
+    maxSize: maxRememberedCheckpoints,
+    sizeCalculation: () => 1,
+  });
 
   add(config: RunnableConfig): void {
     this.#keys.set(keyOf(config), true);

@@ -1,5 +1,6 @@
 /** Imports threads and their history from a LangGraph.js checkpointer database. */
 
+import { LRUCache } from "lru-cache";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
@@ -11,7 +12,6 @@ import { encodeNamespace } from "../../../src/storage/checkpoint/langgraph/names
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import type { ExportRecord } from "../../../src/storage/transfer/export/export-record-types.ts";
 import { writeThread } from "../../../src/storage/transfer/import/write-thread.ts";
-import { BoundedMap } from "../bounded-map.ts";
 import { buildCheckpoint, type CheckpointChannels } from "../codec/checkpoint.ts";
 import { toTaskWrites } from "../codec/pending-writes.ts";
 import { toStoredThreadId } from "../codec/stored-thread-id.ts";
@@ -158,7 +158,7 @@ async function* toExportRecords(
   count: { checkpoints: number; writes: number },
 ): AsyncGenerator<ExportRecord, void> {
   yield { type: "thread", threadId: thread, checkpointId: headId };
-  const cache = new BoundedMap<CheckpointChannels>(maxCachedCheckpoints);
+  const cache = new LRUCache<string, CheckpointChannels>({ max: maxCachedCheckpoints });
   let seq = 0;
   for await (const checkpoint of source.checkpoints(threadId)) {
     // Ignore checkpoints that a running application has added since the import started.
@@ -181,7 +181,11 @@ const rejectingSerde = {
     Promise.reject(new AgentmaticError("Internal", "The import unexpectedly tried to deserialize a value.")),
 };
 
-async function convertCheckpoint(checkpoint: SourceCheckpoint, seq: number, cache: Map<string, CheckpointChannels>) {
+async function convertCheckpoint(
+  checkpoint: SourceCheckpoint,
+  seq: number,
+  cache: LRUCache<string, CheckpointChannels>,
+) {
   const { checkpointId, parentId, v, ts, versions, seen, unversioned = [] } = checkpoint;
   const parent = parentId === null ? undefined : cache.get(keyOf(checkpoint.ns, parentId));
   const channels = Object.keys(versions);

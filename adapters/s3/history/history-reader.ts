@@ -9,8 +9,8 @@ import {
 } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import type { StoredCheckpoint, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
+import { createObjectCache, type ObjectCache } from "../create-object-cache.ts";
 import type { ThreadHeadObject } from "../head/thread-head-object.ts";
-import { LruCache } from "../lru-cache.ts";
 import { mayContain } from "./bloom-filter.ts";
 import {
   type CommitEntry,
@@ -45,9 +45,9 @@ const maxPrefetchedPages = 4;
 
 export class HistoryReader {
   readonly #client: BucketClient;
-  readonly #pages: LruCache<readonly LogEntry[]> = new LruCache(maxCacheBytes);
-  readonly #nodes: LruCache<readonly TreeRef[]> = new LruCache(maxCacheBytes / 4);
-  readonly #data: LruCache<Uint8Array> = new LruCache(maxCacheBytes);
+  readonly #pages: ObjectCache<readonly LogEntry[]> = createObjectCache(maxCacheBytes);
+  readonly #nodes: ObjectCache<readonly TreeRef[]> = createObjectCache(maxCacheBytes / 4);
+  readonly #data: ObjectCache<Uint8Array> = createObjectCache(maxCacheBytes);
 
   constructor(client: BucketClient) {
     this.#client = client;
@@ -85,7 +85,7 @@ export class HistoryReader {
     if (cached) return cached;
     const body = await this.#object(key);
     const entries = unpackPage(body, key);
-    this.#pages.set(key, entries, body.length);
+    this.#pages.set(key, entries, { size: body.length });
     return entries;
   }
 
@@ -185,7 +185,7 @@ export class HistoryReader {
     const cached = this.#data.get(data);
     if (cached) return cached;
     const bytes = unpackData(await this.#object(data), data);
-    this.#data.set(data, bytes, bytes.length);
+    this.#data.set(data, bytes, { size: data.length + bytes.length });
     return bytes;
   }
 
@@ -210,7 +210,7 @@ export class HistoryReader {
     if (cached) return cached;
     const body = await this.#object(key);
     const refs = unpackNode(body, key);
-    this.#nodes.set(key, refs, body.length);
+    this.#nodes.set(key, refs, { size: body.length });
     return refs;
   }
 

@@ -17,7 +17,7 @@ import {
 } from "../../../src/run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
-import { LruCache } from "../lru-cache.ts";
+import { createObjectCache, type ObjectCache } from "../create-object-cache.ts";
 import { pack, unpack, unpackJson } from "../object-format.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";
@@ -39,7 +39,7 @@ const conflictBackoff: BackoffPolicy = { initialMs: 5, maxMs: 1_280, jitter: [0.
 export class S3Documents {
   readonly #store: StoreContext;
   /** Documents without their values, by object key. A listing reveals only ETags, and a version is inside its object. */
-  readonly #versions: LruCache<DocumentObject> = new LruCache(maxVersionCacheBytes);
+  readonly #versions: ObjectCache<DocumentObject> = createObjectCache(maxVersionCacheBytes);
 
   constructor(store: StoreContext) {
     this.#store = store;
@@ -111,7 +111,7 @@ export class S3Documents {
     const header = unpackJson("document", start.body, key) as Omit<DocumentObject, "value" | "etag"> | undefined;
     const found = header ? { ...header, etag: start.etag } : await this.#read(key);
     const entry = found && { ...found, value: new Uint8Array(0) };
-    if (entry) this.#versions.set(key, entry, versionEntryBytes + 2 * key.length);
+    if (entry) this.#versions.set(key, entry, { size: versionEntryBytes + 2 * key.length });
     return entry;
   }
 

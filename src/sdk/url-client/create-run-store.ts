@@ -2,10 +2,10 @@
 
 import { AgentmaticError, type ErrorValue, invalid, isErrorCode } from "../../errors.ts";
 import { sleep, systemPorts } from "../../ports.ts";
+import { readServerEvents } from "../../util/read-server-events.ts";
 import { heartbeatIntervalMs } from "../../util/stream-keepalive.ts";
 import { hasEnded, type RunSnapshot } from "../run-handle/submitted-run.ts";
 import { type ConnectionBudget, connectionBudgetOf } from "./connection-budget.ts";
-import { splitEvents } from "./split-events.ts";
 
 /** What a page knows of a run. Values are JSON, so a date is a string. */
 export interface RunStoreState<Output = unknown, Progress = unknown>
@@ -186,11 +186,10 @@ class RunFollower<State extends RunStoreState> {
         this.#show((state) => ({ ...state, status: "unavailable", error, isReconnecting: false }), true);
       } else if (response.ok && action === "status") this.#showSnapshot(await response.json());
       else if (response.ok) {
-        const events = splitEvents(response);
-        for (let event = await events.next(); event; event = await events.next()) {
+        for await (const { data } of readServerEvents(response.body)) {
           cancelWatchdog();
           cancelWatchdog = watchSilence();
-          if (event.startsWith("data: ")) this.#showSnapshot(JSON.parse(event.slice("data: ".length)));
+          if (data) this.#showSnapshot(JSON.parse(data));
           if (this.#isOver) break;
         }
       }

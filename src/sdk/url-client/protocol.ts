@@ -39,7 +39,7 @@ export interface CallBody {
 export type Frame = { readonly value: unknown } | { readonly end: true } | { readonly error: ErrorValue };
 
 /** Starts an event whose data is an `ErrorValue` that only the backend may see. */
-export const errorEvent = "event: server-error\ndata: ";
+export const errorEvent = "server-error";
 
 /** The fields of a `Command`, which the state codec does not accept as a class instance. */
 export interface PlainCommand {

@@ -1,8 +1,8 @@
 /** Passes the server's answer to a chat request on to the browser, and the errors in it to the backend's `onError`. */
 import type { AgentmaticError } from "../../errors.ts";
 import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
+import { readServerEvents, type ServerEvent } from "../../util/read-server-events.ts";
 import { errorEvent } from "./protocol.ts";
-import { splitEvents } from "./split-events.ts";
 
 export interface RelayOptions {
   /** Whether the browser resumes a stream that ends early. */
@@ -13,8 +13,8 @@ export interface RelayOptions {
 
 /** Others describe the hop from the server, such as its encoding, or were added by a proxy. */
 const relayedHeaders = ["content-type", "cache-control", "x-accel-buffering", "x-vercel-ai-ui-message-stream"];
-const errorChunkStart = 'data: {"type":"error"';
-const doneEvent = "data: [DONE]\n\n";
+const errorChunkStart = '{"type":"error"';
+const doneData = "[DONE]";
 const encoder = new TextEncoder();
 
 export function relayChatResponse(response: Response, options: RelayOptions): Response {
@@ -24,24 +24,25 @@ export function relayChatResponse(response: Response, options: RelayOptions): Re
 }
 
 function relayEvents(response: Response, { reconnects, onError, lostConnectionError }: RelayOptions): ReadableStream {
-  const events = splitEvents(response);
+  const events = readServerEvents(response.body);
   /** What `onError` returned for the error that the next error chunk reports. */
   let errorText: unknown;
   let hasEnded = false;
 
   async function nextEvent(): Promise<string | undefined> {
     let cause: unknown;
-    const event = await events.next().catch((thrown: unknown) => {
+    const next = await events.next().catch((thrown: unknown) => {
       cause = thrown;
     });
-    if (!event) return hasEnded || reconnects ? undefined : reportLostConnection(cause);
-    hasEnded ||= event === doneEvent;
-    if (event.startsWith(errorEvent)) {
-      errorText = onError?.(fromRunErrorValue(JSON.parse(event.slice(errorEvent.length))));
+    if (!next || next.done) return hasEnded || reconnects ? undefined : reportLostConnection(cause);
+    const { event, data, id } = next.value;
+    hasEnded ||= data === doneData;
+    if (event === errorEvent) {
+      errorText = onError?.(fromRunErrorValue(JSON.parse(data!)));
       return await nextEvent();
     }
-    if (typeof errorText !== "string" || !event.startsWith(errorChunkStart)) return event;
-    return formatError(errorText) + event.slice(event.indexOf("\n"));
+    const isReplaced = typeof errorText === "string" && data?.startsWith(errorChunkStart);
+    return formatEvent(isReplaced ? { id, data: formatError(errorText as string) } : next.value);
   }
 
   /** Without an error, the page would show a truncated answer as complete. */
@@ -50,14 +51,14 @@ function relayEvents(response: Response, { reconnects, onError, lostConnectionEr
     const text = onError?.(lostConnectionError(cause));
     const shown =
       typeof text === "string" ? text : "The connection to the answer was lost; reload the chat (Unavailable).";
-    return `${formatError(shown)}\n\n${doneEvent}`;
+    return formatEvent({ data: formatError(shown) }) + formatEvent({ data: doneData });
   }
 
   let isCancelled = false;
   return new ReadableStream({
     async pull(controller) {
       const event = await nextEvent().catch((thrown: unknown) => {
-        events.cancel();
+        void events.return();
         throw thrown;
       });
       if (isCancelled) return;
@@ -66,11 +67,16 @@ function relayEvents(response: Response, { reconnects, onError, lostConnectionEr
     },
     cancel() {
       hasEnded = isCancelled = true;
-      events.cancel();
+      void events.return();
     },
   });
 }
 
 function formatError(errorText: string): string {
-  return `data: ${JSON.stringify({ type: "error", errorText })}`;
+  return JSON.stringify({ type: "error", errorText });
+}
+
+/** The data is one line of JSON. */
+function formatEvent({ data, id }: ServerEvent): string {
+  return data === undefined ? ":\n\n" : `data: ${data}\n${id === undefined ? "" : `id: ${id}\n`}\n`;
 }

@@ -19,8 +19,8 @@ import { Zones } from "../../run/residency/zones.ts";
 import { fromTaggedJson } from "../../storage/checkpoint/codec/from-tagged-json.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { isBuildPhase } from "../../util/is-build-phase.ts";
+import { readServerEvents } from "../../util/read-server-events.ts";
 import { type CallBody, type CallName, clientApiPath, type Frame } from "./protocol.ts";
-import { splitEvents } from "./split-events.ts";
 
 /** Options for connecting to an agent or a graph through `agentmatic serve`. `region` defaults to `AGENTMATIC_REGION`. */
 export interface ServerOptions extends DeclaredLocation {
@@ -83,19 +83,19 @@ export class ServerConnection {
     options?: CallOptions,
   ): AsyncGenerator<unknown, void> {
     const response = await this.send(name, config, args, options);
-    const events = splitEvents(response);
+    const events = readServerEvents(response.body);
     try {
       for (;;) {
         const event = await events.next().catch((cause: unknown) => Promise.reject(this.lostConnectionError(cause)));
-        if (event === undefined) throw this.lostConnectionError();
-        if (!event.startsWith("data: ")) continue;
-        const frame = fromTaggedJson(JSON.parse(event.slice("data: ".length))) as Frame;
+        if (event.done) throw this.lostConnectionError();
+        if (!event.value.data) continue;
+        const frame = fromTaggedJson(JSON.parse(event.value.data)) as Frame;
         if ("error" in frame) throw this.#withLocationAdvice(fromRunErrorValue(frame.error), options);
         if ("end" in frame) return;
         yield frame.value;
       }
     } finally {
-      events.cancel();
+      void events.return();
     }
   }
 

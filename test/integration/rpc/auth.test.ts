@@ -130,17 +130,17 @@ it("applies the same rules to the HTTP API, and leaves health checks open", asyn
 });
 
 it.each([
-  "/grpc.health.v1.Health/../../runs",
-  "/grpc.health.v1.Health/%2e%2e/%2E./runs",
-  "/grpc.health.v1.Health/Check/../../../runs",
-])("authenticates by the normalized path: %s", async (path) => {
+  ["/grpc.health.v1.Health/../../runs", 401],
+  ["/grpc.health.v1.Health/%2e%2e/%2E./runs", 400],
+  ["/grpc.health.v1.Health/Check/../../../runs", 401],
+])("does not take %s for a health check", async (path, refusal) => {
   const { service } = await start();
   const [host, port] = service.split(":");
   const status = await new Promise((resolve, reject) => {
     const sent = request({ host, port, path }, (response) => resolve(response.resume().statusCode));
     sent.on("error", reject).end();
   });
-  expect(status).toBe(401);
+  expect(status).toBe(refusal);
 });
 
 describe("tenants", () => {

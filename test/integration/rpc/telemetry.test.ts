@@ -1,4 +1,5 @@
 // @isolate It installs or reads process-wide telemetry.
+
 import { createServer } from "node:http";
 import { context, propagation, ROOT_CONTEXT, trace } from "@opentelemetry/api";
 import { AsyncLocalStorageContextManager } from "@opentelemetry/context-async-hooks";
@@ -21,7 +22,12 @@ import { metricDefinitions, metricNames } from "../../../src/run/telemetry/metri
 import { installMetrics, noMetrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
 import { otelSpans } from "../../../src/run/telemetry/tracing/otel-spans.ts";
 import { installSpans, noSpans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
-import { extractSpanContext, injectSpanContext } from "../../../src/run/telemetry/tracing/w3c-trace-context.ts";
+import {
+  extractSpanContext,
+  formatBaggage,
+  injectSpanContext,
+  remoteContext,
+} from "../../../src/run/telemetry/tracing/w3c-trace-context.ts";
 import { restoreEnvironment } from "../../support/environment.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
@@ -76,6 +82,15 @@ describe("trace contexts", () => {
     expect(injectSpanContext(span!, "user=1")).toEqual({ traceparent, tracestate: "a=1,b=2", baggage: "user=1" });
     // Later traceparent versions may append fields, which are dropped.
     expect(extractSpanContext({ traceparent: `cc${traceparent.slice(2)}-more` })?.spanId).toBe("b7ad6b7169203331");
+  });
+
+  it("stay valid with unknown flags, and with baggage that ends in half a character", () => {
+    const span = { ...extractSpanContext({ traceparent })!, traceFlags: 0xf1 };
+    expect(injectSpanContext(span)).toEqual({ traceparent });
+    const baggage = propagation.createBaggage({ name: { value: "Zoë \ud83d" } });
+    const header = formatBaggage(propagation.setBaggage(ROOT_CONTEXT, baggage))!;
+    const restored = propagation.getBaggage(remoteContext({ traceparent, baggage: header }, ROOT_CONTEXT));
+    expect(restored?.getEntry("name")?.value).toBe("Zoë \ufffd");
   });
 
   it.each([

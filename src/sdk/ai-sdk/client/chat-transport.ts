@@ -1,8 +1,10 @@
 /** The transport of `connectChat`. It has the shape of the AI SDK's `ChatTransport`, on which this package does not depend. */
+
 import { AgentmaticError, type ErrorCode } from "../../../errors.ts";
+import { readServerEvents } from "../../../util/read-server-events.ts";
 import { findPosted, reconnectHeader, type UIChunk, watchingClient } from "../ui-stream/ui-stream-protocol.ts";
 import { reconnectingFetch } from "./reconnecting-fetch.ts";
-import { type Fetch, readEvents } from "./reconnection.ts";
+import type { Fetch } from "./reconnection.ts";
 
 interface RequestOptions {
   readonly chatId: string;
@@ -104,7 +106,7 @@ export async function requireSuccess(response: Response): Promise<Response> {
 
 function toChunkStream(body: NonNullable<Response["body"]>, onEnd: () => void): ReadableStream<UIChunk> {
   // `reconnectingFetch` detects silence, and passes on no heartbeats.
-  const events = readEvents(body);
+  const events = readServerEvents(body);
   return new ReadableStream<UIChunk>({
     async pull(controller) {
       try {

@@ -113,24 +113,3 @@ export async function sendWithTimeout(
   timedOut.abort();
   throw new TypeError("The network request to the chat timed out.");
 }
-
-/** Parses the events of an answer. A heartbeat has no data. The events end after `maxSilenceMs` without any. */
-export async function* readEvents(
-  body: NonNullable<Response["body"]>,
-  maxSilenceMs?: number,
-): AsyncGenerator<{ data?: string; id?: string }, void> {
-  const reader = body.getReader();
-  const decoder = new TextDecoder();
-  try {
-    for (let rest = ""; ; ) {
-      const reading = reader.read();
-      const result = await (maxSilenceMs ? orTimeout(reading, systemPorts.timers, maxSilenceMs) : reading);
-      if (!result || result.done) return;
-      const events = (rest + decoder.decode(result.value, { stream: true })).split("\n\n");
-      rest = events.pop()!;
-      for (const event of events) yield Object.fromEntries(event.split("\n").map((line) => line.split(/: (.*)/s)));
-    }
-  } finally {
-    reader.cancel().catch(() => undefined);
-  }
-}

@@ -1,4 +1,5 @@
 /** Continues the body of a turn's response on a new connection, without repeating what the page has. */
+import { readServerEvents } from "../../../util/read-server-events.ts";
 import {
   continuedEventId,
   doneEvent,
@@ -6,7 +7,7 @@ import {
   lostAnswerText,
   type UIChunk,
 } from "../ui-stream/ui-stream-protocol.ts";
-import { type AnswerReader, closedEarlyError, PermanentFailure, readEvents, silenceMs } from "./reconnection.ts";
+import { type AnswerReader, closedEarlyError, PermanentFailure, silenceMs } from "./reconnection.ts";
 import { TurnFilter } from "./turn-filter.ts";
 
 interface ChunkReaderOptions {
@@ -27,7 +28,7 @@ export function createChunkReader({ canErase, isResumed }: ChunkReaderOptions): 
       filter.reconnected();
       // No position lies within the continued message, so the page gets all of it or none.
       let continued: string | undefined;
-      for await (const { data, id } of readEvents(body, silenceMs)) {
+      for await (const { data, id } of readServerEvents(body, silenceMs)) {
         if (data === "[DONE]") return yield doneEvent;
         const chunk = data === undefined ? undefined : (JSON.parse(data) as UIChunk);
         if (chunk?.type === "error" && chunk.errorText === lostAnswerText) break;

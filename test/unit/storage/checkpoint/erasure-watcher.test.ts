@@ -1,7 +1,7 @@
 // @isolate counts the entries of process-wide caches
 import { beforeEach, expect, test, vi } from "vitest";
 import { CommitCache } from "../../../../adapters/postgres/operations/commit-cache.ts";
-import { LruCache } from "../../../../adapters/s3/lru-cache.ts";
+import { createObjectCache } from "../../../../adapters/s3/create-object-cache.ts";
 import { AgentmaticError, Annotation, InMemoryCache, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { EventBatchCodec } from "../../../../src/server/rpc/worker/event-batch-codec.ts";
 import { decodeLinkResponse, encodeLinkResponse } from "../../../../src/server/rpc/worker/proto-conversion.ts";
@@ -25,9 +25,9 @@ function setUp() {
 }
 
 function fillStoreCaches(): () => unknown[] {
-  const [commits, objects] = [new CommitCache(), new LruCache<string>(100)];
+  const [commits, objects] = [new CommitCache(), createObjectCache<string[]>(100)];
   commits.set("t", { seq: 1, rowVersion: "1", written: new Map([[1, new Uint8Array(20_000)]]) });
-  objects.set("t", "diagnosis", 9);
+  objects.set("t", ["diagnosis"], { size: 9 });
   return () => [commits.get("t"), objects.get("t")].filter(Boolean);
 }
 
