@@ -55,7 +55,7 @@ async function measureResume(store: string, signal: NodeJS.Signals): Promise<num
 }
 
 async function compareTurns(label: string, store: Saver | string): Promise<Record<string, string>> {
-  await using app = createApp({ graphs: { chat: Agent.builder("chat").llm(model).replay("named").build() }, store });
+  await using app = createApp({ graphs: { chat: Agent.builder("chat").llm(model).build() }, store });
   await app.start();
   const durable = chatHandler(app.graphs.chat, { authorize: () => true });
   const plain = async (request: Request) => {

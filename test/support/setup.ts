@@ -24,8 +24,8 @@ const variables = { ...process.env };
 afterAll(() => {
   vi.useRealTimers().restoreAllMocks().unstubAllGlobals().unstubAllEnvs();
   restoreEnvironment(variables);
-  // `install()`, loading a graph module and serving a worker each change how the whole process behaves.
-  for (const name of ["async-context", "commandProcess", "startupRecovery"])
+  // Loading a graph module and serving a worker each change how the whole process behaves.
+  for (const name of ["commandProcess", "startupRecovery"])
     Reflect.deleteProperty(globalThis, Symbol.for(`agentmatic.${name}`));
 });
 

@@ -99,30 +99,6 @@ describe("imports", () => {
   });
 });
 
-describe("positional replay", () => {
-  const folder = "src/engine/replay/positional/";
-
-  it("has one importer, which loads it on demand", () => {
-    const importers = files
-      .filter(({ path }) => !path.startsWith(folder))
-      .flatMap(({ path, imports }) =>
-        imports
-          .filter(({ specifier }) => resolve(path, specifier).startsWith(folder))
-          .map(({ kind }) => `${path} (${kind})`),
-      );
-    const loader = "src/engine/replay/load-positional-replay.ts";
-    expect(importers.toSorted()).toEqual([`${loader} (dynamic)`, `${loader} (types)`]);
-  });
-
-  // engine/replay/load-positional-replay.test.ts checks a running graph.
-  it("is not loaded by named replay", () => {
-    const loaders = files.filter(
-      ({ path, code }) => path.startsWith("src/engine/replay/named/") && /\bload(Positional)?Replay\b/.test(code),
-    );
-    expect(loaders.map(({ path }) => path)).toEqual([]);
-  });
-});
-
 describe("entry modules", () => {
   const { exports, bin } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as {
     exports: Record<string, string | { default: string }>;
@@ -152,7 +128,6 @@ describe("src", () => {
       );
     expect([...new Set(lazy)].toSorted()).toEqual([
       "src/engine/picture/drawable-graph.ts",
-      "src/engine/replay/positional/positional-replay.ts",
       "src/run/residency/outbound/guard-shared-clients.ts",
       "src/sdk/agent/mcp/mcp-tools.ts",
       "src/sdk/agent/remote/remote-agent.ts",

@@ -68,7 +68,7 @@ function buildChain() {
   return graph.compile({ name: "chain", replay: "named" });
 }
 
-export const agent = Agent.builder("chat").llm(model).tools([weather]).replay("named").build();
+export const agent = Agent.builder("chat").llm(model).tools([weather]).build();
 export const chain = buildChain();
 export const tasks = workflow("tasks", async (start: number, ctx) => {
   let count = start;

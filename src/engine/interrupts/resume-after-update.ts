@@ -96,7 +96,7 @@ function scheduledTasksByPath({ checkpoint }: StoredCheckpoint): ReadonlyMap<str
  */
 function interruptsDirectly(write: TaskWrites, { writes }: StoredCheckpoint): boolean {
   const isDirect = readInterrupts(write).every(({ id }) => id.startsWith(`${write.taskId}!`));
-  // Named replay also records the end of a wait, whose resume value is moved with the others.
+  // Replay also records the end of a wait, whose resume value is moved with the others.
   const isCall = ({ taskId, path }: TaskWrites) => taskId.startsWith(`${write.taskId}/`) && !path.endsWith("/waits");
   return isDirect && !writes.some(isCall);
 }

@@ -2,7 +2,7 @@
  * A subgraph that has failed or been cancelled no longer waits for its running tasks. If one of them still finishes, its result is
  * stored, so that the parent's retry does not run it again.
  */
-import { saveOrStopRun } from "../durable-calls/failure-replay.ts";
+import { saveOrStopRun } from "../durable-calls/save-or-stop-run.ts";
 import type { RunScope } from "../execution/run-scope-types.ts";
 import type { TaskAttempt } from "../tasks/task-attempt.ts";
 
@@ -20,7 +20,7 @@ export class LateResults {
     const saveLateResult: RunScope["saveLateResult"] = async (write) => {
       const { calls } = (parentContext as { readonly taskAttempt: TaskAttempt }).taskAttempt.outermost.options;
       // A later invocation runs the task itself, and may already have acted on its own result.
-      if (this.#writes.get(ns) !== writes || cancellation.root.stopped || calls.runningTasks?.isClosed) return false;
+      if (this.#writes.get(ns) !== writes || cancellation.root.stopped || calls.hasEnded) return false;
       const storing = saveOrStopRun(scope, [write]);
       // A store failure ends the run attempt anyway.
       writes.push(storing.catch(() => undefined));

@@ -1,6 +1,6 @@
 /**
  * Carries a run's residency rule and owner along the async call chain of its code, to the runs and requests that the code
- * starts. Unlike the node context of `install()`, it needs no setup and never turns a call into a subgraph.
+ * starts. Unlike the node context, it never turns a call into a subgraph.
  */
 import type { Logger } from "../../ports.ts";
 import { findBuiltinModule } from "../../util/optional-runtime-apis.ts";

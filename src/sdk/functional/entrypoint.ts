@@ -157,7 +157,7 @@ function createEntrypoint(nameOrOptions: string | EntrypointOptions, run: Entryp
 /**
  * Creates a graph from a function. After a crash or an interrupt the function restarts, but completed `task` and
  * `ctx.task` calls return their stored results. The return value is also saved as `ctx.previous` for the thread's next
- * run; return `entrypoint.final({ value, save })` to save something else. New code can use `workflow`, which always has named replay.
+ * run; return `entrypoint.final({ value, save })` to save something else.
  *
  * @throws `InvalidArgument` if an option is invalid.
  * @example

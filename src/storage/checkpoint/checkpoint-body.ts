@@ -55,22 +55,16 @@ export function restoreWrites(
 }
 
 /**
- * The number of times a task had failed. Inside a subgraph restarted by a retry, it is `<parent count>.<own count>`,
- * because the task's own count restarts at 0.
- */
-export type FailureCount = number | string;
-
-/**
- * Records a subgraph invocation, so that a retry of the parent task can resume it. `inputStep` is the step that received
- * its input, and `originalInputStep` is that step in the first attempt that called the same graph. Both failure counts
- * are the parent task's. `failureCountAtStart` is omitted if it is zero.
+ * Records a subgraph invocation, so that a retry of the parent task can resume it. `inputStep` is the step that received its input.
+ * Positional replay restarted a finished subgraph in a retry. Only then is `originalInputStep` an earlier step, and are the parent
+ * task's failure counts not 0.
  */
 export type StoredCall = readonly [
   graph: string,
-  failureCount: FailureCount,
+  failureCount: number | string,
   inputStep: number,
   originalInputStep: number,
-  failureCountAtStart?: FailureCount,
+  failureCountAtStart?: number | string,
 ];
 
 /** How many of its parent's calls each child log held. */
@@ -121,9 +115,7 @@ export interface CheckpointBody {
   readonly caller?: string;
   /** Set only in subgraph checkpoints. */
   readonly call?: StoredCall;
-  /** Set if the subgraph's call has a label or a position within a task. A release before 0.4 may look for it elsewhere. */
-  readonly hasOwnSlot?: true | undefined;
-  /** Set if the graph that wrote it uses named replay. */
+  /** Absent if positional replay wrote it, as releases up to 0.6 did by default. */
   readonly replay?: "named" | undefined;
   /** Set only in root checkpoints, in a store that can fail over. Absent before release 0.4. */
   readonly receipts?: StoredReceipts | undefined;

@@ -1,11 +1,9 @@
 /** Pauses a strict node before it awaits a helper, whose subgraph call is then refused. */
 import { once } from "node:events";
 import process from "node:process";
-import { install } from "../../../adapters/host/async-context.ts";
 import { handleUncaughtErrors } from "../../../adapters/host/liveness/uncaught-errors.ts";
 import { Command, entrypoint, MemorySaver } from "../../../src/mod.ts";
 
-install();
 if (process.argv[2] === "worker") {
   const log = (_level: string, message: string) => console.log(message);
   handleUncaughtErrors({ logger: { log }, region: "", fail: () => process.exit(2), exit: process.exit });

@@ -4,7 +4,6 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, it } from "vitest";
-import { install } from "../../../adapters/node/mod.ts";
 import { errorCodes } from "../../../src/errors.ts";
 import * as ours from "../../../src/mod.ts";
 import { CompiledGraph, type NodeContext, StateGraph } from "../../../src/mod.ts";
@@ -31,7 +30,6 @@ let langgraph: Record<string, unknown>;
 let langgraphNames: string[];
 
 beforeAll(async () => {
-  install();
   langgraph = await import(pathToFileURL(join(folder, "index.js")).href);
   const [, list = ""] = /export \{([^}]*)\};?\s*$/.exec(readFileSync(join(folder, "index.d.ts"), "utf8").trim()) ?? [];
   const declared = list.split(",").map((name) => name.trim().split(" as ").at(-1)!);

@@ -1,7 +1,6 @@
 // @tier integration
 /** A parent runs again whenever it wakes. These are the programs whose results must not depend on that. */
 import { beforeEach, describe, expect, test, vi } from "vitest";
-import { install } from "../../../adapters/host/async-context.ts";
 import {
   Annotation,
   Command,
@@ -16,8 +15,6 @@ import { sleep } from "../../../src/ports.ts";
 import { isChildThread } from "../../../src/run/child-ids.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
 import { generator } from "../../support/seed.ts";
-
-install();
 
 const [minute, hour] = [60_000, 3_600_000];
 const items = [0, 1, 2, 3];

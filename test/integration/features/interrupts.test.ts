@@ -1,7 +1,6 @@
 /** Human in the loop: interrupts, resume values and breakpoints. */
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
-import { install } from "../../../adapters/node/mod.ts";
 import { installAsyncContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,
@@ -103,7 +102,6 @@ describe("interrupt", () => {
   });
 
   it("the standalone interrupt() finds its node through the async context", async () => {
-    install();
     const ask = async (question: string) => {
       await Promise.resolve();
       return interrupt<string>(question);

@@ -1,7 +1,6 @@
 /** Subgraphs that a node calls with `graph.invoke()`, which finds the parent through the async context. */
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { z } from "zod";
-import { install } from "../../../adapters/node/mod.ts";
 import { installAsyncContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,

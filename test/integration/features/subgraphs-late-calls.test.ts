@@ -1,7 +1,6 @@
 // @isolate a refused call adds a listener to the process
 /** Calls without `ctx` from code that has outlived its node. */
 import { beforeAll, describe, expect, it, vi } from "vitest";
-import { install } from "../../../adapters/node/mod.ts";
 import {
   Agent,
   Annotation,

@@ -1,6 +1,5 @@
 /** Subgraphs added as nodes or invoked inside nodes: state, errors, cancellation and events. */
 import { describe, expect, it } from "vitest";
-import { install } from "../../../adapters/node/mod.ts";
 import { installAsyncContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import {
   type AgentMessage,
@@ -335,7 +334,6 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
   it.each(["an explicit context", "the async context"])(
     "causes no unhandled rejection if two calls with %s fail and only the first is awaited",
     async (how) => {
-      if (how === "the async context") install();
       const failing = new StateGraph({ n: Annotation<number>() })
         .addNode("fail", async ({ n }) => Promise.reject(new Error(`failure ${n}`)))
         .addEdge(START, "fail")

@@ -16,7 +16,6 @@ import {
 } from "@langchain/langgraph";
 import { describe, expect, it, vi } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
-import { install } from "../../../adapters/node/mod.ts";
 import { DrawableGraph } from "../../../src/engine/picture/drawable-graph.ts";
 import { MemorySaver as Store } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import { chatGraph, orderGraph, State } from "./sample-graphs.ts";
@@ -74,7 +73,6 @@ describe("options", () => {
   });
 
   it("shows the same items through a replaced store and its replacement", async () => {
-    install();
     const own = new InMemoryStore();
     const seen: unknown[] = [];
     const compiled = oneNode(async (_, { store }) => {
@@ -102,7 +100,6 @@ describe("options", () => {
   });
 
   it("gives its residency rule to a run that a node starts", async () => {
-    install();
     const options = { checkpointer: new Store({ region: "eu-west-1" }), region: "eu-west-1" };
     const inner = fromLangGraph(orderGraph(), options);
     const outer = fromLangGraph(

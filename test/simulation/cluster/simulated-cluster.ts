@@ -4,7 +4,6 @@
  */
 
 import { Code, ConnectError } from "@connectrpc/connect";
-import { loadPositionalReplay } from "../../../src/engine/replay/load-positional-replay.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { type Ports, silentLogger } from "../../../src/ports.ts";
@@ -14,9 +13,6 @@ import { CallPerRunLink } from "../../../src/server/rpc/worker/call-per-run-link
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { EventHeap, type TimedEvent } from "../../support/event-heap.ts";
-
-// Virtual time does not wait for an import.
-await loadPositionalReplay();
 
 interface Timer extends TimedEvent {
   readonly owner: string;

@@ -5,8 +5,8 @@
 import type { RunScope } from "../../execution/run-scope-types.ts";
 import type { StoredRetries } from "../../policy/retry.ts";
 import { isControlFlowException, isRetryPause } from "../../tasks/control-flow-exceptions.ts";
-import { saveOrStopRun } from "../failure-replay.ts";
 import type { FailureTracker } from "../failure-tracker.ts";
+import { saveOrStopRun } from "../save-or-stop-run.ts";
 import { type RecordLocation, type RetryState, readRetryState, recordRetryState } from "./retry-record.ts";
 
 export class EnclosingRetries implements StoredRetries {

@@ -6,7 +6,7 @@ import { interruptId } from "../../interrupts/resume-values.ts";
 import type { RetryDelay, StoredRetries } from "../../policy/retry.ts";
 import { isControlFlowException } from "../../tasks/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../../tasks/task-attempt.ts";
-import { saveOrStopRun } from "../failure-replay.ts";
+import { saveOrStopRun } from "../save-or-stop-run.ts";
 import type { ExecutionReporter } from "../task-reporter.ts";
 import { warnAboutTask } from "../warn-about-task.ts";
 import { waitInMemory } from "./in-memory-delays.ts";

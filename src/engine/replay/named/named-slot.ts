@@ -8,7 +8,7 @@ export function hashName(parts: readonly string[]): string {
   return hashJson([...parts], 24);
 }
 
-/** No slot of positional replay has this form, so every stored record shows which mode wrote it. */
+/** No slot of an old step has this form, so a stored record shows which kind of step it belongs to. */
 export function formatSlot(nameHash: string, number = 0): string {
   return `id-${nameHash}-${number}`;
 }

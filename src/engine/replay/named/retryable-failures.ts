@@ -1,5 +1,5 @@
 /** Decides which of a function's failed calls run again in its retry: those that no other call has followed. */
-import { collectCauses } from "../../durable-calls/failure-replay.ts";
+import { collectCauses } from "../../durable-calls/collect-causes.ts";
 import { originalError } from "../../durable-calls/stored-error.ts";
 import { tagErrorHint } from "../../tasks/wrap-node-errors.ts";
 import type { Call } from "./call.ts";

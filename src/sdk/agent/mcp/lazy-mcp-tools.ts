@@ -17,7 +17,7 @@ import type { McpClient, McpToolsOptions } from "./mcp-tools.ts";
  * @example
  * ```ts
  * const tools = await mcpTools(client, { prefix: "github_", filter: ["search_issues"] });
- * const agent = Agent.builder("triage").llm(model).tools(tools).replay("named").build();
+ * const agent = Agent.builder("triage").llm(model).tools(tools).build();
  * const app = createApp({ graphs: { agent } });
  * ```
  */

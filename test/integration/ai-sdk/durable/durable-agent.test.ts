@@ -13,7 +13,6 @@ import {
 } from "ai";
 import { describe, expect, expectTypeOf, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { install } from "../../../../adapters/host/async-context.ts";
 import { Command, entrypoint, MemorySaver } from "../../../../src/mod.ts";
 import { chatHandler, durable, durableCall, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
@@ -27,8 +26,6 @@ import { call, mockModel, say } from "./mock-model.ts";
 import { createShop, deploy, failedWith, inputSchema, prompt, script, threadId } from "./shop.ts";
 
 expectWarnings("replays its error without its own class");
-
-install();
 vi.stubEnv("AGENTMATIC_LOG", "error");
 
 test("keeps the types of the agent's options, tools and output", async () => {

@@ -2,7 +2,6 @@
 /** A worker is lost in the middle of a response, which the next worker requests again. Readers must not end up with parts of both. */
 import { readUIMessageStream, ToolLoopAgent, tool } from "ai";
 import { expect, test, vi } from "vitest";
-import { install } from "../../../../adapters/host/async-context.ts";
 import { currentContextOrNone } from "../../../../src/engine/graph/nodes/node-context.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
@@ -12,7 +11,6 @@ import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say, toChunks } from "./mock-model.ts";
 import { deploy, inputSchema, prompt } from "./shop.ts";
 
-install();
 vi.stubEnv("AGENTMATIC_LOG", "error");
 
 const tools = { refund: tool({ inputSchema, execute: () => "paid" }) };

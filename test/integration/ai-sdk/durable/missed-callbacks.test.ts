@@ -1,7 +1,6 @@
 // @tier quick
 /** The callbacks of a call get every event, or the caller is told that they have not. */
 import { describe, expect, onTestFinished, test, vi } from "vitest";
-import { install } from "../../../../adapters/host/async-context.ts";
 import { localCallers } from "../../../../src/sdk/ai-sdk/durable/call-protocol.ts";
 import { callAgent } from "../../../../src/sdk/ai-sdk/durable/caller/call-agent.ts";
 import { toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
@@ -10,7 +9,6 @@ import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";
 import { createShop, deploy, prompt, threadId } from "./shop.ts";
 
-install();
 vi.stubEnv("AGENTMATIC_LOG", "error");
 
 const missed = (field: string) => errorWith("FailedPrecondition", { reason: "callbacks-missed", field });

@@ -3,7 +3,6 @@
 import { createAgentUIStreamResponse, ToolLoopAgent, tool } from "ai";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { install } from "../../../../adapters/host/async-context.ts";
 import {
   Annotation,
   Command,
@@ -27,8 +26,6 @@ import { openDataApi } from "../../../support/data-api.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { TestChat } from "../../../unit/sdk/ai-sdk/test-chat.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
-
-install();
 
 /** The message "TOOL TEXT" calls that tool, and the answer repeats its result. */
 const createModel = () =>

@@ -3,7 +3,6 @@
 import { streamText, tool } from "ai";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
-import { install } from "../../../../adapters/host/async-context.ts";
 import { Command, entrypoint, MemorySaver } from "../../../../src/mod.ts";
 import { callAgent } from "../../../../src/sdk/ai-sdk/durable/caller/call-agent.ts";
 import { durableCall, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
@@ -12,7 +11,6 @@ import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";
 import { createShop, deploy, failedWith, prompt, threadId } from "./shop.ts";
 
-install();
 vi.stubEnv("AGENTMATIC_LOG", "error");
 
 /** The wait makes the call replay. */

@@ -3,7 +3,6 @@
 import { isStepCount, smoothStream, streamText, tool } from "ai";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
-import { install } from "../../../../adapters/host/async-context.ts";
 import { entrypoint } from "../../../../src/mod.ts";
 import { durableCall, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { collect } from "../../../support/collect.ts";
@@ -12,7 +11,6 @@ import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";
 import { createShop, deploy, failedWith, inputSchema, prompt, threadId } from "./shop.ts";
 
-install();
 vi.stubEnv("AGENTMATIC_LOG", "error");
 
 /** The wait makes the call replay. */

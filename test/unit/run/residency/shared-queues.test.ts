@@ -1,7 +1,5 @@
-// @isolate it calls `install()`
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, expect, test, vi } from "vitest";
-import { install } from "../../../../adapters/node/mod.ts";
 import { currentContextOrNone } from "../../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,
@@ -15,8 +13,6 @@ import {
   StateGraph,
 } from "../../../../src/mod.ts";
 import { ambientRun } from "../../../../src/run/residency/ambient-run.ts";
-
-install();
 
 const region = "eu-west-1";
 type Job = () => Promise<unknown>;

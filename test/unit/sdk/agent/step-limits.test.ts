@@ -1,7 +1,6 @@
 /** A subgraph uses its own step limit if it has one, and otherwise the run's. */
-import { beforeAll, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { z } from "zod";
-import { install } from "../../../../adapters/node/mod.ts";
 import {
   Annotation,
   type CompiledGraph,
@@ -13,8 +12,6 @@ import {
 } from "../../../../src/mod.ts";
 import { errorWith, mentioning } from "../../../support/error-matchers.ts";
 import { lastToolResults, scripted, toolCallPart } from "./model-helpers.ts";
-
-beforeAll(() => install());
 
 const question = { messages: { role: "user", content: "go" } } as const;
 const look = tool({ name: "look", description: "Looks", input: z.object({}), execute: () => "nothing" });

@@ -1,10 +1,7 @@
 /** Crashes entrypoints at every store write. The result must be the same, and finished tasks must not run again. */
-import { beforeAll, expect, test } from "vitest";
-import { install } from "../../../../adapters/node/mod.ts";
+import { expect, test } from "vitest";
 import { entrypoint, task } from "../../../../src/mod.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
-
-beforeAll(() => install());
 
 test.each(["sync", "async", "exit"] as const)(
   "recovers sequential, parallel and nested tasks around interrupts: %s",

@@ -1,6 +1,5 @@
-import { beforeAll, describe, expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import { collectPlans } from "../../../../adapters/host/config/exported-graphs.ts";
-import { install } from "../../../../adapters/node/mod.ts";
 import {
   Annotation,
   Command,
@@ -14,8 +13,6 @@ import {
   StateGraph,
 } from "../../../../src/mod.ts";
 import { errorWith, invalidBecause, invalidField, mentioning } from "../../../support/error-matchers.ts";
-
-beforeAll(() => install());
 
 const thread = { threadId: "t" };
 

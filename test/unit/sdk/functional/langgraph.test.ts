@@ -3,7 +3,6 @@
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { beforeAll, describe, expect, test } from "vitest";
-import { install } from "../../../../adapters/node/mod.ts";
 import * as agentmatic from "../../../../src/mod.ts";
 import { requirePackages } from "../../../support/tools.ts";
 
@@ -23,7 +22,6 @@ type Library = Pick<
 let langGraph: Library;
 
 beforeAll(async () => {
-  install();
   const folder = join(requirePackages("langgraph"), "@langchain", "langgraph");
   langGraph = (await import(pathToFileURL(join(folder, "dist", "index.js")).href)) as Library;
 });

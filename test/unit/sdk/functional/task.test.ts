@@ -1,5 +1,4 @@
-import { beforeAll, describe, expect, test } from "vitest";
-import { install } from "../../../../adapters/node/mod.ts";
+import { describe, expect, test } from "vitest";
 import { installAsyncContext } from "../../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,
@@ -17,8 +16,6 @@ import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidBecause, invalidField, mentioning } from "../../../support/error-matchers.ts";
 import { replayable } from "../../../support/seed.ts";
-
-beforeAll(() => install());
 
 const thread = { threadId: "t" };
 
@@ -142,7 +139,6 @@ describe("a task", () => {
       const withContext = entrypoint("g", (n: number, ctx) => ctx.task("work", (m: number) => m + 1, n));
       expect(await withContext.invoke(1)).toBe(2);
     } finally {
-      install();
     }
   });
 

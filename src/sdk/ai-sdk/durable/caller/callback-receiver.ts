@@ -1,5 +1,5 @@
 /** Gives the callbacks of one call each event once, whichever executions send it, and reports the events that they have missed. */
-import { asyncContext } from "../../../../engine/graph/nodes/node-context.ts";
+import { currentContextOrNone, type NodeContext, runInContext } from "../../../../engine/graph/nodes/node-context.ts";
 import { AgentmaticError, type ErrorCode } from "../../../../errors.ts";
 import { emitWarning } from "../../../../util/optional-runtime-apis.ts";
 import { type CallResult, callCallbacks } from "../call-protocol.ts";
@@ -21,7 +21,7 @@ export class CallbackReceiver {
   readonly #options: RestoreOptions;
   readonly #threadId: string | undefined;
   /** Otherwise a graph that a callback invokes would become a subgraph of the node that has sent the event. */
-  readonly #callerContext: unknown = asyncContext()?.get();
+  readonly #callerContext: NodeContext | undefined = currentContextOrNone();
   readonly #receivedKeys: Set<string> = new Set();
   /** The keys of all events of the latest execution, if it has reported its failure. */
   #keysAtFailure: readonly string[] | undefined;
@@ -51,7 +51,7 @@ export class CallbackReceiver {
     const callback = this.#functions[name] as (event: Fields) => unknown;
     const run = async () => await callback(restoreEvent(event, this.#options));
     this.#queue = this.#queue
-      .then(() => asyncContext()?.run(this.#callerContext, run) ?? run())
+      .then(() => runInContext(this.#callerContext, run))
       .catch((thrown: unknown) => {
         if (AgentmaticError.is(thrown, "Unsupported")) this.#error ??= thrown;
       });

@@ -1,7 +1,6 @@
 /** Reads from a thread's state how far its call has come, and writes what a step adds to that. */
 import { Overwrite } from "../../../../engine/graph/command.ts";
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
-import { keyPrefixOf } from "../../../agent/tools/tool-call-context.ts";
 import type { CallProgress, CallRequest, DurableState, StepRecord } from "../agent-state.ts";
 import type { Fields } from "../fields.ts";
 import { initialStep } from "../recording/call-recorder.ts";
@@ -24,7 +23,7 @@ export function readCurrentCall(state: DurableState, context: NodeContext): Curr
   if (committed?.progress.threadLength === messages.length) return committed;
   const request = call ?? (committed && followingCall(committed.request)) ?? requestFromContext(context);
   const lengths = { historyLength: messages.length, threadLength: messages.length, responseLength: 0 };
-  const progress = { seed: keyPrefixOf(context), ...lengths, nextStep: initialStep };
+  const progress = { seed: context.idempotencyKey, ...lengths, nextStep: initialStep };
   return { isNew: true, request, progress, records: [] };
 }
 

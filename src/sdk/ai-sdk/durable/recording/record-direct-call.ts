@@ -2,7 +2,6 @@
 
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../../errors.ts";
-import { keyPrefixOf } from "../../../agent/tools/tool-call-context.ts";
 import { addUsage, initialUsage, type Usage } from "../../../agent/usage/token-usage.ts";
 import type { DurableModelOptions } from "../check-settings.ts";
 import type { Fields } from "../fields.ts";
@@ -28,7 +27,7 @@ export async function recordDirectCall<Result>(
         "wrap: serves one call. Use a durableCall with its own id for each.",
       );
     const { model, abortSignal, experimental_transform: transforms } = settings as Fields;
-    const seed = `${keyPrefixOf(context)}/${options.id}`;
+    const seed = `${context.idempotencyKey}/${options.id}`;
     recorder = new CallRecorder({ ...options, sdk, seed, ownModel: model }, context, usageByNode.get(context));
     recorder.halted.catch(halted.reject);
     const signals = [context.signal, recorder.signal, (abortSignal as AbortSignal | undefined) ?? []].flat();

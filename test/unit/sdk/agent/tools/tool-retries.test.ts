@@ -1,7 +1,6 @@
 /** A retried tool does not repeat its finished tasks or its answered interrupts. */
-import { beforeAll, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { z } from "zod";
-import { install } from "../../../../../adapters/node/mod.ts";
 import { Command, createReactAgent, interrupt, MemorySaver, type ToolContext, tool } from "../../../../../src/mod.ts";
 import { sleep } from "../../../../../src/ports.ts";
 import { virtualPorts } from "../../../../../src/testing/mod.ts";
@@ -11,8 +10,6 @@ import { lastToolResults, scripted, toolCallPart } from "../model-helpers.ts";
 const userInput = { messages: { role: "user", content: "go" } } as const;
 const thread = { threadId: "t" };
 const input = z.object({});
-
-beforeAll(() => install());
 
 /** Sets up an agent that calls a tool with up to three attempts. */
 function agentWith(execute: (context: ToolContext) => unknown) {

@@ -1,7 +1,6 @@
 /** Nested agents count towards the run's usage, however they are called and however they end. */
-import { beforeAll, expect, test } from "vitest";
+import { expect, test } from "vitest";
 import { z } from "zod";
-import { install } from "../../../../../adapters/node/mod.ts";
 import {
   Agent,
   Command,
@@ -18,7 +17,6 @@ import {
 import { checkCrashes, scriptedModel, toolCall } from "../../../../../src/testing/mod.ts";
 import { expectWarnings } from "../../../../support/warnings.ts";
 
-beforeAll(() => install());
 expectWarnings("may differ from the call", 'task "release" may differ');
 
 const userInput = { messages: { role: "user", content: "go" } } as const;

@@ -1,0 +1,47 @@
+/**
+ * An old step is one that positional replay began, as releases up to 0.6 did by default. Its records cannot be converted: a call in
+ * flight has none, and its idempotency key, interrupt ID, namespace and child all derive from its position. So the step keeps its old
+ * slots until it ends, and this folder reads them.
+ */
+import { readInterrupts } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+import { startsWithNamedSlot } from "../named/named-slot.ts";
+import { isOldTaskSlot } from "./old-slots.ts";
+
+const oldStepByNode: WeakMap<TaskAttempt, boolean> = new WeakMap();
+
+export function isOldStep({ root }: TaskAttempt): boolean {
+  const { scope, location } = root.options;
+  // A subgraph without checkpoints runs again as part of its caller.
+  if (!scope.journal.persists) return root.outer !== undefined && isOldStep(root.outer);
+  if (location.fresh) return false;
+  if (!oldStepByNode.has(root)) oldStepByNode.set(root, hasOldRecords(root) ?? location.isPositional === true);
+  return oldStepByNode.get(root)!;
+}
+
+/**
+ * Returns the attempt whose idempotency key a `ctx` gives. That is the calling task. In an old step it is the owner of the `ctx`,
+ * unless the task or one around it has an `id`, or a graph around it has `replay: "strict"`.
+ */
+export function findKeyOwner(contextOwner: TaskAttempt): TaskAttempt {
+  const { caller } = contextOwner;
+  if (caller === contextOwner || !isOldStep(caller)) return caller;
+  for (let each: TaskAttempt | undefined = caller; each; each = each.outer) {
+    const { within, location } = each.options;
+    const hasId = each.root === caller.root && String(within?.slot).startsWith("id-");
+    if (hasId || location.plan.replay === "strict") return caller;
+  }
+  return contextOwner;
+}
+
+/** Returns undefined if the node has no records. They take precedence, since a deploy to 0.6 may have changed the mode. */
+function hasOldRecords({ taskId, options: { calls } }: TaskAttempt): boolean | undefined {
+  const write = calls.failureTracker.pendingWrites.find((each) => each.kind === "interrupt" && each.taskId === taskId);
+  const signatures = (write ? readInterrupts(write) : []).map(({ signature }) => signature ?? {});
+  const paused = signatures.flatMap(({ namedCalls }) => Object.keys(namedCalls?.[taskId] ?? {}));
+  const finished = calls.storedInside(taskId).map((id) => id.slice(taskId.length + 1));
+  if ([...paused, ...finished].some(startsWithNamedSlot)) return false;
+  // Every interrupt has a signature, even an approval. Only positional replay has put a turn into it.
+  const isOld = paused.length > 0 || signatures.some((each) => "turn" in each) || finished.some(isOldTaskSlot);
+  return isOld || undefined;
+}
