@@ -91,6 +91,8 @@ export async function bundle(folder: string): Promise<void> {
           debugName: "core",
           minShareCount: 2,
         },
+        // Edge workers need only these of the package. The rest, which the exporters use, imports Node's modules.
+        { name: "propagators", test: /@opentelemetry[\\/]core[\\/].*W3C\w+Propagator\.js$/ },
       ],
     },
     // Code that locates the package root relies on this depth.
