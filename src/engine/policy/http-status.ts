@@ -31,3 +31,18 @@ export function findHttpStatuses(thrown: unknown): FoundStatus[] {
     return status >= 100 && status < 600 ? [{ holder, name, status }] : [];
   });
 }
+
+/** Returns a header of the response that has caused an error, or "". The name must be in lower case. Never throws. */
+export function readResponseHeader(thrown: unknown, name: string): string {
+  const headers =
+    readProperty(thrown, "responseHeaders") ??
+    readProperty(thrown, "headers") ??
+    readProperty(readProperty(thrown, "response") ?? readProperty(thrown, "$response"), "headers");
+  const get = readProperty(headers, "get");
+  try {
+    const text = typeof get === "function" ? get.call(headers, name) : readProperty(headers, name);
+    return typeof text === "string" ? text : "";
+  } catch {
+    return "";
+  }
+}

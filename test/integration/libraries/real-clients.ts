@@ -4,6 +4,8 @@ import { createServer } from "node:http";
 import { createRequire } from "node:module";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
+import { createOpenAI } from "@ai-sdk/openai";
+import { generateText } from "ai";
 import { createDatabase } from "../../support/postgres.ts";
 import { requirePackages } from "../../support/tools.ts";
 
@@ -15,7 +17,8 @@ export const secret = "Zq7madeUpKey4Tests9Xw";
 export interface Reply {
   readonly status?: number;
   readonly headers?: Record<string, string>;
-  readonly body: unknown;
+  /** Without one, the service never answers. */
+  readonly body?: unknown;
 }
 
 export async function openClients() {
@@ -23,6 +26,7 @@ export async function openClients() {
   let reply: Reply = { body: "" };
   const service = createServer((request, response) => {
     const { status = 200, headers, body } = reply;
+    if (body === undefined) return;
     const common = { "content-type": "application/json", "x-request-id": "r1", "request-id": "r1", etag: '"e1"' };
     request.resume().on("end", () => {
       response.writeHead(status, { ...common, ...headers }).end(typeof body === "string" ? body : JSON.stringify(body));
@@ -55,7 +59,17 @@ export async function openClients() {
   const postgres = load("postgres");
   const sql = (postgres.default ?? postgres)(databaseUrl, { max: 1 });
   const prompt = { model: "any", max_tokens: 10, messages: [{ role: "user", content: "Hello" }] };
+  const github = new (load("@octokit/rest").Octokit)({ baseUrl: url, auth: secret, log: { error() {} } });
+  const model = createOpenAI(modelOptions).chat("any");
+  const soon = () => AbortSignal.timeout(20);
   const requests = {
+    github: () => github.issues.create({ owner: "acme", repo: "shop", title: "Hello" }),
+    generateText: () => generateText({ model, prompt: "Hello", maxRetries: 1 }),
+    axiosWithTimeout: () => load("axios").get(url, { proxy: false, signal: soon() }),
+    axiosFetchWithTimeout: () => load("axios").get(url, { adapter: "fetch", signal: soon() }),
+    axiosAborted: () => load("axios").get(url, { proxy: false, signal: AbortSignal.abort() }),
+    s3WithTimeout: () => s3.send(new GetObjectCommand({ Bucket: "b", Key: "k" }), { abortSignal: soon() }),
+    s3Aborted: () => s3.send(new GetObjectCommand({ Bucket: "b", Key: "k" }), { abortSignal: AbortSignal.abort() }),
     openai: () => new (load("openai").OpenAI)(modelOptions).chat.completions.create(prompt),
     anthropic: () => new (load("@anthropic-ai/sdk").Anthropic)(modelOptions).messages.create(prompt),
     stripe: () => stripe.paymentIntents.create({ amount: 4_000, currency: "eur" }),

@@ -3,7 +3,14 @@ import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
-import { createUIMessageStreamResponse, isStepCount, generateText as plainGenerateText, ToolLoopAgent, tool } from "ai";
+import {
+  APICallError,
+  createUIMessageStreamResponse,
+  isStepCount,
+  generateText as plainGenerateText,
+  ToolLoopAgent,
+  tool,
+} from "ai";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { createApp } from "../../../adapters/app/mod.ts";
@@ -91,6 +98,16 @@ const values: Record<string, [make: () => unknown, read: (value: Untyped) => unk
     },
     ({ id, _id, tags }) => [id, String(_id), [...tags]],
   ],
+  bson: [
+    () => {
+      const mongoose = new (clients.load("mongoose").Mongoose)();
+      const schema = new mongoose.Schema({ price: "Decimal128" }, { autoCreate: false, autoIndex: false });
+      const { Decimal128, Long } = mongoose.mongo;
+      const item = new (mongoose.model("Item", schema))({ price: "0.10" });
+      return { item, price: Decimal128.fromString("19.99"), count: Long.fromString("-9007199254740993") };
+    },
+    ({ item, price, count }) => [item.price.toString(), `${price}`, BigInt(count.toString())],
+  ],
   dayjs: [() => clients.load("dayjs")(86_400_000), (day) => JSON.stringify(day)],
 };
 
@@ -147,7 +164,44 @@ describe("the error of a client", () => {
   const limited = (reply: Reply): Reply => ({ ...reply, status: 429, headers: { "retry-after": "7" } });
   const notFound = { status: 404, body: { error: { message: "No" } } };
 
+  /** The AI SDK first retries by itself, after the time in `retry-after-ms`. */
+  const modelLimit = (code: string): Reply => ({
+    status: 429,
+    headers: { "retry-after-ms": "1", "retry-after": "7" },
+    body: { error: { message: "No", code } },
+  });
+  const reset = String(Math.floor(virtualPorts().clock.wallMs() / 1_000) + 90);
+  const forbidden = (headers: Record<string, string>, message = "No"): Reply => ({
+    status: 403,
+    headers,
+    body: { message },
+  });
+
+  /** Returns the delay before the default policy's second attempt, or undefined if there is none. */
+  async function findRetryDelayMs(call: () => Promise<unknown>): Promise<number | undefined> {
+    const ports = virtualPorts();
+    const retryPolicy = { pause: true, initialInterval: 2_000, jitter: false, logWarning: false };
+    const flow = workflow({ name: "flow", checkpointer: new MemorySaver(), ports }, (_: number, ctx) =>
+      ctx.task({ name: "call", retryPolicy }, async () => await call()).catch(() => "failed"),
+    );
+    const result: Untyped = await flow.invoke(0, { threadId: "t", onWait: "return" });
+    return result === "failed" ? undefined : result.__interrupt__[0].wait.untilMs - ports.clock.wallMs();
+  }
+
   test.each<[Parameters<Clients["request"]>[0], Reply, number | undefined]>([
+    ["github", forbidden({ "retry-after": "7" }), 7_000],
+    ["github", forbidden({ "x-ratelimit-remaining": "0", "x-ratelimit-reset": reset }), 90_000],
+    ["github", forbidden({}, "You have exceeded a secondary rate limit."), 60_000],
+    ["github", forbidden({ "x-ratelimit-remaining": "9", "x-ratelimit-reset": reset }), undefined],
+    ["generateText", modelLimit("rate_limit_exceeded"), 7_000],
+    ["generateText", modelLimit("insufficient_quota"), undefined],
+    ["axiosWithTimeout", {}, 2_000],
+    ["axiosFetchWithTimeout", {}, 2_000],
+    ["axiosAborted", {}, undefined],
+    ["s3WithTimeout", {}, 2_000],
+    ["s3Aborted", {}, undefined],
+    ["slack", { body: { ok: false, error: "channel_not_found" } }, undefined],
+    ["slack", { body: { ok: false, error: "internal_error" } }, 2_000],
     ["putObject", aws(400, "InvalidArgument"), undefined],
     ["putObject", aws(400, "ThrottlingException"), 2_000],
     ["putObject", aws(500, "InternalError"), 2_000],
@@ -157,14 +211,41 @@ describe("the error of a client", () => {
     ["stripe", limited(notFound), 7_000],
     ["axios", notFound, undefined],
   ])("%s with %o is retried after %o ms", async (name, reply, delayMs) => {
-    const ports = virtualPorts();
-    const retryPolicy = { pause: true, initialInterval: 2_000, jitter: false, logWarning: false };
-    const flow = workflow({ name: "flow", checkpointer: new MemorySaver(), ports }, (_: number, ctx) =>
-      ctx.task({ name: "call", retryPolicy }, () => clients.request(name, reply)).catch(() => "failed"),
-    );
-    onTestFinished(() => flow.stopTimers());
-    const result: Untyped = await flow.invoke(0, { threadId: "t", onWait: "return" });
-    expect(result === "failed" ? undefined : result.__interrupt__[0].wait.untilMs - ports.clock.wallMs()).toBe(delayMs);
+    expect(await findRetryDelayMs(() => clients.request(name, reply))).toBe(delayMs);
+  });
+
+  test.each<[string, boolean]>([
+    ["23505", false],
+    ["22012", false],
+    ["42P01", false],
+    ["42P05", true],
+    ["40001", true],
+    ["40P01", true],
+    ["57014", true],
+  ])("of Postgres with code %s is retried: %o", async (code, isRetried) => {
+    const text = `do $$ begin raise exception using errcode = '${code}'; end $$`;
+    const database = clients.load("drizzle-orm/node-postgres").drizzle(clients.pool);
+    for (const call of [() => clients.pool.query(text), () => clients.sql.unsafe(text), () => database.execute(text)])
+      expect(await findRetryDelayMs(call)).toBe(isRetried ? 2_000 : undefined);
+  });
+
+  test.each<[string, boolean]>([
+    ["P2002", false],
+    ["P2025", false],
+    ["P2024", true],
+    ["P2034", true],
+    ["P1001", true],
+  ])("of Prisma with code %s is retried: %o", async (code, isRetried) => {
+    const error = new (clients.load("@prisma/client-runtime-utils").PrismaClientKnownRequestError)("no", { code });
+    expect(await findRetryDelayMs(() => Promise.reject(error))).toBe(isRetried ? 2_000 : undefined);
+  });
+
+  test("of a unique index in SQLite or MongoDB is not retried", async () => {
+    using database = new DatabaseSync(":memory:");
+    const insert = async () => database.exec("create table t (id unique); insert into t values (1), (1)");
+    const duplicate = new (clients.load("mongoose").mongo.MongoServerError)({ message: "E11000", code: 11_000 });
+    expect(await findRetryDelayMs(insert)).toBeUndefined();
+    expect(await findRetryDelayMs(() => Promise.reject(duplicate))).toBeUndefined();
   });
 
   test.each<[Parameters<Clients["request"]>[0], Reply, (error: Untyped) => unknown]>([
@@ -181,6 +262,100 @@ describe("the error of a client", () => {
     });
     await (await startApp({ flow }, store.url)).graphs.flow.invoke(0, { threadId: "t" });
     expect(seen).toEqual([404, 404]);
+    expect(store.hasSecret()).toBe(false);
+  });
+
+  const declined = { type: "card_error", payment_intent: { id: "pi_1", client_secret: secret } };
+  const duplicate = { code: "P2002", clientVersion: "7", meta: { target: ["email"] } };
+  const classOf = (library: string, name: string) => clients.load(library)[name];
+
+  test.each<[string, () => Promise<unknown>, (error: Untyped) => unknown[]]>([
+    [
+      "Slack",
+      () => clients.request("slack", { body: { ok: false, error: "already_in_channel" } }),
+      (error) => [error.data.error, error instanceof classOf("@slack/web-api", "WebAPIPlatformError")],
+    ],
+    [
+      "Stripe",
+      () => clients.request("stripe", { status: 402, body: { error: declined } }),
+      (error) => [
+        error.raw.payment_intent.id,
+        error.headers["request-id"],
+        error instanceof classOf("stripe", "errors").StripeCardError,
+      ],
+    ],
+    [
+      "OpenAI",
+      () => clients.request("openai", notFound),
+      (error) => [
+        error.error.message,
+        error.headers.get("x-request-id"),
+        error instanceof classOf("openai", "NotFoundError"),
+        !(error instanceof classOf("@anthropic-ai/sdk", "NotFoundError")),
+      ],
+    ],
+    [
+      "the AI SDK",
+      () =>
+        clients.request("generateText", { status: 401, body: { error: { message: `Bad ${secret}`, code: "key" } } }),
+      (error) => [error.data.error.code, error.responseHeaders["x-request-id"], APICallError.isInstance(error)],
+    ],
+    [
+      "AWS",
+      () => clients.request("putObject", aws(404, "NoSuchKey")),
+      (error) => [
+        error instanceof classOf("@aws-sdk/client-s3", "NoSuchKey"),
+        error instanceof classOf("@aws-sdk/client-s3", "S3ServiceException"),
+        !(error instanceof classOf("@aws-sdk/client-s3", "NoSuchBucket")),
+      ],
+    ],
+    [
+      "axios",
+      () => clients.request("axios", notFound),
+      (error) => [error instanceof classOf("axios", "AxiosError"), Boolean(error.request), error.response.data],
+    ],
+    [
+      "Octokit",
+      () => clients.request("github", { status: 422, body: { errors: [{ field: "title" }] } }),
+      (error) => [error.response.data.errors, error instanceof classOf("@octokit/request-error", "RequestError")],
+    ],
+    [
+      "Prisma",
+      () =>
+        Promise.reject(new (classOf("@prisma/client-runtime-utils", "PrismaClientKnownRequestError"))("no", duplicate)),
+      (error) => [
+        error.meta.target,
+        error instanceof classOf("@prisma/client-runtime-utils", "PrismaClientKnownRequestError"),
+      ],
+    ],
+    [
+      "Drizzle",
+      () => clients.load("drizzle-orm/node-postgres").drizzle(clients.pool).execute("select 1 / 0"),
+      ({ cause }) => [cause.code, cause instanceof classOf("pg", "DatabaseError")],
+    ],
+    [
+      "Mongoose",
+      () => {
+        const mongoose = new (clients.load("mongoose").Mongoose)();
+        const schema = new mongoose.Schema({ age: { type: Number, min: 1 } }, { autoCreate: false, autoIndex: false });
+        return new (mongoose.model("User", schema))({ age: 0 }).validate();
+      },
+      (error) => [
+        error.errors.age.message,
+        error.errors.age.kind,
+        error instanceof classOf("mongoose", "Error").ValidationError,
+      ],
+    ],
+  ])("of %s keeps its class and the service's answer, also in a replay", async (_, call, read) => {
+    const expected = await call().then(() => [], read);
+    expect(expected.length > 0 && expected.every(Boolean)).toBe(true);
+    const [store, seen] = [openSqlite(), [] as unknown[]];
+    const flow = workflow("flow", async (_: number, ctx) => {
+      seen.push(await ctx.task("call", async () => await call()).catch(read));
+      await ctx.sleep(1);
+    });
+    await (await startApp({ flow }, store.url)).graphs.flow.invoke(0, { threadId: "t" });
+    expect(seen).toEqual([expected, expected]);
     expect(store.hasSecret()).toBe(false);
   });
 

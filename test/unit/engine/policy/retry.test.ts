@@ -1,5 +1,6 @@
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
+import { LoadAPIKeyError } from "ai";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import {
@@ -162,6 +163,7 @@ describe("the default retry policy", () => {
     ["404", { response: { status: "404" } }],
     ["422", new HttpError(422)],
     ["an exhausted quota", Object.assign(new HttpError(429), { error: { code: "insufficient_quota" } })],
+    ["a missing key in the AI SDK", new LoadAPIKeyError({ message: "no key" })],
     ["an abort", new DOMException("stopped", "AbortError")],
     ["an axios cancellation", Object.assign(new Error("canceled"), { name: "CanceledError" })],
     ["an AggregateError without a retryable error", new AggregateError([new ReferenceError("x"), new HttpError(404)])],

@@ -1,6 +1,6 @@
 /** Decides whether and when a failed model request is sent again. */
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
-import { requestedDelayMs } from "../../../../engine/policy/error-classification.ts";
+import { requestedDelayMs } from "../../../../engine/policy/requested-delay.ts";
 import { sleepWithHeartbeat } from "../../../../engine/policy/sleep-with-heartbeat.ts";
 import { backoffDelayMs } from "../../../../util/backoff.ts";
 import { isPromptRejection, isRetryableModelError } from "./classify-model-errors.ts";

@@ -99,3 +99,12 @@ test("the manual has a section for every error and warning", () => {
       ?.toSorted(),
   ).toEqual(reasons.toSorted());
 });
+
+test("the warning about a retry names the run and its graph", async () => {
+  const thread = new TestThread();
+  const policy = { initialInterval: 5.5, jitter: false };
+  const runId = await thread.run((ctx) =>
+    ctx.task({ name: "charge", retryPolicy: policy }, () => thread.actFlakily("charge")).then(() => ctx.runId),
+  );
+  expect(thread.ports.lines).toMatchObject([{ fields: { runId, graph: "order", name: "charge", delayMs: 6 } }]);
+});
