@@ -2,7 +2,13 @@ import { readFileSync } from "node:fs";
 import { APICallError } from "ai";
 import { expect, test } from "vitest";
 import { z } from "zod";
-import { isPartialError, restoreError, storeError } from "../../../../src/engine/durable-calls/stored-error.ts";
+import { decodeFailure } from "../../../../src/engine/durable-calls/failure-tracker.ts";
+import {
+  isPartialError,
+  replaceByStoredForm,
+  restoreError,
+  storeError,
+} from "../../../../src/engine/durable-calls/stored-error.ts";
 import { decodeValue, encodeJson, encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 
 const secret = "madeUpCredential";
@@ -81,6 +87,12 @@ test("reads an error of release 0.6", () => {
   const error = readFixture("0.6") as Error & { response: { data: unknown; headers: Headers } };
   expect([error.name, error.response.data, error.response.headers.get("ETag")]).toEqual(["Declined", { id: 1 }, "e1"]);
   expect(isPartialError(error)).toBe(true);
+});
+
+test("a replay gets a stored field although this release would not store it", () => {
+  const error = { class: "Error", name: "Error", message: "no", fields: { token: "}" } };
+  const { thrown } = decodeFailure(encodeValue({ name: "parse", error }))!;
+  expect(replaceByStoredForm(thrown)).toHaveProperty("token", "}");
 });
 
 test("reads the classes and data of an error of release 0.7", () => {
