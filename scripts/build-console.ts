@@ -16,7 +16,7 @@ const sources = [
   "src/run/api/{child-runs-api,describe-retry-preview,run-labels}.ts",
   "src/run/child-ids.ts",
   "src/run/errors/halting-refusals.ts",
-  "src/run/graph-version.ts",
+  "src/run/versions/graph-version.ts",
   "src/storage/feed/message-tracker.ts",
   "package-lock.json",
 ];

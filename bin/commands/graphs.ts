@@ -8,7 +8,7 @@ import { collectPlans } from "../../adapters/host/config/exported-graphs.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { invalid } from "../../src/errors.ts";
 import type { GraphDescription } from "../../src/run/api/timeline-and-graph-api.ts";
-import { graphRefOf } from "../../src/run/graph-version.ts";
+import { graphRefOf } from "../../src/run/versions/graph-version.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
 import { listGraphs } from "../../src/server/runs-service/operations/list-graphs.ts";
 import { loadGraphs } from "../loader/load-graphs.ts";

@@ -5,7 +5,7 @@ import { memoryUserOf } from "../../../src/run/owner.ts";
 import { hashJson } from "../../../src/run/request/metadata.ts";
 import { type AmbientRun, ambientRun } from "../../../src/run/residency/ambient-run.ts";
 import { allowsRegion } from "../../../src/run/residency/rule.ts";
-import type { ErasableCache } from "../../../src/storage/checkpoint/erasable-caches.ts";
+import type { ErasableCache } from "../../../src/storage/checkpoint/erasure/erasable-caches.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { wrapMethodOnce } from "../../../src/util/wrap-method-once.ts";
 import { type CompiledLangGraph, findPrototype } from "./definition/compiled-graph-helpers.ts";

@@ -5,7 +5,7 @@ import type { Command } from "commander";
 import { AgentmaticError, type ErrorValue, errorValue, invalid } from "../../../src/errors.ts";
 import { moveRun } from "../../../src/run/api/move-run-to-version.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
-import { servesVersion } from "../../../src/run/graph-version.ts";
+import { servesVersion } from "../../../src/run/versions/graph-version.ts";
 import { formatTable } from "../output.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 import { addStoreFlags, storeFlagOf } from "./store-connection.ts";

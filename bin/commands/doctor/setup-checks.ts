@@ -1,7 +1,7 @@
 /** Judges a set-up from what `agentmatic doctor` has observed. */
 import { classifyConnectionError } from "../../../src/cluster/coordinator/workers/explain-connection-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { servesVersion } from "../../../src/run/graph-version.ts";
+import { servesVersion } from "../../../src/run/versions/graph-version.ts";
 import { allowsRegion, expandRule, formatRegions } from "../../../src/run/residency/rule.ts";
 import type { Zones } from "../../../src/run/residency/zones.ts";
 import { isSameStore } from "../../../src/run/store/check-same-store.ts";

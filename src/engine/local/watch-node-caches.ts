@@ -3,7 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Timers } from "../../ports.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
-import { clearCaches, hasNodeCaches, readLastErasure } from "../../storage/checkpoint/erasable-caches.ts";
+import { clearCaches, hasNodeCaches, readLastErasure } from "../../storage/checkpoint/erasure/erasable-caches.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 
 /** Erased results are never served, so polls can be rare enough to let idle connections close. */

@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
-import type { CheckpointBody, SendTask } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { CheckpointBody, SendTask } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import type { RunFinish } from "../../storage/checkpoint/saver.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
 import type { Plan } from "../graph/execution-plan.ts";

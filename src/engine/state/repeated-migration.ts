@@ -2,8 +2,9 @@
  * Keeps `migrate` from converting a value twice. Hashes and names have no order, so after a rollback the newer version
  * migrates the thread again, although the channels that the older one never wrote already have the new shape.
  */
-import type { CheckpointBody } from "../../storage/checkpoint/checkpoint-body.ts";
+
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { CheckpointBody } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import type { Snapshot } from "./in-memory-snapshot.ts";
 
 type Migrated = CheckpointBody["migrated"];

@@ -1,5 +1,5 @@
 /** Selects the part of a graph's state that callers receive. */
-import { selectOutputValues } from "../../storage/checkpoint/checkpoint-body.ts";
+import { selectOutputValues } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { END, type Plan } from "../graph/execution-plan.ts";
 
 /** Selects the graph's output channels. */

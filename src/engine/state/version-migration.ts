@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
-import type { CheckpointBody } from "../../storage/checkpoint/checkpoint-body.ts";
+import type { CheckpointBody } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
 import { compareVersions } from "../graph/compiler/graph-version.ts";
 import type { Plan, StoredState } from "../graph/execution-plan.ts";

@@ -7,8 +7,8 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
-import { servesVersion } from "../graph-version.ts";
 import type { ResidencyRule } from "../run-record.ts";
+import { servesVersion } from "../versions/graph-version.ts";
 import { type DocumentKey, writeDocument } from "./collections.ts";
 import { eachDocument, readVersionedDocument } from "./document-scans-and-updates.ts";
 import {

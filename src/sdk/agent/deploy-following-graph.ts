@@ -2,9 +2,9 @@
 
 import { isCommand } from "../../engine/graph/command.ts";
 import type { Plan } from "../../engine/graph/execution-plan.ts";
-import { deployedVersion } from "../../run/graph-version.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { Runner } from "../../run/runner-interface.ts";
+import { deployedVersion } from "../../run/versions/graph-version.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
 import type { ClusterBinding } from "../state-graph/binding-types.ts";
 import { CompiledGraph, type CompiledGraphOptions } from "../state-graph/compiled-graph.ts";

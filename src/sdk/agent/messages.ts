@@ -15,8 +15,8 @@ import {
   registerMessagesReducer,
 } from "../../engine/graph/state/messages-channel.ts";
 import { invalid } from "../../errors.ts";
-import type { CallDetails, StepDetails } from "../../run/chat-details.ts";
-import type { StaffRequest, UnfinishedCall } from "../../run/unfinished-calls.ts";
+import type { CallDetails, StepDetails } from "../../run/chat/chat-details.ts";
+import type { StaffRequest, UnfinishedCall } from "../../run/chat/unfinished-calls.ts";
 import { convertBuffers, readFileData } from "./context/read-file-data.ts";
 import { type SdkPart, upgradeResultPart } from "./context/upgrade-result-part.ts";
 

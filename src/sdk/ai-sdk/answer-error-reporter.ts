@@ -1,6 +1,6 @@
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
-import type { OpenInterrupt } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { throwIfFailed } from "../state-graph/invoke-result.ts";
 

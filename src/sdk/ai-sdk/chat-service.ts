@@ -10,8 +10,6 @@ import {
   type ChatPolicy,
   decideChatAction,
 } from "./conversation/decide-chat-action.ts";
-import { parseChatSubmission } from "./parse-chat-submission.ts";
-import { readHistoryUpdate } from "./read-history-update.ts";
 import {
   type ChatConversation,
   currentTurn,
@@ -19,9 +17,11 @@ import {
   splitChatTurns,
   undeliveredQuestion,
   unfinishedRunId,
-} from "./split-chat-turns.ts";
-import { toUIMessages, type UIMessage } from "./ui-messages.ts";
-import { approvalOf, type MessagePart, type Visibility } from "./ui-parts.ts";
+} from "./messages/split-chat-turns.ts";
+import { toUIMessages, type UIMessage } from "./messages/ui-messages.ts";
+import { approvalOf, type MessagePart, type Visibility } from "./messages/ui-parts.ts";
+import { parseChatSubmission } from "./parse-chat-submission.ts";
+import { readHistoryUpdate } from "./read-history-update.ts";
 import { type AnswerOptions, AssistantAnswerStream, type ChatClient } from "./ui-stream/assistant-answer-stream.ts";
 import { deferResponse } from "./ui-stream/deferred-response.ts";
 

@@ -1,6 +1,6 @@
 import { invalid } from "../../errors.ts";
 import { checkCount, checkOneOf } from "../../run/request/field-validators.ts";
-import type { Visibility } from "./ui-parts.ts";
+import type { Visibility } from "./messages/ui-parts.ts";
 
 /** The options of `chatHandler` that decide how a conversation behaves. They are plain data. */
 export interface ChatSettings extends Visibility {

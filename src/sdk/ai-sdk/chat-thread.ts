@@ -12,7 +12,7 @@ import { ChildAgentProgress } from "./child-agent-progress.ts";
 import { type ChatState, splitInterrupts } from "./conversation/chat-state.ts";
 import { ChatStateReader } from "./conversation/chat-state-reader.ts";
 import { readRevision } from "./conversation/history-revision.ts";
-import type { ChatConversation } from "./split-chat-turns.ts";
+import type { ChatConversation } from "./messages/split-chat-turns.ts";
 
 /** Reads one chat from the store on behalf of one request, and holds the parts that start, follow and stop its runs. */
 export class ChatThread {

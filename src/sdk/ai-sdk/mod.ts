@@ -8,5 +8,5 @@ export { type DurableOptions, durable } from "./durable/durable.ts";
 export type { DurableAgent, DurableRunOptions, DurableUserOption } from "./durable/durable-agent.ts";
 export { type DurableCallOptions, durableCall } from "./durable/durable-call.ts";
 export { toolContext } from "./durable/tool-context.ts";
-export type { MetadataPart } from "./metadata-parts.ts";
+export type { MetadataPart } from "./messages/metadata-parts.ts";
 export type { SubagentProgress } from "./ui-stream/subagent-progress.ts";

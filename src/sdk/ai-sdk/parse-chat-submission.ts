@@ -1,9 +1,9 @@
 /** Extracts what is new from the conversation that `useChat` posts. The client's copy of the history is ignored. */
 import type { LanguageModelV4FilePart, LanguageModelV4TextPart } from "@ai-sdk/provider";
 import { invalid } from "../../errors.ts";
-import { isApprovalRequest } from "../../run/approval-request.ts";
+import { isApprovalRequest } from "../../run/chat/approval-request.ts";
 import { checkOneOf, isObject } from "../../run/request/field-validators.ts";
-import type { OpenInterrupt } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { AgentMessage } from "../agent/messages.ts";
 import { findPosted } from "./ui-stream/ui-stream-protocol.ts";
 

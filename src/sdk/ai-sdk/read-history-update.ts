@@ -1,10 +1,10 @@
 /** Answers the polls of `connectChat`. Most find nothing new, and then read no checkpoint. */
-import { isStaffRequest } from "../../run/approval-request.ts";
+import { isStaffRequest } from "../../run/chat/approval-request.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import { listBackgroundDelegations } from "./child-agent-progress.ts";
-import { type ChatConversation, unfinishedRunId } from "./split-chat-turns.ts";
-import { toUIMessages, type UIMessage } from "./ui-messages.ts";
-import type { Visibility } from "./ui-parts.ts";
+import { type ChatConversation, unfinishedRunId } from "./messages/split-chat-turns.ts";
+import { toUIMessages, type UIMessage } from "./messages/ui-messages.ts";
+import type { Visibility } from "./messages/ui-parts.ts";
 import type { HistoryUpdate } from "./ui-stream/ui-stream-protocol.ts";
 
 /** The revision is read before the conversation, so a change between the two reads shows in the next poll. */

@@ -1,10 +1,10 @@
 /** Reduces an agent's messages, a thread's waits and a run's errors to what `chatHandler` shows a customer by default. */
 
 import type { ErrorValue } from "../../errors.ts";
-import { isStaffRequest } from "../../run/approval-request.ts";
-import { hiddenToolErrorText } from "../../run/chat-details.ts";
+import { isStaffRequest } from "../../run/chat/approval-request.ts";
+import { hiddenToolErrorText } from "../../run/chat/chat-details.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { needsAnswer, type OpenInterrupt } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import { needsAnswer, type OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { readProperty } from "../../util/read-property.ts";
 
 /** The others hold retrieved documents, or a durable agent's instructions, options and raw results. */

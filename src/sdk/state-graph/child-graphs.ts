@@ -2,7 +2,7 @@
 
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import { baseVersion, graphRefOf } from "../../run/graph-version.ts";
+import { baseVersion, graphRefOf } from "../../run/versions/graph-version.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import type { StartEntry } from "../../storage/waits/children/child-log-entries.ts";
 import { emitWarning } from "../../util/optional-runtime-apis.ts";

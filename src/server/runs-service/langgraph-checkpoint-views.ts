@@ -2,10 +2,11 @@
 
 import type { TaskView, ThreadState } from "../../run/api/runs-api.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { decodeBody, selectOutputValues } from "../../storage/checkpoint/checkpoint-body.ts";
 import { toJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
-import { decodeChannelValues } from "../../storage/checkpoint/decode-channel-values.ts";
-import { pendingInterrupts, readInterrupts } from "../../storage/checkpoint/decode-stored-interrupts.ts";
+import { decodeBody, selectOutputValues } from "../../storage/checkpoint/format/checkpoint-body.ts";
+import { decodeChannelValues } from "../../storage/checkpoint/format/decode-channel-values.ts";
+import { pendingInterrupts, readInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { withStoppedMessages } from "../../storage/checkpoint/format/stopped-messages.ts";
 import {
   applyPendingState,
   type HostedTask,
@@ -21,7 +22,6 @@ import { wrapperOutput } from "../../storage/checkpoint/langgraph/legacy-wrapper
 import { decodeNamespace } from "../../storage/checkpoint/langgraph/namespace-encoding.ts";
 import { parseSerialized } from "../../storage/checkpoint/langgraph/plain-message-conversion.ts";
 import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
-import { withStoppedMessages } from "../../storage/checkpoint/stopped-messages.ts";
 import { interruptView, stateToJson, threadState } from "./response-views.ts";
 
 /** As in LangGraph, the current state includes the writes of finished tasks, and a historical one does not. */

@@ -11,12 +11,12 @@ import { AsyncQueue } from "../../run/events/async-queue.ts";
 import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
 import { EventBacklog, eventBytes, waitForBoth } from "../../run/events/event-backpressure.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import { deployedVersion } from "../../run/graph-version.ts";
 import { cancelOnAbort } from "../../run/lifecycle/cancel-on-abort.ts";
 import { intersectAllRules } from "../../run/residency/rule.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";
+import { deployedVersion } from "../../run/versions/graph-version.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
-import { loadRunResult } from "../../storage/checkpoint/load-run-result.ts";
+import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 
 /** Backpressure starts when this many events are unread. */

@@ -1,6 +1,7 @@
 /** Derives the `updates`, `values` and `checkpoints` events of one commit from its stored checkpoint. */
 
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
+import { encodeEventPayload } from "../checkpoint/codec/event-payload.ts";
 import {
   type CheckpointBody,
   type CheckpointEventData,
@@ -9,9 +10,8 @@ import {
   type StoredUpdate,
   selectOutputValues,
   sendTargets,
-} from "../checkpoint/checkpoint-body.ts";
-import { encodeEventPayload } from "../checkpoint/codec/event-payload.ts";
-import { decodeChannelValues } from "../checkpoint/decode-channel-values.ts";
+} from "../checkpoint/format/checkpoint-body.ts";
+import { decodeChannelValues } from "../checkpoint/format/decode-channel-values.ts";
 import { isPublished, publishedEvents } from "../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 

@@ -4,7 +4,7 @@ import { resolveMemoryScope, type ScopedRun, scopedOwnerOf } from "../../run/mem
 import { type Owner, ownerOf, tenantOf } from "../../run/owner.ts";
 import { eachRun } from "../../run/store/run-store-interface.ts";
 import { loadThreadRecord } from "../../run/store/thread-record.ts";
-import { callersOf } from "../checkpoint/callers-for-erasure.ts";
+import { callersOf } from "../checkpoint/erasure/callers-for-erasure.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 
 /** How many of a thread's runs are read to find the owner of a run that names none. */

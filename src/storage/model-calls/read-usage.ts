@@ -1,18 +1,18 @@
-/** Adds up the stored model calls of consecutive runs of a chain. See `src/storage/checkpoint/stored-timing-spans.ts`. */
+/** Adds up the stored model calls of consecutive runs of a chain. See `src/storage/checkpoint/format/stored-timing-spans.ts`. */
 
 import type { RunRecord } from "../../run/run-record.ts";
-import { decodeBody } from "../checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
-import { CommitReader } from "../checkpoint/commit-reader.ts";
 import { seqBeforeSubgraphs } from "../checkpoint/commit-types.ts";
-import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
+import { decodeBody } from "../checkpoint/format/checkpoint-body.ts";
 import {
   type AttemptUsage,
   type StoredTimeline,
   timelineTailTaskId,
   type UsageWrite,
   usageTaskPrefix,
-} from "../checkpoint/stored-timing-spans.ts";
+} from "../checkpoint/format/stored-timing-spans.ts";
+import { CommitReader } from "../checkpoint/read/commit-reader.ts";
+import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
 
 export type Usage = Omit<AttemptUsage, "attempt">;
 

@@ -2,8 +2,8 @@
 import { deleteIfUnchanged, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
 import { eachRun } from "../../run/store/run-store-interface.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
-import { decodeChannelValues } from "../checkpoint/decode-channel-values.ts";
-import { eachCheckpoint } from "../checkpoint/each-checkpoint.ts";
+import { decodeChannelValues } from "../checkpoint/format/decode-channel-values.ts";
+import { eachCheckpoint } from "../checkpoint/read/each-checkpoint.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { FileKeys, parsePieceKey } from "./file-documents.ts";
 import { fileTag, findItems, isFileReference } from "./file-references.ts";

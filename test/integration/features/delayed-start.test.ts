@@ -1,7 +1,7 @@
 /** `startAt` and `delayMs`. */
 import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../src/mod.ts";
-import { requiredCapabilities } from "../../../src/run/worker-capabilities.ts";
+import { requiredCapabilities } from "../../../src/run/versions/worker-capabilities.ts";
 import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
 import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/runs/proto-conversion.ts";
 import { decodeSettings } from "../../../src/storage/waits/chain/inherit-options.ts";

@@ -11,7 +11,7 @@ import {
   StateGraph,
   workflow,
 } from "../../../src/mod.ts";
-import { readProgress } from "../../../src/storage/checkpoint/stored-progress.ts";
+import { readProgress } from "../../../src/storage/checkpoint/format/stored-progress.ts";
 import { collect } from "../../support/collect.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 

@@ -17,7 +17,7 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { decodeBody } from "../../../src/storage/checkpoint/checkpoint-body.ts";
+import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
 import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { run } from "../../support/process.ts";

@@ -59,7 +59,7 @@ export const rules: readonly Rule[] = [
     invariant: "tasks need a fence check after two thirds of a lease or a pause",
     changes: [
       {
-        file: "src/engine/persistence/lease-keeper.ts",
+        file: "src/engine/driver/lease-keeper.ts",
         from: "return this.#isFresh(lease) ? undefined : this.#confirm(lease);",
         to: "return undefined;",
       },
@@ -81,7 +81,7 @@ export const rules: readonly Rule[] = [
     invariant: "a commit is retried if its response is lost",
     changes: [
       {
-        file: "src/engine/persistence/store-retry.ts",
+        file: "src/engine/journal/store-retry.ts",
         from: "= await write();",
         to: "= await Promise.resolve(write()).catch(() => [{ ok: true }]);",
       },
@@ -92,7 +92,7 @@ export const rules: readonly Rule[] = [
     invariant: "a new owner resumes from the run's last commit",
     changes: [
       {
-        file: "src/engine/execution/native-graph-runtime.ts",
+        file: "src/engine/driver/native-graph-runtime.ts",
         from: "const continuing = claim.head.runId === spec.runId;",
         to: "const continuing = false;",
       },
@@ -101,14 +101,14 @@ export const rules: readonly Rule[] = [
   {
     name: "P9",
     invariant: "the final commit includes the run's status",
-    changes: [{ file: "src/engine/execution/graph-loop.ts", from: "loopResult && this.isRoot ?", to: "false ?" }],
+    changes: [{ file: "src/engine/step/graph-loop.ts", from: "loopResult && this.isRoot ?", to: "false ?" }],
   },
   {
     name: "P10",
     invariant: "pending writes of finished tasks are reused",
     changes: [
       {
-        file: "src/engine/execution/superstep.ts",
+        file: "src/engine/step/superstep.ts",
         from: "const done = this.#done.get(task.id);\n    if (!done) return false;",
         to: "return false;\n    const done = this.#done.get(task.id)!;",
       },

@@ -2,7 +2,7 @@
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import * as ours from "../../../src/mod.ts";
-import { decodeBody } from "../../../src/storage/checkpoint/checkpoint-body.ts";
+import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
 import type { Commit, Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { requirePackages } from "../../support/tools.ts";
 import type { Boundary, Library, State } from "./build-graph.ts";

@@ -1,7 +1,7 @@
 /** Invokes a LangGraph.js graph on its companion thread. Repeating an invocation resumes the previous attempt. */
 
 import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint";
-import type { OpenInterrupt } from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import type { OpenInterrupt } from "../../../../src/storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";

@@ -20,7 +20,7 @@ import {
 } from "@langchain/langgraph-checkpoint";
 import { START } from "../../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
-import type { OpenInterrupt } from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import type { OpenInterrupt } from "../../../../src/storage/checkpoint/format/decode-stored-interrupts.ts";
 import { encodeNamespace } from "../../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agentmatic-saver.ts";

@@ -2,7 +2,7 @@
 import type { StateSnapshot } from "@langchain/langgraph";
 import { type BaseCheckpointSaver, type CheckpointTuple, copyCheckpoint } from "@langchain/langgraph-checkpoint";
 import { END } from "../../../../src/engine/graph/execution-plan.ts";
-import type { OpenInterrupt } from "../../../../src/storage/checkpoint/decode-stored-interrupts.ts";
+import type { OpenInterrupt } from "../../../../src/storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { HostedTask } from "../../../../src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { type CompiledLangGraph, copyGraph, deltaChannelNames } from "../definition/compiled-graph-helpers.ts";

@@ -1,5 +1,5 @@
 import { type ReactNode, useMemo } from "react";
-import { baseVersion } from "../../../../src/run/graph-version.ts";
+import { baseVersion } from "../../../../src/run/versions/graph-version.ts";
 import type { Run, TimelineStep } from "../../api/messages.ts";
 import { useGraphs } from "../../api/queries.ts";
 import { GraphView } from "../../components/graph-view.tsx";

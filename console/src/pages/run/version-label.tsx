@@ -1,5 +1,5 @@
 import type { ReactNode } from "react";
-import { baseVersion, toolFingerprint } from "../../../../src/run/graph-version.ts";
+import { baseVersion, toolFingerprint } from "../../../../src/run/versions/graph-version.ts";
 import type { Run, TimelineStep } from "../../api/messages.ts";
 
 const shownHashChars = 8;

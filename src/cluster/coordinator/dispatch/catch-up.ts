@@ -8,7 +8,7 @@ import type { Ports } from "../../../ports.ts";
 import { eventBytes } from "../../../run/events/event-backpressure.ts";
 import { hasProvisionalKind, maxUnreadBytes, type RunEvent } from "../../../run/events/run-event.ts";
 import { logNames } from "../../../run/run-record.ts";
-import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
+import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { createNotice } from "../../../storage/feed/notices.ts";
 import { rebuildEventsFromCheckpoints } from "../../../storage/feed/rebuild-events-from-checkpoints.ts";

@@ -8,17 +8,17 @@ import { isObject } from "../../../run/request/field-validators.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { langgraphDetails } from "../../../run/store/langgraph-thread-ids.ts";
-import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
-import { pendingInterrupts } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
+import { decodeChannelValues } from "../../../storage/checkpoint/format/decode-channel-values.ts";
+import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { buildStoppedWrite, readStoppedMessages } from "../../../storage/checkpoint/format/stopped-messages.ts";
+import { StreamedText, toStoppedMessage } from "../../../storage/checkpoint/format/streamed-text.ts";
 import {
   HostedTextRecorder,
   toHostedStoppedMessage,
 } from "../../../storage/checkpoint/langgraph/hosted-text-recorder.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
-import { buildStoppedWrite, readStoppedMessages } from "../../../storage/checkpoint/stopped-messages.ts";
-import { StreamedText, toStoppedMessage } from "../../../storage/checkpoint/streamed-text.ts";
 import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
 import { readCatalogEntry } from "./needs-cleanup.ts";
 import type { TrackedRun } from "./tracked-run.ts";

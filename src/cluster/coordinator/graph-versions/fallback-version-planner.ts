@@ -2,15 +2,9 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { Clock } from "../../../ports.ts";
-import { servesVersion } from "../../../run/graph-version.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
-import {
-  obstacleToAutomaticMove,
-  obstacleToForcedMove,
-  startPosition,
-} from "../../../run/run-version-compatibility.ts";
 import {
   type CatalogEntry,
   emptyIfUnreadable,
@@ -20,8 +14,14 @@ import {
   readCatalog,
 } from "../../../run/store/graph-version-catalog.ts";
 import { withInput } from "../../../run/store/run-store-interface.ts";
+import { servesVersion } from "../../../run/versions/graph-version.ts";
+import {
+  obstacleToAutomaticMove,
+  obstacleToForcedMove,
+  startPosition,
+} from "../../../run/versions/run-version-compatibility.ts";
 import type { GraphRef, WorkerInfo } from "../../../run/worker-protocol-types.ts";
-import { readRunPosition } from "../../../storage/checkpoint/read-run-position.ts";
+import { readRunPosition } from "../../../storage/checkpoint/read/read-run-position.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { availableVersions, servedVersions } from "../../placement/served-versions.ts";

@@ -7,10 +7,10 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import { baseVersion, servesVersion } from "../../../run/graph-version.ts";
 import { moveToVersion } from "../../../run/lifecycle/state-transitions.ts";
 import { currentGraph, logNames, type RunRecord } from "../../../run/run-record.ts";
 import { updateRunRecord } from "../../../run/store/update-run-record.ts";
+import { baseVersion, servesVersion } from "../../../run/versions/graph-version.ts";
 import type { WorkerInfo } from "../../../run/worker-protocol-types.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";

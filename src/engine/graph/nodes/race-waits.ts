@@ -1,4 +1,4 @@
-/** The public form of a durable race. The engine implements it in `src/engine/waits/durable-race.ts`. */
+/** The public form of a durable race. The engine implements it in `src/engine/calls/waits/durable-race.ts`. */
 import { AgentmaticError } from "../../../errors.ts";
 import type { StandardSchema } from "../standard-schema.ts";
 import type { CallIdOptions, NodeContext } from "./node-context.ts";

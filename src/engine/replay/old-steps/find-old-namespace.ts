@@ -1,11 +1,11 @@
 /** Positional replay kept the state of an invoked subgraph with `checkpointer: true` under the call's position. It stays there. */
-import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
+import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import { checkpointQueryMax } from "../../../storage/checkpoint/saver.ts";
-import { asInfrastructureCall } from "../../execution/infrastructure-error.ts";
-import type { SubgraphCall } from "../../execution/run-scope-types.ts";
-import { retryStoreCall } from "../../persistence/store-retry.ts";
-import { startsWithNamedSlot } from "../named/named-slot.ts";
-import { refusal } from "../named/problems.ts";
+import { asInfrastructureCall } from "../../journal/infrastructure-error.ts";
+import { retryStoreCall } from "../../journal/store-retry.ts";
+import { startsWithNamedSlot } from "../../records/calls/slot.ts";
+import type { SubgraphCall } from "../../scope/run-scope.ts";
+import { refusal } from "../identity/problems.ts";
 import { labelOf } from "./old-slots.ts";
 
 /** Returns undefined if the call's own namespace applies. Throws `replay-mode-changed` if the old state may be another call's. */

@@ -3,9 +3,9 @@
  * flight has none, and its idempotency key, interrupt ID, namespace and child all derive from its position. So the step keeps its old
  * slots until it ends, and this folder reads them.
  */
-import { readInterrupts } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
-import type { TaskAttempt } from "../../tasks/task-attempt.ts";
-import { startsWithNamedSlot } from "../named/named-slot.ts";
+import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { startsWithNamedSlot } from "../../records/calls/slot.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
 import { isOldTaskSlot } from "./old-slots.ts";
 
 const oldStepByNode: WeakMap<TaskAttempt, boolean> = new WeakMap();

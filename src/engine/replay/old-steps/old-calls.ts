@@ -1,12 +1,12 @@
 /** Gives the calls of one function in an old step the slots that they had. It halts before a call that the records do not identify. */
 import type { AgentmaticError } from "../../../errors.ts";
 import type { Child, ChildLogState } from "../../../storage/waits/children/child-log-state.ts";
-import { hashArguments } from "../../durable-calls/call-signature.ts";
-import { resolveInterruptId } from "../../interrupts/interrupt.ts";
-import type { CallKind, Outcome, Slot } from "../../tasks/call-types.ts";
-import type { TaskAttempt } from "../../tasks/task-attempt.ts";
-import type { Claim, NamedRequest } from "../named/call-names.ts";
-import { describeCall, patchOrRollBack, refusal } from "../named/problems.ts";
+import { resolveInterruptId } from "../../calls/waits/interrupt.ts";
+import { hashArguments } from "../../records/calls/stored-call.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import type { Claim, NamedRequest } from "../identity/call-names.ts";
+import type { CallKind, Outcome, Slot } from "../identity/call-request.ts";
+import { describeCall, patchOrRollBack, refusal } from "../identity/problems.ts";
 import {
   hasTaskWithoutTurn,
   type LateCall,

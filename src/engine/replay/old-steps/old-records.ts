@@ -1,6 +1,7 @@
 /** Reads what positional replay, in releases 0.1 to 0.6, stored about the calls of one function. */
-import type { CallKind, Slot } from "../../tasks/call-types.ts";
-import type { TaskAttempt } from "../../tasks/task-attempt.ts";
+
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import type { CallKind, Slot } from "../identity/call-request.ts";
 
 /** A task's result or caught failure, or the signature of a call that had started. */
 export interface OldRecord {

@@ -2,9 +2,9 @@
 import { hashJson } from "../../../run/request/metadata.ts";
 import { stringifyTagged } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { hash } from "../../../util/string-hash.ts";
-import { hashArguments } from "../../durable-calls/call-signature.ts";
-import type { TaskAttempt } from "../../tasks/task-attempt.ts";
-import type { NamedRequest } from "../named/call-names.ts";
+import { hashArguments } from "../../records/calls/stored-call.ts";
+import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import type { NamedRequest } from "../identity/call-names.ts";
 
 /** A position, with a "+" for each call that it has made way for, or a label. */
 export function isOldTaskSlot(slot: string): boolean {

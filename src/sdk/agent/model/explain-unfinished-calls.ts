@@ -1,6 +1,6 @@
 /** Explains to the model what is known about the tool calls that have no result. */
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
-import { type StaffRequest, uniqueCallId } from "../../../run/unfinished-calls.ts";
+import { type StaffRequest, uniqueCallId } from "../../../run/chat/unfinished-calls.ts";
 import type { AgentMessage } from "../messages.ts";
 
 const unknown = "no result is known: this call may or may not have had its effect";

@@ -3,9 +3,9 @@
 import { isOverwrite, Overwrite } from "../../../engine/graph/command.ts";
 import type { Budget, NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../errors.ts";
-import { addCounts, type StepDetails } from "../../../run/chat-details.ts";
-import { repeatStaffRequests } from "../../../run/repeat-staff-requests.ts";
-import { onlyRepeatsCalls } from "../../../run/unfinished-calls.ts";
+import { addCounts, type StepDetails } from "../../../run/chat/chat-details.ts";
+import { repeatStaffRequests } from "../../../run/chat/repeat-staff-requests.ts";
+import { onlyRepeatsCalls } from "../../../run/chat/unfinished-calls.ts";
 import { requestedChatDetails, toStepUsage } from "../collect-chat-details.ts";
 import { ContextWindow } from "../context/context-window.ts";
 import type { ContextWindowSettings } from "../context/context-window-options.ts";

@@ -6,7 +6,7 @@ import {
   type ToolStartEvent,
   toolOutputEventType,
   toolStartEventType,
-} from "../../../run/chat-details.ts";
+} from "../../../run/chat/chat-details.ts";
 import type { MessageChunk } from "../../../run/events/message-chunk-type.ts";
 import { textOfTokens, unpackTokens } from "../../../run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../run/events/run-event.ts";
@@ -16,9 +16,9 @@ import { AgentMessageTracker } from "../../../storage/feed/agent-message-tracker
 import type { MessageUpdate } from "../../../storage/feed/message-tracker.ts";
 import { gapAffects } from "../../../storage/feed/notices.ts";
 import type { AgentMessage } from "../../agent/messages.ts";
-import { messagesOf } from "../messages-from-state-update.ts";
-import { type ChatConversation, splitChatTurns } from "../split-chat-turns.ts";
-import { type Visibility, visibleParts } from "../ui-parts.ts";
+import { messagesOf } from "../messages/messages-from-state-update.ts";
+import { type ChatConversation, splitChatTurns } from "../messages/split-chat-turns.ts";
+import { type Visibility, visibleParts } from "../messages/ui-parts.ts";
 import { type AnswerCursor, writeAnswerCursor } from "./answer-cursor.ts";
 import { SubagentProgressTracker } from "./subagent-progress.ts";
 import { UIMessageWriter } from "./ui-message-writer.ts";

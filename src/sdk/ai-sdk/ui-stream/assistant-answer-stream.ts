@@ -1,6 +1,6 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { systemPorts } from "../../../ports.ts";
-import { isStaffRequest } from "../../../run/approval-request.ts";
+import { isStaffRequest } from "../../../run/chat/approval-request.ts";
 import { endedAsHeld, isAnswerRejection } from "../../../run/classify-run-end.ts";
 import type { RunEvent } from "../../../run/events/run-event.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
@@ -10,7 +10,6 @@ import type { AgentMessage } from "../../agent/messages.ts";
 import type { AnswerErrorReporter } from "../answer-error-reporter.ts";
 import type { ChatThread } from "../chat-thread.ts";
 import type { AfterWait } from "../follow-chat-wait.ts";
-import { answerTo, type ResumeSubmission } from "../parse-chat-submission.ts";
 import {
   type ChatConversation,
   currentTurn,
@@ -18,8 +17,9 @@ import {
   splitChatTurns,
   undeliveredQuestion,
   unfinishedRunId,
-} from "../split-chat-turns.ts";
-import type { Visibility } from "../ui-parts.ts";
+} from "../messages/split-chat-turns.ts";
+import type { Visibility } from "../messages/ui-parts.ts";
+import { answerTo, type ResumeSubmission } from "../parse-chat-submission.ts";
 import { deliveredMessageId, waitForDelivery } from "../wait-for-delivery.ts";
 import type { AnswerCursor } from "./answer-cursor.ts";
 import { AnswerEncoder } from "./answer-encoder.ts";

@@ -1,11 +1,10 @@
-import type { DataPart, StepDetails, ToolOutputEvent, ToolStartEvent } from "../../../run/chat-details.ts";
+import type { DataPart, StepDetails, ToolOutputEvent, ToolStartEvent } from "../../../run/chat/chat-details.ts";
 import { isChildQuestion } from "../../../run/child-ids.ts";
 import type { MessageChunk } from "../../../run/events/message-chunk-type.ts";
-import type { OpenInterrupt } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import type { OpenInterrupt } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { MessageUpdate } from "../../../storage/feed/message-tracker.ts";
 import type { AgentMessage } from "../../agent/messages.ts";
-import { type MetadataPart, metadataPartsKey, toFinishParts, toStepPart } from "../metadata-parts.ts";
-import type { Decision } from "../parse-chat-submission.ts";
+import { type MetadataPart, metadataPartsKey, toFinishParts, toStepPart } from "../messages/metadata-parts.ts";
 import {
   abandoned,
   approvalOf,
@@ -19,7 +18,8 @@ import {
   toUIFile,
   toWaitPart,
   type Visibility,
-} from "../ui-parts.ts";
+} from "../messages/ui-parts.ts";
+import type { Decision } from "../parse-chat-submission.ts";
 import type { NestedCall } from "./answer-cursor.ts";
 import { UIStepWriter } from "./ui-step-writer.ts";
 import type { UIChunk } from "./ui-stream-protocol.ts";

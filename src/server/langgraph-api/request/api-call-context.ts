@@ -7,7 +7,7 @@ import type { JsonObject } from "../../../run/request/json-types.ts";
 import type { CallerContext } from "../../../run/request/normalize-run-context.ts";
 import type { RunSpec } from "../../../run/run-record.ts";
 import type { ThreadTtl } from "../../../run/store/thread-record.ts";
-import type { UpdateLocation } from "../../../storage/checkpoint/find-checkpoint-before-update.ts";
+import type { UpdateLocation } from "../../../storage/checkpoint/read/find-checkpoint-before-update.ts";
 import type { EmbeddingIndex, StoreTtl } from "../../../storage/long-term-store/long-term-store.ts";
 import type { ThreadHistory } from "../../../storage/retention/deletion/thread-history.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";

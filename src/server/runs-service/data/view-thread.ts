@@ -6,7 +6,7 @@ import { isRejectedAnswer } from "../../../run/chain-links.ts";
 import { isPlaceholderRun } from "../../../run/lifecycle/claim-only-runs.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { loadThreadRecord } from "../../../run/store/thread-record.ts";
-import { decodeBody } from "../../../storage/checkpoint/checkpoint-body.ts";
+import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import type { ThreadHit } from "../../../storage/checkpoint/search-index-interface.ts";
 import { threadStatusAfter } from "../../../storage/search/scanning-index.ts";
 import { readCurrentRun } from "../../../storage/waits/chain/read-chain.ts";

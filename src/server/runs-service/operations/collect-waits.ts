@@ -11,11 +11,11 @@ import {
   pendingInterrupts,
   readResumeValues,
   type StoredResumeValue,
-} from "../../../storage/checkpoint/decode-stored-interrupts.ts";
-import { isWithinDiscarded, readDiscarded } from "../../../storage/checkpoint/discarded-calls.ts";
+} from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { isWithinDiscarded, readDiscarded } from "../../../storage/checkpoint/format/discarded-calls.ts";
+import { type TimelineTail, timelineTailTicket } from "../../../storage/checkpoint/format/stored-timing-spans.ts";
+import { summarizeInterrupt } from "../../../storage/checkpoint/format/summarize-interrupt.ts";
 import type { Saver, StoredCommit } from "../../../storage/checkpoint/saver.ts";
-import { type TimelineTail, timelineTailTicket } from "../../../storage/checkpoint/stored-timing-spans.ts";
-import { summarizeInterrupt } from "../../../storage/checkpoint/summarize-interrupt.ts";
 
 /** A wait before its result is converted. */
 export type FoundWait = Omit<RunWaitView, "result"> & { readonly result?: unknown };

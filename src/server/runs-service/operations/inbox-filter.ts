@@ -3,7 +3,7 @@
 import type { ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
 import { isChildQuestion, isChildThread } from "../../../run/child-ids.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
-import { needsAnswer, pendingInterrupts } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import { needsAnswer, pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { childIdPrefix } from "../../../storage/waits/children/child-documents.ts";
 import { readActiveWaits } from "../../../storage/waits/read-wait-status.ts";

@@ -1,5 +1,5 @@
 import type { TaskAttemptView, TaskStatus } from "../../../run/api/run-tasks-api.ts";
-import type { ReportedTask } from "../../../storage/checkpoint/stored-task-reports.ts";
+import type { ReportedTask } from "../../../storage/checkpoint/format/stored-task-reports.ts";
 
 const maxAttempts = 20;
 

@@ -1,4 +1,4 @@
-/** Lists a run's tasks and waits from the pending writes of its checkpoints. See `src/storage/checkpoint/stored-task-reports.ts`. */
+/** Lists a run's tasks and waits from the pending writes of its checkpoints. See `src/storage/checkpoint/format/stored-task-reports.ts`. */
 
 import { START } from "../../../engine/graph/execution-plan.ts";
 import { invalid } from "../../../errors.ts";
@@ -15,10 +15,10 @@ import type { RunRecord } from "../../../run/run-record.ts";
 import { isTerminal } from "../../../run/run-record.ts";
 import { noHead, type ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
-import { CommitReader } from "../../../storage/checkpoint/commit-reader.ts";
-import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/decode-channel-values.ts";
+import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/format/decode-channel-values.ts";
+import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/format/stored-task-reports.ts";
+import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { NewCheckpoint, Saver, StoredCommit, TaskWrites } from "../../../storage/checkpoint/saver.ts";
-import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/stored-task-reports.ts";
 import { collectWaits, type FoundWait } from "./collect-waits.ts";
 import { countAttempts, listTaskAttempts } from "./list-task-attempts.ts";
 import { createDiscardedSubgraphTest, markRetriedTasks } from "./mark-retried-tasks.ts";

@@ -6,7 +6,7 @@
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../../run/api/runs-api.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
-import { readInterrupts } from "../../../storage/checkpoint/decode-stored-interrupts.ts";
+import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import {
   type CompanionToRead,
   findCompanionToRead,

@@ -1,4 +1,4 @@
-/** Builds a run's timeline from its commits. See `src/storage/checkpoint/stored-timing-spans.ts`. */
+/** Builds a run's timeline from its commits. See `src/storage/checkpoint/format/stored-timing-spans.ts`. */
 
 import type { TimelineTask } from "../../../run/api/run-tasks-api.ts";
 import type {
@@ -12,16 +12,16 @@ import { verifyAuditRecord } from "../../../run/residency/audit/audit-record.ts"
 import { loadAuditRecord } from "../../../run/residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../../run/residency/audit/signing-key.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
-import { decodeBody, sendTargets } from "../../../storage/checkpoint/checkpoint-body.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { CommitReader } from "../../../storage/checkpoint/commit-reader.ts";
-import type { NewCheckpoint, Saver } from "../../../storage/checkpoint/saver.ts";
+import { decodeBody, sendTargets } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import {
   type StoredSpan,
   type StoredTimeline,
   type TimelineTail,
   timelineTailTaskId,
-} from "../../../storage/checkpoint/stored-timing-spans.ts";
+} from "../../../storage/checkpoint/format/stored-timing-spans.ts";
+import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
+import type { NewCheckpoint, Saver } from "../../../storage/checkpoint/saver.ts";
 import { listTimelineTasks, type RunRange } from "./read-tasks.ts";
 
 const maxTasks = 500;

@@ -4,10 +4,10 @@ import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-c
 import type { WorkerView } from "../../../cluster/placement/placement-input-types.ts";
 import { acceptsRuns, servedVersions } from "../../../cluster/placement/served-versions.ts";
 import { AgentmaticError } from "../../../errors.ts";
-import { servesVersion } from "../../../run/graph-version.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import { currentGraph } from "../../../run/run-record.ts";
 import { defaultEntry, indexOfVersion, isRetired } from "../../../run/store/graph-version-catalog.ts";
+import { servesVersion } from "../../../run/versions/graph-version.ts";
 import type { GraphRef } from "../../../run/worker-protocol-types.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 

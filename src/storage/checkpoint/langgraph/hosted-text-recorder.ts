@@ -1,7 +1,7 @@
 /** Reads the assistant text in LangGraph's stream chunks, whether they hold LangChain objects or plain data. */
 import { isObject } from "../../../run/request/field-validators.ts";
-import type { StoppedMessage } from "../stopped-messages.ts";
-import type { StreamedText, TextDraft } from "../streamed-text.ts";
+import type { StoppedMessage } from "../format/stopped-messages.ts";
+import type { StreamedText, TextDraft } from "../format/streamed-text.ts";
 import { textOfContent } from "./plain-message-conversion.ts";
 
 /** A LangChain message chunk, or an event of stream protocol v2. */

@@ -5,7 +5,7 @@
  */
 import { isObject } from "../../../run/request/field-validators.ts";
 import { applyByteDeltas } from "../../../util/byte-deltas.ts";
-import type { OpenInterrupt } from "../decode-stored-interrupts.ts";
+import type { OpenInterrupt } from "../format/decode-stored-interrupts.ts";
 import type { Checkpoint, StoredCheckpoint, TaskWrites } from "../saver.ts";
 import { unpackValue } from "./channel-value-codec.ts";
 import type { HostedTask } from "./hosted-graph-checkpoint-copy.ts";

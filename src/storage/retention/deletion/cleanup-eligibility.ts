@@ -3,7 +3,7 @@
 import { importGraph } from "../../../run/lifecycle/claim-only-runs.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
-import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import { pendingInterrupts } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { pendingWaits } from "../../waits/pending-waits.ts";
 import { readActiveWaits } from "../../waits/read-wait-status.ts";

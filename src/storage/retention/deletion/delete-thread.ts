@@ -24,12 +24,12 @@ import {
 } from "../../../run/store/document-scans-and-updates.ts";
 import { documentConflict, type StoredDocument } from "../../../run/store/document-store-interface.ts";
 import { eachRun, liveRuns } from "../../../run/store/run-store-interface.ts";
-import { hasRunsOrState } from "../../checkpoint/has-runs-or-state.ts";
 import {
   deleteCompanionIfAt,
   findCompanionToDelete,
   readCompanionCheckpointId,
 } from "../../checkpoint/langgraph/companion-thread.ts";
+import { hasRunsOrState } from "../../checkpoint/read/has-runs-or-state.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { threadBusy } from "../../checkpoint/store-errors.ts";
 import type { OwnedPolicy } from "../collections/collection-policy.ts";

@@ -8,12 +8,12 @@ import { AuditRecordStore } from "../../../run/residency/audit/audit-record-stor
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { noHead } from "../../../run/store/thread-claim-types.ts";
 import { storeTimerTask } from "../../../run/store/timer-documents.ts";
-import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { ownersOf } from "../../checkpoint/erasure/callers-for-erasure.ts";
 import { releaseAbandonedClaim } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
 import { findCompanionThread } from "../../checkpoint/langgraph/companion-thread.ts";
+import { undoneCheckpointOf } from "../../checkpoint/read/undo-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { undoneCheckpointOf } from "../../checkpoint/undo-updates.ts";
 import { findChainRollback } from "../../waits/chain/find-chain-rollback.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { deleteHistoryDocuments, deleteRunDocuments } from "./delete-thread.ts";

@@ -20,9 +20,9 @@ import { documentConflict } from "../../../run/store/document-store-interface.ts
 import { fromCompanionId } from "../../../run/store/langgraph-thread-ids.ts";
 import { eraseSweepPositions } from "../../../run/store/sweep-documents.ts";
 import { updateRunRecord } from "../../../run/store/update-run-record.ts";
-import { eraseCaches } from "../../checkpoint/erasable-caches.ts";
-import { hasRunsOrState } from "../../checkpoint/has-runs-or-state.ts";
+import { eraseCaches } from "../../checkpoint/erasure/erasable-caches.ts";
 import { withCompanionId } from "../../checkpoint/langgraph/companion-thread.ts";
+import { hasRunsOrState } from "../../checkpoint/read/has-runs-or-state.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { revokeAllReservations } from "../../long-term-store/item-reservations.ts";
 import { assertDecryptable } from "../../saver-wrappers/encryption/assert-decryptable.ts";

@@ -16,7 +16,7 @@ import type { StoredDocument } from "../../../run/store/document-store-interface
 import { fromCompanionId } from "../../../run/store/langgraph-thread-ids.ts";
 import { eachRun, type RunQuery } from "../../../run/store/run-store-interface.ts";
 import { decodeThreadRecord, threadRecordPrefix } from "../../../run/store/thread-record.ts";
-import { ownersOf } from "../../checkpoint/callers-for-erasure.ts";
+import { ownersOf } from "../../checkpoint/erasure/callers-for-erasure.ts";
 import { findCompanionByName } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { factsOf, type OwnedCollection } from "../collections/declared-documents.ts";

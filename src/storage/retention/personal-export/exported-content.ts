@@ -14,8 +14,8 @@ import { readDocument, type StoredDocument } from "../../../run/store/document-s
 import { hostedUpdateKey, langgraphTenant } from "../../../run/store/langgraph-thread-ids.ts";
 import { decodeThreadRecord } from "../../../run/store/thread-record.ts";
 import { readProperty } from "../../../util/read-property.ts";
-import { ownersOf, withAuthenticatedUser } from "../../checkpoint/callers-for-erasure.ts";
 import { valueToJson } from "../../checkpoint/codec/to-lossy-json.ts";
+import { ownersOf, withAuthenticatedUser } from "../../checkpoint/erasure/callers-for-erasure.ts";
 import { readCron } from "../../long-term-store/item-owners.ts";
 import { decodeItemRecord, isPlaceholder } from "../../long-term-store/item-record.ts";
 import { decodeChildDocument, logKeyPrefix } from "../../waits/children/child-documents.ts";

@@ -7,10 +7,10 @@ import type { Json } from "../../../run/request/json-types.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import { fromCompanionId, langgraphDetails } from "../../../run/store/langgraph-thread-ids.ts";
 import { toJson, valueToJson } from "../../checkpoint/codec/to-lossy-json.ts";
-import { decodeChannelValues } from "../../checkpoint/decode-channel-values.ts";
-import { eachCheckpoint } from "../../checkpoint/each-checkpoint.ts";
+import { decodeChannelValues } from "../../checkpoint/format/decode-channel-values.ts";
 import { withCompanionId } from "../../checkpoint/langgraph/companion-thread.ts";
 import { interpretCheckpoint } from "../../checkpoint/langgraph/interpret-checkpoint.ts";
+import { eachCheckpoint } from "../../checkpoint/read/each-checkpoint.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 
 export interface HistoryEntry {

@@ -26,7 +26,7 @@ import {
 } from "../../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../../run/store/document-store-interface.ts";
 import { schedulePrefix } from "../../../run/store/schedule-documents.ts";
-import { mayRollBack } from "../../checkpoint/may-roll-back.ts";
+import { mayRollBack } from "../../checkpoint/read/may-roll-back.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { factsOf, findDocument } from "../collections/declared-documents.ts";
 import { deleteOrphanedTickRecords } from "./orphaned-tick-records.ts";

@@ -5,7 +5,7 @@ import type { Owner } from "../../../run/owner.ts";
 import { ThreadRuleStore } from "../../../run/residency/thread-rule-store.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { maxRunsPerQuery, type RunQuery } from "../../../run/store/run-store-interface.ts";
-import { callersOf, distinctOwners, ownersOf } from "../../checkpoint/callers-for-erasure.ts";
+import { callersOf, distinctOwners, ownersOf } from "../../checkpoint/erasure/callers-for-erasure.ts";
 import type { Saver, ThreadHead } from "../../checkpoint/saver.ts";
 import { readHeadAndDocuments } from "../thread-metadata-and-signals.ts";
 import { readTurnFiles } from "../transfer-turn-files.ts";

@@ -9,7 +9,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { applyByteDeltas, areByteDeltas, isOpaqueValue } from "../../../util/byte-deltas.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { decodeChannel } from "../../checkpoint/decode-channel-values.ts";
+import { decodeChannel } from "../../checkpoint/format/decode-channel-values.ts";
 import type { EncodedValues, NewCheckpoint, StoredCommit } from "../../checkpoint/saver.ts";
 import { commitSize } from "./commit-size.ts";
 

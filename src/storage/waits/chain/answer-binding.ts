@@ -13,7 +13,7 @@ import {
   pendingInterrupts,
   readInterrupts,
   readResumeValues,
-} from "../../checkpoint/decode-stored-interrupts.ts";
+} from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Claim, Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { currentRunOf, readThreadRuns } from "./read-chain.ts";
 

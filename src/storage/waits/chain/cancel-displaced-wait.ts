@@ -1,7 +1,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import type { RunSpec } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
-import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import { pendingInterrupts } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readBlockingWait } from "../read-wait-status.ts";
 import { buildWakeRequest } from "../wake-run-request.ts";

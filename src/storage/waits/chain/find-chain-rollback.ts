@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../../errors.ts";
 import { findRollback, type Rollback } from "../../../run/lifecycle/multitask-strategies.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
-import { openInterrupts, readResumeValues } from "../../checkpoint/decode-stored-interrupts.ts";
+import { openInterrupts, readResumeValues } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { wakeInputOf } from "../wake-run-request.ts";
 

@@ -7,7 +7,7 @@ import type { ResidencyRule, RunRecord } from "../../../run/run-record.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import { decodeValue, stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
-import { needsAnswer, pendingInterrupts, readInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import { needsAnswer, pendingInterrupts, readInterrupts } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
 import type { ChildHost } from "./child-host.ts";

@@ -2,7 +2,7 @@
 
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
 import { readProperty } from "../../../util/read-property.ts";
-import { decodeChannelValues } from "../../checkpoint/decode-channel-values.ts";
+import { decodeChannelValues } from "../../checkpoint/format/decode-channel-values.ts";
 import { checkpointQueryMax, type Saver } from "../../checkpoint/saver.ts";
 import type { ChildHost } from "./child-host.ts";
 import { ChildLog } from "./child-log.ts";

@@ -1,9 +1,9 @@
 /** Detects whether a later turn has taken over the request for staff at which a run paused. */
 
-import { isStaffApproval } from "../../../run/approval-request.ts";
+import { isStaffApproval } from "../../../run/chat/approval-request.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
-import { pendingInterrupts } from "../../checkpoint/decode-stored-interrupts.ts";
+import { pendingInterrupts } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 
 /** An answer is stored with the checkpoint that asked, so a request that is unanswered at an earlier checkpoint has moved. */

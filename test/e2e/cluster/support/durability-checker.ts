@@ -5,7 +5,7 @@
 
 import { isTerminal, type RunRecord } from "../../../../src/run/run-record.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
-import { decodeChannel } from "../../../../src/storage/checkpoint/decode-channel-values.ts";
+import { decodeChannel } from "../../../../src/storage/checkpoint/format/decode-channel-values.ts";
 import type { Saver, StoredCheckpoint } from "../../../../src/storage/checkpoint/saver.ts";
 import type { Effect, ExecutionLogEntry, ExecutionMark, NodeStart } from "./execution-log.ts";
 

@@ -4,7 +4,7 @@ import { expect, test, vi } from "vitest";
 import { LocalRunner } from "../../../../src/engine/local/local-runner.ts";
 import { Command, MemorySaver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { graphRefOf } from "../../../../src/run/graph-version.ts";
+import { graphRefOf } from "../../../../src/run/versions/graph-version.ts";
 import { toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";

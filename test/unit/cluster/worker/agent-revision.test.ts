@@ -3,7 +3,7 @@ import { z } from "zod";
 import { agentRevisionOf } from "../../../../src/cluster/worker/execution/agent-revision.ts";
 import type { Plan } from "../../../../src/engine/graph/execution-plan.ts";
 import { createReactAgent, createSupervisor, tool } from "../../../../src/mod.ts";
-import { graphRefOf } from "../../../../src/run/graph-version.ts";
+import { graphRefOf } from "../../../../src/run/versions/graph-version.ts";
 import { scriptedModel } from "../../../../src/testing/mod.ts";
 
 const llm = scriptedModel(["Done."]);

@@ -18,7 +18,7 @@ import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { createProject } from "../../../support/project.ts";
 import { until } from "../../../support/wait.ts";
-import { TestThread } from "../../engine/replay/named/test-thread.ts";
+import { TestThread } from "../../engine/replay/test-thread.ts";
 
 const countTo = (last: number, options = {}) =>
   workflow({ name: "count", ...options }, async (round: number, ctx) => {

@@ -4,7 +4,7 @@ import { describe, expect, test, vi } from "vitest";
 import { MemorySaver, type Saver } from "../../../../src/mod.ts";
 import type { RunsApi } from "../../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
-import { hasRunsOrState } from "../../../../src/storage/checkpoint/has-runs-or-state.ts";
+import { hasRunsOrState } from "../../../../src/storage/checkpoint/read/has-runs-or-state.ts";
 import { expireUnscheduledMarkers } from "../../../../src/storage/retention/schedule-ticks/unscheduled-threads.ts";
 import { deleteThread, encrypted, erase, KeyRing } from "../../../../src/storage/savers.ts";
 import { portsAt, seedRun } from "../../../support/data-api.ts";

@@ -3,7 +3,7 @@
 import type { JoinedEvent, RunResult } from "../../../../run/api/runs-api.ts";
 import { hiddenTag } from "../../../../run/events/run-event.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
-import type { CheckpointEventData } from "../../../../storage/checkpoint/checkpoint-body.ts";
+import type { CheckpointEventData } from "../../../../storage/checkpoint/format/checkpoint-body.ts";
 import { isFromStore, readCursor } from "../../../../storage/feed/cursor.ts";
 import { type FlatMessage, findMessages, toClientValues } from "../../graphs/message-conversion.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";

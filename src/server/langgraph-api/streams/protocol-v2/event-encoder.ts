@@ -6,7 +6,7 @@
 import type { JoinedEvent, RunResult } from "../../../../run/api/runs-api.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
 import { hashJson } from "../../../../run/request/metadata.ts";
-import type { CheckpointEventData } from "../../../../storage/checkpoint/checkpoint-body.ts";
+import type { CheckpointEventData } from "../../../../storage/checkpoint/format/checkpoint-body.ts";
 import { type Cursor, readCursor } from "../../../../storage/feed/cursor.ts";
 import { type FlatMessage, findMessages } from "../../graphs/message-conversion.ts";
 import type { ServedGraph } from "../../graphs/served-graph-inspector.ts";

@@ -3,7 +3,7 @@ import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import { Agent, type AgentMessage, createReactAgent, MemorySaver, ToolOutput, tool } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
-import { toUIMessages } from "../../../../../src/sdk/ai-sdk/ui-messages.ts";
+import { toUIMessages } from "../../../../../src/sdk/ai-sdk/messages/ui-messages.ts";
 import { scriptedModel, toolCall } from "../../../../../src/testing/mod.ts";
 import { generateResult } from "../model-helpers.ts";
 

@@ -17,7 +17,7 @@ import {
   tool,
 } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
-import { graphRefOf, servesVersion } from "../../../../../src/run/graph-version.ts";
+import { graphRefOf, servesVersion } from "../../../../../src/run/versions/graph-version.ts";
 import type { Runner } from "../../../../../src/run/runner-interface.ts";
 import { createConversationChannel } from "../../../../../src/sdk/agent/messages.ts";
 import type { ToolOptions } from "../../../../../src/sdk/agent/tools/tool.ts";

@@ -8,7 +8,7 @@ import { SqliteSaver } from "../../../../../adapters/sqlite/mod.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
 import { encodeValue } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
-import { decodeChannelValues } from "../../../../../src/storage/checkpoint/decode-channel-values.ts";
+import { decodeChannelValues } from "../../../../../src/storage/checkpoint/format/decode-channel-values.ts";
 import {
   blockObjectDeltas,
   createObjectDeltaGate,

@@ -1,0 +1,117 @@
+/** Keeps the latest `ctx.progress` of a stored run until a write takes it along, and recognizes the reports of a replay. */
+
+import { isAfter, type ProgressReport } from "../../run/events/progress-event.ts";
+import type { TaskWrites } from "../../storage/checkpoint/commit-types.ts";
+import {
+  buildProgressWrite,
+  type ProgressMark,
+  readProgress,
+} from "../../storage/checkpoint/format/stored-progress.ts";
+
+/** The attempt of a node, task or tool. */
+export interface ProgressReporter {
+  readonly taskId: string;
+  /** How many tasks, subgraphs, questions and waits its function has called so far. */
+  readonly callCount: number;
+  readonly hasReturned: boolean | undefined;
+  readonly parent: ProgressReporter | undefined;
+}
+
+interface LastReport {
+  readonly mark: ProgressMark;
+  /** Absent if an earlier run or attempt of the run made the report. */
+  readonly reporter?: ProgressReporter;
+}
+
+/** A replay repeats the reports of any further functions that are unfinished at once. */
+const maxStoredMarks = 100;
+
+export class ProgressRecorder {
+  readonly #chainId: string;
+  readonly #epoch: number;
+  #latest: ProgressReport | undefined;
+  #count = 0;
+  #isUnstored = false;
+  #isStoring = false;
+  // These two are created on first use, because most runs report nothing.
+  #lastReports: Map<string, LastReport> | undefined;
+  /** Includes the reports that were skipped. */
+  #reached: WeakMap<ProgressReporter, ProgressMark> | undefined;
+
+  constructor(chainId: string, epoch: number) {
+    this.#chainId = chainId;
+    this.#epoch = epoch;
+  }
+
+  /** Continues from the pending writes of the root checkpoint. */
+  restore(writes: readonly TaskWrites[]): void {
+    const stored = readProgress(writes, this.#chainId);
+    if (!stored) return;
+    this.#latest = { value: stored.value, position: stored.position };
+    this.#lastReports = new Map(stored.marks.map(([taskId, mark]) => [taskId, { mark }]));
+  }
+
+  /** Returns undefined if an earlier execution of the function has already made this report. */
+  record(reporter: ProgressReporter, value: unknown): ProgressReport | undefined {
+    const { taskId, callCount } = reporter;
+    this.#reached ??= new WeakMap();
+    this.#lastReports ??= new Map();
+    const [calls, reports] = this.#reached.get(reporter) ?? [0, 0];
+    const mark: ProgressMark = [callCount, calls === callCount ? reports + 1 : 1];
+    this.#reached.set(reporter, mark);
+    const last = this.#lastReports.get(taskId);
+    if (last && isReplayed(last) && !isAfter(mark, last.mark)) return undefined;
+    this.#lastReports.set(taskId, { mark, reporter });
+    this.#latest = { value, position: [this.#epoch, ++this.#count] };
+    this.#isUnstored = true;
+    return this.#latest;
+  }
+
+  /** Whether `attachTo` could add anything. */
+  get hasReport(): boolean {
+    return this.#latest !== undefined;
+  }
+
+  /**
+   * Sends a request, with the latest report if the root checkpoint lacks it.
+   *
+   * @param role `checkpoint` if the request creates that checkpoint, and `finish` if it ends the run there.
+   */
+  async attachTo<Request extends { readonly writes?: readonly TaskWrites[] }>(
+    request: Request,
+    rootId: string,
+    role: "checkpoint" | "finish" | undefined,
+    send: (request: Request) => Promise<void>,
+  ): Promise<void> {
+    // Concurrent requests may be stored in any order, so an older report could replace a newer one.
+    if (!role && (!this.#isUnstored || this.#isStoring)) return await send(request);
+    const marks = this.#listMarks(role === "checkpoint");
+    const write = buildProgressWrite(rootId, { ...this.#latest!, chainId: this.#chainId, marks });
+    this.#isUnstored = false;
+    this.#isStoring = true;
+    try {
+      await send({ ...request, writes: [...(request.writes ?? []), write] });
+    } finally {
+      this.#isStoring = false;
+    }
+  }
+
+  /** Also forgets the functions that will not run again. */
+  #listMarks(isNewStep: boolean): [string, ProgressMark][] {
+    const marks: [string, ProgressMark][] = [];
+    for (const [taskId, last] of this.#lastReports ?? []) {
+      if (last.reporter ? hasFinished(last.reporter) : isNewStep) this.#lastReports!.delete(taskId);
+      else if (isReplayed(last) && marks.length < maxStoredMarks) marks.push([taskId, last.mark]);
+    }
+    return marks;
+  }
+}
+
+/** A function without durable calls has nothing to replay. If it runs again, it really does its work again. */
+function isReplayed({ reporter }: LastReport): boolean {
+  return !reporter || reporter.callCount > 0;
+}
+
+function hasFinished({ hasReturned, parent }: ProgressReporter): boolean {
+  return hasReturned === true || (parent !== undefined && hasFinished(parent));
+}

@@ -1,0 +1,33 @@
+/** Compares a call with the one that another attempt of its function has stored. */
+import type { AgentmaticError } from "../../../errors.ts";
+import type { NamedCallFields } from "../../records/calls/stored-call.ts";
+import type { CallRecord } from "./call-log.ts";
+import type { NamedRequest } from "./call-names.ts";
+import { describeCall, exampleWithId, refusal } from "./problems.ts";
+
+type RetryCounts = NamedCallFields["retryCounts"];
+
+/** The result is positive if `a` belongs to a later attempt than `b`, and 0 for the same one. */
+export function compareAttempts(a: RetryCounts = [], b: RetryCounts = []): number {
+  for (let depth = 0; depth < Math.max(a.length, b.length); depth++) {
+    const difference = (a[depth] ?? 0) - (b[depth] ?? 0);
+    if (difference !== 0) return difference;
+  }
+  return 0;
+}
+
+/** Returns an error if a retry gives a finished subgraph or child other input. Only an `id` can say whether it should run again. */
+export function checkRetriedInput(
+  request: NamedRequest,
+  given: NamedCallFields,
+  stored: CallRecord,
+): AgentmaticError | undefined {
+  const runsGraph = request.kind === "subgraph" || request.series?.[0] === "child";
+  if (!runsGraph || "thrown" in stored.outcome || compareAttempts(given.retryCounts, stored.retryCounts) <= 0)
+    return undefined;
+  const hasSameArguments = !stored.argumentHash || stored.argumentHash === given.argumentHash;
+  if (hasSameArguments && stored.contextHash === given.contextHash) return undefined;
+  const [reuse, repeat] = ['"once"', "String(ctx.retryAttempt)"].map((id) => exampleWithId(request, id));
+  const text = `${describeCall(request)} has finished in an earlier attempt, and this retry gives it other input. To keep the first output, write ${reuse}. To run it in each attempt, write ${repeat}.`;
+  return refusal("replay-input-changed", text);
+}

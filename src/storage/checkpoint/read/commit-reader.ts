@@ -1,0 +1,77 @@
+import type { Saver, StoredCommit } from "../saver.ts";
+
+/** A page ends once it has read this much. An entry is a commit, or something that the caller has counted. */
+const maxEntriesPerPage = 25_000;
+const maxBytesPerPage = 64 * 1_048_576;
+/** Commits carry state, so reads start small and grow while they stay within this size. */
+const targetBytesPerRead = 8 * 1_048_576;
+const minCommitsPerRead = 4;
+const maxCommitsPerRead = 128;
+
+/** Reads as many of a thread's commits as one request may. */
+export class CommitReader {
+  /** The next commit to read is the one after this number, or going backward, the one with it. */
+  cursor: number;
+  /** Set if reading has stopped at the page's limits. */
+  isFull = false;
+  readonly #saver: Saver;
+  readonly #threadId: string;
+  #entries = 0;
+  #bytes = 0;
+  #limit = minCommitsPerRead;
+
+  constructor(saver: Saver, threadId: string, cursor: number) {
+    this.#saver = saver;
+    this.#threadId = threadId;
+    this.cursor = cursor;
+  }
+
+  count(entries: number): void {
+    this.#entries += entries;
+  }
+
+  /** Yields the commits after the cursor, oldest first. */
+  async *read(): AsyncGenerator<StoredCommit> {
+    while (this.#hasRoom()) {
+      const limit = this.#limit;
+      const commits = await this.#readBatch(this.cursor, limit);
+      for (const commit of commits) {
+        yield commit;
+        this.cursor = commit.seq;
+      }
+      if (commits.length < limit) return;
+    }
+  }
+
+  /** Yields the commits up to the cursor and after `afterSeq`, newest first. */
+  async *readBackward(afterSeq: number): AsyncGenerator<StoredCommit> {
+    while (this.cursor > afterSeq && this.#hasRoom()) {
+      const fromSeq = Math.max(afterSeq, this.cursor - this.#limit);
+      const commits = await this.#readBatch(fromSeq, this.cursor - fromSeq);
+      // Where commits are missing, the batch reaches beyond the cursor.
+      const earlier = commits.filter(({ seq }) => seq <= this.cursor);
+      yield* earlier.toReversed();
+      this.cursor = fromSeq;
+    }
+  }
+
+  #hasRoom(): boolean {
+    this.isFull = this.#entries >= maxEntriesPerPage || this.#bytes >= maxBytesPerPage;
+    return !this.isFull;
+  }
+
+  async #readBatch(afterSeq: number, limit: number): Promise<readonly StoredCommit[]> {
+    const commits = await this.#saver.commits({ threadId: this.#threadId, afterSeq, limit });
+    const bytes = commits.reduce((sum, commit) => sum + sizeOf(commit), 1);
+    const growth = Math.min(2, targetBytesPerRead / bytes);
+    this.#entries += limit;
+    this.#bytes += bytes;
+    this.#limit = Math.max(minCommitsPerRead, Math.min(maxCommitsPerRead, Math.floor(limit * growth)));
+    return commits;
+  }
+}
+
+function sizeOf({ checkpoint: { body, values, changes = {} }, writes }: StoredCommit): number {
+  const parts = [body, ...Object.values(values), ...Object.values(changes), ...writes.map(({ data }) => data)];
+  return parts.reduce((sum, part) => sum + part.length, 0);
+}

@@ -1,0 +1,74 @@
+import {
+  Command,
+  type EntrypointOptions,
+  entrypoint,
+  type Interrupt,
+  MemorySaver,
+  type NodeRunContext,
+} from "../../../../src/mod.ts";
+import { type VirtualPorts, virtualPorts } from "../../../../src/testing/mod.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
+
+export type Program = (ctx: NodeRunContext) => unknown;
+type Options = Partial<Omit<EntrypointOptions, "replay">> & { readonly replay?: "strict" | "named" | "default" };
+
+export const dayMs = 86_400_000;
+export const retryPolicy = { maxAttempts: 3, initialInterval: 5, logWarning: false, retryOn: () => true };
+
+/** One thread in virtual time. Each run may have other code, as after a deploy. */
+export class TestThread {
+  readonly ports: VirtualPorts = virtualPorts();
+  readonly saver: MemorySaver = new MemorySaver();
+  readonly config = { threadId: "t", onWait: "return" } as const;
+  readonly effects: string[] = [];
+
+  graph(program: Program, { replay = "named", ...options }: Options = {}) {
+    const common = { name: "order", checkpointer: this.saver, ports: this.ports };
+    return entrypoint({ ...common, ...(replay !== "default" && { replay }), ...options }, (_: unknown, ctx) =>
+      program(ctx),
+    );
+  }
+
+  run(program: Program, input: unknown = "start", options?: Options): Promise<unknown> {
+    const graph = this.graph(program, options);
+    return this.ports.settle(graph.invoke(input, this.config)).finally(() => graph.stopTimers());
+  }
+
+  /** Ends the thread's first open question or wait. */
+  async answer(program: Program, value: unknown = true, options?: Options): Promise<unknown> {
+    const [first] = await this.open();
+    return await this.run(program, new Command({ resume: { [first!.id]: value } }), options);
+  }
+
+  async open(): Promise<readonly Pick<Interrupt, "id" | "value">[]> {
+    const state = await this.graph(() => undefined).getState({ threadId: "t" });
+    return state!.tasks.flatMap(({ interrupts }) => interrupts);
+  }
+
+  /** Records an effect, and returns its name after `ms`. */
+  readonly act = async (effect: string, ms = 1): Promise<string> => {
+    this.effects.push(effect);
+    await this.delay(ms);
+    return effect;
+  };
+
+  /** Like `act`, but fails the first time. */
+  readonly actFlakily = async (effect: string): Promise<string> => {
+    const hasFailed = this.effects.includes(effect);
+    await this.act(effect);
+    if (hasFailed) return effect;
+    throw new Error("outage");
+  };
+
+  delay(ms: number): Promise<void> {
+    return new Promise((resolve) => this.ports.timers.after(ms, resolve));
+  }
+
+  get warnings(): unknown[] {
+    return this.ports.lines.flatMap(({ level, fields }) => (level === "warn" && fields?.reason) || []);
+  }
+}
+
+export function refusedWith(reason: string, ...mentions: string[]): Error {
+  return errorWith("FailedPrecondition", { reason }, `docs/reference/replay.md#${reason}`, ...mentions);
+}
