@@ -53,5 +53,4 @@ test.each(["generate", "stream"] as const)("%s matches the plain agent, across a
   expect(await ask(agent)).toEqual(expected);
   expect(expected.steps[0]?.results).toMatchObject([{ output: "sunny" }]);
   expect(onStepEnd).toHaveBeenCalledTimes(2);
-  await agent.graph.stopTimers();
 });

@@ -1,4 +1,3 @@
-import { onTestFinished } from "vitest";
 import { z } from "zod";
 import { Agent, type AgentMessage, type AgentToolOptions, createReactAgent, tool } from "../../src/mod.ts";
 import { textOf } from "../../src/sdk/agent/messages.ts";
@@ -53,7 +52,6 @@ export function createResearchTeam() {
       system: async ({ messages }) => (textOf(messages.at(-1)) === "slow" ? replyGate.promise.then(() => "") : ""),
       ...options,
     });
-    onTestFinished(() => graph.stopTimers());
     return new Agent(graph);
   };
   return {

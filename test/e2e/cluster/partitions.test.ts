@@ -63,12 +63,10 @@ describe.concurrent("partitions and clocks", () => {
       );
       await slow!.invoke({ ms: hourMs / 12 }, { threadId: "long" });
       await slow!.invoke({ ms: 500 }, { threadId: "short" });
-      await slow!.stopTimers();
       const answerOf = async (threadId: string) => (await slow!.getState({ threadId }))?.values.answer;
 
       await fast!.startTimers();
       await until(async () => (await answerOf("short")) === "expired", { what: "the short question to expire" });
-      await fast!.stopTimers();
 
       expect(await answerOf("long")).toBeUndefined();
     },

@@ -20,7 +20,6 @@ async function continueChat(unit?: string) {
   const llm = scriptedModel(["Soon.", "Done."], { by: "call" });
   const graph = buildAgent(saver, llm, unit);
   onTestFinished(async () => {
-    await graph.stopTimers();
     await saver.close();
     await rm(folder, { recursive: true });
   });

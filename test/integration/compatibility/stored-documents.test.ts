@@ -27,7 +27,6 @@ async function openFixture() {
   const saver = new SqliteSaver({ path, region });
   const graph = buildGraph(saver, systemPorts);
   onTestFinished(async () => {
-    await graph.stopTimers();
     await saver.close();
     await rm(folder, { recursive: true });
   });

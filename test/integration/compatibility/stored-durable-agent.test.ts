@@ -25,7 +25,6 @@ async function openFixture(name: string): Promise<SqliteSaver> {
 test("a stored AI SDK agent continues after its approval, and repeats no tool", async () => {
   const run = vi.fn((name: string) => name);
   const { graph } = buildAgent(await openFixture("store"), run);
-  onTestFinished(() => graph.stopTimers());
   const { messages } = await graph.invoke(new Command({ resume: true }), { threadId: "t" });
   expect(JSON.stringify(messages.at(-1))).toContain("It is done.");
   expect(run.mock.calls).toEqual([["refund"]]);
@@ -34,7 +33,6 @@ test("a stored AI SDK agent continues after its approval, and repeats no tool", 
 test.each(["0.4", "0.5"])("a call that release %s left waiting continues for its own user", async (release) => {
   const [saver, onRead] = [await openFixture(`waiting-${release}`), vi.fn()];
   const { agent, model } = buildWaitingAgent(saver, onRead);
-  onTestFinished(() => agent.graph.stopTimers());
   expect((await saver.getRun("r"))!.spec.graph.version).toContain(agent.graph.plan.version);
   await expect(agent.generate({ ...waitingCall, user: "bob" })).rejects.toEqual(errorWith("AlreadyExists"));
   await agent.graph.signal("r", "packed", "yes");

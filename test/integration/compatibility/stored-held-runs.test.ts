@@ -16,7 +16,6 @@ test("a stored race ends, a stored held run gets its turn, and a stored cleanup 
   const cleanup = vi.fn();
   const graph = buildGraph(saver, systemPorts, cleanup);
   onTestFinished(async () => {
-    await graph.stopTimers();
     await saver.close();
     await rm(folder, { recursive: true });
   });

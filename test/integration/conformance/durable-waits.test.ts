@@ -27,7 +27,6 @@ async function expectToFinish(checkpointer: Saver, threadId: string): Promise<vo
       { timeout: 25_000, interval: 200 },
     );
   } finally {
-    await graph.stopTimers();
   }
 }
 

@@ -91,7 +91,6 @@ async function deploy(
     async [Symbol.asyncDispose]() {
       await deleteThread(saver, "t");
       service?.close();
-      await graph.stopTimers();
       await cluster?.[Symbol.asyncDispose]();
     },
   };

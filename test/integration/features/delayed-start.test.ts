@@ -127,6 +127,5 @@ describe("a delayed run", () => {
     const clock = workflow({ name: "clock", checkpointer: new MemorySaver(), ports }, () => ports.clock.wallMs());
     const startAt = ports.clock.wallMs() + 5_000;
     expect(await ports.settle((await clock.submit(1, { startAt })).result())).toBeGreaterThanOrEqual(startAt);
-    await clock.stopTimers();
   });
 });

@@ -208,7 +208,6 @@ describe("without a cluster", () => {
       await cluster.settle(graph.startTimers());
       await cluster.advance(30_000);
     }
-    await cluster.settle(graph.stopTimers());
     expect(warn.mock.calls.map(([text]) => text)).toEqual(
       Array(row.warnings).fill(expect.stringContaining("createApp")),
     );

@@ -80,7 +80,6 @@ describe("sleep", () => {
     const { __interrupt__ } = await graph.invoke({}, detached);
     await logAfter(hour / 2);
     expect(await graph.invoke(null, detached)).toMatchObject({ __interrupt__ });
-    await graph.stopTimers();
     await restart().startTimers();
     expect(await logAfter(hour / 2 - 100)).toEqual([]);
     expect(await logAfter(200)).toEqual(["awake"]);
@@ -156,7 +155,6 @@ describe("deadlines", () => {
   it("rejects a late resume even if no timer has fired", async () => {
     const { graph, logAfter } = setup(approval);
     await graph.invoke({}, thread);
-    await graph.stopTimers();
     await logAfter(2 * hour);
     await expect(graph.invoke(new Command({ resume: "yes" }), thread)).rejects.toMatchObject({
       code: "FailedPrecondition",
@@ -224,7 +222,6 @@ describe("signals", () => {
   it("keeps a signal that lost to the timeout for the next wait", async () => {
     const { graph, logAfter } = setup(async (ctx) => [await payment(ctx), await payment(ctx)]);
     await graph.invoke({}, detached);
-    await graph.stopTimers();
     await logAfter(2 * hour);
     await graph.signal("t", "paid", 5);
     expect(await logAfter(1_000)).toEqual([["unpaid", 5]]);

@@ -82,7 +82,6 @@ test.each(["cancelled", "deleted"])("without a cluster, a child that was %s neve
 
   const status = async () => (await saver.getRun(spec.runId))?.state.status ?? "deleted";
   await until(async () => [withdrawal, "succeeded"].includes(await status()), { what: "the child's end" });
-  await graph.stopTimers();
   expect([await status(), executions]).toEqual([withdrawal, []]);
 });
 
@@ -93,13 +92,11 @@ test("without a cluster, the next process deletes the child of a deleted parent"
   const dying = new CompiledGraph(parent.plan, { checkpointer: open(), ports: { ...systemPorts, clock } });
   await dying.invoke({}, parentRef);
   const admission = await requested.promise;
-  await dying.stopTimers();
   await deleteThread(saver, "t");
   await saver.admit(admission);
 
   const next = new CompiledGraph(parent.plan, { checkpointer: saver });
   await next.startTimers();
   await until(async () => (await saver.listRuns({ limit: 1 })).length === 0, { what: "the child's deletion" });
-  await next.stopTimers();
   expect(executions).toEqual([]);
 });

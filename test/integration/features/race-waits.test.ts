@@ -56,7 +56,6 @@ test("the winner stays the same after a losing date has passed", async () => {
 test("a late wake-up picks the wait that ended first", async () => {
   const { graph, ports } = setup(async (ctx) => [(await raceWaits(ctx, order)).name, await ctx.waitForSignal("paid")]);
   await graph.invoke({}, detached);
-  await graph.stopTimers();
   await ports.advance(2 * hour);
   await graph.signal("t", "paid", 5);
   await ports.advance(1_000);

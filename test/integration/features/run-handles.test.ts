@@ -430,7 +430,6 @@ it("a process outside a run's regions does not fetch its input", async () => {
 
 it("a graph with only a checkpointer has the same handle", async () => {
   const { order } = define({ checkpointer: new MemorySaver() });
-  onTestFinished(() => order.stopTimers());
   const run = await order.submit({});
   await finishOrder(run);
   expect(await run.result()).toMatchObject({ paid: 40 });

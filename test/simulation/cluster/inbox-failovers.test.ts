@@ -1,5 +1,5 @@
 /** A thread and its signal inbox go back separately: the inbox in a Redis Cluster failover, and the thread in time travel. */
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { filterInbox, SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
@@ -21,7 +21,6 @@ function setup() {
     }))
     .addEdge(START, "listen")
     .compile({ checkpointer: saver, ports });
-  onTestFinished(() => graph.stopTimers());
   const send = (text: string, threadId = "t") => new SignalInbox(saver, threadId, ports).append("text", text, text);
   const listen = async (batch = 1, config = {}) =>
     (await ports.settle(graph.invoke({ batch }, { threadId: "t", ...config }))).log;

@@ -111,7 +111,6 @@ test.each(["an answer", "a fork", "a Command"])(
     const { checkpointId } = (await checkpointer.head("t"))!;
     await invoke({ name: "nap" });
     await ports.settle((await graph.start({ name: "b" }, { ...thread, ...hold }, [])).end);
-    await graph.stopTimers();
     const [wait] = (await graph.getState(thread))!.tasks.flatMap(({ interrupts }) => interrupts);
     if (how === "an answer") await invoke(new Command({ resume: { [wait!.id]: "now" } }));
     else if (how === "a fork") await invoke(null, { checkpointId });
@@ -126,7 +125,6 @@ test.each(["an answer", "a fork", "a Command"])(
     await graph.startTimers();
     await ports.advance(5_000);
     expect((await graph.getState(thread))?.values.log).toEqual([...log, "b"]);
-    await graph.stopTimers();
   },
 );
 
@@ -163,7 +161,6 @@ test("a run that finds the queue full fails at once, and the thread still wakes"
   await graph.signal(thread.threadId, "wake");
   await ports.advance(1_500);
   expect((await graph.getState({ threadId: "t" }))?.values.log).toEqual(["nap"]);
-  await graph.stopTimers();
 });
 
 test("a held run can be cancelled or time out without disturbing the others", async () => {
@@ -204,7 +201,6 @@ test("in one process, queued calls resolve in order, and a restart finds the hel
 
   await ports.settle(graph.invoke({ name: "nap3" }, { ...thread, onWait: "return" }));
   await (await graph.start({ name: "d" }, { ...thread, ...hold }, [])).end;
-  await graph.stopTimers();
   await builder.compile(options).startTimers();
   await ports.advance(2 * napMs);
   expect((await graph.getState(thread))?.values.log.slice(3)).toEqual(["nap3", "d"]);

@@ -47,7 +47,7 @@ function setUp() {
       call({ name }, config).catch(() => undefined);
       await ports.advance(ms);
     },
-    [Symbol.asyncDispose]: () => graph.stopTimers(),
+    [Symbol.asyncDispose]: async () => undefined,
   };
 }
 
@@ -120,7 +120,6 @@ describe("rollback", () => {
     await ports.advance(childMs / 2);
     const result = await ports.settle(graph.invoke({ log: ["after"] }, { ...thread, ...rollback }));
     expect(result).toEqual({ log: ["start", "one", "after"] });
-    await graph.stopTimers();
   });
 
   test("keeps the steps of a parent that was cancelled earlier", async () => {

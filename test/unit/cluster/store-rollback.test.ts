@@ -94,7 +94,6 @@ test("without a cluster, startTimers repairs a sleep that has lost its timer", a
   const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
   const graph = entrypoint({ name: "nap", checkpointer, ports }, (_: unknown, ctx) => ctx.sleep(5_000));
   await ports.settle(graph.invoke({}, { threadId: "t", runId: "r", onWait: "return" }));
-  await graph.stopTimers();
   for (const { key, version } of await checkpointer.listDocuments({ prefix: "timer/", limit: 10 }))
     await checkpointer.deleteDocument(key, version);
 
@@ -102,7 +101,6 @@ test("without a cluster, startTimers repairs a sleep that has lost its timer", a
   await ports.advance(30_000);
 
   expect((await checkpointer.getRun("r~wake1"))?.state.status).toBe("succeeded");
-  await graph.stopTimers();
 });
 
 test("a stream whose steps were lost ends with an error, and a new one gets the repeated steps", async () => {

@@ -35,7 +35,6 @@ test.concurrent.each(cases)(
     await saver.setup();
     const earlier = defineReminder({ checkpointer: saver });
     await earlier.invoke({}, { threadId: "t", onWait: "return" });
-    await earlier.stopTimers();
     const schedules = new Schedules({ documents: saver, runs: { submit: vi.fn() }, ports: systemPorts });
     await schedules.close();
     await schedules.put({

@@ -510,7 +510,6 @@ test("after a replay, onChunk gets each token once", async () => {
   const graph = entrypoint({ name: "direct", checkpointer: new MemorySaver() }, (_: number, context) =>
     durableCall(context, { id: "answer" }, (wrap) => streamText(wrap(settings)).text),
   );
-  onTestFinished(() => graph.stopTimers());
   await graph.invoke(1, { threadId });
   expect(deltas.join("")).toBe("One moment.It is done.");
 });

@@ -58,7 +58,6 @@ function open(options: Partial<DurableOptions<Wire>> = { memoryScope: "user" }) 
     },
   });
   const agent: Wire = durable(plain, { name: "notes", checkpointer, ...options });
-  onTestFinished(() => agent.graph.stopTimers());
   const ask = async (prompt: string, more = {}) => (await agent.generate({ prompt, ...more })).text;
   const readInbox = async () => (await openDataApi(checkpointer).searchThreads({ statuses: ["interrupted"] })).threads;
   return { agent, ask, refund, seenOptions, checkpointer, readInbox };
@@ -234,7 +233,6 @@ test("a call's options are not in the context of its tools, sub-agents or child 
   };
   const plain = new ToolLoopAgent({ model: createModel(), tools: { delegate: tool({ inputSchema, execute }) } });
   const agent: Wire = durable(plain, { name: "desk", checkpointer: new MemorySaver() });
-  onTestFinished(() => agent.graph.stopTimers());
   const { text } = await agent.generate({ prompt: "delegate", options: { apiKey: "hunter2" }, context: { desk: 7 } });
   expect([text, seen]).toEqual(["done", [{ desk: 7 }, { desk: 7 }]]);
 });

@@ -22,7 +22,6 @@ export function createShop(
   const model = settings.model ?? mockModel(script);
   const plain = new ToolLoopAgent({ model, tools: { refund: tool({ inputSchema, execute }) }, ...settings });
   const agent: Wire = durable(plain, { name: "shop", checkpointer: new MemorySaver(), ...options });
-  onTestFinished(() => agent.graph.stopTimers());
   return { agent, plain, model };
 }
 

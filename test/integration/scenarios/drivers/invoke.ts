@@ -1,6 +1,5 @@
 /** `graph.invoke`, with and without a cluster. */
 import * as langgraph from "@langchain/langgraph";
-import { onTestFinished } from "vitest";
 import { Command } from "../../../../src/mod.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { actingFor, context, type Deployment, region, tenant } from "../deployment.ts";
@@ -19,7 +18,6 @@ export const inProcess: Driver = {
   },
   connect(deployment, user) {
     const graph = deployment.work.compile({ checkpointer: deployment.saver, region });
-    onTestFinished(() => graph.stopTimers?.());
     const controller = new AbortController();
     const options = { ...actingFor(user), signal: controller.signal };
     return { ...callGraph(deployment, () => graph, options), cancel: async () => controller.abort() };

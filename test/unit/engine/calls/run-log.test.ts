@@ -27,7 +27,6 @@ test("logs each line once through every kind of pause, under the ID of the run's
   });
   await ports.settle(talker.invoke(0, { threadId: "t", runId: "r" }));
   await ports.settle(talker.invoke(new Command({ resume: "yes" }), { threadId: "t" }));
-  talker.stopTimers();
   const lines = ports.lines.filter(({ fields }) => fields?.taskId);
   expect(lines.map(({ message }) => message).join()).toBe(
     "start,finally,attempt 1,attempt 2,attempt 3,after 100,after 900,caught,question,yes,end",

@@ -1,4 +1,4 @@
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import { createReactAgent, MemorySaver, START, StateGraph, tool } from "../../../../src/mod.ts";
 import { wakeRunId } from "../../../../src/run/chain-links.ts";
@@ -17,12 +17,10 @@ test("keeps a run's approval settings when another release wakes it", async () =
       .addEdge(START, "wait")
       .addEdge("wait", "shop")
       .compile({ checkpointer: saver });
-    onTestFinished(() => graph.stopTimers());
     return graph;
   };
   const [strict, lenient] = [release(true), release(false)];
   await strict.invoke({ messages: { role: "user", content: "pay" } }, { threadId: "t", runId: "r", onWait: "return" });
-  await strict.stopTimers();
 
   await lenient.signal("t", "go");
   await expect.poll(async () => (await saver.getRun(wakeRunId("r")))?.state.status).toBe("interrupted");

@@ -1,5 +1,5 @@
 import { readFileSync } from "node:fs";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, test, vi } from "vitest";
 import { ThreadReceipts } from "../../../../src/engine/journal/thread-receipts.ts";
 import { entrypoint, MemorySaver, type Saver } from "../../../../src/mod.ts";
 import { decodeBody } from "../../../../src/storage/checkpoint/format/checkpoint-body.ts";
@@ -77,7 +77,6 @@ test("concurrent results do not each repeat the handles of a fan-out", async () 
     await Promise.all(handles.map((handle) => ctx.task("pass", () => handle)));
     await Promise.all(handles.map((handle) => ctx.waitForChild(handle)));
   });
-  onTestFinished(() => parent.stopTimers());
 
   await parent.invoke({}, { threadId: "t" });
 
@@ -92,7 +91,6 @@ test("a coordinator that moves a run to another version does not take a receipt 
     await ctx.task("start", () => ctx.startChild(child, 0));
     return ctx.interrupt("continue?");
   });
-  onTestFinished(() => parent.stopTimers());
   await parent.invoke({}, { threadId: "t", runId: "r" });
 
   const position = await readRunPosition(

@@ -49,7 +49,6 @@ test("one retry continues all children of a halted parent", async () => {
   deploy.hasId = false;
   expect(await ports.settle(order.invoke(null, { threadId: "t" }))).toEqual(["paid", "paid", undefined]);
   expect(acted).toEqual([]);
-  order.stopTimers();
 });
 
 test("cancelling a halted parent runs every cleanup handler once", async () => {
@@ -59,7 +58,6 @@ test("cancelling a halted parent runs every cleanup handler once", async () => {
   await ports.advance(60_000);
   expect(acted.sort()).toEqual(["order cancelled", "pay cancelled", "pay cancelled", "ship cancelled"]);
   expect((await run.get()).status).toBe("cancelled");
-  order.stopTimers();
 });
 
 test("new input cleans up after a halted parent and its children", async () => {
@@ -67,7 +65,6 @@ test("new input cleans up after a halted parent and its children", async () => {
   await ports.settle(order.invoke(1, { threadId: "t", onWait: "return" }));
   await ports.advance(30_000);
   expect(acted.sort()).toEqual(["order cancelled", "pay cancelled", "pay cancelled", "ship cancelled"]);
-  order.stopTimers();
 });
 
 test("a node's error handler does not act", async () => {

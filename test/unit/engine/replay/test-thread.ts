@@ -8,6 +8,7 @@ import {
 } from "../../../../src/mod.ts";
 import { type VirtualPorts, virtualPorts } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
 
 export type Program = (ctx: NodeRunContext) => unknown;
 type Options = Partial<Omit<EntrypointOptions, "replay">> & { readonly replay?: "strict" | "named" | "default" };
@@ -19,7 +20,7 @@ export const retryPolicy = { maxAttempts: 3, initialInterval: 5, logWarning: fal
 export class TestThread {
   readonly ports: VirtualPorts = virtualPorts();
   readonly saver: MemorySaver = new MemorySaver();
-  readonly config = { threadId: "t", onWait: "return" } as const;
+  readonly config = { threadId: "t" } as const;
   readonly effects: string[] = [];
 
   graph(program: Program, { replay = "named", ...options }: Options = {}) {
@@ -31,7 +32,7 @@ export class TestThread {
 
   run(program: Program, input: unknown = "start", options?: Options): Promise<unknown> {
     const graph = this.graph(program, options);
-    return this.ports.settle(graph.invoke(input, this.config)).finally(() => graph.stopTimers());
+    return this.ports.settle(untilPause(graph, input, this.config)).finally(() => abandonWaits(graph));
   }
 
   /** Ends the thread's first open question or wait. */

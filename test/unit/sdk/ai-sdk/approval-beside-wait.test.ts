@@ -24,7 +24,6 @@ describe.each(["in process", "on a cluster"])("an approval %s", (where) => {
     const cluster = where === "in process" ? undefined : await InProcessCluster.start([agent.plan]);
     const graph = cluster?.asClient(agent) ?? new CompiledGraph(agent.plan, { checkpointer: new MemorySaver() });
     onTestFinished(async () => {
-      await graph.stopTimers();
       await cluster?.[Symbol.asyncDispose]();
     });
     const handler = chatHandler(graph, { authorize: () => true });

@@ -1,6 +1,6 @@
 /** A page that is set up as the guide shows sends the results of tools without `execute`, once. */
 import { tool as sdkTool } from "ai";
-import { describe, expect, it, onTestFinished, vi } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import { z } from "zod";
 import { MemorySaver, tool } from "../../../../src/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
@@ -28,7 +28,6 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
   ])("sends a result beside a call of %s (%s, reloaded: %s)", async (other, outcome, isReloaded) => {
     const llm = scriptedModel([[toolCall("locate", {}, "a"), toolCall(other, {}, "b")], "Done."]);
     const graph = createAgentGraph(kind, { llm, tools, checkpointer: new MemorySaver() });
-    onTestFinished(() => graph.stopTimers());
     const handler = vi.fn(chatHandler(graph, { authorize: () => true, maxWaitMs: 0 }));
     let chat = await TestChat.load(handler, { reconnects: true });
     await chat.sendMessage({ text: "Where?" });

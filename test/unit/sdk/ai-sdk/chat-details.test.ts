@@ -1,6 +1,6 @@
 /** What a page gets beyond the model's view: results, data parts and metadata. It must be the same after a reload. */
 import { tool, type UIMessage } from "ai";
-import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import { MemorySaver } from "../../../../src/mod.ts";
 import { tool as ownTool } from "../../../../src/sdk/agent/tools/tool.ts";
@@ -19,7 +19,6 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
   async function open(tools: object, options: Partial<ChatHandlerOptions>, script = [toolCall("query"), "One row."]) {
     const llm = scriptedModel(script);
     const graph = createAgentGraph(kind, { llm, tools, checkpointer: new MemorySaver() });
-    onTestFinished(() => graph.stopTimers());
     const load = (overrides = options) => TestChat.load(chatHandler(graph, { authorize: () => true, ...overrides }));
     return { llm, graph, load, chat: await load() };
   }

@@ -1,5 +1,5 @@
 /** A chat answers the questions of its child runs. */
-import { expect, it, onTestFinished } from "vitest";
+import { expect, it } from "vitest";
 import { z } from "zod";
 import { createReactAgent, entrypoint, MemorySaver, tool } from "../../../../src/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
@@ -19,7 +19,6 @@ it.each([false, true])(
     });
     const llm = scriptedModel([toolCall("ask"), "Done."]);
     const agent = createReactAgent({ name: "chat", llm, tools: [ask], checkpointer: new MemorySaver() });
-    onTestFinished(() => agent.stopTimers());
     const chat = await TestChat.load(chatHandler(agent, { authorize: () => true, maxWaitMs: 60_000 }), { reconnects });
     const reply = (answer: unknown) => {
       const { id } = chat.lastMessage!.parts.findLast(({ type }) => type === "data-interrupt") as { id: string };

@@ -1,6 +1,6 @@
 /** What a message does to a tool call that its user has approved. */
 import { tool as sdkTool, ToolLoopAgent } from "ai";
-import { describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { Agent, MemorySaver, tool } from "../../../../src/mod.ts";
 import { chatHandler, durable, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
@@ -47,7 +47,6 @@ describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
       return work ? work(context) : finished.promise;
     });
     finished.promise.catch(() => undefined);
-    onTestFinished(() => agent.graph.stopTimers());
     const handler = chatHandler(agent, {
       authorize: () => true,
       maxWaitMs: 0,

@@ -24,7 +24,7 @@ async function setUp(hasCluster: boolean) {
   const wallMs = clock.wallMs.bind(clock);
   const now = vi.spyOn(clock, "wallMs");
   onTestFinished(async () => {
-    await (service ? service.close() : agent.stopTimers());
+    await service?.close();
     now.mockRestore();
     await cluster?.[Symbol.asyncDispose]();
   });
@@ -80,7 +80,6 @@ it("takes over a reminder whose process died without a cluster", async () => {
   });
   await fireTimers();
   await until(() => admitting.mock.calls.length > 0, { what: "the reminder's admission" });
-  await graph.stopTimers();
   const { clock } = systemPorts;
   const monotonicMs = clock.monotonicMs.bind(clock);
   const fastClock = vi.spyOn(clock, "monotonicMs").mockImplementation(() => 20 * monotonicMs());

@@ -45,7 +45,6 @@ describe("new input to an agent", () => {
     const agent = new Agent(
       createReactAgent({ name: "desk", llm, tools, checkpointer: new MemorySaver(), ...options }),
     );
-    onTestFinished(() => agent.graph.stopTimers());
     return { agent, llm, refund };
   }
 
@@ -94,7 +93,6 @@ describe("new input to an agent", () => {
         who === "a child run" ? { graph: clerk, description: "A clerk.", runAs: "child" as const } : clerk,
       ];
       const graph = who === "another user" ? clerk : createSupervisor({ name: "desk", llm, checkpointer, agents });
-      onTestFinished(() => graph.stopTimers());
       const agent = new Agent(graph as typeof clerk);
       const { approvals } = await agent.invoke("Refund", thread);
       const later = agent.invoke("News?", { ...thread, ...(who === "another user" && { user: "bob" }) });
@@ -123,7 +121,6 @@ describe.each(["in process", "on workers", "on peers"])("a chat %s", (where) => 
     const client = cluster?.asClient(local as never);
     const graph = ((where === "on workers" ? cluster?.bind(local as never) : client) ?? local) as typeof local;
     onTestFinished(async () => {
-      await graph.stopTimers();
       await cluster?.[Symbol.asyncDispose]();
     });
     const serve = (access: object) => chatHandler(graph, { authorize: () => access, maxWaitMs: 0, ...options });

@@ -54,7 +54,6 @@ async function setUpKind(
   const graph = remote ?? (new CompiledGraph(agent.plan, { checkpointer: new MemorySaver() }) as typeof agent);
   onTestFinished(async () => {
     release();
-    await graph.stopTimers();
     await cluster?.[Symbol.asyncDispose]();
   });
   const handler = chatHandler(graph, { authorize: () => true, ...options });

@@ -78,7 +78,6 @@ test("a mutated input reaches the next round after a pause", async () => {
     seen.push(seen.length);
     return seen.length < 4 ? ctx.continueAsNew(seen) : seen;
   });
-  onTestFinished(() => gather.stopTimers());
   expect(await ports.settle(gather.invoke([], { threadId: "t" }))).toEqual([0, 1, 2, 3]);
 });
 

@@ -22,7 +22,6 @@ test("a parent that waits for long pauses, and gets its children's results in th
   });
   expect(await thread.ports.settle(graph.invoke(1, { threadId: "t" }))).toBe("b");
   expect(thread.effects.filter((effect) => effect === "parent").length).toBeGreaterThan(1);
-  await graph.stopTimers();
 });
 
 test.each([true, false])("a retry continues the failed child (stored: %s)", async (isStored) => {
@@ -32,7 +31,6 @@ test.each([true, false])("a retry continues the failed child (stored: %s)", asyn
   const graph = thread.graph(program, { retryPolicy, ...(!isStored && { checkpointer: false }) });
   expect(await thread.ports.settle(graph.invoke(1, isStored ? thread.config : {}))).toBe("flaky");
   expect(thread.effects).toEqual(["pack flaky", "flaky", "flaky"]);
-  await graph.stopTimers();
 });
 
 test("a deploy that adds a task and changes a running child's input keeps that child", async () => {
@@ -63,7 +61,6 @@ test("a task's retry continues the failed child, although it passes a later time
   const graph = thread.graph(program);
   expect(await thread.ports.settle(graph.invoke(1, { threadId: "t" }))).toBe("flaky");
   expect(thread.effects).toEqual(["pack flaky", "flaky", "flaky"]);
-  await graph.stopTimers();
 });
 
 test("a caught failure of a child stays", async () => {
@@ -89,7 +86,6 @@ test("continuing a failed parent continues the child that it had started", async
   await expect(thread.ports.settle(graph.invoke(1, { threadId: "t" }))).rejects.toEqual(errorWith("NodeFailed"));
   await thread.ports.advance(500);
   expect(await thread.ports.settle(graph.invoke(null, { threadId: "t" }))).toBe("a");
-  await graph.stopTimers();
 });
 
 test("each signal reaches a child once, and a cancellation ends it", async () => {
@@ -106,7 +102,6 @@ test("each signal reaches a child once, and a cancellation ends it", async () =>
     return [await ctx.waitForChild(first, { id: "a" }), await ctx.waitForChild(second).catch(({ code }) => code)];
   });
   expect(await thread.ports.settle(graph.invoke(1, { threadId: "t" }))).toEqual([["one", "two"], "Cancelled"]);
-  await graph.stopTimers();
 });
 
 test("a child that is started but not awaited is stored before the parent ends", async () => {
@@ -116,7 +111,6 @@ test("a child that is started but not awaited is stored before the parent ends",
   await thread.ports.settle(graph.invoke(1, thread.config));
   await thread.ports.advance(1_000);
   expect(thread.effects).toEqual(["pack a", "a"]);
-  await graph.stopTimers();
 });
 
 test("a child's question fails a parent without a store", async () => {
@@ -138,7 +132,6 @@ test.each([
   const graph = thread.graph((ctx) => ctx.invoke(inner, 1), { replay: outer });
   expect(await thread.ports.settle(graph.invoke(1, { threadId: "t" }))).toBe("a");
   expect(thread.effects).toEqual(["pack a", "a"]);
-  await graph.stopTimers();
 });
 
 test("a timeout does not cover the wait for a child, but what follows it", async () => {

@@ -2,6 +2,7 @@ import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { AgentmaticError, Annotation, entrypoint, StateGraph, tool, workflow } from "../../../../../src/mod.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
+import { abandonWaits } from "../../../../support/until-pause.ts";
 import { dayMs, type Program, TestThread } from "../../replay/test-thread.ts";
 
 /** The unit of the times below. A run in memory renews its lease, which makes longer ones slow to simulate. */
@@ -25,7 +26,7 @@ function setup() {
   const finish = (program: Program, options?: Parameters<TestThread["graph"]>[1], input: unknown = "start") => {
     const graph = thread.graph(program, options);
     const result = graph.invoke(input, { threadId: "t" });
-    return thread.ports.settle(result, { limitMs: 3 * dayMs }).finally(() => graph.stopTimers());
+    return thread.ports.settle(result, { limitMs: 3 * dayMs }).finally(() => abandonWaits(graph));
   };
   return { thread, calls, failing, count, finish };
 }

@@ -13,7 +13,6 @@ test.each([
     raceWaits(ctx, { approved: { interrupt: "Approve?" }, expired: { sleep: 1_000 } }),
   );
   await graph.invoke({}, thread);
-  await graph.stopTimers();
   await ports.advance(delayMs);
   const answering = graph.invoke(new Command({ resume: true }), thread).then(() => "accepted");
   expect(await ports.settle(answering.catch(({ code }) => code))).toBe(outcome);
@@ -33,7 +32,6 @@ test.each([
     raceWaits(ctx, { approved: { interrupt: "Approve?" }, withdrawn: { signal: "withdrawn" } }),
   );
   await graph.invoke({}, thread);
-  await graph.stopTimers();
   await sendSignal(checkpointer, { threadId: "t", name, payload: null, options: {} }, ports);
   await ports.advance(10);
   const answering = graph.invoke(new Command({ resume: true }), thread).then(() => "accepted");

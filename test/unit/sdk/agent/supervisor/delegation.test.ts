@@ -1,4 +1,4 @@
-import { describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import {
   Agent,
@@ -234,7 +234,6 @@ describe("a sub-agent in the background", () => {
           .tools([lead.asTool({ runAs })])
           .checkpoint(new MemorySaver())
           .build();
-      onTestFinished(() => outer?.graph.stopTimers());
       const { messages } = await (outer ? outer.invoke("Go.", thread) : lead.invoke("research tea"));
       expect(JSON.stringify(messages)).toContain("Re: facts on tea");
     },
@@ -266,7 +265,6 @@ describe("a supervisor", () => {
       child: { priority: "low" },
       checkpointer: new MemorySaver(),
     });
-    onTestFinished(() => team.stopTimers());
     await team.invoke({ messages: [{ role: "user", content: "research tea" }] }, thread);
     await until(async () => textOf((await team.getState(thread))!.values.messages.at(-1)) === answer, { what: answer });
     expect(searches.map(({ threadId }) => threadId === thread.threadId)).toEqual([isSameThread]);

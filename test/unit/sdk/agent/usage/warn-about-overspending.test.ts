@@ -1,4 +1,4 @@
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { createReactAgent, entrypoint, MemorySaver } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
 import { scriptedModel } from "../../../../../src/testing/model/scripted-model.ts";
@@ -21,7 +21,6 @@ function setUp(steps: readonly ("call" | "sleep")[]) {
         ? context.sleep(1)
         : context.invoke(agent, { messages: [{ role: "user", content: "Go" }] }));
   });
-  onTestFinished(() => graph.stopTimers());
   return { graph, llm, warnings };
 }
 

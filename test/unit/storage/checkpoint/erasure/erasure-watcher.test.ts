@@ -97,7 +97,6 @@ test("an idle application without a watcher drops erased node results, and polls
   await ports.advance(3_600_000);
   expect(read).toHaveBeenCalledTimes(1);
   // Using the graph here keeps it from being garbage-collected during the test.
-  await graph.stopTimers();
 });
 
 test("the erasing process empties its own at once", async () => {

@@ -48,7 +48,6 @@ test("an unreadable timer does not block the others", async () => {
   const graph = builder.compile({ checkpointer: (await setUp("timer/0.a")).saver });
   await graph.invoke({ sleeps: true }, { threadId: "t", onWait: "return" });
   await expect.poll(async () => (await graph.getState({ threadId: "t" }))?.values.sleeps).toBe(false);
-  await graph.stopTimers();
 });
 
 test("erasure deletes what it can attribute before it reports an unreadable document", async () => {
