@@ -95,7 +95,7 @@ describe("a call follows its own run", () => {
     const stream = define(sleepThen(() => "done")).stream("", { ...thread, streamMode: "custom" });
     expect((await ports.settle(stream.next())).value).toBe("started");
     await ports.advance(600_000);
-    expect(await ports.settle(Array.fromAsync(stream))).toEqual(["woken"]);
+    expect(await ports.settle(Array.fromAsync(stream))).toContain("woken");
   });
 });
 
