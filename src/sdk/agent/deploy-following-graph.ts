@@ -7,7 +7,8 @@ import type { Runner } from "../../run/runner-interface.ts";
 import { deployedVersion } from "../../run/versions/graph-version.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
 import type { ClusterBinding } from "../state-graph/binding-types.ts";
-import { CompiledGraph, type CompiledGraphOptions } from "../state-graph/compiled-graph.ts";
+import { CompiledGraph } from "../state-graph/compiled-graph.ts";
+import type { CompiledGraphOptions } from "../state-graph/graph-binding.ts";
 import type { AgentChannels } from "./react-agent.ts";
 
 type Graph = CompiledGraph<AgentChannels>;

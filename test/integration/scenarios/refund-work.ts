@@ -6,7 +6,7 @@ import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { createReactAgent, type Saver, tool } from "../../../src/mod.ts";
 import { ambientRun } from "../../../src/run/residency/ambient-run.ts";
 import { durable, toolContext } from "../../../src/sdk/ai-sdk/mod.ts";
-import type { CompiledGraphOptions } from "../../../src/sdk/state-graph/compiled-graph.ts";
+import type { CompiledGraphOptions } from "../../../src/sdk/state-graph/graph-binding.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import type { Wire } from "../langgraph-api/test-cluster.ts";
 import { allInsertions, type Faults, type InsertionName, type Site } from "./insertions.ts";
