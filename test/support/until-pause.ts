@@ -1,7 +1,7 @@
 /** Stops at a durable wait on a graph that has only a checkpointer, where `onWait: "return"` needs an app. */
 import type { CompiledGraph } from "../../src/sdk/state-graph/compiled-graph.ts";
-import type { InvokeConfig } from "../../src/sdk/state-graph/invoke-config.ts";
-import { decodeRunResult } from "../../src/sdk/state-graph/invoke-result.ts";
+import type { InvokeConfig } from "../../src/sdk/state-graph/config/invoke-config.ts";
+import { decodeRunResult } from "../../src/sdk/state-graph/results/invoke-result.ts";
 import type { WaitingRunResumer } from "../../src/sdk/state-graph/waiting-run-resumer.ts";
 
 /** A compiled graph or a workflow. For an agent, pass `agent.graph`. */

@@ -3,7 +3,7 @@
 import type { Command } from "../../engine/graph/command.ts";
 import type { RemoveMessage } from "../../engine/graph/state/messages-channel.ts";
 import { invalid } from "../../errors.ts";
-import type { Result } from "../state-graph/invoke-result.ts";
+import type { Result } from "../state-graph/results/invoke-result.ts";
 import {
   type AgentMessage,
   type FinishReason,

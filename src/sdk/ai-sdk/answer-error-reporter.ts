@@ -2,7 +2,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import type { OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { readProperty } from "../../util/read-property.ts";
-import { throwIfFailed } from "../state-graph/invoke-result.ts";
+import { throwIfFailed } from "../state-graph/results/invoke-result.ts";
 
 /** Passes the errors of answers to the application's `onError`, and chooses the text that users see. */
 export class AnswerErrorReporter {

@@ -2,7 +2,7 @@
 
 import { invalid } from "../../errors.ts";
 import type { CompiledGraph } from "../state-graph/compiled-graph.ts";
-import type { InvokeConfig } from "../state-graph/invoke-config.ts";
+import type { InvokeConfig } from "../state-graph/config/invoke-config.ts";
 
 type ChatGraph = Pick<CompiledGraph, "plan" | "openThread"> | RemoteChatGraph;
 

@@ -15,9 +15,14 @@ import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { RetryableRun, RunOwnerOptions, SubmittedRun } from "../run-handle/submitted-run.ts";
 import type { ClusterBinding } from "../state-graph/binding-types.ts";
 import { CompiledGraph } from "../state-graph/compiled-graph.ts";
-import type { HistoryOptions, InvokeConfig, SubmitOptions, ThreadConfig } from "../state-graph/invoke-config.ts";
-import type { CheckpointConfig, StateSnapshot } from "../state-graph/state-snapshot.ts";
-import type { StreamChunk, StreamData, StreamModes, TypedStreamConfig } from "../state-graph/stream-chunk-types.ts";
+import type { HistoryOptions, InvokeConfig, SubmitOptions, ThreadConfig } from "../state-graph/config/invoke-config.ts";
+import type { CheckpointConfig, StateSnapshot } from "../state-graph/results/state-snapshot.ts";
+import type {
+  StreamChunk,
+  StreamData,
+  StreamModes,
+  TypedStreamConfig,
+} from "../state-graph/results/stream-chunk-types.ts";
 import { buildEntrypointPlan, type EntrypointFunction, type FunctionalOptions } from "./entrypoint-plan.ts";
 import { buildJobPlan, type JobOptions } from "./job-options.ts";
 import type { IsUntyped, SchemaInput, SchemaOutput, SignalSchemas, TypedWorkflowRun } from "./typed-workflow.ts";

@@ -12,8 +12,8 @@ import type { SignalOptions } from "../../run/request/signal-request.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import { loadThreadRecord } from "../../run/store/thread-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { callerSubject, type InvokeConfig, type WithSubject } from "../state-graph/config/invoke-config.ts";
 import { readOwnRun } from "../state-graph/execute-run-call.ts";
-import { callerSubject, type InvokeConfig, type WithSubject } from "../state-graph/invoke-config.ts";
 import type { CallBody } from "../url-client/protocol.ts";
 import { denied, useBackendAdvice } from "./end-user-limits.ts";
 

@@ -7,7 +7,7 @@ import { isOverwrite, plainUpdate } from "../../engine/graph/command.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { isObject, isPlainObject } from "../../run/request/field-validators.ts";
 import { readProperty } from "../../util/read-property.ts";
-import type { StreamConfig } from "../state-graph/stream-chunks.ts";
+import type { StreamConfig } from "../state-graph/results/stream-chunks.ts";
 import type { CallBody, CallName } from "../url-client/protocol.ts";
 
 export const useBackendAdvice = "Use a backend's credentials, such as a JWT with the scope agentmatic:backend";

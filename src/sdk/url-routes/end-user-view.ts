@@ -11,9 +11,9 @@ import {
   toPublicInterrupt,
   toPublicMessages,
 } from "../run-handle/end-user-conversation.ts";
-import { isInterrupted } from "../state-graph/invoke-result.ts";
-import type { StateSnapshot } from "../state-graph/state-snapshot.ts";
-import type { StreamConfig } from "../state-graph/stream-chunks.ts";
+import { isInterrupted } from "../state-graph/results/invoke-result.ts";
+import type { StateSnapshot } from "../state-graph/results/state-snapshot.ts";
+import type { StreamConfig } from "../state-graph/results/stream-chunks.ts";
 import type { CallBody, CallName } from "../url-client/protocol.ts";
 import { denied, needsBackend } from "./end-user-limits.ts";
 

@@ -2,7 +2,7 @@
 
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import type { ErrorValue } from "../../errors.ts";
-import { readStateSnapshot } from "../../sdk/state-graph/read-state-snapshot.ts";
+import { readStateSnapshot } from "../../sdk/state-graph/results/read-state-snapshot.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { deepEquals, formatValue } from "../assert.ts";
 

@@ -5,7 +5,7 @@
 
 import { MemorySaver, type NodeRunContext, type RetryPolicy, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { encodeInput } from "../../../src/sdk/state-graph/validate-input.ts";
+import { encodeInput } from "../../../src/sdk/state-graph/config/validate-input.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { CrashPoint } from "../../../src/testing/crash/crashing-saver.ts";
 import { type Question, ScenarioRunner } from "../../../src/testing/crash/scenario-runner.ts";

@@ -4,7 +4,7 @@ import type { BaseCache, BaseStore } from "@langchain/langgraph-checkpoint";
 import { Command } from "../../../../src/engine/graph/command.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
-import { type InvokeConfig, parseCheckpointRef } from "../../../../src/sdk/state-graph/invoke-config.ts";
+import { type InvokeConfig, parseCheckpointRef } from "../../../../src/sdk/state-graph/config/invoke-config.ts";
 import { packResumeValue, toWire } from "../state/wire-values.ts";
 import { encodeCommandFields, type InvocationInput } from "./decode-run-request.ts";
 import { type ClientSettings, omitReservedKeys, type StreamSettings } from "./decode-run-settings.ts";

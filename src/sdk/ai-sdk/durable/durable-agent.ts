@@ -3,7 +3,7 @@
  * optional, and its declarations do not compile under `exactOptionalPropertyTypes` without `skipLibCheck`.
  */
 import type { CompiledGraph } from "../../state-graph/compiled-graph.ts";
-import type { InvokeConfig } from "../../state-graph/invoke-config.ts";
+import type { InvokeConfig } from "../../state-graph/config/invoke-config.ts";
 import type { DurableChannels } from "./agent-state.ts";
 import type { Fields } from "./fields.ts";
 

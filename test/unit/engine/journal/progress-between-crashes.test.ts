@@ -17,7 +17,7 @@ import {
 import { systemPorts as ports } from "../../../../src/ports.ts";
 import { handOff } from "../../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
-import { encodeInput } from "../../../../src/sdk/state-graph/validate-input.ts";
+import { encodeInput } from "../../../../src/sdk/state-graph/config/validate-input.ts";
 
 interface Process {
   readonly attempt: number;

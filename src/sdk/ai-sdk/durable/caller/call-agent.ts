@@ -6,7 +6,7 @@ import { systemPorts } from "../../../../ports.ts";
 import { tenantOf } from "../../../../run/owner.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
 import { encodeValue } from "../../../../storage/checkpoint/codec/state-codec.ts";
-import type { InvokeConfig } from "../../../state-graph/invoke-config.ts";
+import type { InvokeConfig } from "../../../state-graph/config/invoke-config.ts";
 import type { CallRequest } from "../agent-state.ts";
 import { type CallEvent, type CallResult, callCallbacks, callEventType, localCallers } from "../call-protocol.ts";
 import { checkSettings, unsupportedSetting } from "../check-settings.ts";

@@ -1,6 +1,6 @@
 /** Collects the events of one call, and turns them and the end of its run into what the SDK's own call would give. */
 import type { ToolSet } from "ai";
-import type { InvokeConfig } from "../../../state-graph/invoke-config.ts";
+import type { InvokeConfig } from "../../../state-graph/config/invoke-config.ts";
 import type { CallEvent, CallResult, LocalCaller, StreamPart } from "../call-protocol.ts";
 import type { Fields } from "../fields.ts";
 import { CallbackReceiver } from "./callback-receiver.ts";

@@ -1,5 +1,5 @@
 import type { CompiledGraph } from "../../../state-graph/compiled-graph.ts";
-import type { InvokeConfig } from "../../../state-graph/invoke-config.ts";
+import type { InvokeConfig } from "../../../state-graph/config/invoke-config.ts";
 import type { DurableUserOption } from "../durable-agent.ts";
 import type { ThreadMessage } from "../execution/thread-messages.ts";
 import type { StreamSource } from "./create-stream-result.ts";

@@ -3,7 +3,7 @@ import { systemPorts } from "../../../../ports.ts";
 import { callOptionsKey } from "../../../../run/call-options.ts";
 import { tenantOf } from "../../../../run/owner.ts";
 import { hashJson } from "../../../../run/request/metadata.ts";
-import type { InvokeConfig } from "../../../state-graph/invoke-config.ts";
+import type { InvokeConfig } from "../../../state-graph/config/invoke-config.ts";
 import type { CallRequest } from "../agent-state.ts";
 import { createThreadId } from "../approval-ids.ts";
 import type { CallParameters } from "../call-protocol.ts";

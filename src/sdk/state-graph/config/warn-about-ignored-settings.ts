@@ -1,10 +1,10 @@
-import { listAgentSettings } from "../../engine/graph/compiler/list-agent-settings.ts";
-import type { Plan } from "../../engine/graph/execution-plan.ts";
-import { type Logger, silentLogger } from "../../ports.ts";
-import type { DocumentStore } from "../../run/store/document-store-interface.ts";
-import { readCatalog } from "../../run/store/graph-version-catalog.ts";
-import { graphRefOf } from "../../run/versions/graph-version.ts";
-import { emitWarning } from "../../util/optional-runtime-apis.ts";
+import { listAgentSettings } from "../../../engine/graph/compiler/list-agent-settings.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import { type Logger, silentLogger } from "../../../ports.ts";
+import type { DocumentStore } from "../../../run/store/document-store-interface.ts";
+import { readCatalog } from "../../../run/store/graph-version-catalog.ts";
+import { graphRefOf } from "../../../run/versions/graph-version.ts";
+import { emitWarning } from "../../../util/optional-runtime-apis.ts";
 
 /**
  * Warns if an agent in a backend's graph has another model or system prompt than the workers that execute it. Never throws.

@@ -1,22 +1,22 @@
 /** Builds the state snapshots that `getState` returns from stored checkpoints. */
 
-import type { Plan } from "../../engine/graph/execution-plan.ts";
-import type { ChannelSpec, StateOf } from "../../engine/graph/state/channels.ts";
-import { loadSnapshot } from "../../engine/records/checkpoints/load-snapshot.ts";
-import { formatTaskResult } from "../../engine/scope/stream-events.ts";
-import { planTasks, type Task } from "../../engine/state/plan-superstep-tasks.ts";
-import { visibleOutput } from "../../engine/state/select-graph-output.ts";
-import type { ErrorValue } from "../../errors.ts";
-import { omitOptionsFromState } from "../../run/call-options.ts";
-import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
-import { isDone } from "../../storage/checkpoint/commit-types.ts";
-import { decodeBody, sendTargets } from "../../storage/checkpoint/format/checkpoint-body.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import type { ChannelSpec, StateOf } from "../../../engine/graph/state/channels.ts";
+import { loadSnapshot } from "../../../engine/records/checkpoints/load-snapshot.ts";
+import { formatTaskResult } from "../../../engine/scope/stream-events.ts";
+import { planTasks, type Task } from "../../../engine/state/plan-superstep-tasks.ts";
+import { visibleOutput } from "../../../engine/state/select-graph-output.ts";
+import type { ErrorValue } from "../../../errors.ts";
+import { omitOptionsFromState } from "../../../run/call-options.ts";
+import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { isDone } from "../../../storage/checkpoint/commit-types.ts";
+import { decodeBody, sendTargets } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import {
   pendingInterrupts,
   readInterrupts,
   toOpenInterrupt,
-} from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import type { Saver, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+} from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import {
   checkpointConfig,
   hasAllNodes,

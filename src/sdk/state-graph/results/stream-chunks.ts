@@ -1,17 +1,17 @@
 /** Converts run events to the LangGraph.js-compatible chunks that `stream` yields. */
 
-import { END, INTERRUPT, type Plan } from "../../engine/graph/execution-plan.ts";
-import { findPlanByNamespace } from "../../engine/state/namespaces.ts";
-import { visibleOutput } from "../../engine/state/select-graph-output.ts";
-import { invalid } from "../../errors.ts";
-import type { Clock } from "../../ports.ts";
-import { UpdateDeduplicator } from "../../run/events/early-task-updates.ts";
-import { type EventKind, eventKinds, isNotice, type NoticeKind, type RunEvent } from "../../run/events/run-event.ts";
-import { isObject } from "../../run/request/field-validators.ts";
-import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
-import type { CheckpointEventData } from "../../storage/checkpoint/format/checkpoint-body.ts";
-import type { OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import type { InvokeConfig } from "./invoke-config.ts";
+import { END, INTERRUPT, type Plan } from "../../../engine/graph/execution-plan.ts";
+import { findPlanByNamespace } from "../../../engine/state/namespaces.ts";
+import { visibleOutput } from "../../../engine/state/select-graph-output.ts";
+import { invalid } from "../../../errors.ts";
+import type { Clock } from "../../../ports.ts";
+import { UpdateDeduplicator } from "../../../run/events/early-task-updates.ts";
+import { type EventKind, eventKinds, isNotice, type NoticeKind, type RunEvent } from "../../../run/events/run-event.ts";
+import { isObject } from "../../../run/request/field-validators.ts";
+import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import type { CheckpointEventData } from "../../../storage/checkpoint/format/checkpoint-body.ts";
+import type { OpenInterrupt } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import type { InvokeConfig } from "../config/invoke-config.ts";
 import { checkpointConfig, scheduledTaskSnapshots } from "./state-snapshot.ts";
 
 /** Selects the events that `stream` yields. `debug` combines `tasks` and `checkpoints`. */

@@ -1,10 +1,10 @@
 /** The types of what `stream` yields, by stream mode. */
 
-import type { ChannelSpec, StateOf, UpdateFor } from "../../engine/graph/state/channels.ts";
-import type { ErrorValue } from "../../errors.ts";
-import type { MessageChunk } from "../../run/events/message-chunk-type.ts";
-import type { NoticeKind } from "../../run/events/run-event.ts";
-import type { OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import type { ChannelSpec, StateOf, UpdateFor } from "../../../engine/graph/state/channels.ts";
+import type { ErrorValue } from "../../../errors.ts";
+import type { MessageChunk } from "../../../run/events/message-chunk-type.ts";
+import type { NoticeKind } from "../../../run/events/run-event.ts";
+import type { OpenInterrupt } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { StateSnapshot } from "./state-snapshot.ts";
 import type { StreamConfig, StreamMode } from "./stream-chunks.ts";
 

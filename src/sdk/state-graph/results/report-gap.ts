@@ -1,7 +1,7 @@
 /** Reports missing events to a stream whose format has no `gap` event. */
 
-import { AgentmaticError } from "../../errors.ts";
-import type { Logger } from "../../ports.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import type { Logger } from "../../../ports.ts";
 import type { StreamFormat } from "./stream-chunks.ts";
 
 /** Missing tokens corrupt the text that the caller has assembled, so they are an error. Other gaps are logged. */

@@ -1,18 +1,18 @@
 /** Resolves the config of an `invoke` inside a node, which runs the graph as a subgraph of that node's run. */
 
-import type { TaskContext } from "../../engine/calls/task-context.ts";
-import type { Plan } from "../../engine/graph/execution-plan.ts";
+import type { TaskContext } from "../../../engine/calls/task-context.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import {
   currentContextOrNone,
   type Nestable,
   type NodeContext,
   originalContext,
   type SubgraphCallSettings,
-} from "../../engine/graph/nodes/node-context.ts";
-import { AgentmaticError } from "../../errors.ts";
-import { ownerFields } from "../../run/owner.ts";
-import { checkCount, checkObject, checkSignal } from "../../run/request/field-validators.ts";
-import { checkSettings } from "../../run/request/run-settings.ts";
+} from "../../../engine/graph/nodes/node-context.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { ownerFields } from "../../../run/owner.ts";
+import { checkCount, checkObject, checkSignal } from "../../../run/request/field-validators.ts";
+import { checkSettings } from "../../../run/request/run-settings.ts";
 import { checkOptions, type InvokeConfig, parseCheckpointRef } from "./invoke-config.ts";
 import { refuseCutOffCall } from "./nested-call-refusals.ts";
 import { omitCheckpointKeys, parseRunSettings } from "./parse-run-settings.ts";

@@ -1,15 +1,15 @@
 /** Determines a run's residency rule from the graph, the call and the enclosing run. */
 
-import type { Plan } from "../../engine/graph/execution-plan.ts";
-import { currentContextOrNone } from "../../engine/graph/nodes/node-context.ts";
-import { AgentmaticError } from "../../errors.ts";
-import { ambientRun, hasAmbientRuns } from "../../run/residency/ambient-run.ts";
-import { allowsRegion, expandRule, intersectAllRules, narrowRule } from "../../run/residency/rule.ts";
-import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
-import type { ResidencyRule } from "../../run/run-record.ts";
-import type { BoundRequest } from "../../run/runner-interface.ts";
-import type { RunContext } from "../../run/worker-protocol-types.ts";
-import { emitWarning } from "../../util/optional-runtime-apis.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import { currentContextOrNone } from "../../../engine/graph/nodes/node-context.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { ambientRun, hasAmbientRuns } from "../../../run/residency/ambient-run.ts";
+import { allowsRegion, expandRule, intersectAllRules, narrowRule } from "../../../run/residency/rule.ts";
+import { Zones, type ZoneTable } from "../../../run/residency/zones.ts";
+import type { ResidencyRule } from "../../../run/run-record.ts";
+import type { BoundRequest } from "../../../run/runner-interface.ts";
+import type { RunContext } from "../../../run/worker-protocol-types.ts";
+import { emitWarning } from "../../../util/optional-runtime-apis.ts";
 import { callerSubject, type InvokeConfig, type WithSubject } from "./invoke-config.ts";
 
 /** What a graph knows about the process that calls it. */

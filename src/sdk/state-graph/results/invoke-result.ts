@@ -1,17 +1,17 @@
 /** Converts a completed or interrupted run into the result of `invoke`. */
 
-import type { runEphemeral } from "../../engine/driver/ephemeral-run.ts";
-import { INTERRUPT, type Plan } from "../../engine/graph/execution-plan.ts";
-import type { ChannelSpec, StateOf } from "../../engine/graph/state/channels.ts";
-import type { Values } from "../../engine/state/apply-channel-writes.ts";
-import { selectOutput, visibleOutput } from "../../engine/state/select-graph-output.ts";
-import { AgentmaticError } from "../../errors.ts";
-import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
-import { isObject } from "../../run/request/field-validators.ts";
-import type { LiveEnd, RunEnd } from "../../run/worker-protocol-types.ts";
-import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
-import { type OpenInterrupt, toOpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import type { InvokeConfig } from "./invoke-config.ts";
+import type { runEphemeral } from "../../../engine/driver/ephemeral-run.ts";
+import { INTERRUPT, type Plan } from "../../../engine/graph/execution-plan.ts";
+import type { ChannelSpec, StateOf } from "../../../engine/graph/state/channels.ts";
+import type { Values } from "../../../engine/state/apply-channel-writes.ts";
+import { selectOutput, visibleOutput } from "../../../engine/state/select-graph-output.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { fromRunErrorValue } from "../../../run/errors/serialize-error-cause.ts";
+import { isObject } from "../../../run/request/field-validators.ts";
+import type { LiveEnd, RunEnd } from "../../../run/worker-protocol-types.ts";
+import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { type OpenInterrupt, toOpenInterrupt } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import type { InvokeConfig } from "../config/invoke-config.ts";
 
 /** The graph's output. If the run was interrupted, `__interrupt__` lists the pending interrupts. */
 export type Result<S extends ChannelSpec, Output = StateOf<S>> = Output & {

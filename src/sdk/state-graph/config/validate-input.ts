@@ -1,13 +1,13 @@
 /** Validates the arguments of `invoke` and `updateState` before a run is created. */
 
-import { type Command, isCommand, isSend, plainUpdate } from "../../engine/graph/command.ts";
-import { END, type Plan, START } from "../../engine/graph/execution-plan.ts";
-import { finalWrites } from "../../engine/graph/nodes/entrypoint-result.ts";
-import { type ResumeInput, type ResumeValues, toResumeValues } from "../../engine/records/requests/resume-values.ts";
-import type { StateUpdateRequest } from "../../engine/records/requests/state-update-request.ts";
-import { checkInputChannels } from "../../engine/state/validate-updates.ts";
-import { AgentmaticError, invalid } from "../../errors.ts";
-import { isPlainObject } from "../../run/request/field-validators.ts";
+import { type Command, isCommand, isSend, plainUpdate } from "../../../engine/graph/command.ts";
+import { END, type Plan, START } from "../../../engine/graph/execution-plan.ts";
+import { finalWrites } from "../../../engine/graph/nodes/entrypoint-result.ts";
+import { type ResumeInput, type ResumeValues, toResumeValues } from "../../../engine/records/requests/resume-values.ts";
+import type { StateUpdateRequest } from "../../../engine/records/requests/state-update-request.ts";
+import { checkInputChannels } from "../../../engine/state/validate-updates.ts";
+import { AgentmaticError, invalid } from "../../../errors.ts";
+import { isPlainObject } from "../../../run/request/field-validators.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import type { CheckpointSelector } from "./invoke-config.ts";
 

@@ -1,23 +1,23 @@
 /** Reads the current state of a chain of runs. */
 
-import type { Plan } from "../../engine/graph/execution-plan.ts";
-import { visibleOutput } from "../../engine/state/select-graph-output.ts";
-import { AgentmaticError, type ErrorValue } from "../../errors.ts";
-import { isHeldRun, isRejectedAnswer, linkKindOf, submittedRunId } from "../../run/chain-links.ts";
-import type { ProgressReport } from "../../run/events/progress-event.ts";
-import { isTerminal, type RunRecord, type RunStatus } from "../../run/run-record.ts";
-import { pendingInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import { readProgress } from "../../storage/checkpoint/format/stored-progress.ts";
-import { decodeOutput } from "../../storage/checkpoint/read/load-run-result.ts";
-import type { Saver, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import { visibleOutput } from "../../../engine/state/select-graph-output.ts";
+import { AgentmaticError, type ErrorValue } from "../../../errors.ts";
+import { isHeldRun, isRejectedAnswer, linkKindOf, submittedRunId } from "../../../run/chain-links.ts";
+import type { ProgressReport } from "../../../run/events/progress-event.ts";
+import { isTerminal, type RunRecord, type RunStatus } from "../../../run/run-record.ts";
+import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { readProgress } from "../../../storage/checkpoint/format/stored-progress.ts";
+import { decodeOutput } from "../../../storage/checkpoint/read/load-run-result.ts";
+import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import {
   mayChangeThread,
   readCurrentRun,
   readLastAdmitted,
   readLatestRun,
   readThreadRuns,
-} from "../../storage/waits/chain/read-chain.ts";
-import { hasEnded, type RunInterrupt, type RunSnapshot } from "../run-handle/submitted-run.ts";
+} from "../../../storage/waits/chain/read-chain.ts";
+import { hasEnded, type RunInterrupt, type RunSnapshot } from "../../run-handle/submitted-run.ts";
 
 /** What the run records alone say about a chain. */
 export interface RunStanding {

@@ -1,13 +1,13 @@
 /** Encodes a caller's input for the run record. Values of untracked channels are passed separately, in memory. */
 
-import type { Plan } from "../../engine/graph/execution-plan.ts";
-import { omitUntracked } from "../../engine/records/checkpoints/omit-untracked-channels.ts";
-import { encodeRunRequest, type StoredRequest } from "../../engine/records/requests/encode-run-request.ts";
-import { invalid } from "../../errors.ts";
-import { isObject } from "../../run/request/field-validators.ts";
-import type { RunKind } from "../../run/run-record.ts";
-import type { RunRequest } from "../../run/runner-interface.ts";
-import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import { omitUntracked } from "../../../engine/records/checkpoints/omit-untracked-channels.ts";
+import { encodeRunRequest, type StoredRequest } from "../../../engine/records/requests/encode-run-request.ts";
+import { invalid } from "../../../errors.ts";
+import { isObject } from "../../../run/request/field-validators.ts";
+import type { RunKind } from "../../../run/run-record.ts";
+import type { RunRequest } from "../../../run/runner-interface.ts";
+import { decodeValue, encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 
 export type EncodedRunInput = Pick<RunRequest, "kind" | "input" | "whole">;
 

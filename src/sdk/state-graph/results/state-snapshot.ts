@@ -1,15 +1,15 @@
 /** Describes the state snapshots of `getState` and of stream events. They include the fields that LangGraph.js has. */
 
-import type { Plan } from "../../engine/graph/execution-plan.ts";
-import type { ChannelSpec, StateOf } from "../../engine/graph/state/channels.ts";
-import { firstSubgraphSlot } from "../../engine/records/calls/slot.ts";
-import { blankSnapshot } from "../../engine/state/in-memory-snapshot.ts";
-import { callNamespace, threadNamespace } from "../../engine/state/namespaces.ts";
-import { planTasks, type Task } from "../../engine/state/plan-superstep-tasks.ts";
-import type { ErrorValue } from "../../errors.ts";
-import type { CheckpointSource } from "../../storage/checkpoint/format/checkpoint-body.ts";
-import type { OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import type { Configurable } from "./invoke-config.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import type { ChannelSpec, StateOf } from "../../../engine/graph/state/channels.ts";
+import { firstSubgraphSlot } from "../../../engine/records/calls/slot.ts";
+import { blankSnapshot } from "../../../engine/state/in-memory-snapshot.ts";
+import { callNamespace, threadNamespace } from "../../../engine/state/namespaces.ts";
+import { planTasks, type Task } from "../../../engine/state/plan-superstep-tasks.ts";
+import type { ErrorValue } from "../../../errors.ts";
+import type { CheckpointSource } from "../../../storage/checkpoint/format/checkpoint-body.ts";
+import type { OpenInterrupt } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import type { Configurable } from "../config/invoke-config.ts";
 
 /** Identifies a checkpoint. Pass it as the config of `getState`, `updateState` or `invoke`. */
 export interface CheckpointConfig {

@@ -1,17 +1,17 @@
 /** The options of one `invoke` or `stream` call. LangGraph.js option names are accepted as aliases. */
 
-import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
-import type { RunControl } from "../../run/lifecycle/graceful-stop-control.ts";
-import type { ChainLimits } from "../../run/request/chain-limits.ts";
-import { checkObject, isObject } from "../../run/request/field-validators.ts";
-import type { Durability } from "../../run/request/run-settings.ts";
-import type { StartOptions, StartTime } from "../../run/request/start-time.ts";
-import type { Residency } from "../../run/residency/rule.ts";
-import type { Priority } from "../../run/run-record.ts";
-import type { WhenBusy } from "../../run/runner-interface.ts";
-import type { Transaction } from "../../run/store/run-store-interface.ts";
-import type { RunContext } from "../../run/worker-protocol-types.ts";
-import type { invokeOnlyOptions } from "../run-handle/submitted-run.ts";
+import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../errors.ts";
+import type { RunControl } from "../../../run/lifecycle/graceful-stop-control.ts";
+import type { ChainLimits } from "../../../run/request/chain-limits.ts";
+import { checkObject, isObject } from "../../../run/request/field-validators.ts";
+import type { Durability } from "../../../run/request/run-settings.ts";
+import type { StartOptions, StartTime } from "../../../run/request/start-time.ts";
+import type { Residency } from "../../../run/residency/rule.ts";
+import type { Priority } from "../../../run/run-record.ts";
+import type { WhenBusy } from "../../../run/runner-interface.ts";
+import type { Transaction } from "../../../run/store/run-store-interface.ts";
+import type { RunContext } from "../../../run/worker-protocol-types.ts";
+import type { invokeOnlyOptions } from "../../run-handle/submitted-run.ts";
 
 /** Identifies a thread, checkpoint or subgraph in LangGraph.js style. Other keys are merged into `ctx.context`. */
 export interface Configurable {

@@ -1,5 +1,5 @@
-import { invalid } from "../../errors.ts";
-import { checkCount, checkObject } from "../../run/request/field-validators.ts";
+import { invalid } from "../../../errors.ts";
+import { checkCount, checkObject } from "../../../run/request/field-validators.ts";
 
 /**
  * Returns the last `count` messages of a state in a new array, oldest first, or all of them if there are fewer.

@@ -1,12 +1,12 @@
 /** Validates the options of a call, and extracts the settings that are stored with its run. */
 
-import type { Plan } from "../../engine/graph/execution-plan.ts";
-import { parseWithSchema } from "../../engine/graph/standard-schema.ts";
-import { AgentmaticError, invalid } from "../../errors.ts";
-import { checkOneOf, checkSignal, isObject } from "../../run/request/field-validators.ts";
-import { checkSettings, type ResumeSettings, type RunSettings } from "../../run/request/run-settings.ts";
-import { whenBusyNames } from "../../run/runner-interface.ts";
-import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { Plan } from "../../../engine/graph/execution-plan.ts";
+import { parseWithSchema } from "../../../engine/graph/standard-schema.ts";
+import { AgentmaticError, invalid } from "../../../errors.ts";
+import { checkOneOf, checkSignal, isObject } from "../../../run/request/field-validators.ts";
+import { checkSettings, type ResumeSettings, type RunSettings } from "../../../run/request/run-settings.ts";
+import { whenBusyNames } from "../../../run/runner-interface.ts";
+import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { type Configurable, checkOptions, type InvokeConfig } from "./invoke-config.ts";
 
 const defaultSettings: RunSettings = {};
