@@ -64,6 +64,7 @@ export async function bundle(folder: string): Promise<void> {
       esmExternalRequirePlugin({ external }),
       embedConsole,
       copyForUrlClient(folder, main, light),
+      copyPropagators,
       inputSourceMaps(folder),
       markConstantsPure(folder),
     ],
@@ -91,8 +92,6 @@ export async function bundle(folder: string): Promise<void> {
           debugName: "core",
           minShareCount: 2,
         },
-        // Edge workers need only these of the package. The rest, which the exporters use, imports Node's modules.
-        { name: "propagators", test: /@opentelemetry[\\/]core[\\/].*W3C\w+Propagator\.js$/ },
       ],
     },
     // Code that locates the package root relies on this depth.
@@ -145,6 +144,25 @@ function copyForUrlClient(folder: string, main: string, light: readonly string[]
       return usesCopies && isCopied(file) ? file + copySuffix : null;
     },
   };
+}
+
+/**
+ * Gives tracing its own copy of `@opentelemetry/core`, which tree shaking reduces to the propagators. The exporters `require`
+ * the whole package, whose imports of Node's modules would otherwise reach edge workers.
+ */
+const copyPropagators: Plugin = {
+  name: "copy-propagators",
+  async resolveId(id, importer = "") {
+    const isInCopy = isPackageCopy(importer) && id.startsWith(".");
+    if (!isInCopy && !(id === "@opentelemetry/core" && importer.endsWith("w3c-trace-context.js"))) return null;
+    const resolved = await this.resolve(id, importer.replace(copySuffix, ""));
+    return { id: resolved!.id + copySuffix, moduleSideEffects: false };
+  },
+  load: (id) => (isPackageCopy(id) ? readFileSync(id.replace(copySuffix, ""), "utf8") : null),
+};
+
+function isPackageCopy(id: string): boolean {
+  return id.endsWith(copySuffix) && id.includes(join("@opentelemetry", "core"));
 }
 
 /** Fills in embedded-console.ts, if the console is built. */
