@@ -22,7 +22,8 @@ export function handleUncaughtErrors({ logger, region, fail, exit }: UncaughtErr
   const onUncaught = (thrown: unknown) => {
     // The attempt that caused it is over or pausing, and its run may be in the middle of a retry.
     if (findAllowedError(thrown)) return;
-    // Some runtimes lose the async context here. The stack trace then decides where the error came from.
+    // Bun loses the async context of a rejection, and Deno that of a timer. Exiting on every error without a context would
+    // let one node's stray promise end all runs of the worker, so the stack trace then decides.
     const node = asyncContext()?.get() as NodeContext | undefined;
     const message = thrown instanceof Error ? thrown.message : String(thrown);
     if (node) {
