@@ -12,11 +12,15 @@ const oldStepByNode: WeakMap<TaskAttempt, boolean> = new WeakMap();
 
 export function isOldStep({ root }: TaskAttempt): boolean {
   const { scope, location } = root.options;
-  // A subgraph without checkpoints runs again as part of its caller.
-  if (!scope.journal.persists) return root.outer !== undefined && isOldStep(root.outer);
-  if (location.fresh) return false;
-  if (!oldStepByNode.has(root)) oldStepByNode.set(root, hasOldRecords(root) ?? location.isPositional === true);
+  if (location.fresh || !scope.journal.persists) return isWithinOldStep(root);
+  if (!oldStepByNode.has(root))
+    oldStepByNode.set(root, hasOldRecords(root) ?? (location.isPositional === true || isWithinOldStep(root)));
   return oldStepByNode.get(root)!;
+}
+
+/** The earlier release may have run this subgraph's tasks without storing a checkpoint, so they keep their old keys too. */
+function isWithinOldStep({ outer, options }: TaskAttempt): boolean {
+  return outer !== undefined && options.location.plan.replay !== "named" && isOldStep(outer);
 }
 
 /**
