@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import type { NodeContext, StateGraphCompileOptions } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { loadPublicApi, type PublicApi } from "../../integration/compatibility/checkout.ts";
+import { loadPublicApi, type PublicApi, type ReleasedTimers } from "../../integration/compatibility/checkout.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { root } from "../../support/imports.ts";
 import { checkoutRelease } from "../../support/releases.ts";
@@ -51,7 +51,7 @@ async function leaveThreadsWaiting(store: string, effects: string[]): Promise<vo
     const isPaused = async () => (await checkpointer.getRun(`${id}~wake1`))?.state.status === "interrupted";
     await until(isPaused, { what: `thread ${id} to pause` });
   }
-  await Promise.all([order.stopTimers(), agent.stopTimers()]);
+  for (const graph of [order, agent]) await (graph as ReleasedTimers).stopTimers!();
   await checkpointer.close();
 }
 

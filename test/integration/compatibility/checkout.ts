@@ -32,6 +32,11 @@ export type PublicApi = typeof import("../../../src/mod.ts") &
   typeof import("../../../src/testing/mod.ts") &
   typeof import("../../../src/storage/transfer/mod.ts");
 
+/** From 0.2 to 0.6, a graph with only a checkpointer polled the store's timers. */
+export interface ReleasedTimers {
+  stopTimers?(): Promise<void>;
+}
+
 /** Maps each entry point, such as `./sqlite`, to the absolute path of its source file. */
 export function readEntryPoints(checkout: string): Map<string, string> {
   const { exports } = JSON.parse(readFileSync(join(checkout, "deno.json"), "utf8")) as {

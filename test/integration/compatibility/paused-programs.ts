@@ -7,11 +7,15 @@ export interface Tools {
   readonly api: PublicApi;
   /** Records a side effect, and returns its name. */
   effect(name: string): string;
+  /** Declares the graph of the program's child runs, and returns it. */
+  child<Graph extends object>(graph: Graph): Graph;
 }
 
 export interface PausingProgram {
   /** The first release that can run the program. Default: all of them. */
   readonly since?: Release;
+  /** The last release whose records do not identify the program's calls. A run that it has paused must halt. */
+  readonly haltsUpTo?: Release;
   /** How often it pauses, if each pause gets one answer. */
   readonly pauses: number;
   /** Returns the entrypoint's function. */
@@ -91,6 +95,7 @@ export const pausingPrograms: Readonly<Record<string, PausingProgram>> = {
   },
 
   "a task that asks through the outer ctx": {
+    haltsUpTo: "0.3.0",
     pauses: 1,
     define:
       ({ effect }) =>
@@ -100,6 +105,7 @@ export const pausingPrograms: Readonly<Record<string, PausingProgram>> = {
   },
 
   "a task that nests through the outer ctx, and then asks": {
+    haltsUpTo: "0.3.0",
     pauses: 1,
     define:
       ({ effect }) =>
@@ -110,6 +116,7 @@ export const pausingPrograms: Readonly<Record<string, PausingProgram>> = {
   },
 
   "tasks that ask through the outer ctx in a loop": {
+    haltsUpTo: "0.3.0",
     pauses: 2,
     define:
       ({ effect }) =>
@@ -120,6 +127,7 @@ export const pausingPrograms: Readonly<Record<string, PausingProgram>> = {
   },
 
   "tasks that nest through the outer ctx in a loop, before a question": {
+    haltsUpTo: "0.3.0",
     pauses: 1,
     define:
       ({ effect }) =>
@@ -200,7 +208,7 @@ export const pausingPrograms: Readonly<Record<string, PausingProgram>> = {
     since: "0.3.0",
     pauses: 2,
     define(tools) {
-      const refund = defineRefund(tools);
+      const refund = tools.child(defineRefund(tools));
       return (ctx) =>
         inTurn(async (name) => [
           await ctx.runChild(refund, name),

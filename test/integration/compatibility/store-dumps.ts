@@ -26,7 +26,7 @@ export interface StoreFixture {
   exportedThread: string[];
 }
 
-interface RawStore {
+export interface RawStore {
   open(api: PublicApi): Saver;
   dump(): Promise<Dump>;
   restore(dump: Dump): Promise<void>;

@@ -12,6 +12,7 @@ import { erase, longTermStore } from "../../../src/storage/savers.ts";
 import { importThread } from "../../../src/storage/transfer/mod.ts";
 import { buildGraph, region } from "../../fixtures/documents/graph.ts";
 import { openDataApi } from "../../support/data-api.ts";
+import { inApp } from "../../support/in-app.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
@@ -35,9 +36,9 @@ async function openFixture() {
 }
 
 test("a stored timer wakes its thread, which reads a stored signal and memory", async () => {
-  const { graph } = await openFixture();
+  const { saver } = await openFixture();
+  const { graph } = (await inApp({ graph: buildGraph(false, systemPorts) }, saver, undefined, { region })).graphs;
   const readValues = async () => (await graph.getState({ threadId: "asleep" }))?.values;
-  await graph.startTimers();
   await until(async () => (await readValues())?.payload !== undefined, { what: "the thread to wake" });
   expect(await readValues()).toEqual(finalValues);
   expect(await graph.signal("asleep", "go", "again", { idempotencyKey: "event-1" })).toEqual({ duplicate: true });

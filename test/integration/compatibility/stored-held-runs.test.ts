@@ -6,6 +6,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { buildGraph } from "../../fixtures/held-runs/graph.ts";
+import { inApp } from "../../support/in-app.ts";
 import { until } from "../../support/wait.ts";
 
 test("a stored race ends, a stored held run gets its turn, and a stored cleanup is not repeated", async () => {
@@ -14,12 +15,11 @@ test("a stored race ends, a stored held run gets its turn, and a stored cleanup 
   await writeFile(path, gunzipSync(await readFile(join(import.meta.dirname, "../../fixtures/held-runs/store.db.gz"))));
   const saver = new SqliteSaver({ path });
   const cleanup = vi.fn();
-  const graph = buildGraph(saver, systemPorts, cleanup);
   onTestFinished(async () => {
     await saver.close();
     await rm(folder, { recursive: true });
   });
-  await graph.startTimers();
+  const { graph } = (await inApp({ graph: buildGraph(false, systemPorts, cleanup) }, saver)).graphs;
   const hasFinished = async () => (await graph.getState({ threadId: "waiting" }))?.values === "overdue, next";
   await until(hasFinished, { what: "the held run" });
   await graph.invoke("again", { threadId: "cleaned" });
