@@ -9,7 +9,14 @@ import {
   jwtVerify,
 } from "jose";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
-import { type Access, type Action, actions, checkResidency, readBearerToken } from "../../../src/run/auth/grant.ts";
+import {
+  type Access,
+  type Action,
+  actions,
+  checkResidency,
+  type Grant,
+  readBearerToken,
+} from "../../../src/run/auth/grant.ts";
 import { checkTenant } from "../../../src/run/owner.ts";
 
 /** The identity provider whose tokens are accepted. */
@@ -24,11 +31,14 @@ export interface JwtIssuer {
 
 /** Options for `jwtAccess`. */
 export interface JwtOptions extends JwtIssuer {
-  /** The claim that names the caller's tenant. A token without it can access all tenants. Default: `tenant`. */
+  /**
+   * The claim that has the caller's tenant, or `*` for all tenants. A token without it is rejected. Dots select a nested claim.
+   * Default: `tenant`, which may be absent.
+   */
   readonly tenantClaim?: string;
   /**
-   * The claim, a string or list, with the zones or regions to which the caller's runs are restricted. Default:
-   * `residency`.
+   * The claim, a string or list, that has the zones or regions of the caller's runs, or `*` for any. A token without it is
+   * rejected. Default: `residency`, which may be absent.
    */
   readonly residencyClaim?: string;
 }
@@ -57,21 +67,19 @@ const userActions: readonly Action[] = ["read", "run"];
  */
 export function jwtAccess(options: JwtOptions): Access {
   checkNames("", options, optionNames);
-  const { tenantClaim = "tenant", residencyClaim = "residency" } = options;
+  const named = { tenant: options.tenantClaim, residency: options.residencyClaim };
   const verify = createJwtVerifier(options);
   return async (headers) => {
     const payload = await verify(readBearerToken(headers));
-    const { sub: subject = "", [tenantClaim]: tenant, [residencyClaim]: zones } = payload;
-    const residency = zones === undefined ? {} : { residency: parseResidencyClaim(residencyClaim, zones) };
+    const { sub: subject = "" } = payload;
     const isEndUser = grantedScopes(payload).includes(`${scopePrefix}user`);
-    const grant = {
+    return {
       subject,
       actions: grantedActions(payload),
-      ...residency,
+      ...readRestrictions(payload, named),
       ...((isEndUser || !isBackend(payload)) && { user: subject }),
       ...(isEndUser && { userActions }),
     };
-    return tenant === undefined ? grant : { ...grant, tenant: parseTenantClaim(tenantClaim, tenant) };
   };
 }
 
@@ -126,7 +134,40 @@ function isBackend(payload: JWTPayload): boolean {
   return isClientToken || grantedScopes(payload).includes(`${scopePrefix}backend`);
 }
 
-export function parseTenantClaim(claim: string, tenant: unknown): string {
+/** Reads a token's tenant and residency rule from the named claims, or else from the default ones. Throws `Unauthenticated`. */
+export function readRestrictions(
+  payload: JWTPayload,
+  named: { readonly tenant?: string | undefined; readonly residency?: string | undefined },
+): Pick<Grant, "tenant" | "residency"> {
+  // A misspelled or unreleased claim must not lift the restriction that it was configured for.
+  const tenant = named.tenant === undefined ? payload.tenant : requireClaim(payload, named.tenant);
+  const zones = named.residency === undefined ? payload.residency : requireClaim(payload, named.residency);
+  const restricts = (value: unknown) => value !== undefined && value !== "*";
+  return {
+    ...(restricts(tenant) && { tenant: parseTenantClaim(named.tenant ?? "tenant", tenant) }),
+    ...(restricts(zones) && { residency: parseResidencyClaim(named.residency ?? "residency", zones) }),
+  };
+}
+
+/** Like `readClaim`, but throws `Unauthenticated` if the claim is missing. */
+export function requireClaim(payload: JWTPayload, claim: string): unknown {
+  const value = readClaim(payload, claim);
+  if (value !== undefined) return value;
+  const message = `Invalid JWT: it has no "${claim}" claim. Have the identity provider add it.`;
+  throw new AgentmaticError("Unauthenticated", message, { details: { reason: "invalid-claim", claim } });
+}
+
+/** Dots select a nested claim, unless a claim has the whole name. */
+export function readClaim(payload: JWTPayload, name: string): unknown {
+  let value: unknown = payload;
+  for (const key of Object.hasOwn(payload, name) ? [name] : name.split(".")) {
+    if (typeof value !== "object" || value === null || !Object.hasOwn(value, key)) return undefined;
+    value = Reflect.get(value, key);
+  }
+  return value;
+}
+
+function parseTenantClaim(claim: string, tenant: unknown): string {
   if (typeof tenant !== "string")
     throw new AgentmaticError("Unauthenticated", `Invalid JWT: the "${claim}" claim must be a string.`);
   checkTenant(claim, tenant);
@@ -134,7 +175,7 @@ export function parseTenantClaim(claim: string, tenant: unknown): string {
 }
 
 /** A malformed residency claim is rejected, because ignoring it would lift the restriction. */
-export function parseResidencyClaim(claim: string, zones: unknown): readonly string[] {
+function parseResidencyClaim(claim: string, zones: unknown): readonly string[] {
   const names: unknown = typeof zones === "string" ? [zones] : zones;
   try {
     checkResidency(claim, names);

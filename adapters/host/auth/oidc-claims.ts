@@ -2,7 +2,7 @@
 import type { JWTPayload } from "jose";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import type { Grant } from "../../../src/run/auth/grant.ts";
-import { parseResidencyClaim, parseTenantClaim } from "./jwt.ts";
+import { readClaim, readRestrictions, requireClaim } from "./jwt.ts";
 
 /**
  * Names the claims of an ID token. Dots select a nested claim, as in `realm_access.roles`, unless a claim has the whole
@@ -25,7 +25,6 @@ export type OidcRoles = Readonly<Record<string, readonly ("read" | "run")[]>>;
 const claimNames: OptionNames<OidcClaims> = { subject: true, roles: true, tenant: true, residency: true };
 const permissions = ["read", "run"] as const;
 const defaultRoles: OidcRoles = { "agentmatic:read": ["read"], "agentmatic:run": ["run"] };
-const unrestricted = "*";
 
 /** Throws `InvalidArgument` for invalid options. The returned function throws `Unauthenticated`. */
 export function createClaimMapper(
@@ -49,15 +48,7 @@ export function createClaimMapper(
         `"${subject}" has no role in the "${named.roles ?? "roles"}" claim that grants access. Ask an administrator for one.`,
         { details: { reason: "no-role" } },
       );
-    // A misspelled or unreleased claim must not lift the restriction that it was configured for.
-    const tenant = named.tenant === undefined ? payload.tenant : requireClaim(payload, named.tenant);
-    const zones = named.residency === undefined ? payload.residency : requireClaim(payload, named.residency);
-    return {
-      subject,
-      actions,
-      ...(isRestriction(tenant) && { tenant: parseTenantClaim(named.tenant ?? "tenant", tenant) }),
-      ...(isRestriction(zones) && { residency: parseResidencyClaim(named.residency ?? "residency", zones) }),
-    };
+    return { subject, actions, ...readRestrictions(payload, named) };
   };
 }
 
@@ -74,25 +65,6 @@ function checkMapping(claims: OidcClaims, roles: OidcRoles): void {
 /** At some providers a person can enter any address, and could then answer in a colleague's name. */
 function defaultSubject({ email, email_verified, sub }: JWTPayload): unknown {
   return email_verified === true && email ? email : sub;
-}
-
-function isRestriction(value: unknown): boolean {
-  return value !== undefined && value !== unrestricted;
-}
-
-function requireClaim(payload: JWTPayload, name: string): unknown {
-  const value = readClaim(payload, name);
-  if (value === undefined) throw rejected(`it has no "${name}" claim. Have the identity provider add it.`);
-  return value;
-}
-
-function readClaim(payload: JWTPayload, name: string): unknown {
-  let value: unknown = payload;
-  for (const key of Object.hasOwn(payload, name) ? [name] : name.split(".")) {
-    if (typeof value !== "object" || value === null || !Object.hasOwn(value, key)) return undefined;
-    value = Reflect.get(value, key);
-  }
-  return value;
 }
 
 function rejected(problem: string): AgentmaticError {

@@ -269,6 +269,20 @@ describe("JSON Web Tokens", () => {
     expect(await jwtAccess({ keys: keys.url, issuer, audience })(headers)).toMatchObject({ actions });
   });
 
+  it.each([
+    ["tenantClaim", "tenant", "acme", "acme"],
+    ["residencyClaim", "residency", "eu", ["eu"]],
+  ])("must have the claim that %s names, in which * lifts the restriction", async (option, field, value, expected) => {
+    const access = jwtAccess({ keys: keys.url, issuer, audience, [option]: "org.id" });
+    const grantFor = async (claims: JWTPayload) =>
+      access(new Headers({ authorization: `Bearer ${await sign(claims)}` }));
+    for (const claims of [{}, { [field]: value }, { org: {} }, { "org.id": null }])
+      await expect(grantFor(claims)).rejects.toThrow(expect.objectContaining({ code: "Unauthenticated" }));
+    for (const claims of [{ "org.id": value }, { org: { id: value } }])
+      expect(await grantFor(claims)).toHaveProperty(field, expected);
+    expect(await grantFor({ "org.id": "*" })).not.toHaveProperty(field);
+  });
+
   it.each<[string, () => Promise<string>, object]>([
     ["has expired", () => sign({}, { expires: "5 min ago" }), { reason: "expired-token" }],
     ["has the wrong audience", () => sign({ aud: "mail" }), { reason: "invalid-claim", claim: "aud" }],
