@@ -282,7 +282,7 @@ describe("the spans of a run", () => {
     const greet = workflow("greet", (_: string) => ({ email: "ada@example.com", plan: "pro" }));
     await using app = createApp({ graphs: { greet }, store: new MemorySaver() });
     await app.start();
-    await startTelemetry({ redact: ["**.email"] });
+    await startTelemetry({ content: "diffs", redact: ["**.email"] });
     await startTelemetry({ content: "full" });
     await app.graphs.greet.invoke("", { threadId: "ada" });
 

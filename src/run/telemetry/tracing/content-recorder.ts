@@ -14,7 +14,7 @@ export type ContentLevel = "off" | "diffs" | "full";
 export const contentLevels: readonly ContentLevel[] = ["off", "diffs", "full"];
 
 export interface ContentOptions {
-  /** How much content to record. Default `diffs`. */
+  /** How much content to record. Default: `diffs`, or `off` if the application has its own OpenTelemetry SDK. */
   readonly content?: ContentLevel;
   /**
    * Paths to redact, such as `messages[].content`, `customer.*`, or `**.email` for any depth. Tool input and output are
