@@ -42,6 +42,10 @@ export function tenantOf({ caller, user, tenant }: Owned): string | undefined {
   return user && caller && isTenantName(caller) ? caller : undefined;
 }
 
+export function isSameOwner(a: Owned, b: Owned): boolean {
+  return (a.user ?? a.caller) === (b.user ?? b.caller) && tenantOf(a) === tenantOf(b);
+}
+
 /** Returns the user whose private memories and cached results a run uses, if it does not share its tenant's. */
 export function memoryUserOf({ user, memoryScope }: Owned): string | undefined {
   return memoryScope === "user" ? user : undefined;

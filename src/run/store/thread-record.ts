@@ -100,8 +100,20 @@ export async function inheritThreadRecord(
   version: string,
 ): Promise<void> {
   const { [temporaryKey]: _temporary, ...metadata } = source.metadata;
-  const write = { ...encodeThreadRecord(threadId, { ...source, metadata }), version };
-  if (await putIfAbsent(store, write)) await writeThreadSummary(store, write, null);
+  await createThreadRecord(store, threadId, { ...source, metadata }, version);
+}
+
+/** Returns false, and changes nothing, if the thread has a record. */
+export async function createThreadRecord(
+  store: DocumentStore,
+  threadId: string,
+  record: ThreadRecord,
+  version: string,
+): Promise<boolean> {
+  const write = { ...encodeThreadRecord(threadId, record), version };
+  const isCreated = await putIfAbsent(store, write);
+  if (isCreated) await writeThreadSummary(store, write, null);
+  return isCreated;
 }
 
 /** Call this once the fork has its residency rule, which also covers the metadata. */

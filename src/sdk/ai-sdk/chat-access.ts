@@ -21,6 +21,14 @@ export function requireAccess(authorization: Authorization): ChatConfig {
   return authorization;
 }
 
+/**
+ * Whether `authorize` has said who the client is, but has left the choice of the thread to the client. A `user` that is undefined
+ * counts, so that a visitor who has not signed in cannot open a user's chat.
+ */
+export function isOwnerOnly(config: ChatConfig): boolean {
+  return !config.threadId && !config.staff && ["user", "caller", "tenant"].some((field) => field in config);
+}
+
 /** The errors of stores and workers name hosts and files, so clients get only their code. */
 export function maskServerError(thrown: unknown, report: (error: unknown) => unknown): unknown {
   if (AgentmaticError.is(thrown, "InvalidArgument", "AlreadyExists", "Conflict", "ThreadBusy", "ResourceExhausted"))

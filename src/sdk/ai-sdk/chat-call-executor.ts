@@ -29,7 +29,7 @@ export class ChatCallExecutor {
 
   async execute(graph: CompiledGraph, call: ChatCall, config: ChatConfig & { threadId: string }): Promise<Response> {
     const chats = this.#chats;
-    const thread = await ChatThread.open(graph, config.threadId, config, this.#conversation);
+    const thread = await ChatThread.open(graph, config.threadId, config, this.#conversation, call);
     const client = readChatClient(call);
     const headers = { "cache-control": "no-store" };
     switch (call.action) {

@@ -5,9 +5,11 @@ import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
 import type { CompiledGraph, OpenThread } from "../state-graph/compiled-graph.ts";
 import type { ChatConfig } from "./chat-agent.ts";
 import { ChatLoadMarker } from "./chat-load-marker.ts";
+import type { ChatCall } from "./chat-request.ts";
 import { ChatRunCanceller } from "./chat-run-canceller.ts";
 import { ChatRunFeed } from "./chat-run-feed.ts";
 import { ChatRunStarter } from "./chat-run-starter.ts";
+import { checkChatOwner } from "./check-chat-owner.ts";
 import { ChildAgentProgress } from "./child-agent-progress.ts";
 import { type ChatState, splitInterrupts } from "./conversation/chat-state.ts";
 import { ChatStateReader } from "./conversation/chat-state-reader.ts";
@@ -25,16 +27,18 @@ export class ChatThread {
   readonly #thread: OpenThread;
   readonly #reader: ChatStateReader;
 
-  /** Throws `ResidencyViolation` if this process may not read the thread. */
+  /** Throws `ResidencyViolation` if this process may not read the thread, and `PermissionDenied` if the client may not. */
   static async open(
     graph: CompiledGraph,
     threadId: string,
     config: ChatConfig,
     settings: ConversationSettings,
+    { ownerOnly, action }: ChatCall,
   ): Promise<ChatThread> {
     const thread = await graph.openThread(threadId);
     if (!thread.runner.join || !thread.runner.cancel)
       throw new AgentmaticError("Unsupported", "Chats need a cluster whose runner implements join() and cancel().");
+    if (ownerOnly) await checkChatOwner(thread, { ...config, threadId }, { claim: action === "send" });
     return new ChatThread(graph, { ...config, threadId }, thread, settings);
   }
 

@@ -354,6 +354,15 @@ describe("chat behind a URL", () => {
   });
 });
 
+it("keeps a remote agent's chat from another user", async () => {
+  const { options } = await startServer();
+  const agent = await connect("support", options);
+  const as = (user: string) => chatHandler(agent, { authorize: () => ({ user }), onError: () => undefined });
+  await (await TestChat.load(as("ilse"))).sendMessage({ text: "Hi" });
+  expect((await as("mallory")(new Request(`${api}/c1/messages`))).status).toBe(403);
+  expect((await TestChat.load(as("ilse"))).transcript).toEqual(["Hi", "tool-who: ilse | Hello."]);
+});
+
 it("confines an end user's JWT to that user and their threads", async () => {
   const { publicKey, privateKey } = await generateKeyPair("ES256");
   const keys = { keys: [await exportJWK(publicKey)] };

@@ -217,7 +217,9 @@ describe.each(["in process", "on workers", "on peers"])("a chat %s", (where) => 
   it("holds another user's message, so that the call keeps its owner", async () => {
     const t = await setUp([toolCall("refund"), "Done.", "Hello Bob."]);
     await t.chat.sendMessage({ text: "Refund" });
-    await (await TestChat.load(t.serve({ user: "bob", context: { order: 9 } }))).sendMessage({ text: "Hi" });
+    await (await TestChat.load(t.serve({ threadId: "c1", user: "bob", context: { order: 9 } }))).sendMessage({
+      text: "Hi",
+    });
     await t.graph.invoke(new Command({ resume: true }), thread);
     await eventually(t.stored).toEqual(["Refund", "tool-refund: refunded 8 | Done.", "Hi", "Hello Bob."]);
   });

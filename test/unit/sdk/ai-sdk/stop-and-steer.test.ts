@@ -171,7 +171,7 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
     let user = "ann";
     const t = await setUp([toolCall("look"), "For Ann.", "For Bob."], "in process", {
       steering: true,
-      authorize: () => ({ user }),
+      authorize: ({ chatId }) => ({ threadId: chatId, user }),
     });
     await t.say("Go", "tool-look");
     user = "bob";
