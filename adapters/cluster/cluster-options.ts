@@ -10,6 +10,7 @@ import type { ZoneTable } from "../../src/run/residency/zones.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
 import type { OnRunEnd } from "../../src/server/runs-service/run-end-reporter.ts";
 import {
+  checkHosts,
   checkRegions,
   decodeWebhookSecret,
   type WebhookSettings,
@@ -195,6 +196,7 @@ function checkWorkers(options: ClusterOptions): void {
   if (options.webhooks) {
     decodeWebhookSecret(options.webhooks.secret);
     checkRegions(options.webhooks.regions);
+    checkHosts(options.webhooks, true);
   }
   for (const field of ["heartbeatTimeoutMs", "takeoverMs"] as const) {
     const value = options[field];

@@ -1,10 +1,12 @@
 /** Resolves webhook hosts, and connects only to the addresses that were checked. */
 import { lookup } from "node:dns/promises";
-import { request } from "node:http";
+import { request as httpRequest } from "node:http";
+import { request as httpsRequest } from "node:https";
 import { isIP, type LookupFunction } from "node:net";
 import type { WebhookNetwork, WebhookRequest } from "../../../src/server/runs-service/webhooks/webhooks.ts";
+import { isPrivateHost } from "../../host/network/private-hosts.ts";
 
-export const webhookNetwork: WebhookNetwork = { resolve, post };
+export const webhookNetwork: WebhookNetwork = { isPrivateHost, resolve, post };
 
 async function resolve(hostname: string): Promise<readonly string[]> {
   const found = await lookup(hostname.replace(/^\[|\]$/g, ""), { all: true });
@@ -17,8 +19,10 @@ function post(url: URL, addresses: readonly string[], { headers, body, signal }:
     // Asynchronous like a real lookup: the request has yet to attach its socket's error listener.
     setImmediate(() => (all ? callback(null, pinned) : callback(null, pinned[0]!.address, pinned[0]!.family)));
   };
+  const request = url.protocol === "https:" ? httpsRequest : httpRequest;
   return new Promise((resolve, reject) => {
-    request(url, { method: "POST", headers, signal, lookup: lookupPinned }, (response) => {
+    // A pooled socket or the global agent's proxy would bypass the pinned addresses.
+    request(url, { method: "POST", headers, signal, lookup: lookupPinned, agent: false }, (response) => {
       resolve(response.statusCode ?? 0);
       response.destroy();
     })

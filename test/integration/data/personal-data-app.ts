@@ -82,7 +82,11 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
     workers: [formatAddress(worker.address)],
     ports: { ...systemPorts, logger: { log: () => {} } },
     // Every delivery fails, so that the webhooks stay in the store.
-    webhooks: { secret: `whsec_${btoa("s".repeat(32))}`, fetch: async () => new Response(null, { status: 503 }) },
+    webhooks: {
+      secret: `whsec_${btoa("s".repeat(32))}`,
+      hosts: [formatAddress(worker.address)],
+      fetch: async () => new Response(null, { status: 503 }),
+    },
   });
   stack.defer(() => cluster.close());
   const coordinator = cluster.coordinator(saver);

@@ -267,7 +267,11 @@ it("keeps a stateless run whose webhook is undelivered", async () => {
     // Skip the minute for which a stateless run stays readable.
     after: (delayMs, ...rest) => systemPorts.timers.after(delayMs === 60_000 ? 0 : delayMs, ...rest),
   };
-  const webhooks = { secret: `whsec_${btoa("s".repeat(24))}`, fetch: async () => new Response(null, { status: 503 }) };
+  const webhooks = {
+    secret: `whsec_${btoa("s".repeat(24))}`,
+    hosts: ["127.0.0.1"],
+    fetch: async () => new Response(null, { status: 503 }),
+  };
   const { runs } = cluster.replica({}, { ports: { ...systemPorts, timers }, webhooks }).client();
   const hooked = await runs.create(null, "chat", { input, webhook: "http://127.0.0.1/hook" });
   await runs.join(hooked.thread_id, hooked.run_id);

@@ -101,7 +101,7 @@ beforeAll(async () => {
   config = new ClusterConfig({
     topology: "coordinator-worker",
     workers: [formatAddress(worker.address)],
-    webhooks: { secret },
+    webhooks: { secret, hosts: [new URL(hooks.url).host] },
   });
   coordinator = config.coordinator(store);
   server = await serveRuns({ listen: "127.0.0.1:0", coordinator });

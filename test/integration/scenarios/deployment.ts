@@ -132,7 +132,8 @@ export class Deployment {
   }
 
   get webhooks() {
-    return { secret: `whsec_${secret}`, regions: { [this.webhookReceiver.host]: region } };
+    const { host } = this.webhookReceiver;
+    return { secret: `whsec_${secret}`, hosts: [host], regions: { [host]: region } };
   }
 
   #openSaver(): Saver {

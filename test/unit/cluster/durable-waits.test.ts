@@ -27,7 +27,9 @@ test("a sleeping run wakes on the next release, and passes its webhook on", asyn
     if (reported.push(new Headers(init?.headers).get("webhook-id")) === 2) finalReport.resolve();
     return new Response();
   };
-  const runs = new RunsService(coordinator, { webhooks: { secret: `whsec_${btoa("s".repeat(32))}`, fetch } });
+  const runs = new RunsService(coordinator, {
+    webhooks: { secret: `whsec_${btoa("s".repeat(32))}`, hosts: ["127.0.0.1"], fetch },
+  });
   runs.startBackgroundJobs();
   await cluster.settle(runs.submit({ graph: "shop", runId: "r", webhook: "http://127.0.0.1/hook" }));
   await cluster.settle(runs.wait("r"));

@@ -33,7 +33,7 @@ async function setup() {
     reported.resolve();
     return new Response();
   };
-  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, fetch };
+  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, hosts: ["127.0.0.1"], fetch };
   const runs = new RunsService(cluster.addCoordinator().coordinator, { webhooks });
   runs.startBackgroundJobs();
   const request = (name: string) => ({ graph: "jobs", threadId: "t", input: { name } });

@@ -45,7 +45,7 @@ async function start(steps: Step[], options: Partial<SubmitRequest> = {}) {
     hooks.push(JSON.parse(init!.body as string).data.run);
     return new Response(null, receiver);
   };
-  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, fetch };
+  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, hosts: ["127.0.0.1"], fetch };
   const service = new RunsService(coordinator, { webhooks });
   service.startBackgroundJobs();
   onTestFinished(() => service.close());

@@ -26,7 +26,7 @@ async function setup() {
   const { world } = cluster;
   world.checker.onStoreCall = () => {};
   await cluster.addWorker("w0", { graphs: [steps, job.plan, echo.plan] });
-  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, fetch: async () => new Response() };
+  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, hosts: ["127.0.0.1"], fetch: async () => new Response() };
   const serve = (change: (saver: Saver) => Partial<Saver> = () => ({})) => {
     const { open } = world;
     world.open = () => overrideMethods<Saver>(open(), change(open()));

@@ -9,8 +9,8 @@ export interface WebhookSettings {
   /** The signing secret: `whsec_` followed by 24 to 64 random bytes in base64. It is never stored. */
   readonly secret: string;
   /**
-   * The only hosts that webhooks may call, such as `hooks.example.com` or `localhost:8080`. By default any host is allowed
-   * except link-local addresses and cloud metadata services.
+   * The only hosts that webhooks may call, such as `hooks.example.com` or `localhost:8080`. Required on an edge worker,
+   * behind an egress proxy and with `fetch`. Default: any host that has only public addresses.
    */
   readonly hosts?: readonly string[];
   /**
@@ -23,6 +23,16 @@ export interface WebhookSettings {
 
 const secretPrefix = "whsec_";
 const secretBytes = { min: 24, max: 64 } as const;
+
+/** Throws `InvalidArgument` if nothing would keep a caller's URL away from private addresses. */
+export function checkHosts({ hosts, fetch }: WebhookSettings, canPinAddresses: boolean): void {
+  if (hosts || (canPinAddresses && !fetch)) return;
+  const where = fetch ? "with a custom fetch" : "on this runtime";
+  throw invalid(
+    "webhooks.hosts",
+    `is required ${where}, which cannot check where a name points. List the receivers, as in ["hooks.example.com"].`,
+  );
+}
 
 /** Throws `InvalidArgument`, naming the host. */
 export function checkRegions(regions: unknown): void {

@@ -26,8 +26,7 @@ import { type BackoffPolicy, backoffDelayMs } from "../../../util/backoff.ts";
 import { raceAbort } from "../../../util/race-abort.ts";
 import { DocumentCollection, type DocumentEntry } from "../document-collection.ts";
 import { DeliveryQueue } from "./delivery-queue.ts";
-import { isRestrictedTarget } from "./restricted-hosts.ts";
-import { checkRegions, decodeWebhookSecret, type WebhookSettings } from "./webhook-settings.ts";
+import { checkHosts, checkRegions, decodeWebhookSecret, type WebhookSettings } from "./webhook-settings.ts";
 
 export interface WebhookRequest {
   readonly headers: Record<string, string>;
@@ -35,11 +34,13 @@ export interface WebhookRequest {
   readonly signal: AbortSignal;
 }
 
-/** What a runtime with DNS and sockets adds to `fetch`, so that a name cannot hide a restricted address. */
+/** What a runtime with DNS and sockets adds to `fetch`, so that a name cannot hide a private address. */
 export interface WebhookNetwork {
+  /** Checks an IP address or a URL's `hostname`, without a lookup. */
+  isPrivateHost(host: string): boolean;
   /** Returns at least one IP address, or rejects. */
   resolve(hostname: string): Promise<readonly string[]>;
-  /** Posts over plain HTTP to one of `addresses`, without a second lookup or redirects. Returns the status. */
+  /** Posts to one of `addresses`, without a second lookup or redirects. Returns the status. */
   post(url: URL, addresses: readonly string[], request: WebhookRequest): Promise<number>;
 }
 
@@ -79,6 +80,7 @@ export class Webhooks implements BackgroundJob {
   constructor(options: WebhooksOptions) {
     this.#secret = decodeWebhookSecret(options.secret);
     checkRegions(options.regions);
+    checkHosts(options, options.network !== undefined);
     this.#options = options;
     this.#collection = new DocumentCollection<Webhook>(options.documents, options.ports, "webhook", {
       isValid: ({ runId, url }) => typeof runId === "string" && typeof url === "string",
@@ -136,15 +138,11 @@ export class Webhooks implements BackgroundJob {
     if (!parsed || !["https:", "http:"].includes(parsed.protocol))
       throw invalid("webhook", "must be an http or https URL");
     if (parsed.username || parsed.password) throw invalid("webhook", "must not carry a user or password");
-    const { hosts } = this.#options;
+    const { hosts, network } = this.#options;
     if (hosts && !hosts.includes(parsed.host))
       throw invalid("webhook", `${parsed.host} is not an allowed host; add it to webhooks.hosts`);
-    if (isRestrictedTarget(parsed, [], hosts)) {
-      throw invalid(
-        "webhook",
-        `${parsed.host} is a link-local or metadata address; list it in webhooks.hosts to allow it`,
-      );
-    }
+    if (!hosts && network!.isPrivateHost(parsed.hostname))
+      throw invalid("webhook", `${parsed.host} is a private address; list it in webhooks.hosts to allow it`);
   }
 
   async #enqueueIfDue(entry: DocumentEntry<Webhook>): Promise<void> {
@@ -251,7 +249,7 @@ export class Webhooks implements BackgroundJob {
         "webhook-signature": `v1,${await this.#sign(`${id}.${timestamp}.${body}`)}`,
       };
       const status = await this.#post(url, { headers, body, signal });
-      if (status === "restricted") return "its host has a link-local or metadata address and is not in webhooks.hosts";
+      if (status === "private") return "its host has a private address and is not in webhooks.hosts";
       return status >= 200 && status < 300 ? undefined : `the receiver returned HTTP ${status}`;
     } catch (thrown) {
       if (timeout.signal.aborted) return `the receiver did not respond within ${responseTimeoutMs} ms`;
@@ -263,21 +261,16 @@ export class Webhooks implements BackgroundJob {
     }
   }
 
-  /** Checks the target on every attempt: DNS answers change, and an earlier release may have stored the URL. */
-  async #post(url: string, request: WebhookRequest): Promise<number | "restricted"> {
+  /** Checks an unlisted host on every attempt, because DNS answers change. */
+  async #post(url: string, request: WebhookRequest): Promise<number | "private"> {
     const { hosts, network, fetch: customFetch } = this.#options;
-    const target = new URL(url);
-    if (isRestrictedTarget(target, [], hosts)) return "restricted";
-    if (network && !hosts?.includes(target.host)) {
-      // A second lookup could return another address (DNS rebinding). Over HTTPS the certificate check stops that.
-      const pinsAddress = target.protocol === "http:" && !customFetch;
-      const lookup = network.resolve(target.hostname);
-      // Behind an egress proxy, `fetch` reaches names that do not resolve here.
-      const addresses = await raceAbort(request.signal, pinsAddress ? lookup : lookup.catch(() => []));
-      if (isRestrictedTarget(target, addresses)) return "restricted";
-      if (pinsAddress) return await network.post(target, addresses, request);
+    if (!hosts) {
+      const target = new URL(url);
+      const addresses = await raceAbort(request.signal, network!.resolve(target.hostname));
+      // `fetch` would look the name up again, and could get another address (DNS rebinding).
+      return addresses.some(network!.isPrivateHost) ? "private" : await network!.post(target, addresses, request);
     }
-    // A redirect could lead to a restricted address.
+    // A redirect could lead to an unlisted host.
     const response = await (customFetch ?? fetch)(url, { ...request, method: "POST", redirect: "manual" });
     await response.body?.cancel();
     return response.status;

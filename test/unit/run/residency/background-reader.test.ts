@@ -32,7 +32,7 @@ async function setUp() {
   const serve = (region: string, options: object = {}) => {
     const { coordinator, proc } = cluster.addCoordinator({ region, ...timeouts, ...options });
     const fetch = vi.fn(async () => new Response(null, { status: 503 }));
-    const webhooks = { secret: `whsec_${"A".repeat(32)}`, fetch };
+    const webhooks = { secret: `whsec_${"A".repeat(32)}`, hosts: ["hooks.example"], fetch };
     return { runs: new RunsService(coordinator, { webhooks }), coordinator, proc, fetch };
   };
   const received: string[] = [];

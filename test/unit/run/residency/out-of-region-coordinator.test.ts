@@ -159,7 +159,7 @@ test("sends a run's webhook only from its allowed regions", async () => {
       sentFrom.push(region);
       return new Response(null, { status: 204 });
     };
-    const runs = new RunsService(coordinator, { webhooks: { secret: secretKey, fetch: send } });
+    const runs = new RunsService(coordinator, { webhooks: { secret: secretKey, hosts: ["localhost"], fetch: send } });
     stack.defer(() => runs.close());
     return { runs, coordinator, reads };
   };

@@ -3,7 +3,7 @@ import { createServer, type IncomingHttpHeaders, type Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { text } from "node:stream/consumers";
 import { Webhook } from "standardwebhooks";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { webhookNetwork } from "../../../../../adapters/cluster/transport/dns-pinned-webhook-network.ts";
 import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
@@ -64,7 +64,10 @@ function createWebhooks(
   };
   const enforcer = { isInside: () => true, ruleOf: async () => undefined };
   const add = (runId: string, target: string) => storeWebhook(saver, { runId, url: target }, options.ports ?? ports);
-  return Object.assign(new Webhooks({ documents: saver, runs, enforcer, ports, secret, ...options }), { add });
+  const hosts = options.network ? {} : { hosts: [new URL(url).host, "silent.example", "hooks.example"] };
+  return Object.assign(new Webhooks({ documents: saver, runs, enforcer, ports, secret, ...hosts, ...options }), {
+    add,
+  });
 }
 
 const run = (state: string): RunView => ({ runId: "r1", threadId: "t1", status: state }) as RunView;
@@ -206,7 +209,9 @@ test.each([
   };
   const regions = region === undefined ? {} : { regions: { "hooks.example.com": region } };
   const { coordinator } = cluster.addCoordinator({ region: "eu" });
-  const runs = new RunsService(coordinator, { webhooks: { secret, fetch: send, ...regions } });
+  const runs = new RunsService(coordinator, {
+    webhooks: { secret, hosts: ["hooks.example.com"], fetch: send, ...regions },
+  });
   const context = { residency: { regions: ["eu"] }, correlationId: `c ${mark}`, caller: mark };
   const webhook = "https://hooks.example.com/done";
   await cluster.settle(
@@ -231,7 +236,7 @@ test.each([
     delivered.resolve(String(init!.body));
     return new Response();
   };
-  const { runs } = await startCluster(stack, { webhooks: { secret, fetch: send } });
+  const { runs } = await startCluster(stack, { webhooks: { secret, hosts: ["hooks.example.com"], fetch: send } });
   await runs.submit({ graph: "eu-only", input: { text: "sick note" }, webhook: "https://hooks.example.com/done" });
   expect((await delivered.promise).includes("sick note")).toBe(hasContent);
 });
@@ -251,7 +256,7 @@ test("a host name is resolved once and keeps its Host header", async () => {
     return ["127.0.0.1"];
   };
   const webhooks = createWebhooks(new MemorySaver(), { run: run("succeeded") }, new VirtualClock(), {
-    network: { ...webhookNetwork, resolve },
+    network: { ...webhookNetwork, resolve, isPrivateHost: () => false },
   });
   const named = new URL(url.replace("127.0.0.1", "localhost"));
   await webhooks.add("r1", named.href);
@@ -260,6 +265,29 @@ test("a host name is resolved once and keeps its Host header", async () => {
   expect(lookups).toEqual(["localhost"]);
   expect(received).toMatchObject([{ headers: { host: named.host, "webhook-id": "r1" } }]);
   await webhooks.close();
+});
+
+test("without `hosts`, a private address is refused at submission", () => {
+  const webhooks = createWebhooks(new MemorySaver(), {}, new VirtualClock(), { network: webhookNetwork });
+  for (const target of [url, "http://localhost/done", "https://[fd00::1]/done"])
+    expect(() => webhooks.checkUrl(target)).toThrow(errorWith("InvalidArgument", {}, "webhooks.hosts"));
+  webhooks.checkUrl("https://hooks.example.com/done");
+});
+
+test.each(["http", "https"])("a name with one private address gets no post over %s", async (scheme) => {
+  const network = { ...webhookNetwork, resolve: async () => ["11.0.0.1", "127.0.0.1"], post: vi.fn() };
+  const webhooks = createWebhooks(new MemorySaver(), { run: run("succeeded") }, new VirtualClock(), { network });
+  await webhooks.add("r1", `${scheme}://hooks.example/done`);
+  webhooks.onRunEnded("r1", url);
+  await until(async () => (await webhooks.list())[0]?.problem?.includes("private address"), { what: "the attempt" });
+  expect(network.post).not.toHaveBeenCalled();
+  await webhooks.close();
+});
+
+test.each([{ network: undefined }, { network: webhookNetwork, fetch }])("requires `hosts` with %o", (options) => {
+  const create = () =>
+    createWebhooks(new MemorySaver(), {}, new VirtualClock(), { ...options, hosts: undefined as never });
+  expect(create).toThrow(invalidField("webhooks.hosts"));
 });
 
 test.each(["注文-1", "müller"])("percent-encodes the run ID %s", async (runId) => {
@@ -326,7 +354,7 @@ test.each([
   { code: "AlreadyExists", runId: "taken", input: { text: "other" } },
 ])("a submission that is rejected with $code leaves no webhook", async ({ code, ...fields }) => {
   await using stack = new AsyncDisposableStack();
-  const { runs, saver } = await startCluster(stack, { webhooks: { secret } });
+  const { runs, saver } = await startCluster(stack, { webhooks: { secret, hosts: [new URL(url).host] } });
   await runs.submit({ graph: "g", runId: "taken" });
   await expect(runs.submit({ graph: "g", webhook: url, ...fields })).rejects.toMatchObject({ code });
   expect(await saver.listDocuments({ prefix: "webhook/", limit: 1 })).toEqual([]);
@@ -343,7 +371,7 @@ test.each([
     body.resolve(init?.body);
     return new Response();
   };
-  const { runs } = await startCluster(stack, { webhooks: { secret, fetch } });
+  const { runs } = await startCluster(stack, { webhooks: { secret, hosts: [new URL(url).host], fetch } });
   const run = { graph: "g", threadId: "acme/t", input: { text: "twice" }, context };
   await runs.submit(run);
   await runs.submit({ ...run, runId: "acme/r", webhook: url });
@@ -353,7 +381,7 @@ test.each([
 
 test("a run does not report to the URL that another submission left under its ID", async () => {
   await using stack = new AsyncDisposableStack();
-  const { runs, saver } = await startCluster(stack, { webhooks: { secret } });
+  const { runs, saver } = await startCluster(stack, { webhooks: { secret, hosts: [new URL(url).host] } });
   await storeWebhook(saver, { runId: "r1", url, createdAtMs: 1 }, systemPorts);
   await runs.wait((await runs.submit({ graph: "g", runId: "r1" })).runId);
   const [entry] = await createWebhooks(saver, {}, new VirtualClock()).list();
@@ -367,7 +395,7 @@ test.each(["first", "second"])("of two racing submissions, the accepted one gets
     called.resolve(target);
     return new Response();
   };
-  const { runs, saver } = await startCluster(stack, { webhooks: { secret, fetch } });
+  const { runs, saver } = await startCluster(stack, { webhooks: { secret, hosts: [new URL(url).host], fetch } });
   const admit = saver.admit.bind(saver);
   const pauseBeforeAdmission = async (name: string) => {
     const paused = Promise.withResolvers<() => void>();
@@ -388,7 +416,7 @@ test.each(["first", "second"])("of two racing submissions, the accepted one gets
 test("a repeated submission does not replace the URL of an accepted run", async () => {
   await using stack = new AsyncDisposableStack();
   status = 503;
-  const { runs, saver } = await startCluster(stack, { webhooks: { secret } });
+  const { runs, saver } = await startCluster(stack, { webhooks: { secret, hosts: [new URL(url).host] } });
   for (const webhook of [url, `${url}?late`]) await runs.submit({ graph: "g", runId: "r1", threadId: "t1", webhook });
   expect(await createWebhooks(saver, {}, new VirtualClock()).list()).toMatchObject([{ url }]);
 });
