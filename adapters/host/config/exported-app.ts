@@ -19,7 +19,7 @@ export interface AppDescription {
   readonly region: string;
   /** The residency rule of all its runs, signals and schedules. */
   readonly defaultRule?: ResidencyRule | undefined;
-  /** The app's custom zones. Absent before release 0.6. */
+  /** The app's custom zones. */
   readonly zones?: ZoneTable | undefined;
 }
 

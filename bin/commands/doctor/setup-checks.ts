@@ -1,10 +1,10 @@
 /** Judges a set-up from what `agentmatic doctor` has observed. */
 import { classifyConnectionError } from "../../../src/cluster/coordinator/workers/explain-connection-errors.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { servesVersion } from "../../../src/run/versions/graph-version.ts";
 import { allowsRegion, expandRule, formatRegions } from "../../../src/run/residency/rule.ts";
 import type { Zones } from "../../../src/run/residency/zones.ts";
 import { isSameStore } from "../../../src/run/store/check-same-store.ts";
+import { servesVersion } from "../../../src/run/versions/graph-version.ts";
 import type { StoreRef, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
 import { explainTlsError } from "../cluster/explain-tls-error.ts";
 
@@ -85,16 +85,11 @@ function checkStore(store: StoreRef, workers: readonly ReachedWorker[]): Check[]
   return [ok("store", `${store.kind} ${store.id} is reachable and set up`), ...mismatches];
 }
 
-/** Release 0.2.0 calls itself 0.1.0, but is the first to report its runtime. */
-function releaseOf({ packageVersion, runtime }: WorkerInfo): string {
-  return packageVersion === "0.1.0" && runtime ? "0.2.0" : packageVersion;
-}
-
 function checkVersions({ workers, graphs, packageVersion }: ObservedSetup): Check[] {
   const checks = workers
     .filter(({ info }) => info.packageVersion !== packageVersion)
     .map(({ address, info }) =>
-      warning("versions", `${address} runs agentmatic ${releaseOf(info)}, but this is ${packageVersion}`),
+      warning("versions", `${address} runs agentmatic ${info.packageVersion}, but this is ${packageVersion}`),
     );
   const served = workers.flatMap(({ info }) => info.graphs);
   for (const name of new Set([...graphs, ...served].map((graph) => graph.name))) {

@@ -40,7 +40,6 @@ export interface CoordinatorOptions {
   readonly queue?: QueueOptions;
   /** Required for `queue.scope: "cluster"`. It is passed in, so that edge bundles do not contain it. */
   readonly ClusterLimits?: typeof ClusterLimits;
-  readonly packageVersion?: string;
   readonly metrics?: Metrics;
   readonly spans?: Spans;
   /** This process's region. The default, "", satisfies no residency rule. */

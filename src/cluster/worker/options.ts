@@ -33,11 +33,6 @@ export interface WorkerOptions extends FailureLogOptions {
   readonly leaseMs?: number;
   /** Never move runs to or from this worker's graph versions automatically. */
   readonly pinVersions?: boolean;
-  /** Whether to store objects as deltas when the dispatch allows it. Default: false. */
-  readonly objectDeltas?: boolean | "if-new-store";
-  /** @internal Whether to allow turn files in a store that has no runs yet. Default: false. */
-  readonly allowsTurnFiles?: boolean;
-  readonly packageVersion?: string;
   readonly config?: Readonly<Record<string, unknown>>;
   readonly metrics?: Metrics;
   readonly spans?: Spans;

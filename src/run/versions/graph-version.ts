@@ -21,12 +21,6 @@ export function withFingerprint(version: string, fingerprint: string | undefined
   return fingerprint ? `${baseVersion(version)}+tools.${fingerprint}` : version;
 }
 
-/** Moves the tool fingerprint from the version to its own field. */
-export function splitFingerprint(graph: GraphRef): GraphRef {
-  const fingerprint = toolFingerprint(graph.version);
-  return fingerprint ? { ...graph, version: baseVersion(graph.version), toolFingerprint: fingerprint } : graph;
-}
-
 /** Returns the tool fingerprint, if there is one. */
 export function toolFingerprint(version: string): string | undefined {
   return toolsSuffix.exec(version)?.[1];
@@ -39,7 +33,7 @@ export function baseVersion(version: string): string {
 
 /**
  * Whether a worker that serves one version may execute a run that asks for another. A run without a tool fingerprint
- * accepts any tools: it comes from an HTTP client, or from a release of this package that had no fingerprints.
+ * accepts any tools: it comes from an HTTP client, or from a record that was stored without one.
  */
 export function servesVersion(served: string, wanted: string): boolean {
   return served === wanted || baseVersion(served) === wanted;

@@ -16,7 +16,6 @@ import type { Ports } from "../../ports.ts";
 import { checkStoreRegion } from "../../run/residency/enforcement-points.ts";
 import { cachedIdentity } from "../../run/store/cached-identity.ts";
 import { type DocumentKey, writeDocument } from "../../run/store/collections.ts";
-import { storeOf } from "../../run/store/document-index.ts";
 import { deleteByKey, isUnreadable, putIfAbsent, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import type { Saver } from "../checkpoint/saver.ts";
@@ -37,7 +36,6 @@ import {
   isLongText,
   replaceItems,
 } from "./file-references.ts";
-import { startUsingTurnFiles } from "./turn-file-setting.ts";
 
 /** A file that has been written or reused, but that a deleter may not know to be in use. */
 interface UnconfirmedFile {
@@ -65,7 +63,7 @@ export class TurnFiles {
   }
 
   /**
-   * Returns the value with references in place of its long strings, or unchanged if files are off. Call `confirm` once it is stored.
+   * Returns the value with references in place of its long strings. Call `confirm` once it is stored.
    *
    * @throws `ResidencyViolation` before writing to a store that the rule excludes.
    */
@@ -73,13 +71,12 @@ export class TurnFiles {
     const texts = new Set(findItems(value, isLongText).map(String));
     if (texts.size === 0) return value;
     const unknown = [...texts].filter((text) => !this.#namesByText.has(text));
-    if (unknown.length > 0 && (await this.#mayWrite())) await this.#writeFiles(unknown);
-    return replaceItems(value, isLongText, (item) => {
-      const name = this.#namesByText.get(String(item));
-      return name
-        ? { [fileTag]: name, length: String(item).length, ...(item instanceof URL && { isUrl: true }) }
-        : item;
-    });
+    if (unknown.length > 0) await this.#writeFiles(unknown);
+    return replaceItems(value, isLongText, (item) => ({
+      [fileTag]: this.#namesByText.get(String(item))!,
+      length: String(item).length,
+      ...(item instanceof URL && { isUrl: true }),
+    }));
   }
 
   /** Throws `DataLoss` if a file has been deleted. */
@@ -118,13 +115,9 @@ export class TurnFiles {
     if (this.#unconfirmed.splice(0).length > 0) await deleteUnusedFiles(this.#saver, this.#attribution.threadId, []);
   }
 
-  async #mayWrite(): Promise<boolean> {
+  async #writeFiles(texts: readonly string[]): Promise<void> {
     const { threadId, residency } = this.#attribution;
     if (residency) checkStoreRegion(residency, (await cachedIdentity(this.#saver, threadId)).region);
-    return await startUsingTurnFiles(storeOf(this.#saver, threadId), this.#ports.ids);
-  }
-
-  async #writeFiles(texts: readonly string[]): Promise<void> {
     const salt = await this.#loadSalt();
     const versions = await this.#keys.listVersions(this.#saver);
     for (const text of texts) {

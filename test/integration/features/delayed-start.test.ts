@@ -1,10 +1,9 @@
 /** `startAt` and `delayMs`. */
+
 import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../src/mod.ts";
-import { requiredCapabilities } from "../../../src/run/versions/worker-capabilities.ts";
 import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
 import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/runs/proto-conversion.ts";
-import { decodeSettings } from "../../../src/storage/waits/chain/inherit-options.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -114,12 +113,6 @@ describe("a delayed run", () => {
     expect(effects).toEqual(["first"]);
     await ports.advance(2_000);
     expect(effects).toEqual(["first", "second"]);
-  });
-
-  it("goes only to a worker that knows delays", async () => {
-    const { app, openStore } = await deploy();
-    const { spec } = (await openStore().getRun((await app.graphs.remind.submit("x", { delayMs: 1 })).id))!;
-    expect(requiredCapabilities(spec, decodeSettings(spec))).toContain("delayed-start");
   });
 
   it("works with only a checkpointer", async () => {

@@ -38,7 +38,7 @@ export const echoWorker: WorkerInfo = {
   slots: 4,
   graphs: [{ name: "echo", version: "1" }],
   store: { id: "store-1", kind: "memory", zone: "", region: "", shared: false },
-  packageVersion: "0.1.0",
+  packageVersion: "0.7.0",
   heartbeatMs: 1000,
 };
 

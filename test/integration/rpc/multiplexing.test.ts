@@ -133,7 +133,7 @@ test("runs contextOf for every call, and expires a stream to force reauthenticat
   for (const call of calls()) await expect(call).rejects.toMatchObject({ code: "Unavailable" });
 });
 
-test("uses unary calls for an older server and for large inputs", async () => {
+test("uses unary calls for a server without Converse and for large inputs", async () => {
   const old = serve({ submit }, (method) => method !== "Converse");
   for (const runId of ["a", "b"]) {
     expect(await old.client.submit({ runId, graph: "g", encoded })).toMatchObject({ runId });

@@ -2,7 +2,6 @@
 import { createConnectTransport } from "@connectrpc/connect-web";
 import { expect, onTestFinished, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
-import { readStoredNeeds } from "../../../src/cluster/coordinator/dispatch/read-stored-needs.ts";
 import { AgentmaticError, MemorySaver } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { interceptCalls } from "../../../src/run/api/middleware.ts";
@@ -39,8 +38,8 @@ async function serveFailedRun() {
   return { saver, fetch, connect, runs };
 }
 
-test("over RPC, a tenant previews and retries its run, and every later run of the step needs a newer worker", async () => {
-  const { saver, runs } = await serveFailedRun();
+test("over RPC, a tenant previews and retries its run", async () => {
+  const { runs } = await serveFailedRun();
   const { tasks } = await runs.listTasks({ runId: "r" });
   const preview = await runs.previewRetry("r", { from: tasks[1]!.from });
   expect(preview).toEqual({
@@ -57,11 +56,10 @@ test("over RPC, a tenant previews and retries its run, and every later run of th
   await runs.wait("r~retry");
   await runs.resume({ threadId: "r", runId: "answer", answer: true });
   expect((await runs.wait("answer")).output).toBe(42);
-  expect(await readStoredNeeds({ saver, ports: systemPorts }, "acme/r~retry")).toContain("retry-from");
 });
 
 test("over HTTP, only the new route takes `from`", async () => {
-  const { saver, fetch, runs } = await serveFailedRun();
+  const { fetch, runs } = await serveFailedRun();
   const post = (action: string, body: object, token = "tenant:acme") => {
     const headers = { "content-type": "application/json", authorization: `Bearer ${token}` };
     return fetch(`${url}/runs/r/${action}`, { method: "POST", headers, body: JSON.stringify(body) });
@@ -72,11 +70,6 @@ test("over HTTP, only the new route takes `from`", async () => {
   expect((await post("retry-from", { from, confirm }, "tenant:birch")).status).toBe(404);
   expect((await post("retry-from", { from, confirm })).status).toBe(201);
   expect((await runs.wait("r~retry")).interrupts).toMatchObject([{ value: "Book it?" }]);
-  // The answer's run has no `from` in its input, so only the thread shows what it needs.
-  const { spec } = (await saver.getRun("acme/r~retry"))!;
-  const answer = { ...spec, runId: "acme/answer", input: (await saver.getRun("acme/r"))!.spec.input };
-  await saver.admit({ spec: answer, coordinator: "elsewhere", whenBusy: "reject" });
-  expect(await readStoredNeeds({ saver, ports: systemPorts }, answer.runId)).toContain("retry-from");
 });
 
 test("an end user cannot reach the runs API, and a caller who may not read learns no names from a refusal", async () => {

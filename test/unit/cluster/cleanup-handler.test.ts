@@ -1,5 +1,5 @@
 /** Cleanup handlers of runs that end while no worker is executing them, in virtual time. */
-import { expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { type CleanupHandler, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
@@ -85,17 +85,5 @@ test.each([
 ])("a run that is cancelled while %s is cleaned up", async (_, work) => {
   const { cancel, finish } = await setup(work);
   await cancel();
-  expect(await finish()).toEqual({ log: ["work", "cancelled", "cleaned"], status: "cancelled" });
-});
-
-test("a worker of release 0.2 gets no run of a graph that has a handler elsewhere", async () => {
-  const { cluster, cancel, finish } = await setup(hang);
-  const { cleanup: _cleanup, ...plan } = cluster.plan;
-  const { worker, proc } = await cluster.addWorker("w0", { graphs: [plan] });
-  vi.spyOn(worker, "info", "get").mockReturnValue({ ...worker.info, capabilities: [] });
-  await cluster.advance(30_000);
-  await cancel();
-  expect(cluster.runState().status).toBe("queued");
-  proc.kill();
   expect(await finish()).toEqual({ log: ["work", "cancelled", "cleaned"], status: "cancelled" });
 });

@@ -21,7 +21,7 @@ test("a link does not retain the frames that it has delivered", async () => {
     slots: 1,
     graphs: [],
     store: { id: "s", kind: "memory", zone: "", region: "", shared: false },
-    packageVersion: "",
+    packageVersion: "0.7.0",
     heartbeatMs: 1_000,
   };
   const endpoint: WorkerEndpoint = {

@@ -85,7 +85,7 @@ export class StrandedRuns {
   }
 }
 
-/** Leaves out the capabilities, because only a run's own coordinator knows those that it has read from the thread. */
+/** Leaves out the capabilities, because a coordinator of 0.6 publishes more of them than this one derives from the record. */
 function adoptionClass({ capabilities: _capabilities, ...run }: Placeable): string {
   return placementClass(run);
 }

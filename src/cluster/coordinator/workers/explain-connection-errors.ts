@@ -23,7 +23,7 @@ const rejectionHints: Partial<Record<ErrorCode, string>> = {
   ResidencyViolation: "Make the worker's region match its certificate or region token.",
 };
 const regionTokenHint = "Renew the worker's --region-token, and check the issuer in the attested option.";
-const outdatedWorkerHint = "Upgrade agentmatic on the worker: it cannot read all of the store's data.";
+const outdatedWorkerHint = "Upgrade agentmatic on the worker, or stop it.";
 const certificateErrorCode = /CERT|UNABLE_TO_VERIFY/;
 const certificateHint = "Check the certificates and serverName in the cluster's tls option.";
 const unreachableHint =

@@ -85,9 +85,7 @@ export async function connectChat<Class extends new (init: never) => Connectable
   const load = async (revision = ""): Promise<Update> => {
     const url = chatUrl(api, init.id, "messages");
     const response = await request(`${url}${url.includes("?") ? "&" : "?"}${watchParameter}=${revision}`, "GET");
-    const body = (await response.json()) as Update | ChatMessage[];
-    // A replica of release 0.3 or earlier sends only the messages.
-    return Array.isArray(body) ? { messages: body } : body;
+    return (await response.json()) as Update;
   };
   const first = await load();
   const transport = new ChatTransport(api, send);

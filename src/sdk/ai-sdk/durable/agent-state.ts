@@ -23,8 +23,6 @@ export interface CallRequest {
   readonly caller?: {
     readonly id: string;
     readonly callbacks: readonly string[];
-    /** Whether every reader of the result can expand shared values. A caller of release 0.4 cannot, and may repeat a `runId`. */
-    readonly readsSharedValues?: true;
   };
 }
 

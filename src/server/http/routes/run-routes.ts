@@ -79,7 +79,7 @@ export function addRunRoutes(
     return c.json(await moveRun(runs, c.req.param("id"), options));
   });
   app.post("/runs/:id/retry", async (c) => {
-    // This route has always ignored its body, and an earlier server would still retry plainly.
+    // This route has no options, and ignoring `from` would retry the wrong work.
     if (readProperty(await readJson(c.req.raw).catch(() => undefined), "from") !== undefined)
       throw invalid("from", "is not an option of this route; send it to POST /runs/{id}/retry-from");
     return c.json(await runs.retry(c.req.param("id"), parseFollow(c)), 201);

@@ -7,7 +7,7 @@ import type { Json } from "../../../run/request/json-types.ts";
 import { traceOf } from "../../../run/request/trace-context.ts";
 import type { Dispatch, ExecuteFrame, NewRun, RunEnd, WorkerEndpoint } from "../../../run/worker-protocol-types.ts";
 import { withHeartbeats } from "../../../util/stream-keepalive.ts";
-import { advertisedWorkerToWire, endToWire } from "../conversion/common-proto-messages.ts";
+import { endToWire, workerToWire } from "../conversion/common-proto-messages.ts";
 import { abortError, fromConnectError } from "../conversion/errors.ts";
 import { encodeResponseJson } from "../conversion/state-in-responses.ts";
 import { type LinkRequest, WorkerService } from "../gen/agentmatic/v1/worker_pb.ts";
@@ -46,7 +46,7 @@ export function workerRoutes(endpoint: WorkerEndpoint, options: WorkerRoutesOpti
     async describe(_request, context) {
       try {
         const { worker, draining } = await endpoint.describe(context.signal);
-        return { worker: advertisedWorkerToWire(worker), draining };
+        return { worker: workerToWire(worker), draining };
       } catch (thrown) {
         throw mapError(thrown);
       }

@@ -17,7 +17,7 @@ import { breakpointPrefix, type ChildTry, type EndEntry, type LogEntry } from ".
 import { type Child, currentTry } from "./child-log-state.ts";
 import { answerRunId, readExtras } from "./child-run-request.ts";
 import { readChildUsage } from "./read-child-usage.ts";
-import { readOutcomeRule } from "./restricted-results.ts";
+import { readStricterRule } from "./restricted-results.ts";
 
 /** Keeps an entry within one document. The parent asks the others once these are answered. */
 const maxQuestions = 20;
@@ -35,7 +35,7 @@ interface OpenQuestion {
 export async function buildEndEntry(host: ChildHost, log: ChildLog, child: ChildTry, end: RunEnd): Promise<EndEntry> {
   const { runId, status } = end;
   const values = end.live?.values ?? (end.values ? decodeValue(end.values) : {});
-  const residency = await readOutcomeRule(host, log, child);
+  const residency = await readStricterRule(host, log, child);
   const fields = { runId, usage: await readChildUsage(host, log, child, end, values), residency };
   if (status !== "succeeded") return { ...(await buildUnsuccessfulEntry(host, log, child, end, residency)), ...fields };
   try {
@@ -107,7 +107,7 @@ export async function buildQuestionEntries(
   const error = answer ? answer.state.outcome?.error : undefined;
   const ownRejection = (id: string) =>
     error?.details?.field === `resume.${id}` ? error.message.replace(`resume.${id}: `, "") : undefined;
-  const residency = await readOutcomeRule(host, log, child);
+  const residency = await readStricterRule(host, log, child);
   const write = (value: unknown) =>
     log.writePayload(stringifyTagged(value, "interrupt"), residency ? 0 : maxInlineQuestionChars);
   const describe = async ({ id, value, responseSchema, rejection = ownRejection(id) }: OpenQuestion) => ({

@@ -6,7 +6,6 @@
  * 3. Before that attempt is suspended, it narrows the parent's thread. The wake run is admitted under the new rule.
  */
 
-import { AgentmaticError } from "../../../errors.ts";
 import { intersectRules, isWithinRule } from "../../../run/residency/rule.ts";
 import { ThreadRuleStore } from "../../../run/residency/thread-rule-store.ts";
 import { currentGraph, type ResidencyRule } from "../../../run/run-record.ts";
@@ -27,21 +26,6 @@ export async function readStricterRule(
   const rule = await new ThreadRuleStore(saver, ports.ids).get(childId);
   const { residency } = log.state.origins.get(log.state.children[child.index]!.start.origin)!;
   return rule && !isWithinRule(residency, rule) ? rule : undefined;
-}
-
-/**
- * Returns the label for the child's result or questions. A worker of release 0.3 ignores it, so this throws `Unavailable` while
- * one executes the parent outside the rule. The wake run then needs the capability `child-residency`.
- */
-export async function readOutcomeRule(
-  host: ChildHost,
-  log: ChildLog,
-  child: ChildTry,
-): Promise<ResidencyRule | undefined> {
-  const rule = await readStricterRule(host, log, child);
-  if (rule && (await host.mayIgnoreRule?.(log.parent.threadId, rule)))
-    throw new AgentmaticError("Unavailable", "The parent's worker would ignore the child's residency rule.");
-  return rule;
 }
 
 /**

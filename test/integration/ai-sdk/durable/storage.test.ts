@@ -30,15 +30,12 @@ test.each([
   expect([text, steps[18].toolResults[0].output]).toEqual(["Done.", create(19)]);
 });
 
-test.each([
-  [{}, true],
-  [{ runId: "r" }, false],
-])("a large result of the call %j is stored in a form that release 0.4 cannot read: %s", async (call, isShared) => {
+test.each([{}, { runId: "r" }])("a large result of the call %j stores its repeated values once", async (call) => {
   const page = "page ".repeat(200_000);
   const { agent } = createShop(async () => page);
   const { steps } = await agent.generate({ prompt, threadId: "t", ...call });
   const { values } = await agent.graph.getState({ threadId: "t" });
-  expect([steps[0].toolResults[0].output === page, "table" in values.result]).toEqual([true, isShared]);
+  expect([steps[0].toolResults[0].output === page, "table" in values.result]).toEqual([true, true]);
 });
 
 test("a replay has the messages that prepareStep has trimmed, copied and changed in place", async () => {

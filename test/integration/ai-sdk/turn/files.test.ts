@@ -1,7 +1,7 @@
 /** The long strings of a turn's input and messages, and responses that exceed one stored value. */
 import { randomBytes } from "node:crypto";
 import * as ai from "ai";
-import { afterEach, describe, expect, it, vi } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import { z } from "zod";
 import { MemorySaver, type Saver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
@@ -13,13 +13,11 @@ import { rewrapDocuments } from "../../../../src/storage/key-rotation/rewrap-doc
 import { deleteThread, encrypted, erase, KeyRing, RunExpiry, ThreadExpiry } from "../../../../src/storage/savers.ts";
 import { exportThread, importThread } from "../../../../src/storage/transfer/mod.ts";
 import { deleteUnusedFiles } from "../../../../src/storage/turn-files/delete-unused-files.ts";
-import { turnFileMarker } from "../../../../src/storage/turn-files/turn-file-setting.ts";
 import { TurnFiles } from "../../../../src/storage/turn-files/turn-files.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { sampled } from "../../../support/seed.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
-import { TestCluster } from "../../../unit/cluster/test-cluster.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "../durable/mock-model.ts";
 import { serve } from "../durable/serve-agent.ts";
@@ -27,12 +25,10 @@ import { ann, armedFault, chunksOf, startApp, startCluster } from "./deploy-turn
 
 vi.stubGlobal("AI_SDK_LOG_WARNINGS", false);
 expectWarnings("Run failed", "replay-arguments-changed");
-afterEach(() => void vi.unstubAllEnvs());
 
 const randomText = (length: number) => randomBytes(length / 2).toString("hex");
 const echo = (input: unknown) => input;
 const lengthOf = ({ file = "" }: Wire) => file.length;
-const turnOn = () => vi.stubEnv("AGENTMATIC_TURN_FILES", "true");
 
 async function listPieces(saver: Saver): Promise<string[]> {
   const keys: string[] = [];
@@ -86,7 +82,6 @@ it("any text survives, in the body and in a cleanup handler", async () => {
 });
 
 it("over 16 MiB of history that the body loads is kept for a replay", async () => {
-  turnOn();
   const fault = armedFault();
   const model = mockModel((_turn, { prompt }) => {
     if (model.requests.length === 1) fault.arm();
@@ -97,50 +92,21 @@ it("over 16 MiB of history that the body loads is kept for a replay", async () =
   expect([await answer({}), model.requests.length]).toEqual(["true", 2]);
 });
 
-describe("the version gate", () => {
+it("refuses an input of over 16 MiB that files cannot shrink", async () => {
   const file = "a".repeat(17 * 1024 * 1024);
+  const { answer } = await startApp(lengthOf);
+  const parts = Array(1_100).fill(file.slice(0, 16_000));
+  await expect(answer({ parts })).rejects.toEqual(invalidField("input", "shorten the history"));
+  const remote = await connectTurn("chat", await serve(durableTurn({ name: "chat" }, lengthOf).graph));
+  await expect(remote({ file })).rejects.toEqual(invalidField("input", "input.file"));
+});
 
-  it("keeps files out of a store that had runs, and the size error names the variable", async () => {
-    const store = new MemorySaver();
-    await durableTurn({ name: "earlier", checkpointer: store }, echo)({});
-    const { answer } = await startApp(lengthOf, {}, { store });
-    expect([await answer({ file: file.slice(0, 20_000) }), await listPieces(store)]).toEqual([20_000, []]);
-    const error = await answer({ parts: [{ file }] }).catch((thrown) => thrown);
-    expect(error).toEqual(invalidField("input"));
-    expect(error.message).toMatch(/17\.1 MiB.*input\.parts\[0\]\.file, with 17 MiB.*AGENTMATIC_TURN_FILES=true/);
-    turnOn();
-    expect(await answer({ file })).toBe(file.length);
-  });
-
-  it("does not help a history of small values, or a URL client", async () => {
-    const { answer } = await startApp(lengthOf);
-    const parts = Array(1_100).fill(file.slice(0, 16_000));
-    await expect(answer({ parts })).rejects.toEqual(invalidField("input", "shorten the history"));
-    const remote = await connectTurn("chat", await serve(durableTurn({ name: "chat" }, lengthOf).graph));
-    await expect(remote({ file })).rejects.toEqual(invalidField("input", "input.file"));
-  });
-
-  it.each([
-    ["before", false],
-    ["after", true],
-  ])("lets in only one of the first file and a worker of 0.5 that joins %s it", async (when, hasFiles) => {
-    const cluster = new TestCluster(durableTurn({ name: "chat" }, echo).graph.plan);
-    const { worker } = await cluster.addWorker("a", { allowsTurnFiles: true });
-    const capabilities = worker.info.capabilities!.filter((name) => name !== "turn-files");
-    vi.spyOn(worker, "info", "get").mockReturnValue({
-      ...worker.info,
-      capabilities,
-      store: { ...worker.info.store, shared: true },
-    });
-    const { coordinator } = cluster.addCoordinator();
-    const [saver, text] = [coordinator.saver, file.slice(0, 20_000)];
-    const join = () => cluster.settle(coordinator.accept(cluster.request()));
-    if (when === "before") await join();
-    const packed = await cluster.settle(new TurnFiles(saver, systemPorts, { threadId: "t", owners: [] }).pack(text));
-    if (when === "after") await expect(join()).rejects.toEqual(errorWith("FailedPrecondition", {}, "turn files"));
-    expect(packed !== text).toBe(hasFiles);
-    expect(await cluster.settle(turnFileMarker.read(saver))).toBe(hasFiles ? "used" : "blocked");
-  });
+it("uses files in a store that already has runs", async () => {
+  const store = new MemorySaver();
+  await durableTurn({ name: "earlier", checkpointer: store }, echo)({});
+  const { answer } = await startApp(lengthOf, {}, { store });
+  expect(await answer({ file: randomText(20_000) })).toBe(20_000);
+  expect(await listPieces(store)).toHaveLength(1);
 });
 
 describe("files", () => {
@@ -161,7 +127,6 @@ describe("files", () => {
   it.each(["before", "after"])(
     "survive a deletion that misses their reuse, and ends %s the turn is accepted",
     async (when) => {
-      turnOn();
       const store = new MemoryStore();
       const [saver, deleter]: Wire[] = [new MemorySaver({ store }), new MemorySaver({ store })];
       const attribution = { threadId: "chat", owners: [] };
@@ -231,7 +196,6 @@ describe("files", () => {
   });
 
   it("have other names in each thread, and move to a new encryption key", async () => {
-    turnOn();
     const plain = new MemorySaver();
     const [oldKey, newKey] = ["old", "new"].map((id) => `${id}:${randomBytes(32).toString("base64")}`);
     const withKeys = (keys: string) => encrypted(plain, { keys: KeyRing.parse(keys, "keys") });
@@ -246,7 +210,6 @@ describe("files", () => {
   });
 
   it("move with their thread, so that its failed turn can continue", async () => {
-    turnOn();
     const [source, target] = [new MemorySaver(), new MemorySaver()];
     const failing = durableTurn({ name: "chat", checkpointer: source }, () => Promise.reject(new Error("No")));
     await expect(failing({ file: first }, ann)).rejects.toThrow("No");
@@ -260,9 +223,8 @@ describe("files", () => {
 });
 
 it.each(sampled(["in sequence", "in one step"], 1))(
-  "tool results of over 16 MiB %s succeed without files, and can be collected",
+  "tool results of over 16 MiB %s succeed, and can be collected",
   async (how) => {
-    vi.stubEnv("AGENTMATIC_TURN_FILES", "false");
     const calls = ["a", "b", "c"].map((id) => call(id, "read"));
     const model = mockModel([...(how === "in sequence" ? calls.map((each) => [each]) : [calls]), [say("Done")]]);
     const tools = { read: { inputSchema: z.object({}), execute: async () => "x".repeat(6_000_000) } };

@@ -97,7 +97,7 @@ export class Worker {
 
   constructor(fleet: Fleet, workerId: string, slots: number) {
     this.#fleet = fleet;
-    const defaults = { name: "", region: "", labels: {}, packageVersion: "", heartbeatMs };
+    const defaults = { name: "", region: "", labels: {}, packageVersion: "0.7.0", heartbeatMs };
     this.info = { ...defaults, workerId, slots, graphs: [graph], store };
   }
 

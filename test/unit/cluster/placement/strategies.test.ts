@@ -118,21 +118,12 @@ test("a peer prefers its local worker while that has permits and a responsive ev
   expect(place(strategy, all, "t")).toBe(all[0]);
 });
 
-test("a run that needs a capability waits for a capable worker, and other runs use any", () => {
+test("a run that needs a patch waits for a worker that has it, and other runs use any", () => {
   const old = worker("old");
-  const upgraded = { ...worker("new"), info: { ...worker("new").info, capabilities: ["tool-fingerprint"] } };
-  const run: Placeable = { ...runOn("t"), capabilities: ["tool-fingerprint"] };
+  const upgraded = { ...worker("new"), info: { ...worker("new").info, capabilities: ["patch:g:p"] } };
+  const run: Placeable = { ...runOn("t"), capabilities: ["patch:g:p"] };
   expect(findCandidates([old, upgraded], runOn("t")).workers).toEqual([old, upgraded]);
   expect(findCandidates([old, upgraded], run).workers).toEqual([upgraded]);
   expect(findCandidates([old, { ...upgraded, permits: 0 }], run).failed?.name).toBe("permits");
   expect(unplaceableError([old], run)).toMatchObject({ code: "FailedPrecondition", details: { filter: "capability" } });
-});
-
-test("a run that may replay goes to a worker of release 0.3 only if no newer one is available", () => {
-  const old = worker("old");
-  const upgraded = { ...worker("new"), info: { ...worker("new").info, capabilities: ["call-identity"] } };
-  const run: Placeable = { ...runOn("t"), mayReplay: true };
-  expect(findCandidates([old, upgraded], run).workers).toEqual([upgraded]);
-  expect(findCandidates([old, { ...upgraded, permits: 0 }], run).failed?.name).toBe("permits");
-  expect(findCandidates([old, { ...upgraded, draining: true }], run).workers).toEqual([old]);
 });

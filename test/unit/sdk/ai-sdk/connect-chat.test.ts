@@ -178,15 +178,6 @@ describe("an idle page", () => {
     await page.chat.regenerate();
     expect(page.transcript()).toEqual(["hi", "Hello."]);
   });
-
-  test("follows a handler that sends only the messages, as release 0.3 does", async () => {
-    const desk = createDesk();
-    const page = await openPage((request) =>
-      desk.customer(request.method === "GET" ? new Request(request.url.split("?")[0]!) : request),
-    );
-    await (await TestChat.load(desk.customer)).sendMessage({ text: "hi" });
-    await expect.poll(page.transcript).toEqual(["hi", "Hello."]);
-  });
 });
 
 describe("a sub-agent's progress", () => {

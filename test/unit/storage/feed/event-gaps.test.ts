@@ -1,6 +1,6 @@
 /** A reader gets every token, or a `gap` event where some are missing (virtual time). */
 
-import { expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import {
   maxWorkerReplayBytes,
   replayRetentionMs,
@@ -103,16 +103,6 @@ test("a kind that nobody asked for is a gap only if the run would have emitted i
   );
   expect([first, rest]).toEqual(["gap", range(40).slice(-rest.length)]);
   expect(messages).toEqual([]);
-});
-
-test("a worker that cannot replay leaves a gap", async () => {
-  const { cluster, submit, worker } = await serve(40, { pauseMs: 10 });
-  vi.spyOn(worker, "info", "get").mockReturnValue({ ...worker.info, capabilities: [] });
-  await submit("r");
-  await cluster.settle(cluster.sim.sleep(200));
-  const other = new RunsService(cluster.addCoordinator().coordinator);
-  const [first, ...rest] = await cluster.settle(readTokens(other, "r", { events: ["custom"] }));
-  expect([first, rest]).toEqual(["gap", range(40).slice(-rest.length)]);
 });
 
 test("a worker's logs stay within their total limit, and are freed after the runs", async () => {

@@ -3,7 +3,6 @@
 import { currentContextOrNone } from "../../../../engine/graph/nodes/node-context.ts";
 import { AgentmaticError, invalid } from "../../../../errors.ts";
 import { systemPorts } from "../../../../ports.ts";
-import { tenantOf } from "../../../../run/owner.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
 import { encodeValue } from "../../../../storage/checkpoint/codec/state-codec.ts";
 import type { InvokeConfig } from "../../../state-graph/config/invoke-config.ts";
@@ -19,7 +18,7 @@ import { CallFollower } from "./call-follower.ts";
 import type { CallTarget } from "./call-target.ts";
 import { createStreamResult } from "./create-stream-result.ts";
 import { probeSdk } from "./probe-sdk.ts";
-import { type Call, type Submission, toEarlierSubmission, toSubmission } from "./submit-call.ts";
+import { type Call, type Submission, toSubmission } from "./submit-call.ts";
 
 export async function callAgent(target: CallTarget, mode: CallRequest["mode"], given: Fields): Promise<unknown> {
   const { parameters, functions, config } = splitParameters(given);
@@ -33,12 +32,7 @@ export async function callAgent(target: CallTarget, mode: CallRequest["mode"], g
     );
   const user = config.user ?? (await target.user?.(parameters.options as never));
   const owned = user === undefined ? call : { ...call, config: { ...config, user } };
-  try {
-    return await runCall(target, await toSubmission(target, owned, sdk), functions, sdk);
-  } catch (thrown) {
-    if (!AgentmaticError.is(thrown, "AlreadyExists") || !(await mayOwnRun(target, owned.config))) throw thrown;
-    return await runCall(target, toEarlierSubmission(target, owned), functions, sdk);
-  }
+  return await runCall(target, await toSubmission(target, owned, sdk), functions, sdk);
 }
 
 async function runCall(
@@ -99,14 +93,6 @@ function toUnstoredSubmission({ mode, parameters, callbacks, config }: Call): Su
     return { input: { call: { ...call, caller: { id: systemPorts.ids.next(), callbacks } } }, config };
   if (callbacks[0]) throw unsupportedSetting(callbacks[0], "this call runs as a subgraph. Set it on the agent");
   return { input: { call }, config };
-}
-
-/** Compares the owner of the call with that of its `runId`. A URL client cannot read the run, so it must have none. */
-async function mayOwnRun({ graph }: CallTarget, config: InvokeConfig): Promise<boolean> {
-  const { runId, threadId = runId } = config;
-  if (runId === undefined) return false;
-  const run = await (await graph.openThread?.(threadId!))?.saver.getRun(runId);
-  return run?.spec.user === config.user && tenantOf(run?.spec ?? {}) === tenantOf(config);
 }
 
 /** The engine wraps what a node throws, but a second answer to an approval is the caller's mistake. */

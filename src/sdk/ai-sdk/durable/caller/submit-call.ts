@@ -34,7 +34,6 @@ export async function toSubmission({ graph }: CallTarget, call: Call, sdk: AiSdk
   const caller = {
     id: identifyCaller(graph.name, call.config, listDifferences(call.config, stored)),
     callbacks: call.callbacks,
-    ...(call.config.runId === undefined && { readsSharedValues: true as const }),
   };
   return {
     input: {
@@ -42,15 +41,6 @@ export async function toSubmission({ graph }: CallTarget, call: Call, sdk: AiSdk
       ...(messages && { messages }),
     },
     config: { ...call.config, threadId, ...(context && { context }) },
-  };
-}
-
-/** The form in which release 0.4 submitted a call. Repeating its `runId` joins the run only with the same input. */
-export function toEarlierSubmission({ graph }: CallTarget, { mode, parameters, callbacks, config }: Call): Submission {
-  const caller = { id: identifyCaller(graph.name, config, []), callbacks };
-  return {
-    input: { call: { mode, parameters: toStored(parameters), caller } },
-    config: { ...config, threadId: config.threadId ?? config.runId! },
   };
 }
 

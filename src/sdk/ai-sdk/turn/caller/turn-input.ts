@@ -1,7 +1,6 @@
 /** Checks that a turn's input is data, and that it is small enough. */
 import { AgentmaticError, invalid } from "../../../../errors.ts";
 import { decodeValue, encodeValue, maxEncodedValueBytes } from "../../../../storage/checkpoint/codec/state-codec.ts";
-import { findItems, isLongText } from "../../../../storage/turn-files/file-references.ts";
 
 interface Part {
   readonly path: string;
@@ -27,12 +26,10 @@ export function checkSize(field: string, value: unknown, advice: string): void {
   if (length > maxEncodedValueBytes) throw tooLarge(field, value, length, maxEncodedValueBytes, advice);
 }
 
-/** Like `checkSize`, for a value whose long strings have become files unless those are off. */
+/** Like `checkSize`, for a value whose long strings have become files. */
 export function checkPackedSize(field: string, value: unknown): void {
   const advice =
-    findItems(value, isLongText).length > 0
-      ? "Once no process of agentmatic 0.5 remains, set AGENTMATIC_TURN_FILES=true, which stores long strings separately"
-      : "Only strings of 16 KiB or more are stored separately, so shorten the history, or pass bytes as data URLs";
+    "Only strings of 16 KiB or more are stored separately, so shorten the history, or pass bytes as data URLs";
   checkSize(field, value, advice);
 }
 

@@ -13,9 +13,7 @@ const nullBodyStatuses = [204, 205, 304];
 const heartbeatMs = 5_000;
 const encoder = new TextEncoder();
 
-/** @param runId Is missing if the server is older than 0.6. */
-export function withTurnHeader(head: ResponseHead, runId: string | undefined, threadId: string): ResponseHead {
-  if (runId === undefined) return head;
+export function withTurnHeader(head: ResponseHead, runId: string, threadId: string): ResponseHead {
   const ids = [runId, threadId].map((id) => id.replace(/[^!-$&-~]+/g, encodeURIComponent));
   const value = [...ids, ...(head.isFixed ? ["fixed"] : [])].join(" ");
   // A body may return the response of another turn.

@@ -223,9 +223,9 @@ test("bypasses the cache after the store is restored from a backup, even with a 
 test("a worker's second run of a thread reads no checkpoint from a shared store", async () => {
   let reads = 0;
   const memory = new MemorySaver();
-  const get: Saver["get"] = (...args) => {
+  const get: Saver["get"] = (threadId, ns, checkpointId) => {
     reads++;
-    return memory.get(...args);
+    return memory.get(threadId, ns, checkpointId);
   };
   const saver = withOverrides(memory, { get, shared: true });
   const worker = new Worker({ graphs: [counter(memory).plan], saver, ports: systemPorts });

@@ -143,15 +143,15 @@ export type GraphRef = Message<"agentmatic.v1.GraphRef"> & {
   residency?: ResidencyRule | undefined;
 
   /**
-   * In WorkerService's graph list, the tool fingerprint as `+tools.HASH`, for coordinators of release 0.2.
+   * A suffix of `version`. Only workers of release 0.6 send it.
    *
    * @generated from field: string version_suffix = 4;
    */
   versionSuffix: string;
 
   /**
-   * For a graph with agents, the hash of their tools and approval settings. Messages that release 0.2 may read also
-   * append it to `version`, as `+tools.HASH`.
+   * For a graph with agents, the hash of their tools and approval settings. `version` may also end with it,
+   * as `+tools.HASH`.
    *
    * @generated from field: string tool_fingerprint = 5;
    */
@@ -332,7 +332,7 @@ export type RunEvent = Message<"agentmatic.v1.RunEvent"> & {
   cached: boolean;
 
   /**
-   * Sent only on a link whose coordinator set `takes_packed_tokens`. Each token is a line break followed by the contents
+   * Sent only on a link. Each token is a line break followed by the contents
    * of a JSON string, and stands for one event: `data` with the token inserted at byte `token_offset`.
    *
    * @generated from field: string tokens = 11;

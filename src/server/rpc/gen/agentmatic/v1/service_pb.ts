@@ -605,7 +605,7 @@ export type SubmitRequest = Message<"agentmatic.v1.SubmitRequest"> & {
   encoded?: EncodedRun | undefined;
 
   /**
-   * Starts the first node at this time. Servers before release 0.6 ignore this field and the next.
+   * Starts the first node at this time.
    *
    * @generated from field: google.protobuf.Timestamp start_at = 7;
    */
@@ -907,7 +907,7 @@ export type JoinResponse = Message<"agentmatic.v1.JoinResponse"> & {
     case: "end";
   } | {
     /**
-     * An event of kind GAP. It has its own field because older clients skip unknown frames but reject unknown kinds.
+     * An event of kind GAP.
      *
      * @generated from field: agentmatic.v1.JoinedEvent gap = 3;
      */

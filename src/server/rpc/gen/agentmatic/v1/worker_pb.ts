@@ -121,14 +121,14 @@ export type WorkerInfo = Message<"agentmatic.v1.WorkerInfo"> & {
   autoSlots: boolean;
 
   /**
-   * What the worker can do beyond the protocol of release 0.2. Ignore unknown names.
+   * The names that placement matches with a run's needs, such as the patches of the worker's graphs. Ignore unknown names.
    *
    * @generated from field: repeated string capabilities = 17;
    */
   capabilities: string[];
 
   /**
-   * The mode of the worker's outbound guard. Empty if it is off, and for workers of release 0.3 and earlier.
+   * The mode of the worker's outbound guard. Empty if it is off.
    *
    * @generated from field: string outbound_guard = 18;
    */
@@ -289,8 +289,6 @@ export type LinkRequest = Message<"agentmatic.v1.LinkRequest"> & {
     case: "replacements";
   } | {
     /**
-     * Sent only to workers with the capability "event-replay".
-     *
      * @generated from field: agentmatic.v1.ReplayEvents replay = 9;
      */
     value: ReplayEvents;
@@ -456,6 +454,8 @@ export type LinkHello = Message<"agentmatic.v1.LinkHello"> & {
   takesBatches: boolean;
 
   /**
+   * Must be true.
+   *
    * @generated from field: bool takes_packed_tokens = 6;
    */
   takesPackedTokens: boolean;
@@ -545,7 +545,7 @@ export type Dispatch = Message<"agentmatic.v1.Dispatch"> & {
   omitOutput: boolean;
 
   /**
-   * Every worker of the coordinator can read objects that are stored as deltas.
+   * Ignored.
    *
    * @generated from field: bool object_deltas = 11;
    */
