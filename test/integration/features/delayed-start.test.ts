@@ -3,7 +3,7 @@
 import { describe, expect, it } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../src/mod.ts";
 import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
-import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/runs/proto-conversion.ts";
+import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/runs/submission-conversion.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 

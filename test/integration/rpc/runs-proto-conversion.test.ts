@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import type { NewRunOptions } from "../../../src/run/api/runs-api.ts";
 import type { RunSettings } from "../../../src/run/request/run-settings.ts";
 import { RunSettingsSchema, SubmitRequestSchema } from "../../../src/server/rpc/gen/agentmatic/v1/service_pb.ts";
-import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/runs/proto-conversion.ts";
+import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/runs/submission-conversion.ts";
 
 // `Required` makes the compiler demand each new option here. The test then checks that the proto message carries it.
 const budget: Required<NonNullable<RunSettings["budget"]>> = { tokens: 1_000, cost: 0.25 };

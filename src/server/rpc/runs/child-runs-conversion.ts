@@ -3,7 +3,7 @@ import { create } from "@bufbuild/protobuf";
 import type { ChildrenPage, ChildView } from "../../../run/api/child-runs-api.ts";
 import { requireField } from "../conversion/common-proto-messages.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
-import { runFromWire, runToWire } from "./proto-conversion.ts";
+import { runFromWire, runToWire } from "./run-conversion.ts";
 import { fieldsOf } from "./timeline-and-graph-conversion.ts";
 
 export function childrenToWire({ counts, children, next = "" }: ChildrenPage): wire.ListChildrenResponse {

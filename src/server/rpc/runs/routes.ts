@@ -15,6 +15,7 @@ import { withHeartbeats } from "../../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";
 import { jsonFromWire } from "../conversion/json.ts";
+import { optionalNumber, optionalString } from "../conversion/optional-fields.ts";
 import { newValueBudget } from "../conversion/state-in-responses.ts";
 import {
   type Question,
@@ -28,27 +29,21 @@ import { checkRequest } from "../limits/request-field-limits.ts";
 import type { EventLoopYield } from "../streams/batch-frames.ts";
 import { openStream } from "../streams/open-streams-early.ts";
 import { childrenToWire } from "./child-runs-conversion.ts";
+import { fleetToWire } from "./fleet-conversion.ts";
 import { longTermStoreHandlers } from "./long-term-store/handlers.ts";
 import { serveMultiplexedCalls } from "./multiplex-server.ts";
+import { retryOptionsFromWire } from "./retry-conversion.ts";
 import {
-  deliveryFromWire,
-  fleetToWire,
   followFromWire,
   frameToWire,
-  listedScheduleToWire,
   onDisconnectFromWire,
-  optionalNumber,
-  optionalString,
-  optionsFromWire,
   resultToWire,
   runToWire,
-  scheduleFromWire,
-  scheduleToWire,
   stateToWire,
-  submissionFromWire,
-} from "./proto-conversion.ts";
-import { retryOptionsFromWire } from "./retry-conversion.ts";
+} from "./run-conversion.ts";
 import { tasksToWire } from "./run-tasks-conversion.ts";
+import { listedScheduleToWire, scheduleFromWire, scheduleToWire } from "./schedule-conversion.ts";
+import { deliveryFromWire, optionsFromWire, submissionFromWire } from "./submission-conversion.ts";
 import { threadHandlers } from "./threads/handlers.ts";
 import { searchFromWire } from "./threads/proto-conversion.ts";
 import { asMessageInit } from "./timeline-and-graph-conversion.ts";

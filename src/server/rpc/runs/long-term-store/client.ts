@@ -4,7 +4,7 @@ import type { ItemRequest, ItemsApi } from "../../../../run/api/thread-search-an
 import { objectToWire } from "../../conversion/json.ts";
 import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
 import { unaryMethod } from "../../unary-call.ts";
-import { callerToWire } from "../proto-conversion.ts";
+import { callerToWire } from "../submission-conversion.ts";
 import { itemFromWire, pickScope } from "./proto-conversion.ts";
 
 export function longTermStoreClient(client: Client<typeof RunService>): ItemsApi {

@@ -3,9 +3,10 @@
 import type { Client } from "@connectrpc/connect";
 import type { DataApi } from "../../../../run/api/thread-search-and-store-api.ts";
 import { jsonToWire, objectToWire } from "../../conversion/json.ts";
+import { optionalString } from "../../conversion/optional-fields.ts";
 import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
 import { unaryMethod } from "../../unary-call.ts";
-import { callerToWire, optionalString } from "../proto-conversion.ts";
+import { callerToWire } from "../submission-conversion.ts";
 import { searchToWire, type ThreadMethod, threadFromWire } from "./proto-conversion.ts";
 
 export function threadClient(client: Client<typeof RunService>): Pick<DataApi, ThreadMethod> {

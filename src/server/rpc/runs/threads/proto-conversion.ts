@@ -4,8 +4,8 @@ import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import type { SearchRequest, ThreadStatus, ThreadView } from "../../../../run/api/thread-search-and-store-api.ts";
 import { requireField } from "../../conversion/common-proto-messages.ts";
 import { objectToWire } from "../../conversion/json.ts";
+import { optionalString } from "../../conversion/optional-fields.ts";
 import * as wire from "../../gen/agentmatic/v1/service_pb.ts";
-import { optionalString } from "../proto-conversion.ts";
 
 export type ThreadMethod = "searchThreads" | "createThread" | "getThread" | "patchThread" | "deleteThread" | "signal";
 
