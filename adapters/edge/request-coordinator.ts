@@ -1,6 +1,8 @@
 /** A coordinator that leaves accepted runs unassigned, so that the first request to join one executes it. */
-import { type AcceptedRun, CoordinatorCore } from "../../src/cluster/coordinator/coordinator-core.ts";
+
+import { CoordinatorCore } from "../../src/cluster/coordinator/coordinator-core.ts";
 import type { CoordinatorOptions } from "../../src/cluster/coordinator/options.ts";
+import type { AcceptedRun } from "../../src/cluster/coordinator/run-admitter.ts";
 import type { BoundRequest } from "../../src/run/runner-interface.ts";
 
 export interface AcceptedRunListener {
