@@ -12,7 +12,7 @@ import type { ResidencyRule, RunRecord } from "../../../run/run-record.ts";
 import { cachedIdentity } from "../../../run/store/cached-identity.ts";
 import { fromCompanionId, langgraphPrefix } from "../../../run/store/langgraph-thread-ids.ts";
 import { runNotFound } from "../../../storage/checkpoint/store-errors.ts";
-import type { ItemAccess } from "../../../storage/long-term-store/document-backed-store.ts";
+import type { ItemAccess } from "../../../storage/long-term-store/item-visibility.ts";
 import type { DataOptions } from "./data-options.ts";
 
 export type Writer = Owner & Pick<ItemAccess, "residency">;
