@@ -7,7 +7,7 @@ import { redactRun } from "../../run/residency/cross-zone/redacted-runs-api.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
-import { loadRunResult } from "../../storage/checkpoint/load-run-result.ts";
+import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
 import type { FeedRegistry } from "../../storage/feed/feed-registry.ts";
 import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
 import { SupersessionReader } from "../../storage/waits/chain/supersession-reader.ts";

@@ -2,7 +2,7 @@
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import type { AcceptedRun } from "../../cluster/coordinator/run-admitter.ts";
-import { refuseWaitingThread } from "../../engine/waits/refuse-waiting-thread.ts";
+import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { NewRunOptions, RunView, SubmitRequest } from "../../run/api/runs-api.ts";
 import { isHeldRun } from "../../run/chain-links.ts";

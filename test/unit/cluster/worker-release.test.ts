@@ -1,5 +1,5 @@
 import { expect, test, vi } from "vitest";
-import { workerCapabilities } from "../../../src/run/worker-capabilities.ts";
+import { workerCapabilities } from "../../../src/run/versions/worker-capabilities.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
