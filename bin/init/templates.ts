@@ -31,7 +31,6 @@ export const templates: Readonly<Record<TemplateName, Template>> = {
     prefersTarball: true,
     dependencies: { ...hono, ai: "^7.1.1" },
   },
-  // Scripts may rely on the vendored folder that earlier releases installed.
   api: { layers: ["common", "server", "json-api"], prefersTarball: false, dependencies: hono },
   next: {
     layers: ["common", "chat-api", "next"],

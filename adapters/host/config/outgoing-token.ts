@@ -6,8 +6,7 @@ import { readTextFile } from "./read-text-file.ts";
 import { redactIfSecret } from "./redact-error-values.ts";
 
 /**
- * Returns the bearer token for outgoing calls, if there is one. The file takes precedence, because manifests also set the
- * variable for images of earlier releases. Throws `InvalidArgument`.
+ * Returns the bearer token for outgoing calls, if there is one. The file takes precedence over the variable. Throws `InvalidArgument`.
  */
 export function outgoingTokenFrom(env: Env): string | (() => string) | undefined {
   const path = env.AGENTMATIC_TOKEN_FILE;

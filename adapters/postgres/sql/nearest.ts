@@ -56,7 +56,7 @@ export function exceedsCountStatement({ schema }: VectorSpace): string {
 
 /**
  * The definitions of the indexes for approximate search, by name. They are on expressions, so the columns do not depend
- * on pgvector and the items of older processes are covered too.
+ * on pgvector.
  */
 export function vectorIndexes(space: VectorSpace): Readonly<Record<string, string>> {
   const { schema, extension, dimensions } = space;

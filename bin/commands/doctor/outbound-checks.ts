@@ -79,7 +79,7 @@ function checkGuards({ guard, runtime, workers }: ObservedOutbound): Check[] {
 
 function checkGuard(where: string, mode: GuardMode, runtime: string): Check[] {
   if (mode === "off" || mode === "report") {
-    const state = mode === "off" ? "is off, or older than 0.4," : "only reports";
+    const state = mode === "off" ? "is off" : "only reports";
     const fix = "Set AGENTMATIC_OUTBOUND_GUARD=pinned, or enforce if runs of several zones share the process.";
     return [warning("outbound", `The guard ${state} on ${where}, so nodes can send to any host. ${fix}`)];
   }

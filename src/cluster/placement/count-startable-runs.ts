@@ -4,7 +4,7 @@ import type { WorkerInfo } from "../../run/worker-protocol-types.ts";
 import { toPlaceable } from "./run-needs.ts";
 import { findCandidates } from "./worker-filters.ts";
 
-/** Counts the queued runs that an idle copy of `worker` could start. All runs of an older coordinator count. */
+/** Counts the queued runs that an idle copy of `worker` could start. All runs of a report without `startable` count. */
 export function countStartableRuns(reports: readonly QueueDepthReport[], worker: WorkerInfo): number {
   return sum(reports.map(({ waiting, startable }) => (startable ? countFitting(startable, worker) : waiting)));
 }

@@ -144,7 +144,7 @@ export class ThreadReceipts {
   }
 }
 
-/** A receipt is an object, because coordinators of every release since 0.2 take any array for the result of a node. */
+/** A receipt is an object, because coordinators take any array for the result of a node. */
 function encodeReceipt(checkpointId: string, caller: string, receipt: ReceiptWrite): TaskWrites {
   // Concurrent requests may be stored in any order, so a receipt must not replace a different one.
   const taskId = receiptPrefix + hashJson([caller, JSON.stringify(receipt)], 16);

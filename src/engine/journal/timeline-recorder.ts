@@ -204,7 +204,7 @@ export class TimelineRecorder {
     const atMs = this.#clock.wallMs();
     const tail: TimelineTail = { spans: [], ...this.drain(atMs), atMs };
     const taskId = timelineTailTaskId(ticket);
-    // Every release looks up writes of kind `error` by task ID, so older ones ignore this one.
+    // Writes of kind `error` are looked up by task ID, so no other reader sees this one.
     return [...writes, { ns: "", checkpointId, taskId, path: taskId, kind: "error", data: encodeValue(tail) }];
   }
 }

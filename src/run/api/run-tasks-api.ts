@@ -74,7 +74,7 @@ export interface RunWaitView {
   readonly status: "waiting" | "ended" | "timed-out" | "stopped";
   /** The name of the awaited signal. */
   readonly signal?: string | undefined;
-  /** The question's first 120 characters. Absent if it timed out, or was answered before release 0.6. */
+  /** The question's first 120 characters. Absent if it timed out, and in answers that were stored before release 0.6. */
   readonly question?: string | undefined;
   /** Its time limit, in epoch milliseconds. */
   readonly untilMs?: number | undefined;

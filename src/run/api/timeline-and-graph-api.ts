@@ -35,7 +35,7 @@ export interface TimelineSpan {
   readonly cost?: number | undefined;
   /** Identifies a captured model call for `getModelCall`. */
   readonly callId?: string | undefined;
-  /** For a call of an agent's tool, its ID in the conversation. Absent for LangGraph.js graphs, and before release 0.4. */
+  /** For a call of an agent's tool, its ID in the conversation. Absent for LangGraph.js graphs, and in spans stored before release 0.4. */
   readonly toolCallId?: string | undefined;
 }
 
@@ -49,7 +49,7 @@ export interface TimelineAttempt {
   readonly startMs: number;
   /**
    * A hash of the prompts, models and tools of the graph's agents on this worker. Unlike the graph's version, it does not
-   * affect placement or stored threads. Absent without agents, and before release 0.4.
+   * affect placement or stored threads. Absent without agents, and in timelines stored before release 0.4.
    */
   readonly revision?: string | undefined;
 }
@@ -67,7 +67,7 @@ export interface TimelineStep {
   readonly next: readonly string[];
   /** Set on the first step of each attempt. The steps that follow ran on the same worker. */
   readonly attempt?: TimelineAttempt | undefined;
-  /** At most 500, and one for further model calls. Empty if the run executed without a worker, or on one of release 0.1. */
+  /** At most 500, and one for further model calls. Empty if the run executed without a worker, or release 0.1 stored it. */
   readonly spans: readonly TimelineSpan[];
 }
 

@@ -14,7 +14,7 @@ export function describePinnedRegions(regions: readonly string[]): string {
   return `only residency rules within ${formatRegions(regions)}: give the run such a rule, or set AGENTMATIC_RESIDENCY`;
 }
 
-/** Throws `ResidencyViolation`. Direct calls and coordinators before 0.4 do not know that the worker is pinned. */
+/** Throws `ResidencyViolation`. A direct call does not know that the worker is pinned. */
 export function checkPinnedRegions(regions: readonly string[] | undefined, rules: Rules): void {
   if (fitsPinnedRegions(regions, rules)) return;
   const text = `This worker is pinned, and serves ${describePinnedRegions(regions!)}`;

@@ -114,7 +114,7 @@ export async function findSummary<Summary>(store: DocumentStore, key: string): P
   return listed?.key === key ? await readSummary<Summary>(store, listed) : undefined;
 }
 
-/** Deletes the summaries of versions that are gone, which crashes and earlier releases leave behind. */
+/** Deletes the summaries of versions that are gone, which crashes and releases before 0.3 have left behind. */
 export async function deleteObsoleteSummaries(
   store: DocumentStore,
   progress: SweepProgress = noProgress,

@@ -25,7 +25,7 @@ export function upgradeSchedule(stored: ScheduleView): ScheduleView {
 
 type ScheduledRun = ScheduleRequest["run"];
 
-/** Makes a delayed resume fit JSON. It stays in `encoded`, so that an older release rejects it instead of starting new work. */
+/** Makes a delayed resume fit JSON. It is stored in `encoded`. */
 export function packResume(run: ScheduledRun): ScheduledRun {
   return run.encoded ? { ...run, encoded: { kind: "resume", input: bytesToHex(run.encoded.input) as never } } : run;
 }

@@ -11,7 +11,7 @@ export const webhookPrefix = "webhook/";
 
 export interface Webhook {
   readonly runId: string;
-  /** For runs and coordinators of releases before 0.3, which do not keep it in the run record. */
+  /** Run records that were stored before release 0.3 do not have it. */
   readonly url: string;
   /** Identifies the submission that wrote this. Another one may have won the run ID. */
   readonly createdAtMs?: number;
@@ -27,7 +27,7 @@ export interface Webhook {
   readonly nextMs: number;
 }
 
-/** How release 0.2 keeps the URL during a wait. */
+/** Keeps the URL during a wait, if the run record lacks it as those of release 0.2 do. */
 export interface HeldWebhook {
   readonly url: string;
   /** Tells the run apart from a later one that reuses its ID after the thread was deleted. */

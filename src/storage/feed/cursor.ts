@@ -1,6 +1,6 @@
 /**
  * A cursor is a reader's position in a run's events, sent to clients as the event ID. Any coordinator can resume after
- * it, except after a provisional event of an older worker, which only the coordinator that buffered it can identify.
+ * it, except after a provisional event without a number, which only the coordinator that buffered it can identify.
  */
 import { invalid } from "../../errors.ts";
 import { type EventKind, type EventNumber, isLater, type RunEvent } from "../../run/events/run-event.ts";
@@ -89,7 +89,7 @@ export function writeCursor({ position, buffered, open, early, last }: Cursor): 
   const committed = position ? `${position.seq}.${position.kind[0]}${position.nth}` : "0";
   if (!buffered && !early && !last) return committed;
   const { feed, number } = buffered ?? { feed: noFeed, number: 0 };
-  // These extend the feed's ID, where older coordinators ignore them.
+  // These extend the feed's ID.
   const suffix = (last ? `-at-${last.epoch}-${last.index}` : "") + (early ? `-early-${early.toString(16)}` : "");
   return `${committed}${open ? "~" : "@"}${feed}${suffix}.${number}`;
 }

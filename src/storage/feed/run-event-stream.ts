@@ -402,7 +402,7 @@ function precedes({ stamp }: RunEvent, live: RunEvent): boolean {
   return stamp.epoch === live.epoch ? stamp.afterSeq < live.seq : stamp.epoch < live.epoch;
 }
 
-/** An older worker's provisional events are not numbered, and follow all stored commits. */
+/** Provisional events without a number follow all stored commits. */
 function lastCommitBefore({ kind, seq, stamp }: RunEvent): number {
   if (kind === "retract") return 0;
   return stamp?.afterSeq ?? (seq || Number.POSITIVE_INFINITY);

@@ -45,7 +45,7 @@ export interface ItemRecord extends Owned {
 
 /**
  * The tenant is "" for items that belong to none. A user's private items are outside the tenant's key range, so that
- * neither its searches nor older releases find them.
+ * its searches do not find them.
  */
 export function namespaceKeyPrefix(
   zone: string,

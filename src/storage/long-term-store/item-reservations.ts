@@ -15,7 +15,7 @@ import { retryOnConflict, sweepDocuments } from "../../run/store/document-scans-
 import { type DocumentStore, itemPrefix, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { decodeItemRecord, encodeItemRecord, type ItemRecord, isPlaceholder } from "./item-record.ts";
 
-/** Stands for an item that does not exist yet. It has expired, so every release ignores it and cleans it up. */
+/** Stands for an item that does not exist yet. It has expired, so reads ignore it and the sweep deletes it. */
 const placeholder: ItemRecord = {
   item: { namespace: [], key: "", value: {}, createdAtMs: 0, updatedAtMs: 0, expiresAtMs: 0 },
 };

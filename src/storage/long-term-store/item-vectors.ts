@@ -14,7 +14,7 @@ const floatBytes = Float32Array.BYTES_PER_ELEMENT;
 
 /**
  * Stands in for the vectors of an item that was written with `reembed`. Having it in their place lets a vector index find
- * such items without another query. Earlier releases skip it, like the vectors of another model.
+ * such items without another query.
  */
 export const pendingVectors: readonly Vector[] = [[0], [0]];
 const encodedPendingVectors = "AAAAAA==,AAAAAA==";

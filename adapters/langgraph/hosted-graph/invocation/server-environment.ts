@@ -26,7 +26,7 @@ const uuidPattern = /^[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}$/;
  */
 const replacements: WeakMap<BaseStore, WeakMap<AmbientRun, BaseStore> | undefined> = new WeakMap();
 
-/** Whether `user_id` defaults to the authenticated user. Release 0.2 left it unset. Throws `InvalidArgument` for a bad setting. */
+/** Whether `user_id` defaults to the authenticated user. Throws `InvalidArgument` for a bad setting. */
 export function defaultsUserId(): boolean {
   const setting = readEnvironmentVariable("AGENTMATIC_DEFAULT_USER_ID") || undefined;
   checkOneOf("AGENTMATIC_DEFAULT_USER_ID", setting, ["authenticated", "none"]);

@@ -74,8 +74,8 @@ export interface HostedRollback {
 /** The task ID under which LangGraph stores Command writes that are not addressed to a task. */
 const nullTaskId = "00000000-0000-0000-0000-000000000000";
 /**
- * The suffix of the marker of a task that already had resume values. Without it, workers before release 0.3 would read the
- * marker as that of a task's first resume value, and hide the earlier values.
+ * The suffix of the marker of a task that already had resume values. A marker without it, which is the only form
+ * before release 0.3, stands for a task's first resume value.
  */
 const laterResumeSuffix = "/later";
 

@@ -13,9 +13,8 @@ export function hasBegunWork({ spec, state }: RunSummary): boolean {
 }
 
 export async function needsCleanup(saver: Saver, record: RunSummary): Promise<boolean> {
-  // The run's own flag comes first, because a 0.2 worker replaces the catalog entry with one that has no handler.
-  if (record.spec.cleanup) return hasBegunWork(record);
-  return hasBegunWork(record) && (await readCatalogEntry(saver, record))?.cleanup === true;
+  if (!hasBegunWork(record)) return false;
+  return record.spec.cleanup === true || (await readCatalogEntry(saver, record))?.cleanup === true;
 }
 
 export async function readCatalogEntry(saver: Saver, record: RunSummary): Promise<CatalogEntry | undefined> {

@@ -15,7 +15,6 @@ export function agentRevisionOf(root: Plan): string | undefined {
 function computeRevision(root: Plan): string | undefined {
   const parts = [...listPlanPaths(root)].flatMap(([{ agent, tools: manifest }, path]) => {
     if (!agent) return [];
-    // An agent from a module of an earlier release has no definition.
     const { system = agent.system, tools = [] } = agent.definition ?? {};
     const toolTexts = tools.map(({ name, description, jsonSchema }) => toText([name, description, jsonSchema]));
     return toText([path, agent.llm, system, manifest?.fingerprint, toolTexts.sort()]);

@@ -101,7 +101,7 @@ export class AuditRecordStore {
     }
   }
 
-  /** Call this before deleting a run. Releases before 0.3 wrote no attribution, and drop it when they append. */
+  /** Call this before deleting a run. Releases before 0.3 stored no attribution. */
   async attribute(spec: RunSpec): Promise<void> {
     try {
       await retryOnConflict(async () => {

@@ -1,5 +1,5 @@
 /**
- * Coordinators of every release name a scheduled run `SCHEDULE@TIME`, but clients expect a UUID. A delayed run's schedule
+ * Coordinators name a scheduled run `SCHEDULE@TIME`, but clients expect a UUID. A delayed run's schedule
  * therefore gets a UUID that contains the time (RFC 9562, version 8), and each form is derived from the other.
  */
 import { scheduledRunId } from "../../../run/request/normalize-scheduled-run.ts";

@@ -1,6 +1,6 @@
 /**
  * Writes the thread records of 0.2 again, which adds their lists and update times to the index. The store marks such
- * records, so this also finds those that an old process writes during a rolling upgrade.
+ * records, so each is written once. A store migration cannot do this, because it has neither encryption keys nor residency rules.
  */
 
 import { AgentmaticError } from "../../../errors.ts";

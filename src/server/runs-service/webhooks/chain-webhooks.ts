@@ -12,7 +12,6 @@ import {
   readNextRun,
   readThreadRuns,
 } from "../../../storage/waits/chain/read-chain.ts";
-import { readWaitStatus } from "../../../storage/waits/read-wait-status.ts";
 import { DocumentCollection } from "../document-collection.ts";
 import type { WebhookRoute } from "./webhooks.ts";
 
@@ -85,10 +84,10 @@ export class ChainWebhooks {
     return (await this.#pending.get(spec.runId))?.value.tries !== 0;
   }
 
-  /** Release 0.2 neither stores the URL with a run nor reads it from there when it starts a wake run. */
+  /** Keeps the URL for the next run of the chain, which cannot inherit it from a record that lacks it, like those of release 0.2. */
   async #hold(run: RunRecord, url: string): Promise<void> {
     const { runId, createdAtMs, webhook } = run.spec;
-    if (webhook !== undefined && (await readWaitStatus(this.#saver, run, this.#ports)).kind === "none") return;
+    if (webhook !== undefined) return;
     await this.#held.put(runId, { url, createdAtMs }, (await this.#held.get(runId)) ?? null);
     // The process that admitted the successor may have looked for the URL too early.
     if (await readNextRun(this.#saver, run)) await this.passOn(run);

@@ -13,7 +13,7 @@ const pathSuffix = /(\/id-[0-9a-f]{24}-\d+)+$/;
 /** Every function of a step asks for the same writes. */
 const cache: WeakMap<readonly TaskWrites[], ReadonlySet<string>> = new WeakMap();
 
-/** `retryHash` has 24 hexadecimal digits. Every release looks up writes of kind `error` by task ID, so none misreads this one. */
+/** `retryHash` has 24 hexadecimal digits. Writes of kind `error` are looked up by task ID, so no other reader sees this one. */
 export function buildDiscardWrite(
   checkpointId: string,
   rootId: string,

@@ -15,7 +15,7 @@ type Values = Readonly<Record<string, unknown>>;
 /** Sorts after the writes of tasks and Commands. */
 const path = "~stopped";
 
-/** The write has the format of a pending Command, which native graphs of every release apply when they load it. */
+/** The write has the format of a pending Command, which native graphs apply when they load it. */
 export function buildStoppedWrite(
   checkpointId: string,
   runId: string,

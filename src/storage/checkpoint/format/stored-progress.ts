@@ -19,7 +19,7 @@ export interface StoredProgress extends ProgressReport {
 const taskId = "__progress__";
 
 export function buildProgressWrite(checkpointId: string, progress: StoredProgress): TaskWrites {
-  // Every release looks up writes of kind `error` by task ID, so older ones ignore this one.
+  // Writes of kind `error` are looked up by task ID, so no other reader sees this one.
   return { ns: "", checkpointId, taskId, path: taskId, kind: "error", data: encodeValue(progress, "progress") };
 }
 

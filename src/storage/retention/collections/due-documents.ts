@@ -76,7 +76,7 @@ export class DueDocuments {
       if (!actual || (await this.#mayRead(id, actual, nowMs))) await handle(document);
       return "keep";
     }
-    // An earlier release may have replaced the document without indexing the new version.
+    // A release before 0.3 may have replaced the document without indexing the new version.
     if (document) await repairIndexEntries(documents, indexedVersionOf(document), nowMs);
     return writtenAtMs < nowMs - writeGraceMs ? "done" : "retry";
   }

@@ -1,5 +1,5 @@
 /**
- * Indexes the documents that releases before 0.3 wrote, and still write in a mixed cluster. After one full scan,
+ * Indexes the documents that releases before 0.3 wrote, and restores lost entries. After one full scan,
  * each step reads only the next few documents, so an idle process's cost does not grow with the collection.
  */
 import type { Ports } from "../../../ports.ts";
@@ -13,7 +13,7 @@ import { indexedVersionOf } from "./declared-documents.ts";
 const documentsPerStep = 16;
 
 interface IndexRepairOptions {
-  /** Loads only what earlier releases wrote, and does not restore the entries of overdue documents. */
+  /** Loads only the documents that were stored without entries, and does not restore the entries of overdue documents. */
   readonly onlyUnindexed?: boolean;
   /** For documents that hold a run's input. Outside the store's zone, it implies `onlyUnindexed`. */
   readonly reader?: BackgroundReader | undefined;

@@ -139,7 +139,7 @@ export class ThreadDeletion {
     return marker;
   }
 
-  /** Audit records outlive the thread, and those from earlier releases do not yet say whose they are. */
+  /** Audit records outlive the thread, and those stored before release 0.3 do not say whose they are. */
   async #attributeAuditRecords(): Promise<void> {
     const [saver, threadId] = [this.#saver, this.#threadId];
     if ((await saver.identity(threadId)).region === "") return;

@@ -84,7 +84,7 @@ export function isDeletedTick(markers: DeletionMarkers, tickId: string): boolean
 
 /**
  * Tells the admissions of one tick apart, which share a run ID. The tick's marker is absent at any admission, so the run records a
- * random version for it. To every release that means the same as null: a marker that appears has changed.
+ * random version for it. That means the same as null: a marker that appears has changed.
  */
 export function withAdmissionId(markers: DeletionMarkers, tickId: string, { ids }: MarkerPorts): DeletionMarkers {
   return { ...markers, [tickKey(tickId)]: ids.next() };

@@ -32,7 +32,7 @@ export function childIdPrefix({ threadId, runId }: ParentRef): string {
   return deriveRunId(threadId, `~c${hashJson(runId, 12)}-`, maxParentIdBytes);
 }
 
-/** Chains a segment to the one before it. Releases before 0.4 neither write nor check this. */
+/** Chains a segment to the one before it. Absent in segments stored before release 0.4. */
 export interface SegmentLink {
   readonly id?: string | undefined;
   /** The `id` of the previous segment, if that has one. */

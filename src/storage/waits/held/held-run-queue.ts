@@ -24,7 +24,7 @@ const format = 1;
 
 export interface HeldRun {
   readonly runId: string;
-  /** The ticket with which the input was admitted. Releases before 0.4 store none. */
+  /** The ticket with which the input was admitted. Absent before release 0.4. */
   readonly ticket?: number;
   /** The entry's `runId` before a wake run found the thread waiting again and took over the entry. */
   readonly previousId?: string | undefined;

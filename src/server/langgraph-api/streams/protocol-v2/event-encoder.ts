@@ -211,7 +211,7 @@ export class V2EventEncoder {
     const isToken = mode === "messages" || mode === "protocol-token";
     const { buffered, last }: Partial<Cursor> = isToken && id !== "" ? readCursor("id", id) : {};
     if (last) return `${last.epoch}.${last.index}`;
-    // An older worker does not number its tokens, so a client that changes replica gets the message from a new start.
+    // If the token has no number, a client that changes replica gets the message from a new start.
     if (buffered) return `${buffered.feed}.${buffered.number}`;
     const name = `${mode}.${seq > 0 ? seq : hashJson([attempt, taskId, data], 16)}`;
     const count = (this.#occurrences.get(name) ?? 0) + 1;
