@@ -347,10 +347,8 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/run",
     ],
   },
-  "src/deprecated": { folders: ["src/storage/checkpoint", "src/run", "src/ports"] },
   "src/mod": {
     folders: [
-      "src/deprecated",
       "src/sdk/run-handle (types)",
       "src/sdk/url-client",
       "src/run/residency",

@@ -6,7 +6,7 @@ import { afterAll, afterEach, describe, expect, it, vi } from "vitest";
 import { tokenFileAccess } from "../../adapters/host/auth/port-authentication.ts";
 import { readPem } from "../../adapters/host/auth/tls.ts";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
-import { node } from "../../adapters/node/mod.ts";
+import { node } from "../../adapters/node/runtime.ts";
 import { parseJson } from "../../bin/commands/cluster/json-arguments.ts";
 import { credentials } from "../../bin/commands/cluster/server-connection.ts";
 import { readProjectConfig } from "../../bin/langgraph-json/project-config.ts";

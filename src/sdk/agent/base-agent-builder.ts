@@ -113,7 +113,7 @@ export class BaseAgentBuilder<Output, Context> {
     return this;
   }
 
-  /** Replaces the clock, timers, IDs, randomness and logger. Defaults to `systemPorts`. */
+  /** Replaces the clock, timers, IDs, randomness and logger. */
   ports(ports: Ports): this {
     this.options.ports = requireObject(ports, "ports");
     return this;
