@@ -5,9 +5,9 @@ import { CommanderError } from "commander";
 import { markCommandProcess } from "../adapters/host/config/startup-recovery-switch.ts";
 /** The command line: `agentmatic dev ./graphs.ts`, `agentmatic runs search`, … */
 import { escapeControls } from "../adapters/host/logging/escape-controls.ts";
-import { packageVersion } from "../adapters/host/package-info.ts";
 import { setProcessTitle } from "../adapters/host/processes/runtime-arguments.ts";
 import { AgentmaticError } from "../src/errors.ts";
+import { packageVersion } from "../src/util/package-version.ts";
 import { handleClosedPipes } from "./closed-pipes.ts";
 import { makeProgram } from "./commands/program.ts";
 

@@ -1,10 +1,7 @@
-/** The package's version and location, whether it runs from source, from the build or as a single executable. */
+/** The package's location, whether it runs from source, from the build or as a single executable. */
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { fileURLToPath } from "node:url";
-
-/** Defined at build time for single-file executables. */
-declare const AGENTMATIC_VERSION: string | undefined;
 
 /** Empty in a CommonJS bundle, which has no `import.meta`. */
 export const moduleUrl: string = import.meta.url ?? "";
@@ -25,20 +22,13 @@ export const codeFolder: string = join(folder, "..", "..");
 /** The URL of `codeFolder`, with a trailing slash. Unlike the path, it also works for remote modules. */
 export const codeUrl: string = moduleUrl.replace(/(?:[^/]*\/){2}[^/]*$/, "");
 
-const manifest = typeof AGENTMATIC_VERSION === "string" ? undefined : findManifest();
-
 /** The folder with this package's `package.json`. Undefined in an executable or an application's bundle. */
-export const packageFolder: string | undefined = manifest?.folder;
+export const packageFolder: string | undefined = isInExecutable ? undefined : findPackageFolder();
 
-export const packageVersion: string =
-  typeof AGENTMATIC_VERSION === "string" ? AGENTMATIC_VERSION : (manifest?.version ?? "");
-
-function findManifest(): { readonly folder: string; readonly version: string } | undefined {
+function findPackageFolder(): string | undefined {
   for (let at = folder; at !== "" && at !== dirname(at); at = dirname(at)) {
     const file = join(at, "package.json");
-    if (!existsSync(file)) continue;
-    const { name, version } = JSON.parse(readFileSync(file, "utf8")) as { name?: string; version?: string };
-    if (name === "agentmatic" && version) return { folder: at, version };
+    if (existsSync(file) && JSON.parse(readFileSync(file, "utf8")).name === "agentmatic") return at;
   }
   return undefined;
 }

@@ -4,8 +4,9 @@ import { cpSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync
 import { basename, dirname, join, relative } from "node:path";
 import { decodeText, readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import type { RuntimeName } from "../../adapters/host/create-runtime.ts";
-import { codeFolder, packageVersion } from "../../adapters/host/package-info.ts";
+import { codeFolder } from "../../adapters/host/package-info.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
+import { packageVersion } from "../../src/util/package-version.ts";
 import { renderDockerignore } from "../image/excluded-files.ts";
 import { declaredVersion, type PackageManagerName, readLockfile } from "../image/package-managers.ts";
 import { planImage } from "../image/plan-image.ts";

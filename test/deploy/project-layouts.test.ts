@@ -3,7 +3,7 @@ import { spawnSync } from "node:child_process";
 import { copyFileSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, it, onTestFinished, vi } from "vitest";
-import { packageVersion } from "../../adapters/host/package-info.ts";
+import { packageVersion } from "../../src/util/package-version.ts";
 import { shell } from "../e2e/package/starter-project.ts";
 import { createProject } from "../support/project.ts";
 import { ContainerHost } from "./support/container-host.ts";

@@ -4,7 +4,6 @@ import { mkdtemp, rm, writeFile } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import process from "node:process";
 import { fileURLToPath } from "node:url";
-import { packageVersion } from "../../../adapters/host/package-info.ts";
 import { adapterModule } from "../../langgraph-json/host-graphs.ts";
 import { isProjectConfig, type ProjectConfig, readProjectConfig } from "../../langgraph-json/project-config.ts";
 import { adapterUrl, projectFiles, workerModules } from "../../langgraph-json/project-loader.ts";
@@ -87,15 +86,8 @@ await runWorker(() => hostGraphs(config, (module) => loaders[module]()));
 
 function bunArgs(path: string): string[] {
   const missing = optionalPackages.filter((name) => !isInstalled(name, dirname(path)));
-  const version = `AGENTMATIC_VERSION=${JSON.stringify(packageVersion)}`;
   // Class names identify savers and errors, so they are kept. The executable must not load stray .env or bunfig files.
-  const settings = [
-    "--keep-names",
-    "--no-compile-autoload-dotenv",
-    "--no-compile-autoload-bunfig",
-    "--define",
-    version,
-  ];
+  const settings = ["--keep-names", "--no-compile-autoload-dotenv", "--no-compile-autoload-bunfig"];
   return ["build", "--compile", ...settings, ...missing.flatMap((name) => ["--external", name])];
 }
 
