@@ -12,9 +12,6 @@ import {
   type PolicyDraft,
 } from "./compiler/graph-draft.ts";
 import { END, type PathFunction, type Plan, START } from "./execution-plan.ts";
-import type { Settings } from "./nodes/function-types.ts";
-import type { Nestable } from "./nodes/node-context.ts";
-import type { AddNodes, CheckedEdges, EdgeEnd } from "./nodes/node-name-types.ts";
 import {
   draftNode,
   type NodeDefaults,
@@ -22,7 +19,10 @@ import {
   type NodeWithProgress,
   type Path,
   parseNodePolicies,
-} from "./nodes/node-options.ts";
+} from "./node-options.ts";
+import type { Settings } from "./nodes/function-types.ts";
+import type { Nestable } from "./nodes/node-context.ts";
+import type { AddNodes, CheckedEdges, EdgeEnd } from "./nodes/node-name-types.ts";
 import { isStandardSchema } from "./standard-schema.ts";
 import type { ChannelSpec, StateOf } from "./state/channels.ts";
 import {

@@ -1,7 +1,7 @@
 /** The model options that all prebuilt agents share, and their validation. */
 
+import type { NodeOptions } from "../../../engine/graph/node-options.ts";
 import type { Budget } from "../../../engine/graph/nodes/node-context.ts";
-import type { NodeOptions } from "../../../engine/graph/nodes/node-options.ts";
 import { type BreakerPolicy, checkBreaker } from "../../../engine/policy/circuit-breaker.ts";
 import { checkRetry, type RetryPolicy } from "../../../engine/policy/retry.ts";
 import { readTimeout, type TimeoutPolicy } from "../../../engine/policy/timeout.ts";

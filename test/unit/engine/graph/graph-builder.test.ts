@@ -1,7 +1,7 @@
 /** Checks how the builder turns nodes, edges and policies into a plan. */
 import { describe, expect, test } from "vitest";
 import type { GraphBuilder } from "../../../../src/engine/graph/graph-builder.ts";
-import type { NodeOptions } from "../../../../src/engine/graph/nodes/node-options.ts";
+import type { NodeOptions } from "../../../../src/engine/graph/node-options.ts";
 import { Annotation } from "../../../../src/engine/graph/state/channels.ts";
 import { END, InMemoryCache, type Migrate, type Plan, START, StateGraph } from "../../../../src/mod.ts";
 import { errorWith, invalidBecause, invalidField, type Mention } from "../../../support/error-matchers.ts";

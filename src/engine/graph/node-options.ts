@@ -1,16 +1,14 @@
 /** Node types and options, and their validation. */
-import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../errors.ts";
-import { type CachePolicy, checkCache } from "../../policy/cache.ts";
-import { type BreakerPolicy, checkBreaker } from "../../policy/circuit-breaker.ts";
-import type { NodeErrorInfo } from "../../policy/node-error-info.ts";
-import type { LimitPolicy } from "../../policy/rate-limit/limit-policy.ts";
-import { checkLimit } from "../../policy/rate-limit/limit-policy.ts";
-import { checkRetry, type RetryPolicy } from "../../policy/retry.ts";
-import { readTimeout, type TimeoutPolicy } from "../../policy/timeout.ts";
-import { graphError, type NodeDraft, nodeDefinitionError, type PolicyDraft } from "../compiler/graph-draft.ts";
-import { END, type ErrorHandler, type NodeFunction, type Plan, START } from "../execution-plan.ts";
-import type { ChannelSpec, StateOf, UpdateFor } from "../state/channels.ts";
-import { type PartInit, parseStateSubset } from "../state/parse-state-definition.ts";
+import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../errors.ts";
+import { type CachePolicy, checkCache } from "../policy/cache.ts";
+import { type BreakerPolicy, checkBreaker } from "../policy/circuit-breaker.ts";
+import type { NodeErrorInfo } from "../policy/node-error-info.ts";
+import type { LimitPolicy } from "../policy/rate-limit/limit-policy.ts";
+import { checkLimit } from "../policy/rate-limit/limit-policy.ts";
+import { checkRetry, type RetryPolicy } from "../policy/retry.ts";
+import { readTimeout, type TimeoutPolicy } from "../policy/timeout.ts";
+import { graphError, type NodeDraft, nodeDefinitionError, type PolicyDraft } from "./compiler/graph-draft.ts";
+import { END, type ErrorHandler, type NodeFunction, type Plan, START } from "./execution-plan.ts";
 import type {
   ContextWith,
   NodeResult,
@@ -19,8 +17,10 @@ import type {
   PathCall,
   ProgressContext,
   Settings,
-} from "./function-types.ts";
-import type { Nestable } from "./node-context.ts";
+} from "./nodes/function-types.ts";
+import type { Nestable } from "./nodes/node-context.ts";
+import type { ChannelSpec, StateOf, UpdateFor } from "./state/channels.ts";
+import { type PartInit, parseStateSubset } from "./state/parse-state-definition.ts";
 
 /** The values that a node may return. */
 export type NodeReturn<S extends ChannelSpec> = NodeResult<UpdateFor<S>>;
