@@ -42,6 +42,32 @@ describe("the layers in ARCHITECTURE.md", () => {
   });
 });
 
+describe("the floors of the engine", () => {
+  const topDown = "check local driver step calls replay scope journal records state picture graph policy".split(" ");
+  const floorOf = (path: string) => path.split("/")[2]!;
+  const sources = files.filter(({ path }) => path.startsWith("src/engine/"));
+  const edges = sources.flatMap(({ path, imports }) =>
+    imports
+      .map(({ specifier }) => [path, resolve(path, specifier)] as const)
+      .filter(([, target]) => target.startsWith("src/engine/") && target.endsWith(".ts")),
+  );
+
+  it("cover all of it", () => {
+    expect(new Set(sources.map(({ path }) => floorOf(path)))).toEqual(new Set(topDown));
+  });
+
+  it("import nothing from above", () => {
+    expect(edges.filter(([from, to]) => topDown.indexOf(floorOf(to)) < topDown.indexOf(floorOf(from)))).toEqual([]);
+  });
+
+  it("have no cycle of subfolders", () => {
+    const subfolderOf = (path: string) => (path.split("/").length > 4 ? posix.dirname(path) : undefined);
+    const between = edges.map((edge) => edge.map(subfolderOf)).filter(([from, to]) => from && to && from !== to);
+    const byImporter = Map.groupBy(between, ([from]) => from!);
+    expect(findCycles(new Map([...byImporter].map(([from, all]) => [from, all.map(([, to]) => to!)])))).toEqual([]);
+  });
+});
+
 describe("the table of import rules", () => {
   it("has a row for every folder", () => {
     expect(rows.length).toBeGreaterThan(15);

@@ -1,11 +1,11 @@
 /** Compares a call with the one that another attempt of its function has stored. */
 import type { AgentmaticError } from "../../../errors.ts";
-import type { NamedCallFields } from "../../records/calls/stored-call.ts";
+import type { CallFields } from "../../records/calls/stored-call.ts";
 import type { CallRecord } from "./call-log.ts";
-import type { NamedRequest } from "./call-names.ts";
+import type { CallRequest } from "./call-request.ts";
 import { describeCall, exampleWithId, refusal } from "./problems.ts";
 
-type RetryCounts = NamedCallFields["retryCounts"];
+type RetryCounts = CallFields["retryCounts"];
 
 /** The result is positive if `a` belongs to a later attempt than `b`, and 0 for the same one. */
 export function compareAttempts(a: RetryCounts = [], b: RetryCounts = []): number {
@@ -18,8 +18,8 @@ export function compareAttempts(a: RetryCounts = [], b: RetryCounts = []): numbe
 
 /** Returns an error if a retry gives a finished subgraph or child other input. Only an `id` can say whether it should run again. */
 export function checkRetriedInput(
-  request: NamedRequest,
-  given: NamedCallFields,
+  request: CallRequest,
+  given: CallFields,
   stored: CallRecord,
 ): AgentmaticError | undefined {
   const runsGraph = request.kind === "subgraph" || request.series?.[0] === "child";

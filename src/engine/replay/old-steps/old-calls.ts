@@ -1,11 +1,13 @@
 /** Gives the calls of one function in an old step the slots that they had. It halts before a call that the records do not identify. */
+
 import type { AgentmaticError } from "../../../errors.ts";
 import type { Child, ChildLogState } from "../../../storage/waits/children/child-log-state.ts";
-import { resolveInterruptId } from "../../calls/waits/interrupt.ts";
+import type { Slot } from "../../records/calls/slot.ts";
 import { hashArguments } from "../../records/calls/stored-call.ts";
 import type { TaskAttempt } from "../../scope/task-attempt.ts";
-import type { Claim, NamedRequest } from "../identity/call-names.ts";
-import type { CallKind, Outcome, Slot } from "../identity/call-request.ts";
+import type { Claim } from "../identity/call-names.ts";
+import type { CallKind, CallRequest, Outcome } from "../identity/call-request.ts";
+import { locateInterrupt, resolveInterruptId } from "../identity/interrupt-ids.ts";
 import { describeCall, patchOrRollBack, refusal } from "../identity/problems.ts";
 import {
   hasTaskWithoutTurn,
@@ -41,7 +43,7 @@ export class OldCalls {
     if (this.#hasApprovalTask) this.#nextPositions.task = 1;
   }
 
-  claim(request: NamedRequest): Claim | AgentmaticError {
+  claim(request: CallRequest): Claim | AgentmaticError {
     if (this.#records.isUnreadable)
       return unidentifiedCall(request, "a cache, a race, a retry or a refused deploy has moved its function's calls");
     if (request.series) return this.#claimChildCall(request);
@@ -75,20 +77,24 @@ export class OldCalls {
     return end && this.#records.order.get(`child#${start.key.slice(-12)}`);
   }
 
+  get #toolCall(): TaskAttempt["toolCall"] {
+    return (this.#attempt.options.whole ?? this.#attempt).toolCall;
+  }
+
   /** A tool's approval function was its first task. */
   get #hasApprovalTask(): boolean {
-    return this.#attempt.approvals !== undefined && this.#records.find("0")?.name === approvalTask;
+    return this.#toolCall !== undefined && this.#records.find("0")?.name === approvalTask;
   }
 
   /** Returns the `OldRecord.key` that the call would have. */
-  #nextKey(request: NamedRequest): string | undefined {
+  #nextKey(request: CallRequest): string | undefined {
     if (request.kind === "wait" || request.id !== undefined) return undefined;
     const { taskId } = this.#attempt;
     const content = contentOf(request.kind === "task" ? taskId : `${taskId}/${subgraphSequence}`, request);
     return content && `${content}.${this.#count(content)}`;
   }
 
-  #takeLabel(request: NamedRequest, id: string): Slot | AgentmaticError {
+  #takeLabel(request: CallRequest, id: string): Slot | AgentmaticError {
     const label = labelOf(request, id);
     if (request.kind !== "task" || this.#records.find(label)) return label;
     if (request.name === approvalTask && !this.#attempt.options.whole && this.#hasApprovalTask) return 0;
@@ -99,7 +105,7 @@ export class OldCalls {
   }
 
   /** Takes the position that is stored for the call's arguments, or else its entry among the late calls, or else the next position. */
-  #takePosition(request: NamedRequest, key: string | undefined): Slot | AgentmaticError {
+  #takePosition(request: CallRequest, key: string | undefined): Slot | AgentmaticError {
     const { kind, name, width = 1 } = request;
     const positions = this.#nextPositions;
     const stored = key === undefined ? undefined : this.#records.positionByKey.get(key);
@@ -111,7 +117,7 @@ export class OldCalls {
       this.#unclaimedLateCalls.delete(late);
       return late.slot;
     }
-    if (this.#attempt.approvals?.hasUsedFirstPosition) positions.wait ||= 1;
+    if (this.#toolCall?.hasFirstApproval) positions.wait ||= 1;
     while (this.#claimed.has(this.#slotOf(kind, positions[kind]))) positions[kind]++;
     const isStoredTask = kind === "task" && this.#records.find(String(positions.task)) !== undefined;
     if (namesakes.length > 0 && !content && !isStoredTask)
@@ -127,14 +133,14 @@ export class OldCalls {
   }
 
   /** A task made way for a call in a `catch` block whose failure has not recurred. */
-  #skipOtherCalls({ name }: NamedRequest, position: Slot): string {
+  #skipOtherCalls({ name }: CallRequest, position: Slot): string {
     const isOtherCall = (record: OldRecord | undefined) => record?.after && record.name !== name;
     let slot = String(position);
     while (!this.#hasFailedCall && isOtherCall(this.#records.find(slot))) slot += "+";
     return slot;
   }
 
-  #findConflict({ kind, name }: NamedRequest, slot: string, record: OldRecord | undefined): string | undefined {
+  #findConflict({ kind, name }: CallRequest, slot: string, record: OldRecord | undefined): string | undefined {
     if (this.#claimed.has(slot)) return "another call has taken its position";
     if (record && record.name !== name) return `its position holds "${record.name}"`;
     return kind === "task" && this.#records.find(`${slot}+`)
@@ -143,7 +149,7 @@ export class OldCalls {
   }
 
   /** Returns why the data at this position may belong to another call of the same name. */
-  #findDoubt(request: NamedRequest, position: number, record?: OldRecord, key?: string): string | undefined {
+  #findDoubt(request: CallRequest, position: number, record?: OldRecord, key?: string): string | undefined {
     const { order, predatesTurns, subgraphsAfterFailures } = this.#records;
     const followedFailure = record?.after || (request.kind === "subgraph" && subgraphsAfterFailures.includes(position));
     if (followedFailure && !this.#hasFailedCall) return "it followed a failure that has not recurred";
@@ -158,7 +164,7 @@ export class OldCalls {
   }
 
   /** Before 0.4, a task's call through an enclosing `ctx` took a position of that `ctx`. A subgraph with state always did. */
-  #mayHaveBorrowedPosition({ contextOwner: { taskId }, sharesState }: NamedRequest): boolean {
+  #mayHaveBorrowedPosition({ contextOwner: { taskId }, sharesState }: CallRequest): boolean {
     if (taskId === this.#attempt.taskId) return false;
     const { calls, scope } = this.#attempt.options;
     if (sharesState || calls.stored(`${taskId}/borrowed-0`) || hasTaskWithoutTurn(this.#attempt, taskId)) return true;
@@ -169,10 +175,10 @@ export class OldCalls {
   }
 
   /** Whether this position's answer was given to another question, while this question is stored at another position. */
-  #hasOtherAnswer(request: NamedRequest, position: number): boolean {
+  #hasOtherAnswer(request: CallRequest, position: number): boolean {
     const attempt = this.#attempt;
     const { questions, resumeValues } = attempt.options.scope;
-    const id = resolveInterruptId(attempt.locateInterrupt(request, { owner: attempt, slot: position }));
+    const id = resolveInterruptId(locateInterrupt(request, attempt, position));
     if (!resumeValues.has(id)) return false;
     const hashOf = (each: string) => {
       const { signature, open } = questions!.get(each) ?? {};
@@ -197,13 +203,13 @@ export class OldCalls {
   }
 
   /** The order numbers the waits without the questions, although both shared their positions. */
-  #findSeq({ kind, name }: NamedRequest, oldSlot: Slot): number | undefined {
+  #findSeq({ kind, name }: CallRequest, oldSlot: Slot): number | undefined {
     if (typeof oldSlot === "string") return this.#records.order.get(`${kind}:${oldSlot}`);
     if (name === "interrupt" && kind === "wait") return undefined;
     return this.#records.order.get(kind + (kind === "wait" ? this.#count(kind) : oldSlot));
   }
 
-  #claimChildCall(request: NamedRequest): Claim {
+  #claimChildCall(request: CallRequest): Claim {
     const { key, isNumbered } = childKeyOf(this.#attempt, request);
     const oldSlot = isNumbered ? `${key}.${this.#count(key)}` : key;
     // A wait holds back all outcomes until its child is found, and with it its place in the order.
@@ -220,11 +226,11 @@ export class OldCalls {
 }
 
 /** Throws if the call may mean another child than the one with its key. */
-export function checkOldChild(request: NamedRequest, key: string, log: ChildLogState): void {
+export function checkOldChild(request: CallRequest, key: string, log: ChildLogState): void {
   if (log.byKey.has(replacementKeyOf(key))) throw unidentifiedCall(request, "a retry has replaced that child");
 }
 
-function unidentifiedCall(request: NamedRequest, reason: string): AgentmaticError {
+function unidentifiedCall(request: CallRequest, reason: string): AgentmaticError {
   const text = `A release before 0.7 began this step, and its records do not show whether it has made ${describeCall(request)}: ${reason}. Nothing is lost. Restart the step, or cancel the run.`;
   return refusal("replay-mode-changed", text);
 }

@@ -1,7 +1,8 @@
 /** Reads what positional replay, in releases 0.1 to 0.6, stored about the calls of one function. */
 
+import type { Slot } from "../../records/calls/slot.ts";
 import type { TaskAttempt } from "../../scope/task-attempt.ts";
-import type { CallKind, Slot } from "../identity/call-request.ts";
+import type { CallKind } from "../identity/call-request.ts";
 
 /** A task's result or caught failure, or the signature of a call that had started. */
 export interface OldRecord {

@@ -4,7 +4,7 @@ import { stringifyTagged } from "../../../storage/checkpoint/codec/state-codec.t
 import { hash } from "../../../util/string-hash.ts";
 import { hashArguments } from "../../records/calls/stored-call.ts";
 import type { TaskAttempt } from "../../scope/task-attempt.ts";
-import type { NamedRequest } from "../identity/call-names.ts";
+import type { CallRequest } from "../identity/call-request.ts";
 
 /** A position, with a "+" for each call that it has made way for, or a label. */
 export function isOldTaskSlot(slot: string): boolean {
@@ -12,19 +12,19 @@ export function isOldTaskSlot(slot: string): boolean {
 }
 
 /** Returns the slot of a call with an `id`. */
-export function labelOf({ kind, name, args }: Pick<NamedRequest, "kind" | "name" | "args">, id: string): string {
+export function labelOf({ kind, name, args }: Pick<CallRequest, "kind" | "name" | "args">, id: string): string {
   const signal = kind === "wait" && name === "waitForSignal" ? String(args[0]) : "";
   return `id-${hashJson([kind, name, signal, id], 24)}`;
 }
 
 /** Hashes a call's name and arguments within a sequence of positions. Returns undefined if it has no serializable arguments. */
-export function contentOf(sequenceId: string, { name, args }: NamedRequest): string | undefined {
+export function contentOf(sequenceId: string, { name, args }: CallRequest): string | undefined {
   const argumentHash = args.length > 0 ? hashArguments(args) : "";
   return argumentHash ? hash(`${sequenceId}/${name}/${argumentHash}`) : undefined;
 }
 
 /** Returns the key of a call in the child log. Equal calls shared it, and were numbered unless they started a child with an `id`. */
-export function childKeyOf(attempt: TaskAttempt, request: NamedRequest): { key: string; isNumbered: boolean } {
+export function childKeyOf(attempt: TaskAttempt, request: CallRequest): { key: string; isNumbered: boolean } {
   const { name, args, id, context, series = [] } = request;
   const taskKey = hashJson([attempt.firstTaskId, attempt.options.task.isErrorHandler === true], 16);
   const keyOf = (...parts: readonly string[]) => hashJson([taskKey, ...parts], 24);
