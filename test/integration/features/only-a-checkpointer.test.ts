@@ -1,4 +1,5 @@
 /** With only a checkpointer, a run executes on the graph object that was called, and nothing works without a caller. */
+
 import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
@@ -16,6 +17,7 @@ import {
 } from "../../../src/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { collect } from "../../support/collect.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
 import { abandonWaits, untilPause } from "../../support/until-pause.ts";
@@ -95,7 +97,7 @@ describe("a call follows its own run", () => {
     const stream = define(sleepThen(() => "done")).stream("", { ...thread, streamMode: "custom" });
     expect((await ports.settle(stream.next())).value).toBe("started");
     await ports.advance(600_000);
-    expect(await ports.settle(Array.fromAsync(stream))).toContain("woken");
+    expect(await ports.settle(collect(stream))).toContain("woken");
   });
 });
 

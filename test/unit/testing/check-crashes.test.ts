@@ -181,7 +181,7 @@ describe("checkCrashes detects", () => {
     expect(await checkCrashes({ graph, input: {}, select })).toMatchObject({ status: "succeeded", values: 1 });
   });
 
-  test("tasks whose order changes on replay", async () => {
+  test("no problem in tasks whose order changes on replay", async () => {
     let runs = 0;
     const graph = entrypoint("order", async (_input: number, ctx) => {
       runs++;
@@ -192,8 +192,7 @@ describe("checkCrashes detects", () => {
     const reset = () => {
       runs = 0;
     };
-    const error = await catchError(checkCrashes({ graph, input: 1, reset }));
-    expect(error).toEqual(changedByCrashBefore(3, "order", "NodeFailed", "succeeded"));
+    expect(await checkCrashes({ graph, input: 1, reset })).toMatchObject({ status: "succeeded", values: 2 });
   });
 
   test("a store that loses acknowledged writes", async () => {

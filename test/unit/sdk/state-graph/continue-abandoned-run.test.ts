@@ -3,15 +3,16 @@ import { Annotation, entrypoint, MemorySaver, START, StateGraph } from "../../..
 import { sleep } from "../../../../src/ports.ts";
 import { endState } from "../../../../src/testing/conformance/fixtures.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { inApp } from "../../../support/in-app.ts";
 
 const thread = { threadId: "t" };
 
 /** Returns a new process, after the first has died in a node whose child had finished. */
 async function abandonRun(status: "failed" | "cancelled") {
-  const checkpointer = new MemorySaver();
+  const saver = new MemorySaver();
   let charges = 0;
   const charge = entrypoint("abandoned-charge", () => ++charges);
-  const startProcess = (seed: number) => {
+  const startProcess = async (seed: number) => {
     const ports = virtualPorts({ seed });
     const order = new StateGraph({
       note: Annotation<string>,
@@ -26,16 +27,16 @@ async function abandonRun(status: "failed" | "cancelled") {
       })
       .addEdge(START, "prepare")
       .addEdge("prepare", "pay")
-      .compile({ name: "abandoned-order", checkpointer, ports });
-    return { ports, order };
+      .compile({ name: "abandoned-order" });
+    return { ports, order: (await inApp({ order, charge }, saver, ports)).graphs.order };
   };
-  const before = startProcess(1);
-  void before.order.invoke({}, { ...thread, runId: "r", context: { shop: "a" } });
+  const before = await startProcess(1);
+  await before.order.submit({}, { ...thread, runId: "r", context: { shop: "a" } });
   // The process stops for good, because nothing advances its clock any further.
   await before.ports.settle(sleep(before.ports.timers, 10_000));
   expect(charges).toBe(1);
-  await checkpointer.updateRun("r", endState((await checkpointer.getRun("r"))!, status));
-  return startProcess(2);
+  await saver.updateRun("r", endState((await saver.getRun("r"))!, status));
+  return await startProcess(2);
 }
 
 describe.each(["failed", "cancelled"] as const)("a run that was marked %s after a crash", (status) => {

@@ -5,8 +5,9 @@ import { encodeThreadRecord, loadThreadRecord } from "../../../../src/run/store/
 import { copyThread, exportThread, importThread } from "../../../../src/storage/transfer/mod.ts";
 import { SignalInbox } from "../../../../src/storage/waits/signal-inbox.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { untilPause } from "../../../support/until-pause.ts";
 
-const detached = { threadId: "t", onWait: "return" } as const;
+const thread = { threadId: "t" };
 const record = { metadata: { owner: "mia" }, caller: "mia", createdAtMs: 1, updatedAtMs: 1 };
 const builder = new StateGraph({ payload: Annotation<unknown>() })
   .addNode("wait", async (_, ctx) => {
@@ -20,7 +21,7 @@ async function setUp(graph = builder) {
   const [source, target, ports] = [new MemorySaver(), new MemorySaver(), virtualPorts()];
   const original = graph.compile({ checkpointer: source, ports });
   await source.putDocument({ ...encodeThreadRecord("t", record), version: "1", expected: null });
-  await original.invoke({}, detached);
+  await untilPause(original, {}, thread);
   await original.signal("t", "go", "first", { idempotencyKey: "k" });
   return { source, target, ports, original, imported: graph.compile({ checkpointer: target, ports }) };
 }
@@ -33,7 +34,7 @@ test("an imported thread keeps its metadata, signals and wake time", async () =>
   expect(await imported.signal("t", "go", "again", { idempotencyKey: "k" })).toEqual({ duplicate: true });
 
   await ports.advance(50_000);
-  await imported.invoke(null, detached);
+  await untilPause(imported, null, thread);
   await ports.advance(20_000);
   expect((await imported.getState({ threadId: "t" }))?.values).toEqual({ payload: "first" });
 });
@@ -61,7 +62,7 @@ test.each(["getDocument", "head", "listRuns", "commits"] as const)(
         return result;
       });
       await copyThread(source, "t", { to: target });
-      await imported.invoke(null, detached);
+      await untilPause(imported, null, thread);
       await ports.advance(70_000);
       expect((await imported.getState({ threadId: "t" }))?.values).toEqual({ payload: "first" });
       for (const saver of [source, target]) expect(await new SignalInbox(saver, "t", ports).list()).toEqual([]);

@@ -30,7 +30,7 @@ test("reads a stored log with unlinked, linked and orphaned segments, and replac
     await saver.putDocument({ key, version: `v${number}`, expected: null, value: new TextEncoder().encode(text) });
   }
   const log = await open();
-  expect(log.state.bySite.get("s")).toEqual([]);
+  expect(log.state.children.map(({ start }) => start.key)).toEqual(["first"]);
 
   await log.append(start("second"));
 

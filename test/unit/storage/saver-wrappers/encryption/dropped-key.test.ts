@@ -1,4 +1,5 @@
 /** Documents that were encrypted with a key which is no longer in the ring. */
+
 import { expect, test, vi } from "vitest";
 import { registerGraphsInCatalog } from "../../../../../src/cluster/worker/register-graphs-in-catalog.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
@@ -7,6 +8,7 @@ import { listGraphs } from "../../../../../src/server/runs-service/operations/li
 import { deleteExpiredItems } from "../../../../../src/storage/long-term-store/delete-expired-items.ts";
 import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../../../src/testing/mod.ts";
+import { inApp } from "../../../../support/in-app.ts";
 
 const builder = new StateGraph({ sleeps: Annotation<boolean>() })
   .addNode("work", async ({ sleeps }, ctx) => {
@@ -45,7 +47,7 @@ test("sweeps skip unreadable documents, and delete the unreadable record of an e
 });
 
 test("an unreadable timer does not block the others", async () => {
-  const graph = builder.compile({ checkpointer: (await setUp("timer/0.a")).saver });
+  const { graph } = (await inApp({ graph: builder.compile() }, (await setUp("timer/0.a")).saver)).graphs;
   await graph.invoke({ sleeps: true }, { threadId: "t", onWait: "return" });
   await expect.poll(async () => (await graph.getState({ threadId: "t" }))?.values.sleeps).toBe(false);
 });
