@@ -10,7 +10,11 @@ import {
   type HandlerContext,
 } from "@connectrpc/connect";
 import type { Compression } from "@connectrpc/connect/protocol";
-import { universalRequestFromNodeRequest, universalResponseToNodeResponse } from "@connectrpc/connect-node";
+import {
+  rejectInvalidNodeRequest,
+  universalRequestFromNodeRequest,
+  universalResponseToNodeResponse,
+} from "@connectrpc/connect-node";
 import { LRUCache } from "lru-cache";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Logger, systemPorts } from "../../../src/ports.ts";
@@ -241,12 +245,14 @@ function createResponder(portHandlers: Handlers, options: HandlerOptions, gzip: 
     serve().catch((thrown: unknown) => {
       const error = thrown instanceof Error ? thrown.message : String(thrown);
       options.logger.log("debug", "RPC ended without a response", { method: handler.method.name, error });
-      // A malformed request, such as one with an invalid host, still needs a response.
+      // A malformed request still needs a response.
       if (response.headersSent) return void response.destroy(new Error("The response was cut short."));
       response.statusCode = 400;
       response.end();
     });
     async function serve(): Promise<void> {
+      const rejection = rejectInvalidNodeRequest(request);
+      if (rejection) return await universalResponseToNodeResponse(rejection, response);
       const values = accessError ? createContextValues().set(accessErrorKey, accessError) : undefined;
       const received = universalRequestFromNodeRequest(request, response, undefined, values);
       const incomingRequest = { ...received, signal: orRevoked(received.signal) };
