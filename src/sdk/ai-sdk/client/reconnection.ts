@@ -6,6 +6,8 @@ import { orTimeout } from "../../../util/stream-keepalive.ts";
 
 export type Fetch = (input: string | URL | Request, init?: RequestInit) => Promise<Response>;
 
+export type CurrentHeaders = () => RequestInit["headers"] | PromiseLike<RequestInit["headers"]>;
+
 /** Joins the bodies of one answer's connections. */
 export interface AnswerReader {
   /** Where the next connection starts. Undefined if the answer cannot be continued. */
@@ -45,7 +47,11 @@ export async function* readAnswer(
       if (status === 200 && body) return yield* reader.read(body, onProgress);
       await body?.cancel();
       const isPermanent = status >= 300 && status < 500 && status !== 408 && status !== 429;
-      throw new (isPermanent ? PermanentFailure : Error)(`Failed to resume the answer: HTTP status ${status}.`);
+      const advice =
+        status === 401 ? " If tokens expire, give turnFetch or reconnectingFetch a `headers` function." : "";
+      throw new (isPermanent ? PermanentFailure : Error)(
+        `Failed to resume the answer: HTTP status ${status}.${advice}`,
+      );
     } catch (thrown) {
       const position = reader.position();
       if (signal.aborted || thrown instanceof PermanentFailure || position === undefined || failures >= maxRetries)
@@ -71,6 +77,18 @@ export function toResponse(
     cancel: () => cancelled.abort(),
   });
   return new Response(body, head);
+}
+
+/** Returns `send`, or the global `fetch`, with the current headers added to each request. */
+export function withCurrentHeaders(send: Fetch | undefined, currentHeaders: CurrentHeaders | undefined): Fetch {
+  const request: Fetch = send ?? ((input, init) => fetch(input, init));
+  if (currentHeaders === undefined) return request;
+  if (typeof currentHeaders !== "function") throw invalid("headers", "must be a function that returns headers");
+  return async (input, init) => {
+    const own = new Headers(init?.headers ?? (input instanceof Request ? input.headers : undefined));
+    const headers = Object.fromEntries([...own, ...new Headers(await currentHeaders())]);
+    return await request(input, { ...init, headers });
+  };
 }
 
 export function checkMaxRetries(maxRetries: number): void {

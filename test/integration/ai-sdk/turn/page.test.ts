@@ -3,6 +3,7 @@
 import * as ai from "ai";
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
+import { systemPorts } from "../../../../src/ports.ts";
 import { turnFetch } from "../../../../src/sdk/ai-sdk/client/mod.ts";
 import {
   connectTurn,
@@ -59,18 +60,21 @@ function createTrip({ holds = false } = {}) {
 /** A page and the routes of its chat. `intercept` stands for the network between them. */
 function openPage(
   answer: TurnClient<Wire, Response>,
-  { threadId = "chat", maxRetries = 20, messages = [] as Wire[] } = {},
+  { threadId = "chat", maxRetries = 20, messages = [] as Wire[], headers = async () => ({}) } = {},
 ) {
   const handler = turnHandler(answer, { authorize: () => ({ user: "ann", threadId }) });
   const route = async (request: Request) =>
     request.method === "POST" ? await answer(await request.json(), { user: "ann", threadId }) : await handler(request);
   const network = {
     methods: [] as string[],
+    tokens: [] as (string | null)[],
     intercept: (_method: string, send: () => Promise<Response>): Promise<Response> => send(),
   };
   const fetch = turnFetch({
     maxRetries,
+    headers,
     fetch(url, init) {
+      network.tokens.push(new Headers(init!.headers).get("authorization"));
       network.methods.push(init!.method!);
       return network.intercept(init!.method!, () => route(new Request(`http://localhost${url}`, init)));
     },
@@ -154,6 +158,46 @@ describe("turnFetch", () => {
     network.intercept = (_method, send) => send();
     await page.resumeStream();
     expect([page.error, page.transcript]).toEqual([undefined, ["Go", "Where? | located"]]);
+  });
+
+  it("reconnects and stops with a current token", async () => {
+    const trip = createTrip({ holds: true });
+    let issued = 0;
+    const headers = async () => ({ Authorization: `token ${++issued}` });
+    const { page, fetch, network } = openPage((await startApp(trip.body)).answer, { headers });
+    await page.sendMessage({ text: "Go" });
+    network.intercept = async (method, send) => (method === "POST" ? cutAfter(await send(), 2) : send());
+    const sent = page.sendMessage();
+    await until(() => network.methods.includes("GET"));
+    await Promise.all([fetch.stop(page.id), sent]);
+    expect(network.methods).toEqual(["POST", "POST", "GET", "DELETE"]);
+    expect(network.tokens).toEqual(["token 1", "token 2", "token 3", "token 4"]);
+  });
+
+  it("keeps the first connection while a tool is quiet", async () => {
+    const trip = createTrip({ holds: true });
+    const { page, network } = openPage((await startApp(trip.body)).answer);
+    await page.sendMessage({ text: "Go" });
+    // The heartbeat's interval of 5 seconds, and the 15 seconds after which the page reconnects, pass 20 times faster.
+    const { after } = systemPorts.timers;
+    using _ = vi
+      .spyOn(systemPorts.timers, "after")
+      .mockImplementation((ms, ...rest) => after(ms === 5_000 || ms === 15_000 ? ms / 20 : ms, ...rest));
+    let heartbeats = 0;
+    const count = new TransformStream<Uint8Array, Uint8Array>({
+      transform(bytes, controller) {
+        if (new TextDecoder().decode(bytes) === ":\n\n" && ++heartbeats === 4) trip.open();
+        controller.enqueue(bytes);
+      },
+    });
+    network.intercept = async (method, send) => {
+      if (method === "GET") trip.open();
+      const response = await send();
+      return method === "POST" ? new Response(response.body!.pipeThrough(count), response) : response;
+    };
+    await page.sendMessage();
+    expect([page.error, network.methods]).toEqual([undefined, ["POST", "POST"]]);
+    expect(heartbeats).toBeGreaterThanOrEqual(4);
   });
 
   it("does not repeat a POST", async () => {

@@ -48,11 +48,10 @@ export function toResponse(
   return new Response(body, head);
 }
 
-/** The first response has no heartbeats, so that it equals the plain route's. After a silence, `turnFetch` leaves it for a resumed one. */
+/** Heartbeats are comments, which every client of a UI stream ignores. Other bodies have no room for them. */
 function readBody(head: ResponseHead, frames: Frames, resumed: StreamAdapter | undefined): AsyncIterator<Uint8Array> {
   if (!isUIStream(head)) return readBytes(frames);
-  const events = readUIStream(frames, resumed);
-  return resumed ? withHeartbeats(events, encoder.encode(":\n\n"), systemPorts.timers, heartbeatMs) : events;
+  return withHeartbeats(readUIStream(frames, resumed), encoder.encode(":\n\n"), systemPorts.timers, heartbeatMs);
 }
 
 async function* readBytes(frames: Frames): AsyncGenerator<Uint8Array, void> {
