@@ -11,7 +11,7 @@ import { errorWith } from "../../../support/error-matchers.ts";
 import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
 
 export type Program = (ctx: NodeRunContext) => unknown;
-type Options = Partial<Omit<EntrypointOptions, "replay">> & { readonly replay?: "strict" | "named" | "default" };
+type Options = Partial<EntrypointOptions>;
 
 export const dayMs = 86_400_000;
 export const retryPolicy = { maxAttempts: 3, initialInterval: 5, logWarning: false, retryOn: () => true };
@@ -23,11 +23,9 @@ export class TestThread {
   readonly config = { threadId: "t" } as const;
   readonly effects: string[] = [];
 
-  graph(program: Program, { replay = "named", ...options }: Options = {}) {
+  graph(program: Program, options: Options = {}) {
     const common = { name: "order", checkpointer: this.saver, ports: this.ports };
-    return entrypoint({ ...common, ...(replay !== "default" && { replay }), ...options }, (_: unknown, ctx) =>
-      program(ctx),
-    );
+    return entrypoint({ ...common, ...options }, (_: unknown, ctx) => program(ctx));
   }
 
   run(program: Program, input: unknown = "start", options?: Options): Promise<unknown> {
