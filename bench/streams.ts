@@ -115,7 +115,7 @@ async function startReplica(storeUrl: string): Promise<Send> {
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [`127.0.0.1:${worker.address.port}`] });
   const coordinator = cluster.coordinator(checkpointer);
   const mounts = {
-    "/langgraph": langGraphFetch(coordinator, { graphs: [graph], basePath: "/langgraph" }),
+    "/langgraph": langGraphFetch(coordinator, { access: "open", graphs: [graph], basePath: "/langgraph" }),
     "/chat": chatHandler(new CompiledGraph(graph.plan, { checkpointer, cluster }), { authorize: () => true }),
   };
   const limits = { clientConnectionsMax: subscriptions + 100 };

@@ -2,6 +2,7 @@
 import { Hono, type HonoRequest } from "hono";
 import { AgentmaticError } from "../../src/errors.ts";
 import type { RunsApi } from "../../src/run/api/runs-api.ts";
+import { readAccessOption } from "../../src/run/auth/grant.ts";
 import { requiredActions } from "../../src/run/auth/permissions.ts";
 import { type Principal, unauthenticatedError } from "../../src/run/auth/principal.ts";
 import { rethrowAsServiceError } from "../../src/run/errors/transient-store-errors.ts";
@@ -88,21 +89,19 @@ async function serveMaintenance({ options, scope }: Bindings): Promise<Response>
  * authentication.
  */
 async function identifyCaller(request: Request, path: string, { options, scope }: Bindings): Promise<Principal> {
-  const { access } = options;
+  if (!options.access) {
+    const text = "This edge worker serves only chat and probes until its `access` option is set.";
+    throw new AgentmaticError("PermissionDenied", text);
+  }
+  const access = readAccessOption(options.access);
   const { method, headers } = request;
   const needed = isMaintenanceRequest(request)
     ? (["work"] as const)
     : requiredActions(method, path, headers.get("accept"));
   if (!access && needed.includes("work")) {
-    const text = "This edge worker rejects coordinator and maintenance calls because its `access` option is not set.";
+    const text = "This edge worker rejects coordinator and maintenance calls because its `access` is open.";
     throw new AgentmaticError("PermissionDenied", text);
   }
-  // An open runs API would show every user's chat to anyone, whatever `chat.authorize` decides.
-  if (!access && options.chat)
-    throw new AgentmaticError(
-      "PermissionDenied",
-      "This edge worker serves only chat until its `access` option is set.",
-    );
   const principal = await identifyPrincipal({ access, resolveRegion: scope.boundary.resolveRegion }, headers, needed);
   if (path !== "/metrics" || principal.tenant === undefined) return principal;
   throw new AgentmaticError("PermissionDenied", "/metrics is not available to callers restricted to a tenant.");

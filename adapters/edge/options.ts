@@ -2,7 +2,7 @@
 
 import { checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import type { ContextOf } from "../../src/run/api/runs-api.ts";
-import type { Access } from "../../src/run/auth/grant.ts";
+import { type Access, readAccessOption } from "../../src/run/auth/grant.ts";
 import { checkCount } from "../../src/run/request/field-validators.ts";
 import type { ChatHandlerOptions } from "../../src/sdk/ai-sdk/chat-handler.ts";
 import type { HttpGuardOptions } from "../../src/server/http/http-guard.ts";
@@ -19,10 +19,10 @@ export interface EdgeChatOptions extends ChatHandlerOptions {
 /** Options for `edgeWorker`. */
 export interface EdgeWorkerOptions extends RequestScopeOptions, Pick<HttpGuardOptions, "hosts"> {
   /**
-   * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. Without it, anyone can start and read
-   * runs unless `chat` is set, and remote coordinators and `/maintenance` requests are rejected.
+   * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. `open` lets anyone start and read runs, but still
+   * rejects remote coordinators and `/maintenance` requests. Default: only `chat` and the probes are served.
    */
-  readonly access?: Access;
+  readonly access?: Access | "open";
   /** Derives a run's context from the request headers. */
   readonly contextOf?: ContextOf;
   /** Origins allowed by CORS, such as `https://app.example`, or `*` for all. Default: same origin only. */
@@ -65,6 +65,7 @@ const longestMaintenanceMs = 86_400_000;
 /** Throws `InvalidArgument`, naming the option. */
 export function checkEdgeWorkerOptions(options: EdgeWorkerOptions): void {
   checkNames("", options, optionNames);
+  readAccessOption(options.access ?? "open");
   const { chat, trustRegion = false, region, maintenanceLimitMs } = options;
   if (maintenanceLimitMs !== undefined)
     checkCount("maintenanceLimitMs", maintenanceLimitMs, 1_000, longestMaintenanceMs);

@@ -4,7 +4,7 @@ import type { ServeRunsOptions } from "../../adapters/cluster/mod.ts";
 import type { LangGraphFetchOptions } from "../../adapters/cluster/server/langgraph-fetch-handler.ts";
 import { isLoopback, parseAddress } from "../../adapters/host/network/address.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { type Access, actions, type Grant } from "../../src/run/auth/grant.ts";
+import type { Access } from "../../src/run/auth/grant.ts";
 import type { ProjectConfig } from "../langgraph-json/project-config.ts";
 
 export interface AccessSettings {
@@ -49,13 +49,16 @@ export function accessPolicy(settings: AccessSettings): AccessPolicy {
   // The runs API does not apply langgraph.json's rules, so leaving it open would be a way around them.
   const hasProjectRules =
     config !== undefined && (config.auth !== undefined || config.app !== undefined || config.disabledRoutes.length > 0);
-  const isBehindLocalProxy = isLocal && settings.allowUnauthenticated;
-  const runsAccess = access ?? (hasProjectRules ? rejectEveryone : isBehindLocalProxy && allowEveryone);
+  const runsAccess = access ?? (hasProjectRules ? rejectEveryone : settings.allowUnauthenticated && "open");
   const defaultCors = origins ? { origins } : isLocal && { cors: loopbackCors };
   return {
     runsApi: { ...hostCheck, origins, ...(runsAccess && { access: runsAccess }) },
     // The project's users have its credentials, and not the operators' tokens.
-    langGraphApi: { ...hostCheck, ...(!config?.cors && defaultCors), ...(!config?.auth && access && { access }) },
+    langGraphApi: {
+      ...hostCheck,
+      ...(!config?.cors && defaultCors),
+      ...(!config?.auth && { access: access ?? "open" }),
+    },
   };
 }
 
@@ -66,11 +69,6 @@ export function mayListenPublicly(settings: Omit<AccessSettings, "listen">): boo
 
 export function isLocalAddress(listen: string): boolean {
   return isLoopback(parseAddress("listen", listen).host);
-}
-
-/** Without any `access`, a loopback port with the console rejects the public host name that a proxy forwards. */
-function allowEveryone(): Grant {
-  return { subject: "anonymous", actions };
 }
 
 function rejectEveryone(): never {

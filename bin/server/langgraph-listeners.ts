@@ -117,5 +117,6 @@ export class LangGraphListeners {
 }
 
 function listenAtRoot(options: Omit<ListenOptions, "routes">, fetch: Fetch): Promise<Listener> {
-  return listen({ ...options, routes: () => {}, mounts: { "/": fetch } });
+  // The mounted API checks credentials and the Host header itself.
+  return listen({ ...options, access: "open", routes: () => {}, mounts: { "/": fetch } });
 }

@@ -1,7 +1,7 @@
 /** A web backend whose app coordinates the workers. It has its own routes, and mounts the runs API at /agents. */
 import { Command } from "agentmatic";
 import { createApp } from "agentmatic/app";
-import { ClusterConfig } from "agentmatic/cluster";
+import { ClusterConfig, tokenAccess } from "agentmatic/cluster";
 import { Hono } from "hono";
 import { refunds } from "./graphs.ts";
 
@@ -10,13 +10,13 @@ export interface Backend {
   close(): Promise<void>;
 }
 
-export async function startBackend(store: string, workers: readonly string[]): Promise<Backend> {
+export async function startBackend(store: string, workers: readonly string[], token: string): Promise<Backend> {
   // Without `cluster`, this process would execute the runs itself.
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers });
   const app = createApp({ graphs: { refunds }, store, cluster });
   await app.start();
-  // In production, this handler requires `access`.
-  const agents = app.handler({ basePath: "/agents" });
+  const access = tokenAccess([{ subject: "staff", token, actions: ["read", "run"] }]);
+  const agents = app.handler({ basePath: "/agents", access });
   const readRefund = (order: string) => app.graphs.refunds.run(`refund-${order}`).get();
 
   const routes = new Hono()

@@ -14,7 +14,8 @@ let backend: Backend | undefined;
 try {
   for (const runtime of ["deno", "bun"] as const) workers.push(await startWorker(runtime, store));
   const addresses = workers.map(({ address }) => address);
-  backend = await startBackend(store, addresses);
+  const token = crypto.randomUUID();
+  backend = await startBackend(store, addresses, token);
   const { server, port } = await listen(backend.fetch);
   const post = async (path: string, body?: unknown) => {
     const init = { method: "POST", ...(body === undefined ? {} : { body: JSON.stringify(body) }) };
@@ -27,7 +28,10 @@ try {
   console.log(`order-1234 is waiting for approval: ${JSON.stringify(big.interrupts[0]?.value)}`);
   const answered = await post("/refunds/order-1234/answer", true);
   console.log(`order-1234: ${answered.output.trail.join(", ")}`);
-  const listed = (await (await fetch(`http://127.0.0.1:${port}/agents/runs`)).json()) as { runs: unknown[] };
+  const headers = { authorization: `Bearer ${token}` };
+  const listed = (await (await fetch(`http://127.0.0.1:${port}/agents/runs`, { headers })).json()) as {
+    runs: unknown[];
+  };
 
   const result = { small: small.status, big: big.status, answered: answered.status, runs: listed.runs.length };
   console.log(`RESULT ${JSON.stringify(result)}`);

@@ -10,12 +10,13 @@ const started: AsyncDisposable[] = [];
 
 try {
   const code = await bundleHandler(join(import.meta.dirname, "worker.ts"), { minify: true });
-  const env = await store();
+  const token = crypto.randomUUID();
+  const env = { ...(await store()), TRIPS_TOKEN: token };
   const first = await disposeLater(startWorkerd(code, env));
   const second = await disposeLater(startWorkerd(code, env));
   console.log(`workerd at ${first.url} (pid ${first.child.pid}) and ${second.url} (pid ${second.child.pid})`);
 
-  const runs = connectRuns([first.url, second.url]);
+  const runs = connectRuns([first.url, second.url], { token });
   const { runId, threadId } = await runs.submit({ graph: "trip", input: { place: "Lisbon" } });
   const steps: string[] = [];
   for await (const frame of runs.join(runId, { events: ["updates"] })) {
@@ -33,7 +34,7 @@ try {
   console.log(`RESULT ${JSON.stringify({ steps, booked: (output as { booked: boolean }).booked })}`);
 
   if (process.argv.includes("--page")) {
-    const site = await disposeLater(serveSite(second.url));
+    const site = await disposeLater(serveSite(second.url, token));
     console.log(`Open ${site.url} in a browser. Press Ctrl-C to stop.`);
     await new Promise((resolve) => process.once("SIGINT", resolve));
   }

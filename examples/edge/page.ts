@@ -1,7 +1,9 @@
 /** The browser client. It starts a run, streams its output and answers its interrupt. */
 import { connectRuns } from "agentmatic/edge";
 
-const runs = connectRuns(new URLSearchParams(location.search).get("worker") ?? location.origin);
+// The token is in the fragment, which a browser does not send to the page's server.
+const token = location.hash.slice(1);
+const runs = connectRuns(new URLSearchParams(location.search).get("worker") ?? location.origin, { token });
 const find = <T extends HTMLElement>(selector: string) => document.querySelector<T>(selector)!;
 
 find("form").addEventListener("submit", async (event) => {

@@ -8,7 +8,7 @@ export interface Site extends AsyncDisposable {
   readonly url: string;
 }
 
-export async function serveSite(worker: string): Promise<Site> {
+export async function serveSite(worker: string, token: string): Promise<Site> {
   const files = new Map<string, readonly [type: string, text: string]>([
     ["/", ["text/html", readFileSync(join(import.meta.dirname, "page.html"), "utf8")]],
     ["/page.js", ["text/javascript", await bundleHandler(join(import.meta.dirname, "page.ts"), { minify: true })]],
@@ -21,7 +21,7 @@ export async function serveSite(worker: string): Promise<Site> {
   const address = server.address();
   const port = typeof address === "object" && address ? address.port : 0;
   return {
-    url: `http://127.0.0.1:${port}/?worker=${encodeURIComponent(worker)}`,
+    url: `http://127.0.0.1:${port}/?worker=${encodeURIComponent(worker)}#${token}`,
     async [Symbol.asyncDispose]() {
       server.closeAllConnections();
       await new Promise((resolve) => server.close(resolve));

@@ -2,6 +2,7 @@
 
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
+import { readAccessOption } from "../../../src/run/auth/grant.ts";
 import { requiredActions } from "../../../src/run/auth/permissions.ts";
 import { type Principal, unauthenticatedError } from "../../../src/run/auth/principal.ts";
 import { clientApiPath } from "../../../src/sdk/url-client/protocol.ts";
@@ -24,25 +25,23 @@ import type { ServedRuns } from "./runs-server-dependencies.ts";
  * Returns a fetch handler that serves the runs API over Connect, gRPC-web, and JSON with server-sent events.
  * Starts the coordinator's schedule and webhook pollers, which run until it is closed.
  *
- * @throws `InvalidArgument` for an invalid option.
+ * @throws `InvalidArgument` for an invalid option, or without `access`.
  * @example
- * const agents = runsFetch(coordinator, { basePath: "/agents" });
+ * const agents = runsFetch(coordinator, { basePath: "/agents", access });
  * hono.all("/agents/*", (context) => agents(context.req.raw));
  */
-export function runsFetch(
-  coordinator: ServedRuns,
-  options: RunsFetchOptions = {},
-): (request: Request) => Promise<Response> {
-  checkRunsFetchOptions(options);
-  return createRunsFetch(coordinator, options);
+export function runsFetch(coordinator: ServedRuns, options: RunsFetchOptions): (request: Request) => Promise<Response> {
+  checkRunsFetchOptions({ ...options });
+  return createRunsFetch(coordinator, { ...options });
 }
 
 /** With `renderMetrics`, the handler also serves `/metrics`. */
 export function createRunsFetch(
   coordinator: ServedRuns,
-  { access, basePath, origins, hosts, console, ...options }: RunsFetchOptions,
+  { access: accessOption, basePath, origins, hosts, console, ...options }: RunsFetchOptions,
   renderMetrics?: () => Promise<string>,
 ): (request: Request) => Promise<Response> {
+  const access = readAccessOption(accessOption);
   const { runs, ports, saver, enforcer } = coordinator;
   coordinator.startBackgroundJobs?.();
   const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);

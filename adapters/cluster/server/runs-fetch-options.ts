@@ -10,8 +10,8 @@ export interface RunsFetchOptions extends HttpGuardOptions, Pick<RunsAppOptions,
   readonly basePath?: string;
   /** Serves the web console at `/console` under `basePath`. Default: false. */
   readonly console?: boolean;
-  /** Authenticates requests, as in `serveRuns`. Default: every request has full access. */
-  readonly access?: Access;
+  /** Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. `open` gives every request full access. */
+  readonly access: Access | "open";
 }
 
 const fetchNames: OptionNames<RunsFetchOptions> = {
@@ -23,8 +23,8 @@ const fetchNames: OptionNames<RunsFetchOptions> = {
   contextOf: true,
 };
 
-/** Throws `InvalidArgument` for an invalid option, before there is a coordinator. */
-export function checkRunsFetchOptions(options: RunsFetchOptions): void {
+/** Throws `InvalidArgument` for an invalid option other than `access`, before there is a coordinator. */
+export function checkRunsFetchOptions(options: Omit<RunsFetchOptions, "access">): void {
   checkNames("", options, fetchNames);
   checkBooleanOptions(options, ["console"]);
   const { basePath, origins, hosts } = options;

@@ -2,7 +2,7 @@
 
 import { checkNames, invalid, type OptionNames } from "../../../src/errors.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
-import type { Access } from "../../../src/run/auth/grant.ts";
+import { type Access, readAccessOption } from "../../../src/run/auth/grant.ts";
 import { checkBooleanOptions } from "../../../src/run/request/field-validators.ts";
 import { clientApiPath } from "../../../src/sdk/url-client/protocol.ts";
 import { createRunsApp, type RunsAppOptions } from "../../../src/server/http/create-runs-app.ts";
@@ -10,6 +10,7 @@ import type { HttpGuardOptions } from "../../../src/server/http/http-guard.ts";
 import { runRoutes } from "../../../src/server/rpc/runs/routes.ts";
 import { RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { createOidcSignIn, type OidcOptions, requireSignIn } from "../../host/auth/oidc-sign-in.ts";
+import { exposureOf } from "../../host/auth/port-exposure.ts";
 import { checkTls, type TlsOptions } from "../../host/auth/tls.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import { logOperatorActions } from "../../host/logging/log-operator-actions.ts";
@@ -27,18 +28,16 @@ export interface ServeRunsOptions extends HttpGuardOptions, MountOptions, Pick<R
   /** With `ca`, clients must present a certificate from that CA. Default: plaintext. */
   readonly tls?: TlsOptions;
   /**
-   * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. Default: anyone who can reach the port has
-   * full access.
+   * Authenticates requests: `tokenAccess`, `jwtAccess` or a custom function. `open` gives every request full access. Required if
+   * other machines can reach the port, unless `tls.ca` or `oidc` is set. Without it, a plaintext loopback port accepts only
+   * loopback names in the Host header.
    */
-  readonly access?: Access;
+  readonly access?: Access | "open";
   /** The coordinator whose runs API is served. */
   readonly coordinator: ServedRuns;
   /** Resource limits for the port. */
   readonly limits?: PortLimits;
-  /**
-   * Serves the web console at `/console`. On a loopback address without `access` or `tls`, the port then accepts only
-   * loopback names in the Host header. Default: false.
-   */
+  /** Serves the web console at `/console`. Default: false. */
   readonly console?: boolean;
   /**
    * Lets staff sign in through an OpenID Connect provider, and logs every change through the runs API with who made it.
@@ -82,7 +81,10 @@ export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> 
   checkNames("", options, serveNames);
   checkBooleanOptions(options, ["console"]);
   const { listen: address, tls, coordinator, limits, origins, hosts, console, oidc, ...rest } = options;
-  const { access = oidc && requireSignIn, mounts, probes, ...appOptions } = rest;
+  const { access: accessOption, mounts, probes, ...appOptions } = rest;
+  const bound = parseAddress("listen", address);
+  const needsAccess = !oidc && exposureOf(bound.host, tls) === "network";
+  const access = readAccessOption(needsAccess ? accessOption : (accessOption ?? "open")) ?? (oidc && requireSignIn);
   const badPath = Object.keys(mounts ?? {}).find((path) => !/^\/[\w.-]+$/.test(path));
   if (badPath !== undefined) throw invalid("mounts", `"${badPath}" must be a top-level path, such as "/langgraph"`);
   if (tls) checkTls(tls, "server");
@@ -99,9 +101,9 @@ export async function serveRuns(options: ServeRunsOptions): Promise<RunsServer> 
   coordinator.startBackgroundJobs?.();
   return await listen({
     ...limits,
-    address: parseAddress("listen", address),
+    address: bound,
     tls,
-    access: signIn?.access ?? access,
+    access: signIn?.access ?? accessOption,
     origins,
     hosts,
     mounts: { [clientApiPath]: clientApiFetch(coordinator, { access, origins, ...appOptions }), ...mounts },

@@ -6,17 +6,7 @@ import type { Logger } from "../../../src/ports.ts";
 import { parseTokens, tokenAccess } from "../../../src/run/auth/bearer-tokens.ts";
 import { type Access, readBearerToken } from "../../../src/run/auth/grant.ts";
 import { readTextFile } from "../config/read-text-file.ts";
-import { isLoopback } from "../network/address.ts";
 import { type JwtOptions, jwtAccess } from "./jwt.ts";
-import type { TlsOptions } from "./tls.ts";
-
-/** Returns true if other machines can reach the port and it requires no authentication. */
-export function isExposedWithoutAuth(
-  host: string,
-  options: { readonly tls?: TlsOptions | undefined; readonly access?: unknown },
-): boolean {
-  return !isLoopback(host) && options.tls?.ca === undefined && options.access === undefined;
-}
 
 /** Authenticates against a file in the `parseTokens` format, reloading it when it changes. Throws `InvalidArgument`. */
 export function tokenFileAccess(path: string, logger: Logger): Access {

@@ -7,6 +7,7 @@ import { type Ports, sleep } from "../../../src/ports.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import type { Health } from "../../../src/server/http/routes/health-and-metrics-routes.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
+import type { Exposure } from "../auth/port-exposure.ts";
 import { isInDenoExecutable, isInExecutable } from "../package-info.ts";
 import type { Backend } from "./connection-router.ts";
 import { createSecret, secretHeader } from "./parent-authentication.ts";
@@ -18,8 +19,8 @@ export interface ProcessSlot {
   readonly count: number;
   /** The pool's shared public port. */
   readonly port: number;
-  /** Whether other machines can reach that port without authentication. */
-  readonly open: boolean;
+  /** That port's exposure, which a child cannot tell from its own loopback address. */
+  readonly exposure: Exposure;
   /** Authenticates the parent on this child's ports. */
   readonly secret: string;
 }

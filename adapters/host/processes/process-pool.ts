@@ -2,6 +2,7 @@
 import process from "node:process";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { createOperationsApp, type Health } from "../../../src/server/http/routes/health-and-metrics-routes.ts";
+import { exposureOf } from "../auth/port-exposure.ts";
 import { checkTls, type TlsOptions } from "../auth/tls.ts";
 import { type Address, parseAddress } from "../network/address.ts";
 import { startOperationsServer } from "../server/operations-server.ts";
@@ -13,8 +14,6 @@ import { type Backend, startConnectionRouter } from "./connection-router.ts";
 export interface ProcessPoolOptions extends Omit<ChildSupervisorOptions, "slot"> {
   readonly count: number;
   readonly tls?: TlsOptions | undefined;
-  /** Whether other machines can reach the port without authentication. */
-  readonly openToAll: boolean;
   /** Only the connection limits apply here. */
   readonly limits?: PortLimits | undefined;
 }
@@ -61,18 +60,20 @@ export class ProcessPool {
    * @param onListening Called once the first child can take runs. From then on, the pool must be drained with `close`.
    */
   async open(listen: string, metrics: string | undefined, onListening?: () => void): Promise<number | undefined> {
-    const { count, tls, limits, openToAll: open, ...options } = this.#options;
+    const { count, tls, limits, ...options } = this.#options;
     if (tls) checkTls(tls, "server");
     const operations = metrics === undefined ? undefined : parseAddress("metrics", metrics);
+    const address = parseAddress("listen", listen);
     this.#router = await startConnectionRouter({
-      address: parseAddress("listen", listen),
+      address,
       tls,
       limits,
       logger: options.ports.logger,
       backends: () => this.#backends,
     });
     const { port } = this.#router.address;
-    const slots = Array.from({ length: count }, (_, index) => ({ index, count, port, open }));
+    const exposure = exposureOf(address.host, tls);
+    const slots = Array.from({ length: count }, (_, index) => ({ index, count, port, exposure }));
     this.#children = slots.map((slot) => new ChildSupervisor({ ...options, slot }));
     // This hook does not run on SIGKILL. The children then stop because their stdin closes.
     process.on("exit", () => this.#children.forEach((child) => void child.kill()));

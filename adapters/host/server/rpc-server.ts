@@ -11,12 +11,13 @@
 import { createServer as createHttpServer, type Server as HttpServer } from "node:http";
 import { createServer as createHttp2Server, type Http2Server, type ServerHttp2Session } from "node:http2";
 import type { Server, Socket } from "node:net";
+import { type Access, readAccessOption } from "../../../src/run/auth/grant.ts";
 import { shutdownError } from "../../../src/run/errors/shutdown-error.ts";
 import { maxMessageBytes } from "../../../src/server/rpc/limits/request-field-limits.ts";
+import { type Exposure, exposureOf } from "../auth/port-exposure.ts";
 import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import { isPermitted } from "../deno-permissions.ts";
 import type { Address } from "../network/address.ts";
-import { isLoopback } from "../network/address.ts";
 import { bind } from "../network/bind.ts";
 import { Http1Drain } from "../network/http1-drain.ts";
 import { closeWhenIdle } from "../network/http2-idle-timeout.ts";
@@ -56,11 +57,17 @@ export interface PortLimits {
   readonly idleMs?: number;
 }
 
-export interface ListenOptions extends PortLimits, Omit<HandlerOptions, "shutdown" | "readMaxBytes" | "calls"> {
+export interface ListenOptions
+  extends PortLimits,
+    Omit<HandlerOptions, "shutdown" | "readMaxBytes" | "calls" | "access"> {
   /** The address to bind. Port 0 picks a free port. */
   readonly address: Address;
   /** Default: plaintext. */
   readonly tls?: TlsOptions | undefined;
+  /** Without it, a plaintext loopback port accepts only loopback names in the Host header. `open` accepts a proxy's too. */
+  readonly access?: Access | "open" | undefined;
+  /** In a child process of `--processes`, that of the parent's port. */
+  readonly exposure?: Exposure | undefined;
   /** In a child process of `--processes`, every connection must start with this secret from the parent. */
   readonly secret?: string | undefined;
   /** Maximum message size. Default: 18 MiB. */
@@ -131,10 +138,10 @@ export async function listen(options: ListenOptions): Promise<RpcListener> {
         ? clientKey(request.socket.remoteAddress)
         : proxiedClients.get(request.socket.remotePort ?? 0)) ?? "",
   });
-  // If only the loopback address protects a console, DNS rebinding would expose it.
-  const isOpenConsole = options.console && !options.access && !options.tls && isLoopback(options.address.host);
-  const { hosts = isOpenConsole ? "loopback" : undefined } = options;
-  const api = createRequestListener({ ...options, hosts, readMaxBytes, shutdown: shutdown.signal, calls });
+  const { exposure = exposureOf(options.address.host, tls) } = options;
+  const { hosts = !options.access && exposure === "local-pages" ? "loopback" : undefined } = options;
+  const access = readAccessOption(options.access ?? "open");
+  const api = createRequestListener({ ...options, access, hosts, readMaxBytes, shutdown: shutdown.signal, calls });
   const handler = calls.limit(api);
 
   const sessions = new Set<ServerHttp2Session>();

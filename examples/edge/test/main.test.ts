@@ -19,9 +19,10 @@ it.concurrent("completes every step and the approval after a process is killed",
 it.concurrent("a cross-origin browser page starts, streams and resumes a run", async () => {
   await using redis = await startRedis();
   await using store = await RestProxy.start(redis.url);
-  const env = { UPSTASH_REDIS_REST_URL: store.url, UPSTASH_REDIS_REST_TOKEN: store.token };
+  const token = crypto.randomUUID();
+  const env = { UPSTASH_REDIS_REST_URL: store.url, UPSTASH_REDIS_REST_TOKEN: store.token, TRIPS_TOKEN: token };
   await using worker = await startWorkerd(await bundleHandler(join(folder, "worker.ts")), env);
-  await using site = await serveSite(worker.url);
+  await using site = await serveSite(worker.url, token);
   const browser = await openBrowser();
   try {
     const page = await browser.newPage({ viewport: { width: 680, height: 320 } });

@@ -41,6 +41,16 @@ export interface Grant {
  */
 export type Access = (headers: Headers) => Grant | Promise<Grant>;
 
+/** Reads a server's `access` option, and returns undefined for `open`. Throws `InvalidArgument` if it is missing or invalid. */
+export function readAccessOption(access: Access | "open" | undefined): Access | undefined {
+  if (typeof access === "function") return access;
+  if (access === "open") return undefined;
+  throw invalid(
+    "access",
+    'is required, because callers can read and cancel every run. Pass tokenAccess() or jwtAccess(), or "open" to admit anyone.',
+  );
+}
+
 /** Throws `InvalidArgument` unless `names` is a non-empty list of zone or region names. */
 export function checkResidency(field: string, names: unknown): asserts names is readonly string[] {
   const usable = Array.isArray(names) && names.length > 0;

@@ -10,7 +10,7 @@ function createHandler(): (request: Request) => Promise<Response> {
     const access = tokenAccess([{ subject: "staff", token: env.CONSOLE_TOKEN, actions: ["read", "run"] }]);
     return app.handler({ basePath, access });
   }
-  if (isDevelopment) return app.handler({ basePath, hosts: "loopback" });
+  if (isDevelopment) return app.handler({ basePath, access: "open", hosts: "loopback" });
   return () => Promise.resolve(new Response("Set CONSOLE_TOKEN to serve the console.", { status: 404 }));
 }
 

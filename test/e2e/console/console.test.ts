@@ -272,7 +272,7 @@ it("gives a tenant only its own runs and its token's permissions", async () => {
 });
 
 it("works under a base path, and says when it is disconnected", async () => {
-  const fallback = runsFetch(coordinator, { basePath: "/api/agents", console: true });
+  const fallback = runsFetch(coordinator, { access: "open", basePath: "/api/agents", console: true });
   const { logger } = coordinator.ports;
   const server = closing(await listen({ address: { host: "127.0.0.1", port: 0 }, routes: () => {}, fallback, logger }));
   const url = `http://${formatAddress(server.address)}/api/agents/console`;

@@ -9,6 +9,7 @@ interface Env {
 
 // biome-ignore lint/style/noDefaultExport: edge runtimes take the handler from there
 export default edgeWorker((env: Env) => ({
+  access: "open",
   store: UpstashSaver.fromEnv(env),
   workers: env.WORKERS.split(","),
   transport: overFetch({ token: env.TOKEN }),

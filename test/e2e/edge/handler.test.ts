@@ -23,7 +23,7 @@ const echo = shouting.compile({ name: "echo" });
 
 function createHandler(options: Partial<EdgeWorkerOptions> = {}) {
   const store = new MemorySaver();
-  const worker = edgeWorker(() => ({ graphs: [echo], store, ...options }));
+  const worker = edgeWorker(() => ({ access: "open", graphs: [echo], store, ...options }));
   const fetch = (request: Request) => worker.fetch(request);
   return { worker, store, fetch, runs: connectRuns("https://edge.test", { fetch }) };
 }
@@ -195,7 +195,7 @@ test("applies custom zone definitions to residency rules", async () => {
 });
 
 test("rejects a MemorySaver created per request, which would lose every run", async () => {
-  const worker = edgeWorker(() => ({ graphs: [echo], store: new MemorySaver() }));
+  const worker = edgeWorker(() => ({ access: "open", graphs: [echo], store: new MemorySaver() }));
   await worker.fetch(new Request("https://edge.test/healthz"));
   await expect(worker.fetch(new Request("https://edge.test/healthz"))).rejects.toMatchObject({
     code: "InvalidArgument",
@@ -207,7 +207,7 @@ test("a cron trigger finishes abandoned runs", async () => {
   const store = new MemorySaver();
   // Each request gets its own virtual timers, which stop when the platform ends the request.
   let ports = virtualPorts();
-  const worker = edgeWorker(() => ({ graphs: [echo], store, ports }));
+  const worker = edgeWorker(() => ({ access: "open", graphs: [echo], store, ports }));
   const runs = connectRuns("https://edge.test", { fetch: (request) => worker.fetch(request) });
   const { runId } = await runs.submit({ graph: "echo", input: { text: "hi" } });
   ports = virtualPorts();
@@ -234,7 +234,7 @@ test("resumes an unfinished run from its last checkpoint when the next reader jo
     .addEdge("one", "two")
     .addEdge("two", "three")
     .compile({ name: "long" });
-  const worker = edgeWorker(() => ({ graphs: [long], store, ports }));
+  const worker = edgeWorker(() => ({ access: "open", graphs: [long], store, ports }));
   const backgroundWork: Promise<unknown>[] = [];
   const runs = connectRuns("https://edge.test", {
     fetch: (request) => worker.fetch(request, {}, { waitUntil: (work) => backgroundWork.push(work) }),

@@ -24,7 +24,7 @@ function deploy(options: Partial<EdgeWorkerOptions> = {}) {
         await sleep(ports.timers, ms);
       });
   });
-  const worker = edgeWorker(() => ({ graphs: [slow], store, ports, ...options }));
+  const worker = edgeWorker(() => ({ access: "open", graphs: [slow], store, ports, ...options }));
   /** Sends a request, and waits until the platform may end the invocation. */
   const send = async (path: string, init: RequestInit = {}, cf?: object) => {
     const background: Promise<unknown>[] = [];

@@ -24,5 +24,5 @@ export default edgeWorker((env: Env) => {
     maxAttempts: 1,
     requestChecksumCalculation: "WHEN_REQUIRED",
   });
-  return { graphs: [trip], store: new S3Saver({ bucket: env.BUCKET, client }) };
+  return { access: "open", graphs: [trip], store: new S3Saver({ bucket: env.BUCKET, client }) };
 });

@@ -19,7 +19,7 @@ export const programs = {
     import { UpstashSaver } from "agentmatic/upstash";
     const graph = new StateGraph({ a: Annotation() })
       .addNode("n", () => ({})).addNode("m", () => ({})).addEdge(START, "n").addEdge("n", "m").compile({ name: "g" });
-    export default edgeWorker((env) => ({ graphs: [graph], store: UpstashSaver.fromEnv(env) }));`,
+    export default edgeWorker((env) => ({ access: "open", graphs: [graph], store: UpstashSaver.fromEnv(env) }));`,
   "all of agentmatic": 'export * from "agentmatic";',
 };
 

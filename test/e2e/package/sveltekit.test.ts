@@ -23,7 +23,7 @@ const files: Record<string, string> = {
   "src/lib/agents.js": `import { workflow } from "agentmatic";
     import { createApp } from "agentmatic/app";
     export const app = createApp({ graphs: { support: workflow("support", async () => "noted") } });
-    export const agents = app.handler({ basePath: "/api/agents" });
+    export const agents = app.handler({ access: "open", basePath: "/api/agents" });
     process.on("sveltekit:shutdown", () => setTimeout(() => console.log("receipt sent"), 500));`,
   // Prerendering calls the init hook during the build.
   "src/routes/terms/+server.js": 'export const prerender = true; export const GET = () => new Response("Terms");',

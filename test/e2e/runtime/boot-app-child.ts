@@ -24,7 +24,7 @@ const bundle = workflow("bundle", async (order: string, ctx) => {
 });
 const define = () => createApp({ graphs: { ship, bundle } });
 const app = define();
-const handler = app.handler({ basePath: "/agents" });
+const handler = app.handler({ access: "open", basePath: "/agents" });
 
 const routes = new Hono()
   .get("/", (c) => c.text("home"))

@@ -37,12 +37,12 @@ const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [graph, bulky]
 const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [`127.0.0.1:${worker.address.port}`] });
 const coordinator = cluster.coordinator(store);
 const handlers = {
-  langgraph: langGraphFetch(coordinator, { graphs: [graph], basePath: "/langgraph" }),
+  langgraph: langGraphFetch(coordinator, { access: "open", graphs: [graph], basePath: "/langgraph" }),
   chat: chatHandler(new CompiledGraph(graph.plan, { checkpointer: store, cluster }), {
     authorize: () => true,
     replayFinished: true,
   }),
-  runs: runsFetch(coordinator),
+  runs: runsFetch(coordinator, { access: "open" }),
 };
 let requests: WeakRef<Request>[] = [];
 const handle = async (request: Request) => {

@@ -142,7 +142,7 @@ describe("a run that is submitted in a transaction", () => {
     for (const options of [{ transaction, threadId: "t" }, { transaction: sql.begin.length }, { transaction() {} }])
       await expect(app.graphs.echo.submit("x", options as never)).rejects.toEqual(invalidField("transaction"));
     const inMemory = await start({ store: new MemorySaver() });
-    const handler = inMemory.handler();
+    const handler = inMemory.handler({ access: "open" });
     const fetch = (target: string | URL | Request, init?: RequestInit) => handler(new Request(target, init));
     const others = [
       inMemory.graphs.echo,

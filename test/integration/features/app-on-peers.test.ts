@@ -56,7 +56,7 @@ test("the peers execute an app's runs, which its runs API and handler show", asy
   await app.graphs.ask.invoke(1, { threadId: "b" });
   expect(await app.graphs.ask.invoke(new Command({ resume: "yes" }), { threadId: "b" })).toBe("yes");
   expect((await app.runs.get("a")).status).toBe("succeeded");
-  const response = await app.handler()(new Request("http://localhost/runs/a"));
+  const response = await app.handler({ access: "open" })(new Request("http://localhost/runs/a"));
   expect(await response.json()).toMatchObject({ status: "succeeded" });
 });
 
@@ -67,7 +67,7 @@ test("the app's residency rule reaches the peers by every route", async () => {
   await app.runs.submit({ ...run, runId: "submitted" });
   const body = JSON.stringify({ ...run, runId: "posted" });
   const headers = { "content-type": "application/json" };
-  await app.handler()(new Request("http://localhost/runs", { method: "POST", headers, body }));
+  await app.handler({ access: "open" })(new Request("http://localhost/runs", { method: "POST", headers, body }));
   await using saver = SqliteSaver.fromUrl(store);
   const inEu = { regions: expect.arrayContaining(["eu"]) };
   for (const runId of ["invoked", "submitted", "posted"])

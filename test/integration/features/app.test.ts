@@ -182,7 +182,7 @@ describe("the lifecycle", () => {
   it("opens nothing before start(), and refuses calls before it and after close()", async () => {
     const file = join(temporaryFolder(), "runs.db");
     const app = create({ graphs: { double: double() }, store: `sqlite://${file}` });
-    const handler = app.handler();
+    const handler = app.handler({ access: "open" });
     await expect(app.graphs.double.invoke(1, { threadId: "a" })).rejects.toEqual(errorWith("FailedPrecondition"));
     await expect(app.runs.get("a")).rejects.toThrow("app.start()");
     expect(await (await handler(new Request("http://localhost/runs"))).text()).toContain("app.start()");
@@ -209,7 +209,7 @@ describe("the lifecycle", () => {
     vi.stubEnv("NODE_ENV", "production");
     const file = join(temporaryFolder(), "runs.db");
     const app = await start({ graphs: { double: double() }, store: `sqlite://${file}` });
-    app.handler();
+    app.handler({ access: "open" });
     await expect(app.runs.get("a")).rejects.toEqual(errorWith("FailedPrecondition"));
     expect(existsSync(file)).toBe(false);
   });
@@ -351,7 +351,7 @@ describe("among replicas", () => {
 
     const script = create({ graphs: { nap }, store: open(), ports, background: false });
     await script.runs.putSchedule(schedule("later"));
-    await script.handler()(new Request("http://localhost/runs"));
+    await script.handler({ access: "open" })(new Request("http://localhost/runs"));
     await ports.settle(script.graphs.nap.invoke({ id: "own", ms: 60_000 }, { threadId: "own" }));
     expect(woke).toEqual(["own"]);
 
@@ -441,11 +441,10 @@ describe("the handler", () => {
     expect(refused.map(({ status }) => status)).toEqual([401, 401, 403]);
   });
 
-  it("requires access in production, and valid options everywhere", () => {
+  it("requires access and valid options", () => {
     const app = create({ graphs: { double: double() } });
-    expect(() => app.handler({ acess: access } as object)).toThrow(invalidField("acess"));
-    vi.stubEnv("NODE_ENV", "production");
-    expect(() => app.handler()).toThrow(invalidField("access"));
+    expect(() => app.handler({ acess: access } as never)).toThrow(invalidField("acess"));
+    expect(() => app.handler(undefined as never)).toThrow(invalidField("access"));
     expect(app.handler({ access })).toBeTypeOf("function");
   });
 });

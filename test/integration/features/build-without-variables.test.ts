@@ -39,7 +39,7 @@ it("an encrypted store is set up and served, and fails when it is read", async (
     workers: ["127.0.0.1:1"],
     webhooks: { secret: "" },
   });
-  expect(runsFetch(config.coordinator(saver))).toBeTypeOf("function");
+  expect(runsFetch(config.coordinator(saver), { access: "open" })).toBeTypeOf("function");
   await expect(store.head("t")).rejects.toEqual(errorWith("InvalidArgument"));
   await config.close();
   await saver.close();

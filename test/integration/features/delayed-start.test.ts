@@ -49,7 +49,7 @@ describe("a delayed run", () => {
   it("takes every spelling of a time, from every entry point", async () => {
     const { app, ports, effects } = await deploy();
     const at = new Date(ports.clock.wallMs() + 10_000);
-    const handler = app.handler();
+    const handler = app.handler({ access: "open" });
     const fetch = (url: string | URL | Request, init?: RequestInit) => handler(new Request(url, init));
     const remote = await connectGraph("note", { url: "http://localhost", fetch });
     await app.graphs.note.submit({ text: "date" }, { startAt: at });

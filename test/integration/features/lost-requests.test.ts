@@ -145,6 +145,6 @@ describe("a boolean option that is given as text", () => {
 
   it("is refused by an app's handler", async () => {
     const app = await createDeployment().start({ order });
-    expect(() => app.handler({ console: "false" as never })).toThrow(invalidField("console"));
+    expect(() => app.handler({ access: "open", console: "false" as never })).toThrow(invalidField("console"));
   });
 });

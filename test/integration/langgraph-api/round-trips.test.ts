@@ -30,7 +30,10 @@ it("calls the model of a hosted graph after 9 round trips", async () => {
   const service = new RunsService(cluster.coordinator);
   onTestFinished(() => service.close());
   const { enforcer } = cluster.coordinator;
-  const handler = langGraphFetch({ runs: service.api, ports: systemPorts, saver, enforcer }, { graphs: [graph] });
+  const handler = langGraphFetch(
+    { runs: service.api, ports: systemPorts, saver, enforcer },
+    { access: "open", graphs: [graph] },
+  );
   const body = {
     assistant_id: "chat",
     input: userInput("Hi"),

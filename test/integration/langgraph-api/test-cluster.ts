@@ -51,6 +51,7 @@ export async function startCluster(moreGraphs: LangGraphFetchOptions["graphs"] =
       });
       configs.push(config);
       const handler = langGraphFetch(config.coordinator(openSaver()), {
+        access: "open",
         graphs,
         basePath: "/langgraph",
         ...options,

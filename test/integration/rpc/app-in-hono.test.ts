@@ -24,7 +24,7 @@ describe.each([
     const app = createApp({ name: crypto.randomUUID(), store: new MemorySaver(), graphs });
     onTestFinished(() => app.close({ drainMs: 0 }));
     await app.start();
-    const handler = app.handler({ basePath: "/agents" });
+    const handler = app.handler({ access: "open", basePath: "/agents" });
     const host = createHost()
       .get("/", (c) => c.text("home"))
       .all("/agents/*", (c) => handler(c.req.raw));

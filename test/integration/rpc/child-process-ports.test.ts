@@ -20,7 +20,7 @@ const graph = new StateGraph({ text: Annotation<string>() })
   .addEdge(START, "noop")
   .compile({ name: "g" });
 const options = { listen: `${host}:0`, metrics: `${host}:0`, graphs: [graph], store: "memory:" };
-const child = await serveWorker(node, options, { index: 0, count: 1, port: 0, open: false, secret });
+const child = await serveWorker(node, options, { index: 0, count: 1, port: 0, exposure: "local-pages", secret });
 const parent = await startConnectionRouter({
   address: { host, port: 0 },
   tls: { ...certificate.worker, ca: certificate.authority },

@@ -146,7 +146,7 @@ test("shows no content outside a run's regions, from the store or from a handler
   const app = await start();
   await reach(await app.graphs.invoice.submit("private-input", { runId: "r" }), "failed");
   expect(world.logs.join()).not.toContain("private");
-  const server = createServer(toNodeHandler(app.handler())).listen(0, "127.0.0.1");
+  const server = createServer(toNodeHandler(app.handler({ access: "open" }))).listen(0, "127.0.0.1");
   onTestFinished(() => void server.close());
   await once(server, "listening");
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

@@ -180,7 +180,7 @@ test("redacts output for applications in another or an unknown region, but not f
   expect(await outputFor({ region: "eu-central-1" })).toBeNull();
   expect(await outputFor({ region: regions.eu })).toMatchObject({ name: taint });
   expect(await outputFor({})).toMatchObject({ name: taint });
-  const reply = runsFetch(inside);
+  const reply = runsFetch(inside, { access: "open" });
   const fetchResult = async (headers: Record<string, string>) =>
     await (await reply(new Request("http://runs/runs/eu::r3/result", { headers }))).text();
   expect(await fetchResult({ [regionHeader]: "us-east-1" })).not.toContain(taint);
@@ -340,7 +340,7 @@ test("responds 503 if the gateway rejects the application's credentials", async 
   const guarded = await serveRuns({ listen: "127.0.0.1:0", coordinator: inside, access });
   stack.defer(() => guarded.close());
   const { coordinator } = await startZone("us", { gateways: { eu: formatAddress(guarded.address) } });
-  const reply = await runsFetch(coordinator)(new Request("http://runs/runs/eu::r1"));
+  const reply = await runsFetch(coordinator, { access: "open" })(new Request("http://runs/runs/eu::r1"));
   expect([reply.status, await reply.text()]).toEqual([503, expect.stringContaining("the token has expired")]);
 });
 
@@ -348,7 +348,7 @@ test("responds 503 instead of throwing if the store's identity cannot be read", 
   const saver = overrideMethods<Saver>(euStore, {
     identity: () => Promise.reject(new AgentmaticError("Unauthenticated", "no")),
   });
-  const reply = runsFetch({ runs: inside.runs, ports: inside.ports, saver });
+  const reply = runsFetch({ runs: inside.runs, ports: inside.ports, saver }, { access: "open" });
   const headers = { [regionHeader]: regions.us };
   expect((await reply(new Request("http://runs/runs/eu::r1", { headers }))).status).toBe(503);
 });

@@ -83,7 +83,7 @@ test("a number in a vector counts as an eighth of a value, unless the vector hol
 test("HTTP answers 413 for too many values or bytes", async () => {
   const responses = {
     values: await fetch(post("/runs", wideJson)),
-    bytes: await runsFetch(coordinator)(post("/runs", " ".repeat(17 * 2 ** 20))),
+    bytes: await runsFetch(coordinator, { access: "open" })(post("/runs", " ".repeat(17 * 2 ** 20))),
   };
   for (const [unit, response] of Object.entries(responses)) {
     expect(response.status).toBe(413);

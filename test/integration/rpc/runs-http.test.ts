@@ -91,7 +91,7 @@ describe.each(["a port", "a web backend"])("runs over HTTP, on %s", (place) => {
   let send: Send;
   const id = (name: string) => `${name}-${place.at(-1)}`;
   beforeAll(() => {
-    const handler = runsFetch(coordinator, { contextOf });
+    const handler = runsFetch(coordinator, { access: "open", contextOf });
     send =
       place === "a port"
         ? (path, init) => fetch(origin + path, init)

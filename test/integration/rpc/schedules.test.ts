@@ -38,7 +38,9 @@ async function startCluster() {
     return client;
   };
   const put = (schedule: object) =>
-    runsFetch(coordinator)(new Request("http://runs/schedules/s", { method: "PUT", body: JSON.stringify(schedule) }));
+    runsFetch(coordinator, { access: "open" })(
+      new Request("http://runs/schedules/s", { method: "PUT", body: JSON.stringify(schedule) }),
+    );
   const executions = (count: number) => until(() => executed.length === count, { what: `${count} runs` });
   const stored = new DocumentCollection<object>(store, systemPorts, "schedule");
   return { coordinator, coordinatorIn, connectFrom, put, store, stored, executed, executions };
@@ -60,7 +62,7 @@ test("overlap and pauses survive HTTP and RPC", async () => {
 test("runsFetch runs stored schedules without any request", async () => {
   const { coordinator, stored, executed, executions } = await startCluster();
   await stored.put("s", { scheduleId: "s", atMs: 0, nextMs: 0, run }, null);
-  runsFetch(coordinator);
+  runsFetch(coordinator, { access: "open" });
   await executions(1);
   expect(executed).toEqual(["s@1970-01-01T00:00:00.000Z"]);
 });

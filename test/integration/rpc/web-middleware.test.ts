@@ -42,8 +42,8 @@ async function setUp() {
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(worker.address)] });
   onTestFinished(() => cluster.close());
   const coordinator = cluster.coordinator(store);
-  const runs = runsFetch(coordinator, { basePath: "/runs-api" });
-  const langgraph = langGraphFetch(coordinator, { graphs: [graph], basePath: "/langgraph" });
+  const runs = runsFetch(coordinator, { access: "open", basePath: "/runs-api" });
+  const langgraph = langGraphFetch(coordinator, { access: "open", graphs: [graph], basePath: "/langgraph" });
   const handler: Handler = (request) => (request.url.includes("/langgraph/") ? langgraph : runs)(request);
   return { coordinator, handler, speak: speak.resolve, finish: finish.resolve };
 }

@@ -115,7 +115,7 @@ async function setUp(engine: Engine) {
     const coordinator = cluster.coordinator(checkpointer);
     const agent = new Agent(new CompiledGraph(native.plan, { checkpointer, cluster }) as typeof native);
     const chat = chatHandler(agent, { authorize: () => true });
-    const api = langGraphFetch(coordinator, { graphs, basePath: "/langgraph" });
+    const api = langGraphFetch(coordinator, { access: "open", graphs, basePath: "/langgraph" });
     const handle = (request: Request) => (request.url.includes("/api/chat") ? chat : api)(request);
     const hosted = () => hostedGraph(speaker, { checkpointer, cluster });
     return { cluster, coordinator, agent, hosted, handle };

@@ -26,8 +26,8 @@ test.each([
   await using cluster = new ClusterConfig({ ...unreachable, ports, ...options });
   const coordinators = [cluster.coordinator(createSharedSaver()), cluster.coordinator(createSharedSaver())] as const;
   const spies = coordinators.map((coordinator) => vi.spyOn(coordinator, "connect").mockResolvedValue());
-  runsFetch(coordinators[0]);
-  langGraphFetch(coordinators[1], { graphs });
+  runsFetch(coordinators[0], { access: "open" });
+  langGraphFetch(coordinators[1], { access: "open", graphs });
   await ports.advance(5_000);
   for (const connect of spies) expect(connect).toHaveBeenCalledTimes(connections);
 });

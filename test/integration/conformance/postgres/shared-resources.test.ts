@@ -41,7 +41,7 @@ test("a page of 20 threads with their state and delayed runs takes five statemen
   const texts = Array.from({ length: 20 }, (_, n) => `t${n}`);
   const saver = await storeThreads(texts);
   await using cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [refusingAddress] });
-  const handler = langGraphFetch(cluster.coordinator(saver), { graphs: [], basePath: "/api" });
+  const handler = langGraphFetch(cluster.coordinator(saver), { access: "open", graphs: [], basePath: "/api" });
   const { threads } = connect("http://localhost/api", (url, init) => handler(new Request(url, init))).client();
   await threads.search({ limit: 1 });
   // Background jobs run statements too, but outside the request's context.

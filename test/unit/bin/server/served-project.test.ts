@@ -5,6 +5,7 @@ import { loadEnvFiles } from "../../../../bin/loader/env-files.ts";
 import { accessPolicy } from "../../../../bin/server/access-policy.ts";
 import { loadApiOptions, openProject, type ServedProject } from "../../../../bin/server/served-project.ts";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
+import type { Access } from "../../../../src/run/auth/grant.ts";
 import { createProject } from "../../../support/project.ts";
 
 const graph = new StateGraph({ n: Annotation<number>() })
@@ -122,14 +123,14 @@ describe("the server's access policy", () => {
     const config = undefined;
     expect(() => accessPolicy({ listen, config })).toThrow(expect.objectContaining({ code: "FailedPrecondition" }));
     expect(accessPolicy({ listen, config, access }).langGraphApi).toEqual({ access });
-    expect(accessPolicy({ listen, config, allowUnauthenticated: true }).langGraphApi).toEqual({});
+    expect(accessPolicy({ listen, config, allowUnauthenticated: true }).langGraphApi).toEqual({ access: "open" });
   });
 
   it.each([{ auth: { path: "./auth.ts:auth" } }, { http: { disable_store: true } }])(
     "closes the runs API to callers without tokens for %j",
     (json) => {
       const settings = { listen, config: open(json).config, allowUnauthenticated: true };
-      const call = () => accessPolicy(settings).runsApi.access!(new Headers());
+      const call = () => (accessPolicy(settings).runsApi.access as Access)(new Headers());
       expect(call).toThrow(expect.objectContaining({ code: "Unauthenticated" }));
       expect(accessPolicy({ ...settings, access }).runsApi.access).toBe(access);
     },
