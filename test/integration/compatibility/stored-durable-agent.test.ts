@@ -30,8 +30,19 @@ test("a stored AI SDK agent continues after its approval, and repeats no tool", 
   expect(run.mock.calls).toEqual([["refund"]]);
 });
 
-test.each(["0.4", "0.5"])("a call that release %s left waiting continues for its own user", async (release) => {
-  const [saver, onRead] = [await openFixture(`waiting-${release}`), vi.fn()];
+test("a call that release 0.4 left waiting continues on its thread, though it cannot be repeated", async () => {
+  const [saver, onRead] = [await openFixture("waiting-0.4"), vi.fn()];
+  const { agent, model } = buildWaitingAgent(saver, onRead);
+  expect((await saver.getRun("r"))!.spec.graph.version).toContain(agent.graph.plan.version);
+  await expect(agent.generate(waitingCall)).rejects.toEqual(errorWith("AlreadyExists"));
+  await agent.graph.signal("r", "packed", "yes");
+  const { messages } = await agent.graph.invoke(null, { threadId: "r", user: waitingCall.user });
+  expect(JSON.stringify(messages.at(-1))).toContain("It has shipped.");
+  expect([model.requests.length, onRead.mock.calls.length]).toEqual([1, 0]);
+});
+
+test("a call that release 0.5 left waiting continues for its own user", async () => {
+  const [saver, onRead] = [await openFixture("waiting-0.5"), vi.fn()];
   const { agent, model } = buildWaitingAgent(saver, onRead);
   expect((await saver.getRun("r"))!.spec.graph.version).toContain(agent.graph.plan.version);
   await expect(agent.generate({ ...waitingCall, user: "bob" })).rejects.toEqual(errorWith("AlreadyExists"));

@@ -22,6 +22,7 @@ import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Agent, CompiledGraph, MemorySaver } from "../../../src/mod.ts";
+import { graphRefOf } from "../../../src/run/versions/graph-version.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import * as graphs from "../../fixtures/graphs.ts";
@@ -114,7 +115,7 @@ describe("this version's worker", () => {
     expect(frames.at(-1)).toBe("end");
   });
 
-  it("advertises an agent under the version that released and current applications each ask for", async () => {
+  it("advertises an agent under its version with the tools' fingerprint", async () => {
     const builder = () => Agent.builder("agent").llm(scriptedModel(["Hello."]));
     const agent = builder().build();
     const server = await serveWorker({ listen: "127.0.0.1:0", graphs: [agent], store: new MemorySaver() });
@@ -122,7 +123,7 @@ describe("this version's worker", () => {
     const address = formatAddress(server.address);
     const client = new (serviceOf(latestProtos()))(address, grpc.credentials.createInsecure());
     cleanups.push(() => client.close());
-    const worker = { graphs: [{ name: "agent", version: agent.graph.plan.version }] };
+    const worker = { graphs: [{ name: "agent", version: graphRefOf(agent.graph.plan).version }] };
     expect(await promisify(client.Describe!.bind(client))({})).toMatchObject({ worker });
     const link = client.Link!() as unknown as grpc.ClientDuplexStream<Frame, Frame>;
     link.on("error", () => {}).write({ hello: { coordinator_id: "c", store: { id: "another", kind: "memory" } } });
@@ -152,7 +153,14 @@ describe("this version's coordinator", () => {
     ["a released", latestProtos, {}],
     ["a newer", futureProtos, future],
   ])("executes runs on %s worker", async (_which, protos, extraFields) => {
-    const worker = { worker_id: "w", slots: 1, graphs: [echo], heartbeat_ms: 1_000, ...extraFields };
+    const worker = {
+      worker_id: "w",
+      slots: 1,
+      graphs: [echo],
+      heartbeat_ms: 1_000,
+      package_version: previousRelease,
+      ...extraFields,
+    };
     const store = { id: "another", kind: "memory", zone: "", region: "" };
     const server = new grpc.Server();
     server.addService(serviceOf(protos()).service, {

@@ -59,8 +59,7 @@ function inheritHostedConfig(paused: Fields, own: Fields | undefined, overrides:
     recursionLimit: fieldsOf(client).recursionLimit ?? clientOf(paused)?.recursionLimit,
     ...(Object.keys(context).length > 0 && { context: serialize(context) }),
     configurable: serialize(configurable),
-    // Workers recognize an application of release 0.1 by the absence of this field.
-    ...((!own || "options" in client) && { options: serialize({ ...parse(fieldsOf(client).options), ...options }) }),
+    options: serialize({ ...parse(fieldsOf(client).options), ...options }),
   };
   return { langgraph };
 }
