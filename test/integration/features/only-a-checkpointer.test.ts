@@ -15,8 +15,9 @@ import {
   tool,
   workflow,
 } from "../../../src/mod.ts";
+import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
-import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
@@ -130,6 +131,29 @@ describe("a run without a reader", () => {
     await ports.settle(graph.invoke("", thread));
     await ports.advance(61_000);
     expect(remind).toHaveBeenCalledOnce();
+  });
+
+  test.each([0, 120_000])("finishes a chat's answer once, whose response waits %d ms", async (maxWaitMs) => {
+    const { ports, saver } = setUp();
+    const nap = tool({ name: "nap", description: "Naps", input: z.object({}), execute: (_, ctx) => ctx.sleep(60_000) });
+    const llm = scriptedModel([toolCall("nap"), "Rested."]);
+    const agent = createReactAgent({ name: "desk", llm, tools: [nap], checkpointer: saver, ports });
+    const body = JSON.stringify({
+      id: "t",
+      trigger: "submit-message",
+      messages: [{ id: "m1", role: "user", parts: [{ type: "text", text: "Rest" }] }],
+    });
+    const post = new Request("http://localhost/chat", {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body,
+    });
+    const handler = chatHandler(agent, { authorize: () => ({ user: "ann" }), maxWaitMs });
+    const text = await ports.settle(handler(post).then((response) => response.text()));
+    expect(text.includes("Rested.")).toBe(maxWaitMs > 0);
+    await ports.advance(120_000);
+    const { messages } = (await agent.getState(thread))!.values;
+    expect(messages.map(({ role }) => role)).toEqual(["user", "assistant", "tool", "assistant"]);
   });
 
   test("continues after an outage that a caller would give up on", async () => {
@@ -373,4 +397,13 @@ describe("a run without a store", () => {
     const parent = workflow("parent", (_: unknown, ctx) => ctx.runChild("lookup", {}));
     await expect(parent.invoke({})).rejects.toEqual(errorWith("InvalidArgument", {}, "lookup", "createApp"));
   });
+});
+
+test("checkCrashes runs the children that a run passes, and none by name", async () => {
+  const child = workflow("lookup", () => "account");
+  const parentOf = (target: typeof child | string) =>
+    workflow("parent", (_: unknown, ctx) => ctx.runChild(target as typeof child, {}));
+  expect(await checkCrashes({ graph: parentOf(child), input: {} })).toMatchObject({ values: "account" });
+  const { error } = await checkCrashes({ graph: parentOf("lookup"), input: {} });
+  expect(error).toEqual(errorWith("InvalidArgument", {}, "lookup", "createApp"));
 });
