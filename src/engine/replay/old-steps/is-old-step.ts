@@ -3,7 +3,7 @@
  * flight has none, and its idempotency key, interrupt ID, namespace and child all derive from its position. So the step keeps its old
  * slots until it ends, and this folder reads them.
  */
-import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { readInterrupts, readLeadingCalls } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { startsWithNamedSlot } from "../../records/calls/slot.ts";
 import type { TaskAttempt } from "../../scope/task-attempt.ts";
 import { isOldTaskSlot } from "./old-slots.ts";
@@ -42,7 +42,7 @@ export function findKeyOwner(contextOwner: TaskAttempt): TaskAttempt {
 function hasOldRecords({ taskId, options: { calls } }: TaskAttempt): boolean | undefined {
   const write = calls.failureTracker.pendingWrites.find((each) => each.kind === "interrupt" && each.taskId === taskId);
   const signatures = (write ? readInterrupts(write) : []).map(({ signature }) => signature ?? {});
-  const paused = signatures.flatMap(({ namedCalls }) => Object.keys(namedCalls?.[taskId] ?? {}));
+  const paused = signatures.flatMap((signature) => Object.keys(readLeadingCalls(signature)[taskId] ?? {}));
   const finished = calls.storedInside(taskId).map((id) => id.slice(taskId.length + 1));
   if ([...paused, ...finished].some(startsWithNamedSlot)) return false;
   // Every interrupt has a signature, even an approval. Only positional replay has put a turn into it.

@@ -115,8 +115,8 @@ export interface CheckpointBody {
   readonly caller?: string;
   /** Set only in subgraph checkpoints. */
   readonly call?: StoredCall;
-  /** Absent if positional replay wrote it, as releases up to 0.6 did by default. */
-  readonly replay?: "named" | undefined;
+  /** Absent if positional replay wrote it, as releases up to 0.6 did by default. `masked` is named replay with masked slots. */
+  readonly replay?: "named" | "masked" | undefined;
   /** Set only in root checkpoints, in a store that can fail over. Absent before release 0.4. */
   readonly receipts?: StoredReceipts | undefined;
   /** The creation time in epoch milliseconds, for display only. */

@@ -2,13 +2,15 @@
  * The calls that retries from a task have discarded. Each retry stores one pending write, which lists the calls' paths below the
  * workflow's task. Their old records stay, for people to read. See "Retry from a task" in docs/internals/replay.md.
  */
+
 import type { RetryFrom } from "../../../run/api/retry-api.ts";
 import { decodeValue, encodeValue } from "../codec/state-codec.ts";
 import type { TaskWrites } from "../saver.ts";
+import { hasMaskedSlot, maskSlot } from "./masked-slots.ts";
 
 const discardSuffix = /~discard-[0-9a-f]{24}$/;
 /** The end of a named call's task ID: the slots of the tasks that enclose it, and its own. */
-const pathSuffix = /(\/id-[0-9a-f]{24}-\d+)+$/;
+const pathSuffix = /(\/id-[0-9a-f]{24}--?\d+)+$/;
 
 /** Every function of a step asks for the same writes. */
 const cache: WeakMap<readonly TaskWrites[], ReadonlySet<string>> = new WeakMap();
@@ -52,11 +54,11 @@ export function isWithinCalls(taskIds: ReadonlySet<string>, taskId: string): boo
 /** Whether an interrupt's ID or a subgraph's namespace belongs to one of the discarded calls of its workflow's step. */
 export function isWithinDiscarded(discarded: ReadonlySet<string>, id: string): boolean {
   const [anyId] = discarded;
-  return anyId !== undefined && isWithinCalls(discarded, rootIdOf(anyId) + pathIn(id));
+  return anyId !== undefined && isWithinCalls(discarded, rootIdOf(anyId) + pathIn(id, hasMaskedSlot(anyId)));
 }
 
 export function isNamedCallId(taskId: string): boolean {
-  return /\/id-[0-9a-f]{24}-\d+$/.test(taskId);
+  return /\/id-[0-9a-f]{24}--?\d+$/.test(taskId);
 }
 
 /** Returns the task ID of the function that made a named call. */
@@ -69,9 +71,10 @@ export function rootIdOf(taskId: string): string {
   return taskId.replace(pathSuffix, "");
 }
 
-/** Returns the slots in an interrupt's ID or a subgraph's namespace, in the form that ends a task ID. */
-export function pathIn(id: string): string {
-  return (id.match(/(?<=[/.])id-[0-9a-f]{24}-\d+/g) ?? []).map((slot) => `/${slot}`).join("");
+/** Returns the slots in an interrupt's ID or a subgraph's namespace, in the form that ends a task ID. A namespace has no masked slot. */
+export function pathIn(id: string, isMasked: boolean = false): string {
+  const slots = id.match(/(?<=[/.])id-[0-9a-f]{24}--?\d+/g) ?? [];
+  return slots.map((slot, depth) => `/${isMasked && depth === 0 ? maskSlot(slot) : slot}`).join("");
 }
 
 /** Returns the number of a slot, or of a named call, among the calls of its name that have no `id`. */

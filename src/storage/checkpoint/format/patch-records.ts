@@ -1,4 +1,5 @@
 /** The pending writes that `ctx.patched` stores. Coordinators read them too, to keep a run from workers that would ignore them. */
+import { releasePatchId } from "../../../run/versions/patch-needs.ts";
 import { decodeValue } from "../codec/state-codec.ts";
 import { isDone } from "../commit-types.ts";
 import type { TaskWrites } from "../saver.ts";
@@ -24,7 +25,8 @@ export const takenPatchPath = "~patch";
 export function listTakenPatches(writes: readonly TaskWrites[]): string[] {
   return writes
     .filter((write) => isPatchRecord(write) && isDone(write))
-    .flatMap(({ data }) => readPatchId(decodeValue(data) as NamedResult));
+    .flatMap(({ data }) => readPatchId(decodeValue(data) as NamedResult))
+    .filter((id) => id !== releasePatchId);
 }
 
 export function isPatchRecord({ path }: TaskWrites): boolean {
