@@ -49,6 +49,37 @@ test.each([upgrade])(
   },
 );
 
+test.each([
+  ["sync", previousRelease],
+  ["sync", "current"],
+  ["exit", previousRelease],
+] as const)(
+  "the previous release's worker gets no run that a killed newer one began with %s durability, under a coordinator of %s",
+  async (durability, coordinator) => {
+    const cluster = await createCluster(coordinator);
+    const { api, saver, folder } = cluster;
+    const [first, second] = cluster.addresses as [string, string];
+    const worker = await cluster.startWorker("current", first);
+    const config = new api.ClusterConfig({ topology: "coordinator-worker", workers: [first, second], region });
+    onTestFinished(() => config.close());
+    const { plan } = createGraphs(api, folder, "the application").order;
+    const graph = new api.CompiledGraph(plan, { checkpointer: saver, cluster: config });
+    const { runs } = config.coordinator(saver);
+    const paused = graph.invoke({}, { threadId: "t", runId: "r", durability });
+    await cluster.waitForEffect("pack on current");
+    await cluster.startWorker(previousRelease, second);
+    await worker.kill();
+
+    const namesRelease = async () => /agentmatic-0\.7|release 0\.6/.test((await runs.get("r")).waiting?.message ?? "");
+    await until(namesRelease, { what: "the reason for the wait", timeoutMs });
+    cluster.finishPacking();
+    await cluster.startWorker("current", first);
+    await paused;
+    expect(await graph.invoke(new api.Command({ resume: "fast" }), { threadId: "t" })).toEqual(shipped.output);
+    expect(cluster.effects().filter((effect) => !effect.endsWith("on current"))).toEqual([]);
+  },
+);
+
 test.each(changes)("an application of %s uses a worker of %s", async (from, to) => {
   const cluster = await createCluster(from);
   const { api, saver, folder } = cluster;

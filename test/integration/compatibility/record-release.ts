@@ -51,9 +51,7 @@ async function recordStore(checkout: string, name: string): Promise<StoreFixture
 async function recordSteps(checkout: string, name: string): Promise<object> {
   await using cleanup = new AsyncDisposableStack();
   const api = await loadAppApi(checkout);
-  const store = await rawStores[name]!(cleanup);
-  const steps = await leaveStepsInFlight(api, store.open(api));
-  return { ...steps, dump: await store.dump() };
+  return await leaveStepsInFlight(api, await rawStores[name]!(cleanup));
 }
 
 /**

@@ -1,9 +1,10 @@
 /** An app with default settings, which a release leaves in the middle of one step of each kind. This checkout finishes them. */
 import { z } from "zod";
-import type { NodeRunContext, Saver } from "../../../src/mod.ts";
+import type { NodeRunContext } from "../../../src/mod.ts";
 import { until } from "../../support/wait.ts";
 import { loadPublicApi, type PublicApi } from "./checkout.ts";
 import { region } from "./sample-app.ts";
+import type { Dump, RawStore } from "./store-dumps.ts";
 
 export type AppApi = PublicApi & typeof import("../../../adapters/app/mod.ts");
 
@@ -14,8 +15,9 @@ export interface Effect {
   readonly keys: readonly string[];
 }
 
-/** The contents of a `steps-STORE.json.gz` fixture, apart from the store's dump. */
+/** The contents of a `steps-STORE.json.gz` fixture. */
 export interface StepsInFlight {
+  readonly dump: Dump;
   readonly effects: readonly Effect[];
   /** The IDs of the open questions, by thread. */
   readonly questions: Readonly<Record<string, readonly string[]>>;
@@ -44,16 +46,18 @@ export function loadAppApi(checkout: string): Promise<AppApi> {
   return loadPublicApi(checkout, [".", "./app", "./postgres", "./redis", "./sqlite", "./testing"]) as Promise<AppApi>;
 }
 
-/** With `hangs`, the task `charge b` never returns. */
-export function createStepGraphs(api: AppApi, effects: Effect[], hangs: boolean) {
+/**
+ * With `hangs`, the task `charge b` never returns. With `isPositional`, tasks have no arguments, which named replay needs for a fan-out.
+ */
+export function createStepGraphs(api: AppApi, effects: Effect[], { hangs = false, isPositional = false } = {}) {
   const perform = (graph: string, ctx: Pick<NodeRunContext, "idempotencyKey">, name: string) => {
     effects.push({ graph, name, keys: [ctx.idempotencyKey, api.getConfig().idempotencyKey] });
     return hangs && name === "charge b" ? new Promise<never>(() => {}) : name;
   };
   type Body = (ctx: NodeRunContext, step: (name: string) => Promise<string>, input: string) => Promise<unknown>;
-  // Tasks such as `charge a` and `charge b` share a name, so only their positions tell them apart.
+  // Tasks such as `charge a` and `charge b` share a name.
   const stepsOf = (graph: string, ctx: NodeRunContext) => (name: string) =>
-    ctx.task(name.split(" ")[0]!, () => perform(graph, ctx, name));
+    ctx.task(name.split(" ")[0]!, (..._: string[]) => perform(graph, ctx, name), ...(isPositional ? [] : [name]));
   const flow = (name: string, body: Body, graph = name) =>
     api.entrypoint(name, (input: string, ctx) => body(ctx, stepsOf(graph, ctx), input));
   const node = (name: string, body: Body, graph = name) =>
@@ -113,16 +117,14 @@ export function createStepGraphs(api: AppApi, effects: Effect[], hangs: boolean)
   };
 }
 
-/** The app keeps its leases until the process exits, so that a dump of the store shows a crash. */
-export async function leaveStepsInFlight(api: AppApi, saver: Saver): Promise<StepsInFlight> {
+/** Dumps the store while the app still has its leases, so that the dump shows a crash. */
+export async function leaveStepsInFlight(api: AppApi, raw: RawStore): Promise<StepsInFlight> {
+  await using cleanup = new AsyncDisposableStack();
   const effects: Effect[] = [];
-  const app = api.createApp({
-    name: saver.kind,
-    graphs: createStepGraphs(api, effects, true),
-    store: saver,
-    region,
-    logger: { log() {} },
-  });
+  const saver = cleanup.adopt(raw.open(api), (opened) => opened.close());
+  const graphs = createStepGraphs(api, effects, { hangs: true });
+  const app = api.createApp({ name: saver.kind, graphs, store: saver, region, logger: { log() {} } });
+  cleanup.defer(() => app.close({ drainMs: 0 }));
   await app.start();
   for (const [graph, input] of Object.entries(inputs))
     await app.runs.submit({ graph, threadId: graph, runId: graph, input });
@@ -135,9 +137,11 @@ export async function leaveStepsInFlight(api: AppApi, saver: Saver): Promise<Ste
       .map(({ id }) => id);
   }
   await app.runs.wait("sleep", { follow: false });
-  const isStored = async () =>
-    effects.filter(({ name }) => name === "charge b").length === killedGraphs.length &&
-    (await saver.get("fanOut", ""))!.writes.filter(({ path }) => /\/\d+$/.test(path)).length === 3;
+  const isStored = async () => {
+    const results = (await saver.get("fanOut", ""))?.writes.map(({ data }) => new TextDecoder().decode(data)).join();
+    const hanging = effects.filter(({ name }) => name === "charge b");
+    return hanging.length === killedGraphs.length && results?.includes("charge a") && results.includes("charge c");
+  };
   await until(isStored, { what: "the tasks to start" });
-  return { effects, questions };
+  return { dump: await raw.dump(), effects, questions };
 }

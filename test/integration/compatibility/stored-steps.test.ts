@@ -1,65 +1,36 @@
 // @tier both
-/** Steps that the positional replay of release 0.6 began must end without repeating a finished call. */
-import { afterAll, beforeAll, describe, expect, test } from "vitest";
+/** Steps that a killed app has left must end without repeating a finished call. */
+import { readFileSync } from "node:fs";
+import { join } from "node:path";
+import { gunzipSync } from "node:zlib";
+import { afterAll, beforeAll, describe, test } from "vitest";
 import { root } from "../../support/imports.ts";
 import { integrationOnly } from "../../support/tier.ts";
-import { readFixture } from "./checkout.ts";
-import { region } from "./sample-app.ts";
-import { createStepGraphs, type Effect, killedGraphs, loadAppApi, type StepsInFlight } from "./steps-in-flight.ts";
-import { type Dump, rawStores } from "./store-dumps.ts";
+import { expectToFinish, type StepsApp, startStepsApp, stepGraphs } from "./finish-steps.ts";
+import { loadAppApi, type StepsInFlight } from "./steps-in-flight.ts";
+import { rawStores } from "./store-dumps.ts";
 
 const api = await loadAppApi(root);
-const drafts = [
-  ["draft a", false],
-  ["draft b", true],
+const fixtures = [
+  ...["sqlite", ...integrationOnly(["postgres", "redis"])].map((store) => ["release-0.6.0", store] as const),
+  ["masked-slots", "sqlite"] as const,
 ];
-/** The effects are those that remained after the recording. */
-const outcomes: Record<string, { output: unknown; effects: string[] }> = {
-  interrupt: { output: { result: ["pay a", true, "pay b"] }, effects: ["pay b"] },
-  entrypoint: {
-    output: [
-      ["hold a", true],
-      ["hold b", true],
-    ],
-    effects: ["hold b"],
-  },
-  sleep: { output: ["try", "bill"], effects: ["bill"] },
-  subgraph: { output: { result: [...drafts, "file"] }, effects: ["file"] },
-  child: { output: [drafts, "ship"], effects: ["ship"] },
-  agent: { output: { messages: { length: 5 } }, effects: ["refund"] },
-  fanOut: { output: ["quote", "charge a", "charge b", "charge c"], effects: ["charge b"] },
-  firstTask: { output: { result: "charge b" }, effects: ["charge b"] },
-  killedSubgraph: { output: { result: ["charge a", "charge b"] }, effects: ["charge b"] },
-};
 
-describe.each(["sqlite", ...integrationOnly(["postgres", "redis"])])("steps that 0.6 left in %s", (name) => {
-  const fixture = JSON.parse(readFixture("0.6.0", `steps-${name}.json.gz`)) as StepsInFlight & { dump: Dump };
+describe.each(fixtures)("the steps of %s in %s", (folder, store) => {
+  const bytes = readFileSync(join(root, "test", "fixtures", folder, `steps-${store}.json.gz`));
+  const fixture = JSON.parse(gunzipSync(bytes).toString()) as StepsInFlight;
   const cleanup = new AsyncDisposableStack();
-  const effects: Effect[] = [];
-  const effectsOf = (all: readonly Effect[], graph: string) => all.filter((effect) => effect.graph === graph);
-  let app: ReturnType<typeof api.createApp>;
+  let app: StepsApp;
 
   beforeAll(async () => {
-    const raw = await rawStores[name]!(cleanup);
+    const raw = await rawStores[store]!(cleanup);
     await raw.restore(fixture.dump);
-    const store = cleanup.adopt(raw.open(api), (saver) => saver.close());
-    const graphs = createStepGraphs(api, effects, false);
-    app = api.createApp({ name: `steps-${name}`, graphs, store, region, logger: { log() {} } });
-    cleanup.defer(() => app.close());
-    await app.start();
+    app = cleanup.use(await startStepsApp(api, raw, folder === "release-0.6.0"));
   });
   afterAll(() => cleanup.disposeAsync());
 
-  test.each(Object.entries(outcomes))("%s finishes", async (graph, expected) => {
-    const answerAll = (ids: readonly string[]) =>
-      app.runs.resume({ threadId: graph, answer: Object.fromEntries(ids.map((id) => [id, true])) });
-    const follow = () => app.runs.wait(graph, { follow: true });
-    if (fixture.questions[graph]) await answerAll(fixture.questions[graph]);
-    if (graph === "entrypoint") await answerAll((await follow()).interrupts.map(({ id }) => id));
-
-    expect(await follow()).toMatchObject({ run: { status: "succeeded" }, output: expected.output });
-    expect(effectsOf(effects, graph).map(({ name }) => name)).toEqual(expected.effects);
-    // The task that was in flight must repeat with the keys of its first execution.
-    if (killedGraphs.includes(graph)) expect(fixture.effects).toContainEqual(effectsOf(effects, graph)[0]);
+  test.each(stepGraphs)("%s finishes", async (graph) => {
+    if (fixture.questions[graph]) await app.answerAll(graph, fixture.questions[graph]);
+    await expectToFinish(app, graph, fixture);
   });
 });

@@ -1,0 +1,56 @@
+// @isolate loads another release of the package
+/** An app of the previous release shares its store with one of this checkout. `mixed-cluster.test.ts` has the workers. */
+import { expect, test } from "vitest";
+import { expectToFinish, startStepsApp, stepGraphs } from "../../integration/compatibility/finish-steps.ts";
+import { leaveStepsInFlight, loadAppApi } from "../../integration/compatibility/steps-in-flight.ts";
+import { rawStores } from "../../integration/compatibility/store-dumps.ts";
+import { root } from "../../support/imports.ts";
+import { checkoutRelease, previousRelease } from "../../support/releases.ts";
+import { sampled } from "../../support/seed.ts";
+import { until } from "../../support/wait.ts";
+
+const [current, released] = await Promise.all([loadAppApi(root), loadAppApi(checkoutRelease(previousRelease))]);
+
+test.each(sampled(["postgres", "redis", "sqlite"]))(
+  "the previous release accepts answers, but hands over every step that a killed app of this one left in %s",
+  async (kind) => {
+    await using cleanup = new AsyncDisposableStack();
+    const recorded = await leaveStepsInFlight(current, await rawStores[kind]!(cleanup));
+    const raw = await rawStores[kind]!(cleanup);
+    await raw.restore(recorded.dump);
+
+    const old = cleanup.use(await startStepsApp(released, raw, false));
+    for (const [graph, ids] of Object.entries(recorded.questions)) await old.answerAll(graph, ids);
+    const hasHandedOverAll = async () => {
+      const queued = await old.store.listRuns({ statuses: ["queued"], limit: 100 });
+      return queued.filter(({ state }) => state.history.at(-1)?.needs).length === stepGraphs.length;
+    };
+    await until(hasHandedOverAll, { what: "every run to be handed over", timeoutMs: 60_000 });
+
+    const app = cleanup.use(await startStepsApp(current, raw, false));
+    for (const graph of stepGraphs) await expectToFinish(app, graph, recorded);
+    expect(old.effects).toEqual([]);
+  },
+);
+
+test("the previous release hands over a step that it began and this one has continued", async () => {
+  await using cleanup = new AsyncDisposableStack();
+  const recorded = await leaveStepsInFlight(released, await rawStores.sqlite!(cleanup));
+  const raw = await rawStores.sqlite!(cleanup);
+  await raw.restore(recorded.dump);
+  const graph = "entrypoint";
+  const answerFirstQuestion = async () => {
+    await using app = await startStepsApp(current, raw, false);
+    await app.answerAll(graph, recorded.questions[graph]!);
+    return (await app.runs.wait(graph, { follow: true })).interrupts.map(({ id }) => id);
+  };
+  const questions = await answerFirstQuestion();
+
+  const old = cleanup.use(await startStepsApp(released, raw, false));
+  const { runId } = await old.answerAll(graph, questions);
+  await until(async () => (await old.store.getRun(runId))?.state.history.at(-1)?.needs, { what: "the hand-over" });
+
+  const app = cleanup.use(await startStepsApp(current, raw, false));
+  expect((await app.runs.wait(runId)).run.status).toBe("succeeded");
+  expect([...old.effects, ...app.effects].filter((effect) => effect.graph === graph)).toEqual([]);
+});
