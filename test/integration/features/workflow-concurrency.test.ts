@@ -22,6 +22,7 @@ interface Job {
 }
 
 const byKey = (limit: number) => ({ limit, key: ({ key = "" }: Job) => key });
+const whileExecuting = { limit: 1, releaseWhileWaiting: true };
 
 async function deploy(concurrency: NonNullable<JobOptions<Job>["concurrency"]>, options = {}) {
   const deployment = createDeployment();
@@ -51,30 +52,33 @@ async function deploy(concurrency: NonNullable<JobOptions<Job>["concurrency"]>, 
 }
 
 describe("a workflow's concurrency", () => {
-  it("holds for each key, however its runs start or continue", () =>
-    replayable(async (random) => {
-      const { a, b, ports, peaks, log, quotas } = await deploy(byKey(2));
-      const paused = [];
-      for (const first of ["signal", "ask", "fail"] as const)
-        paused.push(await a.graphs.job.submit({ key: "x", id: first, first }));
-      await ports.advance(1_000);
-      log.length = 0;
-      for (let n = 0; n < 12; n++) {
-        const [{ graphs, runs }, key] = [random() < 0.5 ? a : b, n % 2 ? "x" : "y"];
-        const input = { key, workMs: 200 + Math.floor(random() * 400) };
-        await graphs.job.submit({ ...input, first: "sleep" });
-        await graphs.job.submit(input, { delayMs: 300 });
-        await runs.submit({ graph: "job", input });
-        if (n < 2) await graphs.parent.submit(input);
-        if (n < 2) await runs.putSchedule({ scheduleId: `s${n}`, atMs: 0, run: { graph: "job", input } });
-      }
-      const [signalled, asking, failed] = paused;
-      await signalled!.signal("go");
-      await asking!.answer((await asking!.get()).interrupts[0]!.id, true);
-      await b.runs.retry(failed!.id);
-      await ports.advance(30_000);
-      expect([log.length, peaks, await quotas()]).toEqual([12 * 3 + 4 + 2 + 3, { x: 2, y: 2 }, []]);
-    }));
+  it.each([false, true])(
+    "holds for each key, however its runs start or continue (releaseWhileWaiting: %s)",
+    (releaseWhileWaiting) =>
+      replayable(async (random) => {
+        const { a, b, ports, peaks, log, quotas } = await deploy({ ...byKey(2), releaseWhileWaiting });
+        const paused = [];
+        for (const first of ["fail", "signal", "ask"] as const)
+          paused.push(await a.graphs.job.submit({ key: "x", id: first, first }));
+        await ports.advance(1_000);
+        log.length = 0;
+        for (let n = 0; n < 12; n++) {
+          const [{ graphs, runs }, key] = [random() < 0.5 ? a : b, n % 2 ? "x" : "y"];
+          const input = { key, workMs: 200 + Math.floor(random() * 400) };
+          await graphs.job.submit({ ...input, first: "sleep" });
+          await graphs.job.submit(input, { delayMs: 300 });
+          await runs.submit({ graph: "job", input });
+          if (n < 2) await graphs.parent.submit(input);
+          if (n < 2) await runs.putSchedule({ scheduleId: `s${n}`, atMs: 0, run: { graph: "job", input } });
+        }
+        const [failed, signalled, asking] = paused;
+        await signalled!.signal("go");
+        await asking!.answer((await asking!.get()).interrupts[0]!.id, true);
+        await b.runs.retry(failed!.id);
+        await ports.advance(60_000);
+        expect([log.length, peaks, await quotas()]).toEqual([12 * 3 + 4 + 2 + 3, { x: 2, y: 2 }, []]);
+      }),
+  );
 
   it("leaves a waiting run no slot, and explains its wait at every replica", async () => {
     const { a, b, ports, peaks } = await deploy(1, { slots: 2 });
@@ -118,7 +122,7 @@ describe("a workflow's concurrency", () => {
   });
 
   it("ends and cleans up a waiting run without a permit", async () => {
-    const { a, b, ports, log } = await deploy(1);
+    const { a, b, ports, log } = await deploy(whileExecuting);
     const begin = (id: string, options = {}) => a.graphs.job.submit({ id, first: "sleep" }, options);
     const [here, there, late] = [await begin("here"), await begin("there"), await begin("late", { timeout: 3_000 })];
     await ports.advance(300);
@@ -212,7 +216,16 @@ describe("a workflow's concurrency", () => {
     await expect(workflow("outer", (_: 0, ctx) => job.invoke(1, ctx)).invoke(0)).rejects.toThrow(/runChild/);
   });
 
-  it.each([0, 501, 1.5, "5", { limit: 0 }, { limit: 1, key: "account" }, { max: 1 }])("refuses %j", (concurrency) => {
+  it.each([
+    0,
+    501,
+    1.5,
+    "5",
+    { limit: 0 },
+    { limit: 1, key: "account" },
+    { limit: 1, releaseWhileWaiting: 1 },
+    { max: 1 },
+  ])("refuses %j", (concurrency) => {
     const define = () => workflow({ name: "job", concurrency: concurrency as never }, () => 1);
     expect(define).toThrow(errorWith("InvalidArgument"));
   });

@@ -8,7 +8,7 @@ import { isHeldRun, isStrayWake, wakeRunId } from "../../../run/chain-links.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import type { ParentRef, RunRecord, RunSpec } from "../../../run/run-record.ts";
 import { putIfAbsent, readDocumentVersion } from "../../../run/store/document-scans-and-updates.ts";
-import { encodeTimer } from "../../../run/store/timer-documents.ts";
+import { encodeTimer, timerRankOf } from "../../../run/store/timer-documents.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readThreadRuns } from "../chain/read-chain.ts";
 import { childCheckIntervalMs } from "../children/child-check-interval.ts";
@@ -61,8 +61,11 @@ export async function restoreChildTimer(saver: Saver, parent: ParentRef, ports: 
 }
 
 /** Returns false if the timer was stored already. */
-async function storeTimer(saver: Saver, { runId, threadId }: RunSpec, dueMs: number, id: string): Promise<boolean> {
-  const timer = encodeTimer({ dueMs, runId, threadId }, { next: () => id });
+async function storeTimer(saver: Saver, spec: RunSpec, dueMs: number, id: string): Promise<boolean> {
+  const timer = encodeTimer(
+    { dueMs, runId: spec.runId, threadId: spec.threadId, ...timerRankOf(spec) },
+    { next: () => id },
+  );
   return (await readDocumentVersion(saver, timer.key)) === undefined && (await putIfAbsent(saver, timer));
 }
 

@@ -1,0 +1,62 @@
+/** A limit refuses a run before it is accepted, and no backlog stops a run afterwards. */
+
+import { describe, expect, it } from "vitest";
+import { workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
+import { errorWith } from "../../support/error-matchers.ts";
+import { createDeployment } from "./job-apps.ts";
+
+const hourMs = 3_600_000;
+
+describe("a full queue", () => {
+  it.each([{ max: 5 }, { perKey: { waiting: 5 } }, { scope: "cluster", perKey: { waiting: 5 } }] as const)(
+    "admits wake-ups, answers, cancellations and a holder's children, under %j",
+    async (queue) => {
+      const { start, ports, openStore } = createDeployment();
+      const step = workflow("step", (n: number) => n);
+      const wait = workflow("wait", (_: 0, ctx) => ctx.sleep(hourMs));
+      const job = workflow({ name: "job", concurrency: 1 }, async (n: number, ctx) => {
+        await ctx.sleep(5_000);
+        await ctx.waitForSignal("go");
+        ctx.interrupt("Go?");
+        return await ctx.runChild(step, n);
+      });
+      const { graphs } = await start(
+        { job, step, wait },
+        { queue, store: Object.defineProperty(openStore(), "shared", { value: true }) },
+      );
+      const submit = (n: number) => ports.settle(graphs.job.submit(n, { tenant: "t" }));
+      const [holder, unwanted] = [await submit(0), await ports.settle(graphs.wait.submit(0, { tenant: "t" }))];
+      for (let n = 1; n <= 5; n++) await ports.advance(200).then(() => submit(n));
+      await ports.advance(1_000);
+      await expect(submit(6)).rejects.toEqual(errorWith("ResourceExhausted"));
+      await ports.settle(unwanted.cancel());
+      await holder.signal("go");
+      await ports.advance(10_000);
+      await ports.settle(holder.answer((await holder.get()).interrupts[0]!.id, true));
+      expect(await ports.settle(holder.result(), { limitMs: 10_000 })).toBe(0);
+      expect((await unwanted.get()).status).toBe("cancelled");
+    },
+  );
+});
+
+describe("a batch of due timers", () => {
+  it.each([
+    ["another tenant", { tenant: "small" }],
+    ["a higher priority", { tenant: "big", priority: "high" }],
+  ] as const)("does not put off the wake-up of %s", async (_, options) => {
+    const { start, ports, openStore } = createDeployment();
+    const [store, size] = [openStore(), 200];
+    const deleteDocument = store.deleteDocument.bind(store);
+    store.deleteDocument = (...args) => sleep(ports.timers, 50).then(() => deleteDocument(...args));
+    let started = 0;
+    const count = workflow("count", (_: 0, ctx) => ctx.task("count", () => ++started));
+    const { graphs } = await start({ count }, { store });
+    const startAt = ports.clock.wallMs() + 60_000;
+    for (let n = 0; n < size; n++) await graphs.count.submit(0, { tenant: "big", startAt });
+    const late = await graphs.count.submit(0, { ...options, startAt: startAt + 1 });
+    expect(await ports.settle(late.result())).toBeLessThan(size / 2);
+    await ports.advance(10_000);
+    expect(started).toBe(size + 1);
+  });
+});
