@@ -30,10 +30,13 @@ test.each([upgrade])(
     const worker = await cluster.startWorker(from, first);
     const before = await cluster.startCoordinator(from, to);
     await before.runs.submit({ ...order, events: ["updates"] });
-    await until(async () => (await cluster.saver.get("t", ""))?.writes.length, {
-      what: "the charge to be stored",
-      timeoutMs,
-    });
+    await until(
+      async () => (await cluster.saver.get("t", ""))?.writes.some(({ taskId }) => taskId.endsWith("|charge")),
+      {
+        what: "the charge to be stored",
+        timeoutMs,
+      },
+    );
     await cluster.startWorker(to, second);
     await worker.kill();
     await cluster.waitForEffect(`pack on ${to}`);

@@ -56,7 +56,9 @@ const drafted = ["drafted", "research of x", "research of y", "laid out", "pictu
 /** Returns a thread's head and all its checkpoints. */
 async function dump(threadId: string): Promise<unknown> {
   const all = await saver.list({ threadId, limit: 1_000 });
-  return [await saver.head(threadId), all];
+  // A run stores its release marker before its step, even if that step fails.
+  const stored = all.map((each) => ({ ...each, writes: each.writes.filter((write) => !isReleaseMarker(write)) }));
+  return [await saver.head(threadId), stored];
 }
 
 describe("migrating threads from version 1 through 2 to 3", () => {
