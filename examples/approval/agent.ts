@@ -50,7 +50,6 @@ export const travel = Agent.builder("travel")
   .llm(provider("travel-model"))
   .tools([search, book, escalate])
   .system("You book the cheapest flight. If the traveller does not answer in time, escalate.")
-  .replay("named")
   .maxSteps(10)
   .build();
 

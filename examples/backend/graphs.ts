@@ -17,4 +17,4 @@ export const refunds = new StateGraph({
   .addEdge("look-up", "ask")
   .addEdge("ask", "pay")
   .addEdge("pay", END)
-  .compile({ name: "refunds", replay: "named" });
+  .compile({ name: "refunds" });

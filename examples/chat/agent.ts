@@ -27,4 +27,4 @@ const model = scriptedModel(
   { chunkChars: 4, delayMs: 80 },
 );
 
-export const support = Agent.builder("support").llm(model).tools([refund]).replay("named").build();
+export const support = Agent.builder("support").llm(model).tools([refund]).build();

@@ -35,4 +35,4 @@ export const trip = new StateGraph({
   .addEdge(START, "weather")
   .addEdge("weather", "route")
   .addEdge("route", "book")
-  .compile({ name: "trip", replay: "named" });
+  .compile({ name: "trip" });

@@ -60,7 +60,7 @@ export class Cluster implements FaultTarget {
     this.saver = saver;
     this.fleet = fleet;
     this.#config = config;
-    this.graph = mailTriage.compile({ name: GRAPH_NAME, replay: "named", checkpointer: saver, cluster: config });
+    this.graph = mailTriage.compile({ name: GRAPH_NAME, checkpointer: saver, cluster: config });
     this.coordinator = config.coordinator(saver);
   }
 

@@ -12,4 +12,4 @@ const sample = await parseMail(
 languageFeatures(sample);
 namedEntities(sample);
 
-export const triage: CompiledGraph<TriageChannels> = mailTriage.compile({ name: GRAPH_NAME, replay: "named" });
+export const triage: CompiledGraph<TriageChannels> = mailTriage.compile({ name: GRAPH_NAME });

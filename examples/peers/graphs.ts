@@ -24,4 +24,4 @@ export const walk = new StateGraph({
   })
   .addEdge(START, "go")
   .addConditionalEdges("go", ({ step }) => (step < maxSteps ? "go" : END))
-  .compile({ name: "walk", replay: "named" });
+  .compile({ name: "walk" });

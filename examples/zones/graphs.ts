@@ -19,4 +19,4 @@ export const letter = new StateGraph({
   .addEdge("greet", "thank")
   .addEdge("thank", "wish")
   .addEdge("wish", "sign")
-  .compile({ name: "letter", replay: "named" });
+  .compile({ name: "letter" });

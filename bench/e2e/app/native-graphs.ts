@@ -65,7 +65,7 @@ function buildChain() {
     graph.addNode(node, ({ count }) => ({ count: count + 1 })).addEdge(previous, node);
     previous = node;
   }
-  return graph.compile({ name: "chain", replay: "named" });
+  return graph.compile({ name: "chain" });
 }
 
 export const agent = Agent.builder("chat").llm(model).tools([weather]).build();

@@ -46,7 +46,7 @@ describe("the graph", () => {
 
   it("triages real mails, and the execution log agrees with the store", async () => {
     const saver = new MemorySaver();
-    const graph = mailTriage.compile({ name: GRAPH_NAME, replay: "named", checkpointer: saver });
+    const graph = mailTriage.compile({ name: GRAPH_NAME, checkpointer: saver });
     const outcomes = new Map();
     const accepted = [];
     const paths: string[] = [];

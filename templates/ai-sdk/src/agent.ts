@@ -47,7 +47,6 @@ const agent = new ToolLoopAgent({
 /** This is only a definition. Call `app.graphs.support`, which stores every step. */
 export const support = durable(agent, {
   name: "support",
-  replay: "named",
   memoryScope: "user",
   llmRegion: modelRegion,
 });

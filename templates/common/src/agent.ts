@@ -44,5 +44,4 @@ export const support = Agent.builder("support")
   .system("You help the customers of a shop. Be brief.")
   .tools([refund, remember, recall])
   .memoryScope("user")
-  .replay("named")
   .build();

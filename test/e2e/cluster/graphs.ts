@@ -55,13 +55,7 @@ const relayBuilder = new StateGraph({
   .addEdge("part", "join")
   .addConditionalEdges("join", (state) => (state.round < state.rounds ? "begin" : END));
 
-export const relay = relayBuilder.compile({ name: "relay", replay: "named", maxSteps: 10_000 });
-export const positionalRelay = relayBuilder.compile({ name: "positional-relay", maxSteps: 10_000 });
-
-/** Gives positional replay to every fifth thread of a numbered series. */
-export function relayFor(threadId: string): typeof relay {
-  return /[49]$/.test(threadId) ? positionalRelay : relay;
-}
+export const relay = relayBuilder.compile({ name: "relay", maxSteps: 10_000 });
 
 function partOf(round: number, index: number): number {
   return round * 1000 + index;
@@ -102,7 +96,7 @@ export const gated = new StateGraph({
   .addEdge("before", "long")
   .addEdge("long", "after")
   .addEdge("after", END)
-  .compile({ name: "gated", replay: "named" });
+  .compile({ name: "gated" });
 
 const leaked: Uint8Array[] = [];
 
@@ -118,7 +112,7 @@ export const leak = new StateGraph({
   })
   .addEdge(START, "keep")
   .addEdge("keep", END)
-  .compile({ name: "leak", replay: "named" });
+  .compile({ name: "leak" });
 
 /** The first step succeeds. The second kills its process on every attempt, until the file `cure` exists. */
 export const poison = new StateGraph({
@@ -136,7 +130,7 @@ export const poison = new StateGraph({
   .addEdge(START, "good")
   .addEdge("good", "deadly")
   .addEdge("deadly", END)
-  .compile({ name: "poison", replay: "named" });
+  .compile({ name: "poison" });
 
 /** Blocks the worker's event loop for `ms` milliseconds in each of the first `attempts` attempts. */
 export const hog = new StateGraph({
@@ -158,7 +152,7 @@ export const hog = new StateGraph({
   })
   .addEdge(START, "hold")
   .addEdge("hold", END)
-  .compile({ name: "hog", replay: "named" });
+  .compile({ name: "hog" });
 
 function blockUntilLaterAttempt(file: string, attempt: number): void {
   appendFileSync(file, `${attempt}\n`);

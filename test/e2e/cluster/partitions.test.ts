@@ -5,6 +5,7 @@ import { inspectSetup } from "../../../bin/commands/doctor/inspect-setup.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
+import { inApp } from "../../support/in-app.ts";
 import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, readMetric, type StoreKind } from "./support/cluster.ts";
@@ -58,14 +59,14 @@ describe.concurrent("partitions and clocks", () => {
       const builder = new StateGraph({ ms: Annotation<number>(), answer: Annotation<string>() })
         .addNode("ask", ({ ms }, ctx) => ({ answer: ctx.interrupt("ok?", { timeoutMs: ms, onTimeout: "expired" }) }))
         .addEdge(START, "ask");
-      const [slow, fast] = [-hourMs, hourMs].map((ms) =>
-        builder.compile({ name: "g", replay: "named", checkpointer, ports: skewed(ms) }),
-      );
-      await slow!.invoke({ ms: hourMs / 12 }, { threadId: "long" });
-      await slow!.invoke({ ms: 500 }, { threadId: "short" });
-      const answerOf = async (threadId: string) => (await slow!.getState({ threadId }))?.values.answer;
+      const graph = builder.compile({ name: "g" });
+      const behind = await inApp({ graph }, checkpointer, skewed(-hourMs));
+      await behind.graphs.graph.invoke({ ms: hourMs / 12 }, { threadId: "long" });
+      await behind.graphs.graph.invoke({ ms: 2_000 }, { threadId: "short" });
+      await behind.close({ drainMs: 0 });
 
-      await fast!.startTimers();
+      const ahead = await inApp({ graph }, checkpointer, skewed(hourMs));
+      const answerOf = async (threadId: string) => (await ahead.graphs.graph.getState({ threadId }))?.values.answer;
       await until(async () => (await answerOf("short")) === "expired", { what: "the short question to expire" });
 
       expect(await answerOf("long")).toBeUndefined();

@@ -47,7 +47,7 @@ export function createSupport(release: Release): CompiledGraph {
     const graph = new StateGraph({ messages: createConversationChannel() })
       .addNode("clerk", agent)
       .addEdge(START, "clerk");
-    return graph.compile({ name: "support", replay: "named" }) as never;
+    return graph.compile({ name: "support" }) as never;
   }
   const receipts = Annotation<string[], string[]>({ reducer: (all, more) => [...all, ...more], default: () => [] });
   return new StateGraph({ messages: createConversationChannel(), receipts })
@@ -55,7 +55,7 @@ export function createSupport(release: Release): CompiledGraph {
     .addNode("bill", ({ messages }) => ({ receipts: [textOf(messages.findLast(({ role }) => role === "user"))] }))
     .addEdge(START, "clerk")
     .addEdge("clerk", "bill")
-    .compile({ name: "support", replay: "named" }) as never;
+    .compile({ name: "support" }) as never;
 }
 
 export const support: CompiledGraph = createSupport(process.env[releaseVariable] === "2" ? 2 : 1);

@@ -16,7 +16,7 @@ const inner = new StateGraph(state)
   .addNode("question", (_state, ctx) => ({ who: ctx.interrupt<string>("who?") }))
   .addEdge(START, "first")
   .addEdge("first", "question")
-  .compile({ name: "inner", replay: "named" });
+  .compile({ name: "inner" });
 
 /** Covers message streaming, fan-out, commands, subgraphs and interrupts. */
 export const everything = new StateGraph(state)
@@ -32,7 +32,7 @@ export const everything = new StateGraph(state)
   .addEdge("part", "twice")
   .addEdge("twice", "inner")
   .addEdge("inner", END)
-  .compile({ name: "everything", replay: "named" });
+  .compile({ name: "everything" });
 
 /** Counts and emits an event at each step. Step `stopAt` blocks until the file `gate` exists. */
 export const counter = new StateGraph({
@@ -49,4 +49,4 @@ export const counter = new StateGraph({
   })
   .addEdge(START, "step")
   .addConditionalEdges("step", ({ n, to }) => (n < to ? "step" : END))
-  .compile({ name: "counter", replay: "named", maxSteps: 100_000 });
+  .compile({ name: "counter", maxSteps: 100_000 });

@@ -25,14 +25,13 @@ const leafBuilder = new StateGraph({
   .addEdge(START, "begin")
   .addEdge("begin", "work");
 if (process.env[releaseVariable] === "2") leafBuilder.addNode("audit", () => ({})).addEdge("work", "audit");
-export const leaf = leafBuilder.compile({ name: "leaf", replay: "named" });
+export const leaf = leafBuilder.compile({ name: "leaf" });
 
 export const branch = workflow("branch", async ({ first, count }: { first: number; count: number }, ctx) => {
   const leaves = await Promise.all(Array.from({ length: count }, (_, at) => ctx.runChild(leaf, { index: first + at })));
   return leaves.map(({ index, runId }) => ({ index, runId }));
 });
 
-/** The root uses positional replay, so the faults reach the parents of both kinds. */
 export const tree = entrypoint("tree", async ({ leafCount }: { leafCount: number }, ctx) => {
   const count = leafCount / branchCount;
   const branches = Array.from({ length: branchCount }, (_, at) => ctx.runChild(branch, { first: at * count, count }));

@@ -35,7 +35,7 @@ const first = () =>
     .addEdge("count", "hold")
     .addEdge("hold", "publish")
     .addEdge("publish", END)
-    .compile({ name: "story", replay: "named", version: "1" });
+    .compile({ name: "story", version: "1" });
 
 /** Version 2 replaces the string `count` with the number `visits` and renames the last node. */
 const second = () =>
@@ -52,7 +52,6 @@ const second = () =>
     .addEdge("release", END)
     .compile({
       name: "story",
-      replay: "named",
       version: "2",
       migrate: ({ values: { count, ...values }, next }) => ({
         values: { ...values, ...(count === undefined ? {} : { visits: Number(count) }) },

@@ -35,38 +35,31 @@ it.each(["native", "hosted"])("a copy of a paused %s thread does not repeat a fi
   expect(charge).toHaveBeenCalledOnce();
 });
 
-it.each([false, true])(
-  "a copy of a thread that failed after an answer runs the step again (strict: %s)",
-  async (isStrict) => {
-    const draft = vi.fn(() => "Ship?");
-    const graph = new NativeGraph({ answer: NativeAnnotation<string>() })
-      .addNode("ask", async (_, ctx) => {
-        const answer = ctx.interrupt<string>(await ctx.task("draft", draft));
-        if (answer === "bad") throw new Error("planned");
-        return { answer };
-      })
-      .addEdge(START, "ask");
-    const cluster = await startCluster([
-      graph.compile({ name: "asking", ...(isStrict && { replay: "strict" as const }) }),
-    ]);
-    onTestFinished(() => cluster.close());
-    const { threads, runs } = cluster.replica().client();
-    const { thread_id: source } = await threads.create();
-    await runs.wait(source, "asking", { input: {} });
-    await expect(runs.wait(source, "asking", { command: { resume: "bad" } })).rejects.toThrow();
+it("a copy of a thread that failed after an answer runs the step again", async () => {
+  const draft = vi.fn(() => "Ship?");
+  const graph = new NativeGraph({ answer: NativeAnnotation<string>() })
+    .addNode("ask", async (_, ctx) => {
+      const answer = ctx.interrupt<string>(await ctx.task("draft", draft));
+      if (answer === "bad") throw new Error("planned");
+      return { answer };
+    })
+    .addEdge(START, "ask");
+  const cluster = await startCluster([graph.compile({ name: "asking" })]);
+  onTestFinished(() => cluster.close());
+  const { threads, runs } = cluster.replica().client();
+  const { thread_id: source } = await threads.create();
+  await runs.wait(source, "asking", { input: {} });
+  await expect(runs.wait(source, "asking", { command: { resume: "bad" } })).rejects.toThrow();
 
-    const { thread_id: copy } = await threads.copy(source);
+  const { thread_id: copy } = await threads.copy(source);
 
-    if (isStrict) {
-      await expect(runs.wait(copy, "asking", { input: null })).rejects.toThrow("updateState");
-      expect(draft).toHaveBeenCalledOnce();
-      await threads.updateState(copy, { values: null });
-    }
-    await runs.wait(copy, "asking", { input: null });
-    expect(await runs.wait(copy, "asking", { command: { resume: "yes" } })).toEqual({ answer: "yes" });
-    expect(await threads.search()).toHaveLength(2);
-  },
-);
+  await expect(runs.wait(copy, "asking", { input: null })).rejects.toThrow("updateState");
+  expect(draft).toHaveBeenCalledOnce();
+  await threads.updateState(copy, { values: null });
+  await runs.wait(copy, "asking", { input: null });
+  expect(await runs.wait(copy, "asking", { command: { resume: "yes" } })).toEqual({ answer: "yes" });
+  expect(await threads.search()).toHaveLength(2);
+});
 
 it("a copy starts its own child in place of a finished node's", async () => {
   const child = entrypoint("child", () => "done");

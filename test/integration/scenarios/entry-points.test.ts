@@ -4,7 +4,6 @@
  */
 import { beforeAll, describe, it, vi } from "vitest";
 import { generator, givenSeed, isLong, sampled } from "../../support/seed.ts";
-import { expectWarnings } from "../../support/warnings.ts";
 import { checkScenario } from "./check-scenario.ts";
 import {
   cancelPointNames,
@@ -14,8 +13,6 @@ import {
   insertionNames,
   type Scenario,
 } from "./scenario.ts";
-
-expectWarnings("use positional replay");
 
 const seeds = Array.from({ length: isLong ? 40 : 4 }, (_, index) => (givenSeed() ?? 0) + index);
 const rows = driverNames
@@ -42,11 +39,6 @@ for (const [row, plain] of rows.entries()) {
       );
       const cases = [["every insertion in turn", { stages: supported.map((name) => [[name]]) }] as const, ...generated];
       test(cases.map(([title, changes]) => [`an AI SDK agent with ${title}`, { ...changes, sdk: true }]));
-      // Only every third row has a positional sample, unless the whole matrix runs.
-      test(
-        cases.map(([title, changes]) => [`positional replay with ${title}`, { ...changes, positional: true }]),
-        row % 3 === 0 ? 1 : 0,
-      );
     }
     // These only help to locate a fault, so they are left to the whole matrix.
     test([["no insertion", {}], ...supported.map((name) => [`only ${name}`, { stages: [[[name]]] }] as const)], 0);

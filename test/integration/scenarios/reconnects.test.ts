@@ -73,7 +73,7 @@ function nativeGraph(speaker: Speaker) {
     flush: (parts) => parts.enqueue({ type: "finish", finishReason: { unified: "stop" }, usage }),
   };
   llm.doStream = async () => ({ stream: speaker.open().pipeThrough(new TransformStream(toParts)) });
-  return createReactAgent({ name: graphName, llm, replay: "named" });
+  return createReactAgent({ name: graphName, llm });
 }
 
 function hostedGraph(speaker: Speaker, options: FromLangGraphOptions = {}) {

@@ -24,8 +24,6 @@ export interface WorkPlan {
   readonly cleanup?: boolean;
   /** Whether the native agents are the AI SDK's, made durable. */
   readonly sdk?: boolean;
-  /** Whether the native agents use positional instead of named replay. */
-  readonly positional?: boolean;
 }
 
 /** One insertion in the plan, such as `0.1.2` for depth 2 of the second step in the first stage. */
@@ -97,8 +95,7 @@ export class RefundWork {
     );
     const execute = (_: unknown, { context }: Wire) => this.#refund(context);
     const refund = tool({ name: "refund", description: "Refunds.", input: z.object({}), execute });
-    const replay = this.#plan.positional ? {} : ({ replay: "named" } as const);
-    const shared = { name, llmRegion: "eu-west-1", ...replay, ...options };
+    const shared = { name, llmRegion: "eu-west-1", ...options };
     if (this.#plan.sdk) return durable(toSdkAgent(llm, [...tools, refund]), shared).graph;
     return createReactAgent({ ...shared, llm, tools: [...tools, refund] });
   }

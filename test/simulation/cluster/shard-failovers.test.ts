@@ -10,9 +10,6 @@ import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
 import { documentsTag, snapshotShard } from "./store-failovers.ts";
 
-type Mode = { readonly replay?: "named" };
-const modes: Record<string, Mode> = { positional: {}, named: { replay: "named" } };
-
 const echo = entrypoint("echo", async (text: string, ctx) => {
   const result = text === "signal" ? await ctx.waitForSignal("text") : text;
   await ctx.sleep(2_000);
@@ -23,27 +20,25 @@ const lateListener = entrypoint("late-listener", async (_: unknown, ctx) => {
   await ctx.sleep(80_000);
   return await ctx.waitForSignal("text");
 });
-const createLateSender = (mode: Mode) =>
-  entrypoint({ name: "late-signals", ...mode }, async (_: unknown, ctx) => {
-    const handle = await ctx.startChild(lateListener, null);
-    await ctx.sleep(2_000);
-    await ctx.signalChild(handle, "text", "sent");
-    return (await ctx.waitForChild(handle)) === "sent";
-  });
+const lateSender = entrypoint("late-signals", async (_: unknown, ctx) => {
+  const handle = await ctx.startChild(lateListener, null);
+  await ctx.sleep(2_000);
+  await ctx.signalChild(handle, "text", "sent");
+  return (await ctx.waitForChild(handle)) === "sent";
+});
 
-const createStarter = (mode: Mode) =>
-  new StateGraph({ handle: Annotation<ChildHandle<unknown>>(), result: Annotation<unknown>() })
-    .addNode("before", (_, ctx) => ctx.sleep(2_000).then(() => ({})))
-    .addNode("start", async (_, ctx) => ({ handle: await ctx.startChild(echo, "first") }))
-    .addNode("after", async ({ handle }, ctx) => {
-      await ctx.sleep(2_000);
-      await ctx.startChild(echo, "second");
-      return { result: await ctx.waitForChild(handle) };
-    })
-    .addEdge(START, "before")
-    .addEdge("before", "start")
-    .addEdge("start", "after")
-    .compile({ name: "handles-in-state", ...mode });
+const starter = new StateGraph({ handle: Annotation<ChildHandle<unknown>>(), result: Annotation<unknown>() })
+  .addNode("before", (_, ctx) => ctx.sleep(2_000).then(() => ({})))
+  .addNode("start", async (_, ctx) => ({ handle: await ctx.startChild(echo, "first") }))
+  .addNode("after", async ({ handle }, ctx) => {
+    await ctx.sleep(2_000);
+    await ctx.startChild(echo, "second");
+    return { result: await ctx.waitForChild(handle) };
+  })
+  .addEdge(START, "before")
+  .addEdge("before", "start")
+  .addEdge("start", "after")
+  .compile({ name: "handles-in-state" });
 
 const listener = new StateGraph({ first: Annotation<unknown>(), second: Annotation<unknown>() })
   .addNode("a", async (_, ctx) => ({ first: await ctx.waitForSignal("text") }))
@@ -53,27 +48,24 @@ const listener = new StateGraph({ first: Annotation<unknown>(), second: Annotati
   .compile({ name: "listener" });
 
 /** Each entrypoint returns whether it got what it gave. */
-const createParents = (mode: Mode, starter = createStarter(mode)) => [
+const parents = [
   starter,
-  entrypoint(
-    { name: "handles-in-a-subgraph", ...mode },
-    async (_: unknown, ctx) => (await starter.invoke({}, ctx)).result === "first",
-  ),
-  entrypoint({ name: "signals-in-a-task", ...mode }, async (_: unknown, ctx) => {
+  entrypoint("handles-in-a-subgraph", async (_: unknown, ctx) => (await starter.invoke({}, ctx)).result === "first"),
+  entrypoint("signals-in-a-task", async (_: unknown, ctx) => {
     const handle = await ctx.startChild(echo, "signal");
     await ctx.sleep(2_000);
     await ctx.task("send", () => ctx.signalChild(handle, "text", "sent"));
     await ctx.sleep(2_000);
     return (await ctx.waitForChild(handle)) === "sent";
   }),
-  entrypoint({ name: "handles", ...mode }, async (_: unknown, ctx) => {
+  entrypoint("handles", async (_: unknown, ctx) => {
     await ctx.sleep(2_000);
     const first = await ctx.task("start", () => ctx.startChild(echo, "first"));
     await ctx.sleep(2_000);
     await ctx.startChild(echo, "second");
     return (await ctx.waitForChild(first)) === "first";
   }),
-  entrypoint({ name: "inputs", ...mode }, async (_: unknown, ctx) => {
+  entrypoint("inputs", async (_: unknown, ctx) => {
     await ctx.sleep(2_000);
     const text = await ctx.task("draw", () => ctx.ports.ids.next());
     return (await ctx.runChild(echo, text)) === text;
@@ -85,8 +77,8 @@ const createParents = (mode: Mode, starter = createStarter(mode)) => [
     }))
     .addEdge(START, "draw")
     .addEdge("draw", "echo")
-    .compile({ name: "inputs-in-state", ...mode }),
-  entrypoint({ name: "signals", ...mode }, async (_: unknown, ctx) => {
+    .compile({ name: "inputs-in-state" }),
+  entrypoint("signals", async (_: unknown, ctx) => {
     const handle = await ctx.startChild(echo, "signal");
     await ctx.sleep(2_000);
     await ctx.signalChild(handle, "text", "sent");
@@ -136,11 +128,8 @@ async function runWithFailover(plan: Plan, shard: string, lagsAfterMs: number, l
   }
 }
 
-test.each([
-  ["a suspended parent sends a lost signal again", {}, true],
-  ["a named parent, which has stored that it sent a lost signal, fails", { replay: "named" }, "explained"],
-] as const)("%s", async (_title, mode, expected) => {
-  expect(await runWithFailover(createLateSender(mode).plan, "children and documents", 1_500, 70_000)).toBe(expected);
+test("a parent that has stored that it sent a lost signal fails", async () => {
+  expect(await runWithFailover(lateSender.plan, "children and documents", 1_500, 70_000)).toBe("explained");
 });
 
 test.each([
@@ -184,21 +173,20 @@ const shards = [
   "children and documents",
 ];
 
-const parents = Object.entries(modes).flatMap(([name, mode]) =>
-  createParents(mode).map(({ plan }, index) => [name, plan.name, plan, index] as const),
+describe.each(parents.map(({ plan }, index) => [plan.name, plan, index] as const))(
+  "a parent that passes %s",
+  (_name, plan, index) => {
+    // The first three parents differ only in what happens when the child log goes back.
+    test.each(isLong || index >= 3 ? shards : ["children and documents"])(
+      "gets the right result or an error if the shard of the %s goes back",
+      async (shard) => {
+        for (const lagsAfterMs of isLong ? [0, 500, 1_500, 2_500, 3_500, 4_500] : [1_500])
+          expect(await runWithFailover(plan, shard, lagsAfterMs), `after ${lagsAfterMs} ms`).toBeOneOf([
+            true,
+            expect.objectContaining({ result: "first" }),
+            "explained",
+          ]);
+      },
+    );
+  },
 );
-
-describe.each(parents)("a %s parent that passes %s", (_mode, _name, plan, index) => {
-  // The first three parents differ only in what happens when the child log goes back.
-  test.each(isLong || index >= 3 ? shards : ["children and documents"])(
-    "gets the right result or an error if the shard of the %s goes back",
-    async (shard) => {
-      for (const lagsAfterMs of isLong ? [0, 500, 1_500, 2_500, 3_500, 4_500] : [1_500])
-        expect(await runWithFailover(plan, shard, lagsAfterMs), `after ${lagsAfterMs} ms`).toBeOneOf([
-          true,
-          expect.objectContaining({ result: "first" }),
-          "explained",
-        ]);
-    },
-  );
-});

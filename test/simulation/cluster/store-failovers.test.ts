@@ -17,11 +17,8 @@ const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], defau
 /** Differs in every execution, which shows whether a result was computed from a lost one. */
 const draw = (ctx: NodeContext) => ctx.ports.ids.next();
 
-const modes = { named: { replay: "named" }, positional: {} } as const;
-type Mode = keyof typeof modes;
-
-function createPlans(mode: (typeof modes)[Mode]) {
-  const listener = entrypoint({ name: "listener", ...mode }, async (_: unknown, ctx) => {
+function createPlans() {
+  const listener = entrypoint("listener", async (_: unknown, ctx) => {
     const first = await ctx.task("draw", () => draw(ctx));
     const copy = await ctx.task("copy", () => first);
     await ctx.sleep(1_200);
@@ -40,15 +37,15 @@ function createPlans(mode: (typeof modes)[Mode]) {
       "copy",
       "nap",
     ])
-    .compile({ name: "fan", ...mode });
+    .compile({ name: "fan" });
 
-  const echo = entrypoint({ name: "echo", ...mode }, async (text: string, ctx) => {
+  const echo = entrypoint("echo", async (text: string, ctx) => {
     if (text.startsWith("slow")) await ctx.sleep(1_600);
     return text === "signal" ? await ctx.waitForSignal("text") : text;
   });
 
   /** Returns whether each child gave back what it was given. */
-  const parent = entrypoint({ name: "parent", ...mode }, async (_: unknown, ctx) => {
+  const parent = entrypoint("parent", async (_: unknown, ctx) => {
     const call = async (prefix: string) => {
       const text = prefix + (await ctx.task("draw", () => draw(ctx)));
       return (await ctx.runChild(echo, text)) === text;
@@ -68,14 +65,14 @@ function createPlans(mode: (typeof modes)[Mode]) {
     })
     .addEdge(START, "open")
     .addEdge("open", "close")
-    .compile({ name: "jobs", ...mode });
+    .compile({ name: "jobs" });
 
   return [listener, fan, echo, parent, jobs].map(({ plan }) => plan);
 }
 
-function start(seed: number, mode: Mode) {
+function start(seed: number) {
   const sim = new Simulator(generator(seed));
-  const cluster = new ChaoticCluster(sim, { graphs: createPlans(modes[mode]) });
+  const cluster = new ChaoticCluster(sim, { graphs: createPlans() });
   const { store } = cluster.world;
   const failovers = new StoreFailovers(cluster.world, failoversMs);
   const saver = new MemorySaver({ store });
@@ -114,8 +111,8 @@ function start(seed: number, mode: Mode) {
   return { sim, store, saver, send, submit, finish, succeeded, valuesOf };
 }
 
-async function checkParents(seed: number, mode: Mode): Promise<void> {
-  const { sim, submit, finish, succeeded, valuesOf } = start(seed, mode);
+async function checkParents(seed: number): Promise<void> {
+  const { sim, submit, finish, succeeded, valuesOf } = start(seed);
   const runIds = ["a", "b"];
   for (const [index, runId] of runIds.entries())
     sim.after(index * 5_000, () => void submit({ graph: "parent", runId }));
@@ -127,25 +124,19 @@ async function checkParents(seed: number, mode: Mode): Promise<void> {
 const replayed = givenSeed();
 const seeds = replayed === undefined ? Array.from({ length: isLong ? 300 : 4 }, (_, index) => index + 1) : [replayed];
 
-const cases = seeds.flatMap((seed) =>
-  (seed % 4 === 0 || replayed !== undefined ? (["named", "positional"] as const) : (["named"] as const)).map(
-    (mode) => [seed, mode] as const,
-  ),
-);
+test.each([
+  ["loses a large result and its entry while the parent reads it", 13],
+  ["does so to the second parent", 40],
+  ["loses a large result that its writer then stores again", 2],
+  ["loses the parent's admission, whose worker still starts a child", 31],
+  ["loses a signal whose call the parent then stores as finished", 15],
+  ["loses the parent's first commit, before another makes it replay", 11],
+  ["loses a child's admission twice", 148],
+])("parents continue after a failover that %s", (_title, seed) => checkParents(seed));
 
-test.each<[string, number, Mode]>([
-  ["loses a large result and its entry while the parent reads it", 13, "positional"],
-  ["does so to the second parent", 40, "positional"],
-  ["loses a large result that its writer then stores again", 2, "named"],
-  ["loses the parent's admission, whose worker still starts a child", 31, "positional"],
-  ["loses a signal whose call the parent then stores as finished", 15, "named"],
-  ["loses the parent's first commit, before another makes it replay", 11, "positional"],
-  ["loses a child's admission twice", 148, "positional"],
-])("parents continue after a failover that %s", (_title, seed, mode) => checkParents(seed, mode));
-
-describe.each(cases)("seed %i under %s replay", (seed, mode) => {
+describe.each(seeds)("seed %i", (seed) => {
   test("every wait ends, and every signal that survived arrives once and in order", async () => {
-    const { sim, store, saver, send, submit, finish, succeeded, valuesOf } = start(seed, mode);
+    const { sim, store, saver, send, submit, finish, succeeded, valuesOf } = start(seed);
     const threadIds = ["a", "b"];
     void Promise.all(
       threadIds.map(async (threadId) => {
@@ -168,7 +159,7 @@ describe.each(cases)("seed %i under %s replay", (seed, mode) => {
   });
 
   test("no task's result outlives the state that it was computed from", async () => {
-    const { sim, submit, finish, succeeded, valuesOf } = start(seed, mode);
+    const { sim, submit, finish, succeeded, valuesOf } = start(seed);
     const runIds = ["a", "b", "c", "d", "e", "f"];
     for (const [index, runId] of runIds.entries()) sim.after(index * 2_000, () => void submit({ graph: "fan", runId }));
 
@@ -179,10 +170,10 @@ describe.each(cases)("seed %i under %s replay", (seed, mode) => {
     }
   });
 
-  test("every parent gets the results of its own children", () => checkParents(seed, mode));
+  test("every parent gets the results of its own children", () => checkParents(seed));
 
   test("every held run gets its turn, once and in order", async () => {
-    const { sim, submit, finish, succeeded, valuesOf } = start(seed, mode);
+    const { sim, submit, finish, succeeded, valuesOf } = start(seed);
     const numbers = [1, 2, 3, 4, 5, 6];
     void (async () => {
       for (const job of numbers) {

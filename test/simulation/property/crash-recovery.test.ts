@@ -60,18 +60,17 @@ test.each<[Durability, number]>([
   },
 );
 
-test("a named node recovers from a crash inside a positional subgraph", async () => {
-  const graphOf = (node: Pick<NodeDescription, "kind" | "subgraph">, isPositional: boolean): GraphDescription => ({
+test("a node recovers from a crash inside a subgraph that it invokes", async () => {
+  const graphOf = (node: Pick<NodeDescription, "kind" | "subgraph">): GraphDescription => ({
     nodes: [{ ...node, times: 1, isAsync: false, defer: false }],
     parents: [-1],
     conditional: [false],
     join: null,
     roundUntil: 0,
     stopsBefore: null,
-    isPositional,
   });
   for (const kind of ["plain", "calls"] as const) {
-    const subgraph = graphOf({ kind, subgraph: null }, true);
-    expect((await check(graphOf({ kind: "invokes", subgraph }, false), "sync")).status).toBe("succeeded");
+    const subgraph = graphOf({ kind, subgraph: null });
+    expect((await check(graphOf({ kind: "invokes", subgraph }), "sync")).status).toBe("succeeded");
   }
 });

@@ -39,7 +39,7 @@ export class EffectTracker {
     const { ns, checkpointId, idempotencyKey, retryAttempt, step } = ctx;
     const task = taskOf(ctx);
     this.#keys.add(`${idempotencyKey} ${what}`);
-    // Under named replay, a node's `ctx` has the key of the durable call that reads it.
+    // A node's `ctx` has the key of the durable call that reads it.
     const effect = `${task} ${what}`;
     if ((this.#keyOf.get(effect) ?? idempotencyKey) !== idempotencyKey) this.#unstableKeys.add(effect);
     this.#keyOf.set(effect, idempotencyKey);

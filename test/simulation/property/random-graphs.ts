@@ -54,8 +54,6 @@ export interface GraphDescription {
   /** Loops from the last node to the first until the log has this length. 0 disables the loop. */
   readonly roundUntil: number;
   readonly stopsBefore: number | null;
-  /** Each subgraph has a mode of its own. */
-  readonly isPositional: boolean;
 }
 
 export function graphArb(depth: number): fc.Arbitrary<GraphDescription> {
@@ -83,7 +81,6 @@ export function graphArb(depth: number): fc.Arbitrary<GraphDescription> {
           : fc.option(fc.uniqueArray(fc.nat(size - 2), { minLength: 2, maxLength: 3 }), { nil: null }),
       roundUntil: fc.constantFrom(0, 0, 0, 6),
       stopsBefore: fc.option(fc.nat(size - 1), { nil: null, freq: 4 }),
-      isPositional: fc.noBias(fc.nat(3)).map((n) => n === 3),
     }),
   );
 }
@@ -100,7 +97,7 @@ export function build(description: GraphDescription, tracker: EffectTracker): Co
 }
 
 function graphOf(
-  { nodes, parents, conditional, join, roundUntil, stopsBefore, isPositional }: GraphDescription,
+  { nodes, parents, conditional, join, roundUntil, stopsBefore }: GraphDescription,
   tracker: EffectTracker,
   name: string,
   outer: readonly string[],
@@ -140,8 +137,7 @@ function graphOf(
   }
   const stops = name === "random" && stopsBefore !== null ? { interruptBefore: [nameOf(stopsBefore)] } : {};
   const cache = new InMemoryCache();
-  const replay = isPositional ? {} : ({ replay: "named" } as const);
-  return graph.compile({ name, cache, maxSteps: 30, fanOutMax: 200, ...stops, ...replay }) as unknown as CompiledGraph;
+  return graph.compile({ name, cache, maxSteps: 30, fanOutMax: 200, ...stops }) as unknown as CompiledGraph;
 }
 
 function createSends({ log }: State, node: string): readonly Send[] {

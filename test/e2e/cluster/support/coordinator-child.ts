@@ -8,7 +8,7 @@ import { openStore } from "../../../../adapters/host/config/open-store-from-url.
 import type { QueueOptions } from "../../../../src/cluster/coordinator/queue/limits.ts";
 import { AgentmaticError } from "../../../../src/mod.ts";
 import type { RunHandle } from "../../../../src/run/runner-interface.ts";
-import { gated, type RelayInput, relayFor, relayStart } from "../graphs.ts";
+import { gated, type RelayInput, relay, relayStart } from "../graphs.ts";
 import { bindGraph } from "./bind-graph.ts";
 
 export type ChildRun =
@@ -53,6 +53,6 @@ async function follow(run: ChildRun): Promise<void> {
 function begin({ runId, graph, input }: ChildRun): Promise<RunHandle> {
   const config = { threadId: `t-${runId}`, runId, ...(key && { key }) };
   return graph === "relay"
-    ? bindGraph(relayFor(config.threadId), coordinator, saver).start(relayStart(input), config, [])
+    ? bindGraph(relay, coordinator, saver).start(relayStart(input), config, [])
     : bindGraph(gated, coordinator, saver).start(input, config, []);
 }

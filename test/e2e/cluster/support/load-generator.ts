@@ -4,7 +4,7 @@ import type { EventKind } from "../../../../src/run/events/run-event.ts";
 import type { Runner } from "../../../../src/run/runner-interface.ts";
 import type { RunEnd } from "../../../../src/run/worker-protocol-types.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
-import { gated, type RelayInput, relayFor, relayResult, relayStart } from "../graphs.ts";
+import { gated, type RelayInput, relay, relayResult, relayStart } from "../graphs.ts";
 import { bindGraph } from "./bind-graph.ts";
 import type { Cluster } from "./cluster.ts";
 import type { ExecutionLogEntry, ExecutionMark, NodeStart } from "./execution-log.ts";
@@ -24,7 +24,7 @@ export async function startRelay(
   input: RelayInput,
   { threadId, nth }: ThreadPosition = { threadId: `t-${runId}`, nth: 1 },
 ) {
-  const graph = bindGraph(relayFor(threadId), runner, cluster.saver);
+  const graph = bindGraph(relay, runner, cluster.saver);
   const handle = await graph.start(relayStart(input), { threadId, runId }, []);
   cluster.accepted.push(runId);
   return { runId, end: handle.end.then((end) => expectResult(end, runId, input, nth)) };

@@ -6,7 +6,7 @@ import { AgentmaticError } from "../../../../src/mod.ts";
 import type { RunEvent } from "../../../../src/run/events/run-event.ts";
 import type { Runner } from "../../../../src/run/runner-interface.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
-import { type RelayInput, relayFor, relayResult, relayStart } from "../graphs.ts";
+import { type RelayInput, relay, relayResult, relayStart } from "../graphs.ts";
 import { bindGraph } from "./bind-graph.ts";
 import type { Cluster } from "./cluster.ts";
 import { expectResult } from "./load-generator.ts";
@@ -22,7 +22,7 @@ export interface Stream {
 
 export async function streamRelay(cluster: Cluster, runner: Runner, runId: string, input: RelayInput): Promise<Stream> {
   const config = { threadId: `t-${runId}`, runId };
-  const graph = bindGraph(relayFor(config.threadId), runner, cluster.saver);
+  const graph = bindGraph(relay, runner, cluster.saver);
   const handle = await graph.start(relayStart(input), config, ["values", "updates", "custom"]);
   cluster.accepted.push(runId);
   const events: RunEvent[] = [];

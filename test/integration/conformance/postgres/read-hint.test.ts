@@ -18,7 +18,7 @@ test("a read of waits leaves out the results of tasks, and finds the same waits"
     .addNode("b", async (_, ctx) => void (await ctx.waitForSignal("second")))
     .addEdge(START, "a")
     .addEdge(START, "b")
-    .compile({ name: "parallel", replay: "named" });
+    .compile({ name: "parallel" });
   const app = createApp({ graphs: { report, parallel }, store: saver });
   onTestFinished(() => app.close({ drainMs: 0 }));
   await app.start();
