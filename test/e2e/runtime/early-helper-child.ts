@@ -1,8 +1,10 @@
 /** Starts async helpers and awaits them later, so that a pause or cancellation first reaches a promise without a handler. */
 import process from "node:process";
 import { setImmediate } from "node:timers/promises";
+import { createApp } from "../../../adapters/app/mod.ts";
 import { handleUncaughtErrors } from "../../../adapters/host/liveness/uncaught-errors.ts";
 import { Command, entrypoint, MemorySaver, type NodeRunContext } from "../../../src/mod.ts";
+import { silentLogger } from "../../../src/ports.ts";
 
 const scenario = process.argv[2];
 if (scenario === "worker") {
@@ -16,9 +18,8 @@ const compile = (run: (ctx: NodeRunContext) => unknown, isStored = true) =>
 const ask = entrypoint("ask", (_: number, ctx) => ctx.interrupt("Approve?"));
 const resume = new Command({ resume: "yes" });
 
-const sequential = compile(async (ctx) => [await ctx.sleep(1), await ctx.invoke(ask, 0)]);
-await sequential.invoke(1, config);
-console.log(`listeners after sequential code: ${process.listenerCount("rejectionHandled")}`);
+await compile(async (ctx) => [await ctx.task("load", () => 1), await ctx.task("save", () => 2)]).invoke(1, config);
+console.log(`listeners after a run without a pause: ${process.listenerCount("rejectionHandled")}`);
 
 const pauses: Record<string, (ctx: NodeRunContext) => unknown> = {
   question: (ctx) => ctx.interrupt("Approve?"),
@@ -28,15 +29,19 @@ const pauses: Record<string, (ctx: NodeRunContext) => unknown> = {
   sleep: (ctx) => ctx.sleep(1),
 };
 for (const [name, pause] of Object.entries(pauses)) {
-  const graph = compile(async (ctx) => {
+  const main = compile(async (ctx) => {
     const helper = (async () => void (await pause(ctx)))();
     await ctx.task("quote", () => setImmediate().then(() => setImmediate()));
     if (name === "sleep") ctx.interrupt("Approve?");
     await helper;
     return "done";
-  });
+  }, name !== "child");
+  const app = name === "child" && createApp({ graphs: { main, ask }, store: new MemorySaver(), logger: silentLogger });
+  if (app) await app.start();
+  const graph = app ? app.graphs.main : main;
   await graph.invoke(1, config);
   console.log(`${name}: ${await graph.invoke(resume, config)}`);
+  if (app) await app.close();
 }
 
 const double = entrypoint("double", (n: number) => n * 2);
@@ -58,6 +63,12 @@ for (const isStored of [true, false]) {
     await setImmediate();
   }
 }
+const refused = compile(async (ctx) => {
+  const helper = (async () => await ctx.runChild(double, 1))();
+  await setImmediate();
+  await helper;
+});
+console.log(await refused.invoke(1, config).catch(({ details }) => details.reason));
 const duplicate = compile(async (ctx) => {
   const helper = (async () => await Promise.all([1, 2].map(() => ctx.task({ name: "pay", id: "1" }, () => 1))))();
   await setImmediate();
@@ -66,6 +77,8 @@ const duplicate = compile(async (ctx) => {
 console.log(await duplicate.invoke(1, config).catch(({ details }) => details.reason));
 console.log("survived the failures");
 if (scenario === "bug") void Promise.reject(new Error("an unrelated bug"));
+if (scenario === "refused run")
+  void refused.invoke(1, { threadId: "other" }).finally(() => console.log("an unrelated bug"));
 if (scenario === "failed run") {
   const wrapPause = async (ctx: NodeRunContext) => {
     const [{ reason }] = (await Promise.allSettled([(async () => ctx.interrupt("Approve?"))()])) as [

@@ -14,18 +14,22 @@ describe.each(sampled(runtimes(), 1))(
 
     test.each(["application", "worker"])("does not disturb the %s", async (scenario) => {
       const { code, output } = await runChild(scenario);
-      expect(output).toContain("listeners after sequential code: 0");
+      expect(output).toContain("listeners after a run without a pause: 0");
       expect(output.match(/: done/g), output).toHaveLength(5);
+      expect(output).toContain("needs-app");
       expect(output).toContain("replay-duplicate-id");
       expect(output).toContain("survived the failures");
       expect(code).toBe(0);
     });
 
-    test.each(["bug", "failed run"])("leaves the unhandled rejection of a %s fatal", async (scenario) => {
-      const { code, output } = await runChild(scenario);
-      expect(output).toContain("survived the failures");
-      expect(output).toContain("an unrelated bug");
-      expect(code).toBe(1);
-    });
+    test.each(["bug", "failed run", "refused run"])(
+      "leaves the unhandled rejection of a %s fatal",
+      async (scenario) => {
+        const { code, output } = await runChild(scenario);
+        expect(output).toContain("survived the failures");
+        expect(output).toContain("an unrelated bug");
+        expect(code).toBe(1);
+      },
+    );
   },
 );

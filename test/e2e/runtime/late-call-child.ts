@@ -1,4 +1,4 @@
-/** Pauses a strict node before it awaits a helper, whose subgraph call is then refused. */
+/** Pauses a node before it awaits a helper, whose subgraph call is then refused. */
 import { once } from "node:events";
 import process from "node:process";
 import { handleUncaughtErrors } from "../../../adapters/host/liveness/uncaught-errors.ts";
@@ -13,7 +13,7 @@ let payments = 0;
 const lookup = Promise.withResolvers<void>();
 const pay = entrypoint("pay", (amount: number) => amount && ++payments);
 const checkpointer = new MemorySaver();
-const graph = entrypoint({ name: "g", checkpointer, replay: "strict" }, async (_: number, ctx) => {
+const graph = entrypoint({ name: "g", checkpointer }, async (_: number, ctx) => {
   await pay.invoke(0);
   const plain = lookup.promise.then(() => pay.invoke(1));
   const wrapped = lookup.promise.then(() => pay.invoke(2)).catch((cause) => Promise.reject(new Error("no", { cause })));

@@ -1,7 +1,12 @@
 /** Timers and signal inboxes on every store. */
-import { expect, test, vi } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
+import { formatAddress } from "../../../adapters/host/network/address.ts";
+import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
+import { silentLogger } from "../../../src/ports.ts";
 import { encrypted, KeyRing, RegionalSaver } from "../../../src/storage/savers.ts";
+import { inApp } from "../../support/in-app.ts";
 import { harness as postgres } from "./postgres.ts";
 import { harness as redis } from "./redis.ts";
 import { harness as s3 } from "./s3.ts";
@@ -14,20 +19,21 @@ const builder = new StateGraph({ log: Annotation<unknown[]>() })
   })
   .addEdge(START, "wait");
 
-async function expectToFinish(checkpointer: Saver, threadId: string): Promise<void> {
-  const graph = builder.compile({ checkpointer });
-  try {
-    await graph.signal(threadId, "go", 1);
-    await graph.invoke({}, { threadId, onWait: "return" });
-    await vi.waitFor(
-      async () => {
-        expect((await graph.getState({ threadId }))?.values).toEqual({ log: [1, "expired"] });
-        expect(await checkpointer.listDocuments({ prefix: "timer/", limit: 1 })).toEqual([]);
-      },
-      { timeout: 25_000, interval: 200 },
-    );
-  } finally {
-  }
+async function expectToFinish(checkpointer: Saver, threadId: string, cluster?: ClusterConfig): Promise<void> {
+  const app = await inApp({ graph: builder.compile({ name: "wait" }) }, checkpointer, undefined, {
+    ...(cluster && { cluster }),
+  });
+  const { graph } = app.graphs;
+  await graph.signal(threadId, "go", 1);
+  await graph.invoke({}, { threadId, onWait: "return" });
+  await vi.waitFor(
+    async () => {
+      expect((await graph.getState({ threadId }))?.values).toEqual({ log: [1, "expired"] });
+      expect(await checkpointer.listDocuments({ prefix: "timer/", limit: 1 })).toEqual([]);
+    },
+    { timeout: 25_000, interval: 200 },
+  );
+  await app.close();
 }
 
 test.each([sqlite, postgres, redis, s3])("$name wakes a thread and deletes its timers", async (harness) => {
@@ -42,9 +48,15 @@ test.each([sqlite, postgres, redis, s3])("$name wakes a thread and deletes its t
 test("encrypted zones keep their own signals and timers", async () => {
   const zones = { eu: new MemorySaver({ zone: "eu" }), us: new MemorySaver({ zone: "us" }) };
   const keys = new KeyRing([{ id: "one", key: new Uint8Array(32).fill(1) }]);
-  const saver = new RegionalSaver({ eu: encrypted(zones.eu, { keys }), us: encrypted(zones.us, { keys }) });
+  const us = encrypted(zones.us, { keys });
+  const saver = new RegionalSaver({ eu: encrypted(zones.eu, { keys }), us });
+  const graphs = [builder.compile({ name: "wait" })];
+  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs, store: us, logger: silentLogger });
+  onTestFinished(() => worker.close({ drainMs: 0 }));
+  const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(worker.address)] });
+  onTestFinished(() => cluster.close());
   await builder.compile({ checkpointer: saver }).signal("us::t", "unread", "confidential");
-  await expectToFinish(saver, "us::t");
+  await expectToFinish(saver, "us::t", cluster);
   expect(new TextDecoder().decode((await zones.us.getDocument("signal/us::t"))!.value)).not.toContain("confidential");
   expect(await zones.eu.listDocuments({ prefix: "signal/", limit: 1 })).toEqual([]);
 });

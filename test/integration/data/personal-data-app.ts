@@ -1,12 +1,13 @@
 /** An application that stores a different unique string through every entry point and in every collection. */
 import * as langgraph from "@langchain/langgraph";
 import { Auth } from "@langchain/langgraph-sdk/auth";
+import { createApp } from "../../../adapters/app/mod.ts";
 import { ClusterConfig, langGraphFetch, runsFetch, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Annotation, Command, createReactAgent, entrypoint, type Saver, START, StateGraph } from "../../../src/mod.ts";
-import { systemPorts } from "../../../src/ports.ts";
+import { silentLogger, systemPorts } from "../../../src/ports.ts";
 import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { durableTurn } from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { copyThread } from "../../../src/storage/transfer/mod.ts";
@@ -207,11 +208,14 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
       { threadId: `${tag}-local`, tenant, user, memoryScope: "user" },
     );
     const childText = unique("child");
+    const child = notes.compile({ name: "notes" });
     const parent = entrypoint(
-      { name: "parent", checkpointer: saver, region },
-      async (_: unknown, ctx) => void (await ctx.runChild(local, { text: childText })),
+      "parent",
+      async (_: unknown, ctx) => void (await ctx.runChild(child, { text: childText })),
     );
-    await parent.invoke({}, { threadId: `${tag}-parent`, tenant, user });
+    const app = createApp({ name: tag, graphs: { parent, child }, store: saver, region, logger: silentLogger });
+    await app.start();
+    await app.graphs.parent.invoke({}, { threadId: `${tag}-parent`, tenant, user }).finally(() => app.close());
     const direct = fromLangGraph(hosted, { name: "hosted", checkpointer: saver, region });
     const configurable = { thread_id: `${tag}-direct`, token: userToken, langgraph_auth_user: { id: userToken } };
     await direct.invoke({ text: "hi" }, { configurable, tenant, user });

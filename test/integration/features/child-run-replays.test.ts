@@ -14,7 +14,7 @@ import {
 import { sleep } from "../../../src/ports.ts";
 import { isChildThread } from "../../../src/run/child-ids.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
-import { generator } from "../../support/seed.ts";
+import { inApp } from "../../support/in-app.ts";
 
 const [minute, hour] = [60_000, 3_600_000];
 const items = [0, 1, 2, 3];
@@ -26,25 +26,27 @@ const log = vi.fn();
 const warnings = () => log.mock.calls.filter(([level]) => level === "warn").map(([, , fields]) => fields);
 beforeEach(() => void log.mockClear());
 
-function parentOf(body: (ctx: NodeRunContext) => unknown, options: object = {}) {
+/** The app lists `slow`, `stuck`, `racer` and the given children. */
+function parentOf(body: (ctx: NodeRunContext) => unknown, options: object = {}, children: object = {}) {
   const ports = Object.assign(virtualPorts(), { logger: { log } });
-  const graph = new StateGraph({ result: Annotation<unknown>() })
+  const parent = new StateGraph({ result: Annotation<unknown>() })
     .addNode("body", async (_, ctx) => ({ result: await body(ctx) }), options)
     .addEdge(START, "body")
-    .compile({ name: "parent", checkpointer: new MemorySaver(), ports });
-  return (input: object = {}) => ports.settle(graph.invoke(input, { threadId: "t" }));
+    .compile({ name: "parent" });
+  const app = inApp({ parent, slow, stuck, racer, ...children }, undefined, ports);
+  return async (input: object = {}) => ports.settle((await app).graphs.parent.invoke(input, { threadId: "t" }));
 }
 
 /** Each returns `n` after `ms`. */
 const stages = {
-  child: (ctx, n, ms) => ctx.runChild(slow, { n, ms }),
-  task: (ctx, n, ms) => ctx.task("stage", () => delay(ctx, ms).then(() => n)),
-  subgraph: (ctx, n, ms) => ctx.invoke(slow, { n, ms }) as Promise<number>,
-  failure: (ctx, n, ms) =>
+  child: (ctx, n, ms, id?) => ctx.runChild(slow, { n, ms }, { id }),
+  task: (ctx, n, ms, id?) => ctx.task({ name: "stage", id }, () => delay(ctx, ms).then(() => n)),
+  subgraph: (ctx, n, ms, id?) => ctx.invoke(slow, { n, ms }, { id }) as Promise<number>,
+  failure: (ctx, n, ms, id?) =>
     ctx
-      .task("stage", () => delay(ctx, ms).then(() => Promise.reject(new Error(String(n)))))
+      .task({ name: "stage", id }, () => delay(ctx, ms).then(() => Promise.reject(new Error(String(n)))))
       .catch(({ message }: Error) => Number(message)),
-} satisfies Record<string, (ctx: NodeRunContext, n: number, ms: number) => Promise<number>>;
+} satisfies Record<string, (ctx: NodeRunContext, n: number, ms: number, id?: string) => Promise<number>>;
 
 /** Runs the stages for each item. The items overtake each other at every stage. */
 function pipelines(ctx: NodeRunContext, names: string, unitMs: number): Promise<number[]> {
@@ -52,7 +54,12 @@ function pipelines(ctx: NodeRunContext, names: string, unitMs: number): Promise<
     items.map(async (item) => {
       let n = item * 100;
       for (const [index, name] of names.split(" ").entries())
-        n = await stages[name as keyof typeof stages](ctx, n + 1, (1 + (((4 - item) * (index + 1)) % 5)) * unitMs);
+        n = await stages[name as keyof typeof stages](
+          ctx,
+          n + 1,
+          (1 + (((4 - item) * (index + 1)) % 5)) * unitMs,
+          `${item}.${index}`,
+        );
       return n;
     }),
   );
@@ -114,49 +121,27 @@ test("a call that follows concurrent results starts even if it is not awaited", 
   expect(notify).toHaveBeenCalledOnce();
 });
 
-test("calls that were stored without an order, as by release 0.2, keep their positions", async () => {
-  const checkpointer = new MemorySaver();
-  const createGraph = (body: (call: (name: string) => Promise<string>) => Promise<unknown>) =>
-    entrypoint({ name: "parent", checkpointer }, async (_: unknown, ctx) => [
-      await body((name) => ctx.task(name, () => name)),
-      ctx.interrupt("continue?"),
-    ]);
-  // Release 0.2 delivered simultaneous results together, so the shorter promise chain made its call first.
-  await createGraph(async (call) => {
-    for (const name of ["a", "b", "b2", "a2"]) await call(name);
-  }).invoke({}, { threadId: "t" });
-  const graph = createGraph((call) =>
-    Promise.all([
-      call("a")
-        .then((name) => `${name}2`)
-        .then(String)
-        .then(call),
-      call("b").then(() => call("b2")),
-    ]),
-  );
-  expect(await graph.invoke(new Command({ resume: true }), { threadId: "t" })).toEqual([["a2", "b2"], true]);
-});
-
-test("only concurrent results cost a further write", async () => {
+test("each call costs one write, also beside others", async () => {
   const checkpointer = new MemorySaver();
   const putWrites = vi.spyOn(checkpointer, "putWrites");
   const counts = await entrypoint({ name: "count", checkpointer }, async (_: unknown, ctx) => {
-    const call = () => ctx.task("call", () => 1);
     const counts: number[] = [];
     for (const width of [1, 1, 3, 1, 1]) {
       putWrites.mockClear();
-      await Promise.all(Array.from({ length: width }, call));
+      await Promise.all(Array.from({ length: width }, (_, n) => ctx.task("call", String, n)));
       counts.push(putWrites.mock.calls.length);
     }
     return counts;
   }).invoke({}, { threadId: "t" });
-  expect(counts).toEqual([1, 1, 4, 1, 1]);
+  expect(counts).toEqual([1, 1, 3, 1, 1]);
 });
 
 test("pipelines keep their results after a crash at any write", async () => {
   const graph = entrypoint("parent", (_: unknown, ctx) =>
     Promise.all(
-      [20, 10].map(async (ms) => stages.task(ctx, await stages.task(ctx, await stages.child(ctx, ms, 1), ms), 1)),
+      [20, 10].map(async (ms) =>
+        stages.task(ctx, await stages.task(ctx, await stages.child(ctx, ms, 1), ms, `a${ms}`), 1, `b${ms}`),
+      ),
     ),
   );
   expect(await checkCrashes({ graph, input: {}, ports: virtualPorts })).toMatchObject({ values: [20, 10] });
@@ -209,7 +194,7 @@ test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
 
 test("tasks that wait for children keep the order of the tasks that follow them", async () => {
   const pipeline = async (ctx: NodeRunContext, n: number) =>
-    stages.task(ctx, await ctx.task("call", () => stages.child(ctx, n, 4 ** (4 - n) * 1_000)), 1);
+    stages.task(ctx, await ctx.task("call", () => stages.child(ctx, n, 4 ** (4 - n) * 1_000)), 1, `${n}`);
   expect(await parentOf((ctx) => Promise.all(items.map((n) => pipeline(ctx, n))))()).toEqual({ result: items });
 });
 
@@ -270,16 +255,6 @@ test("plain asynchronous work reaches the call that another child is waiting for
   expect(await invoke()).toEqual({ result: 1 });
 });
 
-test("plain asynchronous work that never reports back, as after a crash, is repeated", async () => {
-  let tries = 0;
-  const invoke = parentOf(async (ctx) => {
-    const winner = await Promise.race(fastAndStuck(ctx));
-    await (++tries === 1 ? new Promise(() => undefined) : delay(ctx, 300));
-    return winner;
-  });
-  expect(await invoke()).toEqual({ result: 1 });
-});
-
 test("a parent stays in memory for a quick child, and is suspended once for a slow one", async () => {
   let executions = 0;
   await parentOf((ctx) => {
@@ -300,54 +275,10 @@ test.each(["node", "task"])("tasks that start after another branch of a %s has i
   };
   const invoke = parentOf((ctx) => (kind === "node" ? body() : ctx.task("outer", body)));
   await invoke();
-  // The other branch goes on, as it may notify the approver, but a long loop does not hold up the interrupt.
-  expect(started.length).toBeGreaterThan(2);
-  expect(started.length).toBeLessThan(30);
+  // The running task finishes, and no new one starts.
+  expect(started).toEqual([0]);
   await invoke(new Command({ resume: true }));
   expect(started).toEqual([...Array(30).keys()]);
-});
-
-/** Each branch makes its call after a plain timer. `delays` has the timers of the first and the second execution. */
-function reorderedCalls(delays: number[][], run: (n: number) => unknown) {
-  return parentOf(async (ctx) => {
-    const results = await Promise.all(
-      delays.shift()!.map((ms, n) => delay(ctx, ms).then(() => ctx.task("run", run, n))),
-    );
-    await ctx.sleep(hour);
-    return results;
-  })();
-}
-
-test.each(["30 20 10", "20 30 10", "10 30 20"])(
-  "calls keep their results after plain timers of %s ms",
-  async (replay) => {
-    const run = vi.fn((n: number) => n);
-    expect(await reorderedCalls([[10, 20, 30], replay.split(" ").map(Number)], run)).toEqual({ result: [0, 1, 2] });
-    expect(run).toHaveBeenCalledTimes(3);
-  },
-);
-
-const lateFirstCall = () => [
-  [10, 20],
-  [minute, 20],
-];
-
-test("overlapping calls keep their results although the first arrives a minute late", async () => {
-  const overlap = (n: number) => delay(getConfig() as NodeRunContext, 100).then(() => n);
-  expect(await reorderedCalls(lateFirstCall(), overlap)).toEqual({ result: [0, 1] });
-});
-
-test("a possible swap between calls that never overlapped logs a warning", async () => {
-  await reorderedCalls(lateFirstCall(), String);
-  expect(warnings()).toMatchObject([{ task: "run" }]);
-});
-
-test("the replay of overlapping calls without arguments logs a warning", async () => {
-  await parentOf(async (ctx) => {
-    await Promise.all(items.map((n) => delay(ctx, n * 10).then(() => stages.task(ctx, n, 100))));
-    await ctx.sleep(hour);
-  })();
-  expect(warnings()).toMatchObject([{ task: "stage" }]);
 });
 
 test.each([
@@ -362,8 +293,10 @@ test.each([
     const isFirst = executions++ === 0;
     const branch = async (n: number) => {
       await delay(ctx, 10 * (isFirst ? n + 1 : 4 - n));
-      const echoed = (await (kind === "task" ? ctx.task("echo", run, n) : ctx.invoke(echo, n))) as number;
-      return wait === "child" ? await stages.child(ctx, echoed, minute) : echoed;
+      const echoed = (await (kind === "task"
+        ? ctx.task({ name: "echo", id: `${n}` }, run, n)
+        : ctx.invoke(echo, n, { id: `${n}` }))) as number;
+      return wait === "child" ? await stages.child(ctx, echoed, minute, `${n}`) : echoed;
     };
     const results = await Promise.all(items.map(branch));
     await ctx.sleep(hour);
@@ -376,7 +309,8 @@ test.each([
 describe.each(["task", "subgraph"])("each %s keeps its result", (kind) => {
   const run = vi.fn((n: number) => delay(getConfig() as NodeRunContext, 15).then(() => n));
   const echo = entrypoint("echo", run);
-  const call = (ctx: NodeRunContext, n: number) => (kind === "task" ? ctx.task("echo", run, n) : ctx.invoke(echo, n));
+  const call = (ctx: NodeRunContext, n: number) =>
+    kind === "task" ? ctx.task({ name: "echo", id: `${n}` }, run, n) : ctx.invoke(echo, n, { id: `${n}` });
   beforeEach(() => void run.mockClear());
 
   test.each([0, 1])("if only execution %i misses a cache", async (cold) => {
@@ -399,63 +333,8 @@ describe.each(["task", "subgraph"])("each %s keeps its result", (kind) => {
     };
     const invoke = parentOf((ctx) => Promise.all([branch(ctx, 0), branch(ctx, 1)]), { retryPolicy });
     expect(await invoke()).toEqual({ result: [0, 1] });
-    expect(run).toHaveBeenCalledTimes(kind === "task" ? 2 : 3);
+    expect(run).toHaveBeenCalledTimes(2);
   });
-});
-
-type Call = (n: number) => Promise<unknown>;
-
-async function inTurn(call: Call) {
-  const results = [];
-  for (const n of items) results.push(await call(n));
-  return results;
-}
-
-describe.each(["task", "subgraph"])("a %s whose random arguments repeat keeps its position", (kind) => {
-  test.each<[string, (call: Call, ctx: NodeRunContext) => Promise<unknown>, number]>([
-    ["in a loop", inTurn, 0],
-    ["in Promise.all", (call) => Promise.all(items.map(call)), 0],
-    [
-      "in Promise.all after a plain timer",
-      (call, ctx) =>
-        stages
-          .task(ctx, 0, 1)
-          .then(() => delay(ctx, 10))
-          .then(() => Promise.all(items.map(call))),
-      10,
-    ],
-    ["in pipelines", (call, ctx) => Promise.all(items.map((n) => stages.task(ctx, n, 50 - n * 10).then(call))), 0],
-    ["in a loop with plain timers", (call, ctx) => inTurn((n) => delay(ctx, 10).then(() => call(n))), 300],
-  ])("%s", async (_, callAll, maxReplayMs) => {
-    for (let seed = 0; seed < 8; seed++) {
-      const random = generator(seed);
-      const body = async (ctx: NodeRunContext) => {
-        await delay(ctx, 1);
-        const startMs = ctx.ports.clock.wallMs();
-        const results = await callAll((n) => {
-          const [run, argument] = [(_: number) => n, Math.floor(random() * 3)];
-          return kind === "task" ? ctx.task("run", run, argument) : ctx.invoke(entrypoint("run", run), argument);
-        }, ctx);
-        await ctx.sleep(minute);
-        expect(ctx.ports.clock.wallMs() - startMs).toBeLessThanOrEqual(maxReplayMs);
-        return results;
-      };
-      expect(await parentOf(body, { timeout: 1_000 })()).toEqual({ result: items });
-    }
-  });
-});
-
-test("calls keep their positions if a measured duration equals an earlier call's", async () => {
-  const durations = [1, 2, 0, 1];
-  const invoke = parentOf(async (ctx) => {
-    const results = [
-      await ctx.task("log", String, durations.shift()),
-      await ctx.task("log", String, durations.shift()),
-    ];
-    await ctx.sleep(hour);
-    return results;
-  });
-  expect(await invoke()).toEqual({ result: ["1", "2"] });
 });
 
 test("a new call does not take the result of a slower branch after a wake", async () => {
@@ -468,23 +347,6 @@ test("a new call does not take the result of a slower branch after a wake", asyn
   expect(await parentOf((ctx) => Promise.all(items.map((n) => pipeline(ctx, n))))()).toEqual({ result: items });
   expect(run).toHaveBeenCalledTimes(4);
 });
-
-test.each(["sequential", "concurrent"])(
-  "%s calls keep their positions if a timestamp equals a later call's",
-  async (kind) => {
-    const times = [1, 2, 2, 2, 2, 2, 2, 2, 3];
-    const invoke = parentOf(async (ctx) => {
-      const call = (n: number) => ctx.task("log", (_time?: number) => n, times.shift());
-      const results =
-        kind === "concurrent" ? await Promise.all([0, 1, 2].map(call)) : [await call(0), await call(1), await call(2)];
-      expect(results).toEqual([0, 1, 2]);
-      await ctx.sleep(hour);
-      await ctx.sleep(hour);
-    });
-    await invoke();
-    expect(times).toEqual([]);
-  },
-);
 
 test.each(["task", "subgraph"] as const)("a finished %s wins a race against a resolved promise", async (kind) => {
   const invoke = parentOf(async (ctx) => {
@@ -505,19 +367,6 @@ test.each(["task", "subgraph", "child"] as const)("a %s that a suspended node st
   });
   expect(await invoke()).toEqual({ result: 2 });
   expect(onError).not.toHaveBeenCalled();
-});
-
-test("tasks without arguments may precede a plain timer in pipelines of children, but not follow it", async () => {
-  const invoke = (finish: (ctx: NodeRunContext, n: number) => Promise<number>) =>
-    parentOf((ctx) =>
-      Promise.all(items.map((n) => stages.child(ctx, n, n < 3 ? 10 : minute).then(() => finish(ctx, n)))),
-    )();
-  const timer = (ctx: NodeRunContext, n: number) => delay(ctx, 400 - n * 100).then(() => n);
-  expect(await invoke(async (ctx, n) => timer(ctx, await stages.task(ctx, await stages.task(ctx, n, 1), 1)))).toEqual({
-    result: items,
-  });
-  expect(await invoke(async (ctx, n) => ctx.task("run", Number, await timer(ctx, n)))).toEqual({ result: items });
-  await expect(invoke(async (ctx, n) => stages.task(ctx, await timer(ctx, n), 1))).rejects.toThrow("tells them apart");
 });
 
 test("a task that hides its wait for a child finishes", async () => {
@@ -542,12 +391,12 @@ function createFlaky(failures: number) {
 
 test("a node's retry policy runs only the failed children again", async () => {
   const { calls, graph } = createFlaky(2);
-  const invoke = parentOf((ctx) => Promise.all([0, 1].map((n) => ctx.runChild(graph, n))), { retryPolicy });
+  const invoke = parentOf((ctx) => Promise.all([0, 1].map((n) => ctx.runChild(graph, n))), { retryPolicy }, { graph });
   expect(await invoke()).toEqual({ result: [0, 1] });
   expect(calls.toSorted()).toEqual([0, 1, 1, 1]);
 });
 
-test.each(["node", "task"])("a retried %s runs its subgraph once per attempt, however often it wakes", async (kind) => {
+test.each(["node", "task"])("a retried %s runs its subgraph once, however often it wakes", async (kind) => {
   const { graph } = createFlaky(2);
   let runs = 0;
   const prepare = entrypoint("prepare", () => ++runs);
@@ -558,13 +407,13 @@ test.each(["node", "task"])("a retried %s runs its subgraph once per attempt, ho
   };
   const invoke =
     kind === "node"
-      ? parentOf(body, { retryPolicy })
-      : parentOf((ctx) => ctx.task({ name: "call", retry: retryPolicy }, body));
+      ? parentOf(body, { retryPolicy }, { graph })
+      : parentOf((ctx) => ctx.task({ name: "call", retry: retryPolicy }, body), {}, { graph });
   expect(await invoke()).toEqual({ result: 1 });
-  expect(runs).toBe(3);
+  expect(runs).toBe(1);
 });
 
-test.each(["task", "subgraph"])("a child that fails inside a %s restarts subgraphs once per attempt", async (kind) => {
+test.each(["task", "subgraph"])("a child that fails inside a %s restarts no finished subgraph", async (kind) => {
   const { graph } = createFlaky(2);
   const runs = { outer: 0, inner: 0 };
   const prepare = entrypoint("prepare", (level: keyof typeof runs) => ++runs[level]);
@@ -577,13 +426,17 @@ test.each(["task", "subgraph"])("a child that fails inside a %s restarts subgrap
     await ctx.invoke(prepare, "outer");
     return await (kind === "task" ? ctx.task("nested", nested) : ctx.invoke(entrypoint("nested", nested), {}));
   };
-  expect(await parentOf(body, { retryPolicy })()).toEqual({ result: 1 });
-  expect(runs).toEqual({ outer: 3, inner: 3 });
+  expect(await parentOf(body, { retryPolicy }, { graph })()).toEqual({ result: 1 });
+  expect(runs).toEqual({ outer: 1, inner: 1 });
 });
 
 test("a task's retry policy limits the number of children across wakes", async () => {
   const { calls, graph } = createFlaky(9);
-  const invoke = parentOf((ctx) => ctx.task({ name: "call", retry: retryPolicy }, () => ctx.runChild(graph, 1)));
+  const invoke = parentOf(
+    (ctx) => ctx.task({ name: "call", retry: retryPolicy }, () => ctx.runChild(graph, 1)),
+    {},
+    { graph },
+  );
   await expect(invoke()).rejects.toThrow("down");
   expect(calls).toEqual([1, 1, 1]);
 });
@@ -594,7 +447,7 @@ test("a circuit breaker counts each failed child once", async () => {
     retryPolicy: { ...retryPolicy, maxAttempts: 4 },
     circuitBreaker: { service: "flaky", failures: 4 },
   };
-  expect(await parentOf((ctx) => ctx.runChild(graph, 1), policies)()).toEqual({ result: 1 });
+  expect(await parentOf((ctx) => ctx.runChild(graph, 1), policies, { graph })()).toEqual({ result: 1 });
 });
 
 test.each([TypeError, class QuotaError extends Error {}])(
@@ -602,7 +455,11 @@ test.each([TypeError, class QuotaError extends Error {}])(
   async (Class) => {
     const work = vi.fn().mockRejectedValueOnce(new Class("first")).mockRejectedValue(new RangeError("second"));
     const graph = entrypoint("picky", () => work());
-    const invoke = parentOf((ctx) => ctx.runChild(graph, 1), { retryPolicy: { ...retryPolicy, retryOn: [Class] } });
+    const invoke = parentOf(
+      (ctx) => ctx.runChild(graph, 1),
+      { retryPolicy: { ...retryPolicy, retryOn: [Class] } },
+      { graph },
+    );
     await expect(invoke()).rejects.toThrow("second");
     expect(work).toHaveBeenCalledTimes(2);
   },
@@ -612,24 +469,10 @@ test("a child's breakpoint becomes a question of its parent", async () => {
   const careful = new StateGraph({ n: Annotation<number>() })
     .addNode("set", () => ({ n: 1 }))
     .addEdge(START, "set")
-    .compile({ name: "careful", checkpointer: new MemorySaver(), interruptBefore: ["set"] });
-  const invoke = parentOf((ctx) => ctx.runChild(careful, {}));
+    .compile({ name: "careful", interruptBefore: ["set"] });
+  const invoke = parentOf((ctx) => ctx.runChild(careful, {}), {}, { careful });
   expect(await invoke()).toMatchObject({ __interrupt__: [{ value: { type: "breakpoint", graph: "careful" } }, {}] });
   expect(await invoke(new Command({ resume: true }))).toEqual({ result: { n: 1 } });
-});
-
-test("two graphs with one name are refused instead of being mixed up", async () => {
-  const invoke = parentOf((ctx) =>
-    Promise.all(
-      items.map((n) =>
-        ctx.runChild(
-          entrypoint("inline", () => n),
-          0,
-        ),
-      ),
-    ),
-  );
-  await expect(invoke()).rejects.toThrow('two different graphs are named "inline"');
 });
 
 test("an application's thread is not mistaken for a child's", () => {
@@ -651,7 +494,9 @@ test.each([
       const shared = delay(ctx, 5);
       const branch = async (name: string) => {
         await (isReplay ? delay(ctx, 10 * (1 + order.indexOf(name))) : shared);
-        return Promise.all(items.map((n) => ctx.task("echo", (text: string) => text, name + n)));
+        return Promise.all(
+          items.map((n) => ctx.task({ name: "echo", id: name + n }, (text: string) => text, name + n)),
+        );
       };
       const results = await Promise.all(names.map(branch));
       return ctx.interrupt("?") && results;
@@ -663,16 +508,3 @@ test.each([
     });
   },
 );
-
-test("calls that are made together keep their order if a random argument repeats that of a later call", async () => {
-  const draws = [1, 1, 1, 0, 1, 0, 1, 1];
-  const invoke = parentOf(async (ctx) => {
-    await ctx.task("first", () => 1);
-    await delay(ctx, 5);
-    const call = (n: number) => ctx.task("draw", (_: unknown) => n, draws.shift());
-    const results = [...(await Promise.all([0, 1, 2].map(call))), await call(3)];
-    return ctx.interrupt("?") && results;
-  });
-  await invoke();
-  expect(await invoke(new Command({ resume: 1 }))).toEqual({ result: items });
-});

@@ -19,6 +19,7 @@ import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import * as turns from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
+import { untilPause } from "../../support/until-pause.ts";
 import { type Clients, openClients, type Reply, secret, type Untyped } from "./real-clients.ts";
 
 let clients: Clients;
@@ -184,7 +185,7 @@ describe("the error of a client", () => {
     const flow = workflow({ name: "flow", checkpointer: new MemorySaver(), ports }, (_: number, ctx) =>
       ctx.task({ name: "call", retryPolicy }, async () => await call()).catch(() => "failed"),
     );
-    const result: Untyped = await flow.invoke(0, { threadId: "t", onWait: "return" });
+    const result: Untyped = await untilPause(flow, 0, { threadId: "t" });
     return result === "failed" ? undefined : result.__interrupt__[0].wait.untilMs - ports.clock.wallMs();
   }
 

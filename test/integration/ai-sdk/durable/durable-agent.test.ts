@@ -18,6 +18,7 @@ import { chatHandler, durable, durableCall, toolContext } from "../../../../src/
 import { checkCrashes } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { until } from "../../../support/wait.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 import { api, TestChat } from "../../../unit/sdk/ai-sdk/test-chat.ts";
@@ -81,7 +82,8 @@ describe("tools", () => {
         await context.sleep(5);
         return await context.runChild(child as Wire, 21);
       };
-      const { agent, model } = createShop(refund, { model: mockModel(responses), onStepStart });
+      const { plain, model } = createShop(refund, { model: mockModel(responses), onStepStart });
+      const agent: Wire = (await inApp({ shop: durable(plain, { name: "shop" }), child })).graphs.shop;
       const result = await agent[mode]({ prompt, threadId });
       if (mode === "stream") expect((await collect(result.textStream)).join("")).toBe("Wait.It is done.");
       expect((await result.toolResults).map(({ output }: Wire) => output)).toEqual([42, 42]);

@@ -1,5 +1,6 @@
 // @isolate redirects the imports of the AI SDK
 // Repeats the tests of durable agents with the oldest supported version of `ai`.
+import { realpathSync } from "node:fs";
 import { registerHooks } from "node:module";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -8,7 +9,7 @@ import { root } from "../../../support/imports.ts";
 import { requirePackages } from "../../../support/tools.ts";
 import { mockModel, say } from "./mock-model.ts";
 
-const packageIn = (modules: string) => pathToFileURL(join(modules, "ai", "/")).href;
+const packageIn = (modules: string) => pathToFileURL(join(realpathSync(modules), "ai", "/")).href;
 const [current, oldest] = [packageIn(join(root, "node_modules")), packageIn(requirePackages("ai-oldest"))];
 registerHooks({
   resolve(specifier, context, next) {

@@ -24,6 +24,7 @@ import { agentKinds, createAgentGraph } from "../../../support/agent-kinds.ts";
 import { collect } from "../../../support/collect.ts";
 import { openDataApi } from "../../../support/data-api.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { TestChat } from "../../../unit/sdk/ai-sdk/test-chat.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 
@@ -232,7 +233,7 @@ test("a call's options are not in the context of its tools, sub-agents or child 
     return "done";
   };
   const plain = new ToolLoopAgent({ model: createModel(), tools: { delegate: tool({ inputSchema, execute }) } });
-  const agent: Wire = durable(plain, { name: "desk", checkpointer: new MemorySaver() });
+  const agent: Wire = (await inApp({ desk: durable(plain, { name: "desk" }), child })).graphs.desk;
   const { text } = await agent.generate({ prompt: "delegate", options: { apiKey: "hunter2" }, context: { desk: 7 } });
   expect([text, seen]).toEqual(["done", [{ desk: 7 }, { desk: 7 }]]);
 });

@@ -1,4 +1,4 @@
-import { existsSync } from "node:fs";
+import { existsSync, realpathSync } from "node:fs";
 import { registerHooks } from "node:module";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -7,7 +7,7 @@ import { root } from "../../../support/imports.ts";
 /** Redirects this process's imports of `ai` to another installation. */
 export function useSdkIn(modules: string): void {
   const [current, other] = [join(root, "node_modules"), modules].map(
-    (each) => pathToFileURL(join(each, "ai", "/")).href,
+    (each) => pathToFileURL(join(realpathSync(each), "ai", "/")).href,
   );
   registerHooks({
     resolve(specifier, context, next) {

@@ -6,12 +6,15 @@ import { actingFor, context, type Deployment, region, tenant } from "../deployme
 import { approveAll, type Client, type Driver, input, type Shown, toShown, withoutWaits } from "./driver.ts";
 
 const webhook = "invoke returns the result, and has no such option";
+const needsApp = "only an app runs children";
 const oneProcess = "the caller's process executes the run";
 
 export const inProcess: Driver = {
   cannot: {
     webhook,
     cluster: oneProcess,
+    "child-run": needsApp,
+    "child-run-awaited-later": needsApp,
     "worker-kill": oneProcess,
     "replica-change": oneProcess,
     "cancel-at-approval": "only a pending call's signal cancels, and the call returns at an approval",
