@@ -1,5 +1,6 @@
 // @tier both
 /** Newer versions of a graph read and resume the threads in test/fixtures/threads. */
+
 import { cpSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -18,6 +19,7 @@ import {
 } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
+import { isReleaseMarker } from "../../../src/storage/checkpoint/format/release-marker.ts";
 import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { run } from "../../support/process.ts";
