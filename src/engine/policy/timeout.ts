@@ -106,6 +106,7 @@ class TimeoutWatchdog {
   #cancelRun: () => void = noop;
   #cancelIdle: () => void = noop;
   #lastActivityMs = 0;
+  #pauses = 0;
   #idlePauses = 0;
   /** The time at which the idle timeout was paused. */
   #pausedAtMs = 0;
@@ -159,7 +160,10 @@ class TimeoutWatchdog {
   readonly #pause = (): (() => void) => {
     this.#cancelRun();
     this.#cancelIdle();
-    return this.#start;
+    this.#pauses++;
+    return () => {
+      if (--this.#pauses === 0) this.#start();
+    };
   };
 
   /** Cancels the timers and calls `settle`. Repeated calls are harmless because a promise settles only once. */

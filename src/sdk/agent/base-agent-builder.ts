@@ -262,7 +262,7 @@ export class BaseAgentBuilder<Output, Context> {
     return this;
   }
 
-  /** Lists the IDs that the tools may pass to `ctx.patched`. It needs `replay("named")`. */
+  /** Lists the IDs that the tools may pass to `ctx.patched`. */
   patches(ids: readonly string[]): this {
     parsePatches({ ...this.options, patches: ids });
     this.options.patches = ids;
@@ -273,6 +273,13 @@ export class BaseAgentBuilder<Output, Context> {
   retiredPatches(ids: readonly string[]): this {
     parsePatches({ ...this.options, retiredPatches: ids });
     this.options.retiredPatches = ids;
+    return this;
+  }
+
+  /** Lists the tasks that a deploy has added to tools, and that replace no finished one. See `CompileOptions.addedTasks`. */
+  addedTasks(names: readonly string[]): this {
+    parsePatches({ addedTasks: names });
+    this.options.addedTasks = names;
     return this;
   }
 

@@ -129,7 +129,7 @@ class Scenario {
       input: encodeInput(plan, "start"),
       maxSteps: plan.maxSteps,
       signals: signals.map((name) => ({ name, payload: name })),
-      onStrictProblem: (message) => this.#problems.push(message),
+
       answer: (questions) => this.#answer(questions[choose(questions.length)]!),
     });
     const { status, error, values } = await this.#ports.settle(runner.run());

@@ -41,6 +41,7 @@ const graphOptionNames = {
   versionSalt: true,
   patches: true,
   retiredPatches: true,
+  addedTasks: true,
   cleanup: true,
   replay: true,
   ports: true,
