@@ -8,6 +8,7 @@ import type { SourceTypes } from "./source-types.ts";
 const expandedTypes = ["ChildRunContext", "Entrypoint", "InvokeConfig", "NodeContext", "ToolOptions", "RunsApi"];
 /** Exports whose members are declared by a type that is not exported, with that type's name and file. */
 const memberSources: Readonly<Record<string, readonly [name: string, file: string]>> = {
+  AgentBuilder: ["BaseAgentBuilder", "src/sdk/agent/base-agent-builder.ts"],
   Annotation: ["AnnotationFunction", "src/engine/graph/state/channels.ts"],
   Coordinator: ["BaseCoordinator", "adapters/cluster/base-coordinator.ts"],
   StateGraph: ["GraphBuilder", "src/engine/graph/graph-builder.ts"],
