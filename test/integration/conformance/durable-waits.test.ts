@@ -4,7 +4,6 @@ import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
-import { silentLogger } from "../../../src/ports.ts";
 import { encrypted, KeyRing, RegionalSaver } from "../../../src/storage/savers.ts";
 import { inApp } from "../../support/in-app.ts";
 import { harness as postgres } from "./postgres.ts";
@@ -51,7 +50,7 @@ test("encrypted zones keep their own signals and timers", async () => {
   const us = encrypted(zones.us, { keys });
   const saver = new RegionalSaver({ eu: encrypted(zones.eu, { keys }), us });
   const graphs = [builder.compile({ name: "wait" })];
-  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs, store: us, logger: silentLogger });
+  const worker = await serveWorker({ listen: "127.0.0.1:0", graphs, store: us });
   onTestFinished(() => worker.close({ drainMs: 0 }));
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(worker.address)] });
   onTestFinished(() => cluster.close());

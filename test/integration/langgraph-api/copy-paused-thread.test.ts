@@ -78,6 +78,8 @@ it("a copy starts its own child in place of a finished node's", async () => {
 
   const { thread_id: copy } = await threads.copy(source);
 
+  await expect(runs.wait(copy, "starting", { input: null })).rejects.toThrow("updateState");
+  await threads.updateState(copy, { values: null });
   await runs.wait(copy, "starting", { input: null });
   expect(await runs.wait(copy, "starting", { command: { resume: "yes" } })).toMatchObject({ result: "done" });
 });

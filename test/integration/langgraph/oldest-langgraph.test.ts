@@ -1,5 +1,6 @@
 // @isolate redirects the imports of LangChain's packages
 // Repeats the tests of hosted graphs with LangGraph.js 1.0.0.
+import { realpathSync } from "node:fs";
 import { registerHooks } from "node:module";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
@@ -7,7 +8,7 @@ import { expect, it } from "vitest";
 import { root } from "../../support/imports.ts";
 import { requirePackages } from "../../support/tools.ts";
 
-const scopeIn = (modules: string) => pathToFileURL(join(modules, "@langchain")).href;
+const scopeIn = (modules: string) => pathToFileURL(join(realpathSync(modules), "@langchain")).href;
 const [current, oldest] = [scopeIn(join(root, "node_modules")), scopeIn(requirePackages("langgraph-oldest"))];
 registerHooks({
   resolve(specifier, context, next) {
