@@ -14,8 +14,6 @@
  */
 export interface RedisKeys {
   thread(threadId: string): readonly string[];
-  /** Returns the key of the thread's data hash. */
-  data(threadId: string): string;
   /** The keys for all runs, live runs, pending admissions, threads, and the threads' last-used times. */
   readonly index: readonly string[];
   readonly members: readonly string[];
@@ -31,7 +29,6 @@ export function makeKeys(prefix: string): RedisKeys {
       const tagged = `${prefix}:{t:${tagOf(threadId)}}:`;
       return [`${tagged}head`, `${tagged}data`, `${tagged}order`];
     },
-    data: (threadId) => `${prefix}:{t:${tagOf(threadId)}}:data`,
     index: under("index", "runs", "live", "open", "threads", "touched"),
     members: under("members", "beats", "turns"),
     documents: under("documents", "values", "order"),

@@ -5,7 +5,7 @@
  */
 import { stateField as field } from "../codec/run-records.ts";
 import { tipHelpers } from "./fast-path-thread-tip.ts";
-import { jsonLists, numberHelpers, releaseHelper } from "./helpers.ts";
+import { jsonLists, numberHelpers, putWriteHelper, releaseHelper } from "./helpers.ts";
 
 /** Defines `nextTipTime`, which returns the new tip's timestamp, or nil if the current tip is not the expected one. */
 const nextTipTimeHelper = `
@@ -17,18 +17,22 @@ end
 `;
 
 /**
- * KEYS: each thread's data hash. ARGV, per commit: expected tip, new tip, time, field count, fields. Returns 1 if
- * committed, or -1 if there is no tip.
+ * KEYS: each thread's data hash and order set. ARGV, per commit: expected tip, new tip, time, the name and value of a pending
+ * write (empty if there is none), field count, fields. Returns 1 if committed, or -1 if there is no tip.
  */
 export const commitSteps: string = `${nextTipTimeHelper}
+local DATA, ORDER
+${putWriteHelper}
 local replies, from = {}, 1
-for i, data in ipairs(KEYS) do
-  local before, after, at, count = unpack(ARGV, from, from + 3)
-  local fields = from + 4
+for i = 1, #KEYS / 2 do
+  DATA, ORDER = unpack(KEYS, i * 2 - 1, i * 2)
+  local before, after, at, writeName, write, count = unpack(ARGV, from, from + 5)
+  local fields = from + 6
   from = fields + count
-  local tip = redis.call('HGET', data, 'tip')
+  local tip = redis.call('HGET', DATA, 'tip')
   at = nextTipTime(tip, before, at)
-  if at then redis.call('HSET', data, 'tip', after .. at, unpack(ARGV, fields, from - 1)) end
+  if at then redis.call('HSET', DATA, 'tip', after .. at, unpack(ARGV, fields, from - 1)) end
+  if at and writeName ~= '' then putWrite(writeName, write) end
   replies[i] = at and 1 or tip and 0 or -1
 end
 return replies

@@ -16,10 +16,11 @@ import type { Commit, NewCheckpoint } from "../../../src/storage/checkpoint/save
 
 export type FastPathCommit = Commit & { readonly checkpoint: NewCheckpoint };
 
-/** Returns true for a root-graph checkpoint without task writes, which the fast path can commit. */
+/** Returns true for a root-graph checkpoint that the fast path can commit. Unless it ends the run, it may have one pending write. */
 export function isFastPathCommit(commit: Commit): commit is FastPathCommit {
-  const { checkpoint, writes, finish } = commit;
-  return checkpoint?.ns === "" && !writes?.length && (!finish || finish.runId === checkpoint.runId);
+  const { checkpoint, writes = [], finish } = commit;
+  if (checkpoint?.ns !== "") return false;
+  return finish ? writes.length === 0 && finish.runId === checkpoint.runId : writes.length <= 1;
 }
 
 /**

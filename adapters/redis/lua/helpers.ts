@@ -44,11 +44,18 @@ export const headPrelude: string = `${numberHelpers}${jsonLists}
 local HEAD, DATA, ORDER = KEYS[1], KEYS[2], KEYS[3]
 ${tipHelpers}`;
 
+/** Defines `putWrite`, which stores a pending write. Requires DATA and ORDER. */
+export const putWriteHelper = `
+local function putWrite(name, value)
+  redis.call('HSET', DATA, 'w:' .. name, value)
+  redis.call('ZADD', ORDER, '0', 'w' .. name)
+end`;
+
 /**
  * Functions for run records and task writes. Requires `headPrelude`. See `stateField` for the positions in a state
  * list.
  */
-export const recordHelpers = `
+export const recordHelpers: string = `
 local function isTerminal(status) return status ~= 'queued' and status ~= 'running' end
 local function stateOf(run)
   local raw = redis.call('HGET', DATA, 'state:' .. run)
@@ -67,10 +74,7 @@ local function membersWithPrefix(prefix, from, count)
   if count then return redis.call('ZRANGEBYLEX', ORDER, lo, hi, 'LIMIT', 0, count) end
   return redis.call('ZRANGEBYLEX', ORDER, lo, hi)
 end
-local function putWrite(name, value)
-  redis.call('HSET', DATA, 'w:' .. name, value)
-  redis.call('ZADD', ORDER, '0', 'w' .. name)
-end
+${putWriteHelper}
 local function dropWrites(name)
   for _, write in ipairs(membersWithPrefix('w' .. name .. '\\0')) do
     redis.call('HDEL', DATA, 'w:' .. string.sub(write, 2))

@@ -56,7 +56,7 @@ export function commit(store: StoreContext, entry: Commit, encoded: EncodedCommi
   const fallback = () => commitGeneral(store, entry, encoded);
   const { threadId } = entry.fence;
   if (!entry.finish)
-    return store.stepCommitter.commit([store.keys.data(threadId)], stepArguments(entry, encoded), fallback);
+    return store.stepCommitter.commit(store.keys.thread(threadId).slice(1), stepArguments(entry, encoded), fallback);
   const ended = (token: string) => releaseTokenInBackground(store, entry.checkpoint.runId, threadId, token);
   return store.finalStepCommitter.commit(
     store.keys.thread(threadId),
@@ -69,7 +69,9 @@ export function commit(store: StoreContext, entry: Commit, encoded: EncodedCommi
 function stepArguments(entry: FastPathCommit, encoded: EncodedCommit): readonly string[] {
   const [before, after] = tipsOf(entry);
   const fields = fieldsOf(entry, encoded);
-  return [before, after, String(entry.checkpoint.atMs ?? 0), String(fields.length), ...fields];
+  // The pending writes follow the three arguments for the run's outcome.
+  const [writeName = "", write = ""] = encoded.extraArgs.slice(3);
+  return [before, after, String(entry.checkpoint.atMs ?? 0), writeName, write, String(fields.length), ...fields];
 }
 
 function finalStepArguments(entry: FastPathCommit, encoded: EncodedCommit): readonly string[] {

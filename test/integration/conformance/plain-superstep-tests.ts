@@ -129,6 +129,7 @@ export function definePlainSuperstepTests(open: () => Promise<Saver>): void {
       () => pair.next({ ns: "inner" }),
       () => pair.next({ runId: "imported" }),
       () => pair.next({}, { writes: [taskWrites(pair.held, "task")] }),
+      () => pair.next({}, { writes: [taskWrites(pair.held, "first"), taskWrites(pair.held, "second")] }),
       () => pair.next({}, { checkpoint: undefined }),
     ];
     for (const other of between) {
