@@ -1,12 +1,13 @@
 import { expect, test } from "vitest";
 import { Command, MemorySaver, workflow } from "../../../../src/mod.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { inApp } from "../../../support/in-app.ts";
 
 test("logs each line once through every kind of pause, under the ID of the run's handle", async () => {
   const ports = virtualPorts();
   const child = workflow("child", (_: number, ctx) => ctx.sleep(7_000));
   const retryPolicy = { pause: true, initialInterval: 5_000, logWarning: false };
-  const talker = workflow({ name: "talker", checkpointer: new MemorySaver(), ports }, async (_: number, ctx) => {
+  const parent = workflow("talker", async (_: number, ctx) => {
     ctx.log.info("start", { order: 7, runId: "forged" });
     try {
       await ctx.sleep(50);
@@ -25,6 +26,7 @@ test("logs each line once through every kind of pause, under the ID of the run's
     await ctx.sleep(50, { id: "last" });
     ctx.log.info("end");
   });
+  const { talker } = (await inApp({ talker: parent, child }, undefined, ports)).graphs;
   await ports.settle(talker.invoke(0, { threadId: "t", runId: "r" }));
   await ports.settle(talker.invoke(new Command({ resume: "yes" }), { threadId: "t" }));
   const lines = ports.lines.filter(({ fields }) => fields?.taskId);

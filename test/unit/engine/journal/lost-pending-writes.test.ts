@@ -51,7 +51,7 @@ test.each(range(isLong ? 300 : 12))(
       const runLane = async (lane: number) => {
         for (const name of range(5).map((step) => `<${lane}.${step}>`)) {
           inputs.set(name, [...finished]);
-          finished.push(await ctx.task("step", () => execute(name)));
+          finished.push(await ctx.task({ name: "step", id: name }, () => execute(name)));
         }
       };
       await Promise.all(range(lanes).map(runLane));

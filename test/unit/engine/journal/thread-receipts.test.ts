@@ -6,6 +6,7 @@ import { decodeBody } from "../../../../src/storage/checkpoint/format/checkpoint
 import { readRunPosition } from "../../../../src/storage/checkpoint/read/read-run-position.ts";
 import type { TaskWrites } from "../../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
+import { inApp } from "../../../support/in-app.ts";
 
 const encode = (text: string) => new TextEncoder().encode(text);
 const resultOf = (taskId: string, data = "\u0001null"): TaskWrites => ({
@@ -72,13 +73,13 @@ test("concurrent results do not each repeat the handles of a fan-out", async () 
   const checkpointer = new MemorySaver();
   const putWrites = vi.spyOn(checkpointer, "putWrites");
   const child = entrypoint("child", () => "done");
-  const parent = entrypoint({ name: "parent", checkpointer }, async (_: unknown, ctx) => {
+  const parent = entrypoint("parent", async (_: unknown, ctx) => {
     const handles = await Promise.all(Array.from({ length: 40 }, (_, index) => ctx.startChild(child, index)));
     await Promise.all(handles.map((handle) => ctx.task("pass", () => handle)));
     await Promise.all(handles.map((handle) => ctx.waitForChild(handle)));
   });
 
-  await parent.invoke({}, { threadId: "t" });
+  await (await inApp({ parent, child }, checkpointer)).graphs.parent.invoke({}, { threadId: "t" });
 
   const sent = putWrites.mock.calls.flatMap(([batch]) => batch.flatMap(({ writes }) => writes));
   expect(sent.filter(({ data }) => new TextDecoder().decode(data).includes('"handles"'))).toHaveLength(1);
@@ -87,11 +88,11 @@ test("concurrent results do not each repeat the handles of a fan-out", async () 
 test("a coordinator that moves a run to another version does not take a receipt for a node's result", async () => {
   const checkpointer = new MemorySaver();
   const child = entrypoint("child", () => "done");
-  const parent = entrypoint({ name: "parent", checkpointer }, async (_: unknown, ctx) => {
+  const parent = entrypoint("parent", async (_: unknown, ctx) => {
     await ctx.task("start", () => ctx.startChild(child, 0));
     return ctx.interrupt("continue?");
   });
-  await parent.invoke({}, { threadId: "t", runId: "r" });
+  await (await inApp({ parent, child }, checkpointer)).graphs.parent.invoke({}, { threadId: "t", runId: "r" });
 
   const position = await readRunPosition(
     checkpointer,

@@ -1,4 +1,4 @@
-/** Named replay in the tools of the builder's agents and of `durable` agents. */
+/** Replay in the tools of the builder's agents and of `durable` agents. */
 import { tool as sdkTool, ToolLoopAgent } from "ai";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
@@ -17,13 +17,17 @@ const createModel = () => scriptedModel([toolCall("refund", {}), "Done."], { by:
 const agents = {
   "the builder": (execute: Execute, checkpointer = new MemorySaver()) => {
     const refund = tool({ name: "refund", description: "Refunds", input, execute: (_, context) => execute(context) });
-    return Agent.builder("shop").llm(createModel()).tools([refund]).checkpoint(checkpointer).replay("named").build()
-      .graph;
+    return Agent.builder("shop")
+      .llm(createModel())
+      .tools([refund])
+      .checkpoint(checkpointer)
+      .addedTasks(["audit"])
+      .build().graph;
   },
   durable: (execute: Execute, checkpointer = new MemorySaver()) => {
     const refund = sdkTool({ inputSchema: input, execute: async (_, options) => await execute(toolContext(options)) });
     const agent = new ToolLoopAgent({ model: createModel(), tools: { refund } });
-    return durable(agent, { name: "shop", checkpointer, replay: "named" }).graph;
+    return durable(agent, { name: "shop", checkpointer, addedTasks: ["audit"] }).graph;
   },
 };
 
@@ -52,7 +56,10 @@ describe.each(Object.entries(agents))("a tool of %s", (_, build) => {
   });
 
   test("fails its run with a refusal, which the model does not get as a result", async () => {
-    const graph = build(({ task }) => Promise.all([1, 2].map(async () => await task("pay", () => 1))));
+    const graph = build(async ({ task }) => {
+      await task("load", () => 1);
+      return await Promise.all([1, 2].map(async () => await task("pay", () => 1)));
+    });
     await expect(graph.invoke(prompt, config)).rejects.toEqual(refusedWith("replay-needs-id"));
   });
 
@@ -85,11 +92,13 @@ describe.each(Object.entries(agents))("a tool of %s", (_, build) => {
 
 test("concurrent calls of one agent are refused with a remedy that works", async () => {
   const agent = Agent.builder("helper")
-    .llm(scriptedModel(() => "Found."))
+    .llm(scriptedModel(() => "Found.", { delayMs: 50 }))
     .build();
   const ask = async (topic: string) => (await agent.invoke(topic)).text;
-  const bare = workflow("research", (topics: string[]) => Promise.all(topics.map(ask)));
-  await expect(bare.invoke(["a", "b"])).rejects.toEqual(refusedWith("replay-needs-id", "inside a task"));
+  const bare = workflow({ name: "research", checkpointer: new MemorySaver() }, (topics: string[], ctx) =>
+    Promise.all(topics.map(async (topic) => await ask(await ctx.task("refine", String, topic)))),
+  );
+  await expect(bare.invoke(["a", "b"], config)).rejects.toEqual(refusedWith("replay-needs-id", "inside a task"));
   const inTasks = workflow("research", (topics: string[], ctx) =>
     Promise.all(topics.map((id) => ctx.task({ name: "ask", id }, ask, id))),
   );

@@ -3,6 +3,7 @@ import { Annotation, Command, END, isInterrupted, START, StateGraph, untracked }
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { untilPause } from "../../../support/until-pause.ts";
 import { dayMs, type Program, refusedWith, retryPolicy, TestThread } from "./test-thread.ts";
 
 describe("identity", () => {
@@ -23,15 +24,24 @@ describe("identity", () => {
   });
 
   const repeats: [string, Program, string][] = [
-    ["task", (ctx) => ctx.task("pay", () => 1), 'ctx.task({ name: "pay", id:'],
+    [
+      "task",
+      (ctx) => ctx.task("pay", () => new Promise((resolve) => ctx.ports.timers.after(9, () => resolve(1)))),
+      'ctx.task({ name: "pay", id:',
+    ],
     ["signal wait", (ctx) => ctx.waitForSignal("paid"), 'ctx.waitForSignal("paid", { id:'],
     ["child", (ctx) => ctx.runChild("order", 1), "ctx.runChild(…, { id:"],
   ];
   test.each(repeats)(
     "a %s that two branches await is refused with an example, even if caught",
     async (_, call, example) => {
-      const program: Program = (ctx) => Promise.allSettled([1, 2].map(async () => await call(ctx)));
-      await expect(new TestThread().run(program)).rejects.toEqual(refusedWith("replay-needs-id", example));
+      const thread = Object.assign(new TestThread(), { children: {} });
+      // The second call follows an await, and the first is still open.
+      const program: Program = (ctx) =>
+        Promise.allSettled(
+          [Promise.resolve(), Promise.resolve().then().then()].map(async (turn) => await turn.then(() => call(ctx))),
+        );
+      await expect(thread.run(program)).rejects.toEqual(refusedWith("replay-needs-id", example));
     },
   );
 
@@ -80,7 +90,9 @@ describe("identity", () => {
 
   test("checkCrashes throws for a refused repeat behind an answer", async () => {
     const graph = new TestThread().graph((ctx) =>
-      ctx.interrupt("ok?") ? Promise.all([1, 2].map(async () => await ctx.task("pay", () => 1))) : "denied",
+      ctx.interrupt("ok?")
+        ? Promise.resolve().then(() => Promise.all([1, 2].map(async () => await ctx.task("pay", () => 1))))
+        : "denied",
     );
     const check = (answer: boolean) => checkCrashes({ graph, input: 1, answers: [answer], ports: virtualPorts });
     await expect(check(true)).rejects.toEqual(refusedWith("replay-needs-id"));
@@ -326,12 +338,12 @@ describe("a graph's node", () => {
       .addNode("draft", () => ({}))
       .addEdge(START, "draft")
       .addEdge("draft", "review")
-      .compile({ replay: "named", checkpointer: thread.saver, ports: thread.ports });
+      .compile({ checkpointer: thread.saver, ports: thread.ports });
 
   async function pauseAtQuestion(thread: TestThread) {
     const graph = build(thread);
     const invoke = (input: unknown, config = {}) =>
-      thread.ports.settle(graph.invoke(input as never, { ...thread.config, ...config }));
+      thread.ports.settle(untilPause(graph, input, { ...thread.config, ...config }));
     const { __interrupt__: [wait] = [] } = await invoke({ note: "" });
     await invoke(new Command({ resume: { [wait!.id]: true } }));
     return { graph, invoke };
@@ -347,7 +359,7 @@ describe("a graph's node", () => {
         [END],
       )
       .addEdge(START, "draft")
-      .compile({ replay: "named", checkpointer: saver, ports });
+      .compile({ checkpointer: saver, ports });
     await ports.settle(graph.invoke({}, config));
     expect(await ports.settle(graph.invoke(new Command({ resume: END }), config))).toEqual({ note: "node" });
     expect(effects).toEqual(["node", "edge"]);
@@ -362,7 +374,7 @@ describe("a graph's node", () => {
     const graph = new StateGraph({ note: Annotation<string>() })
       .addNode("call", (state, ctx) => inner.invoke(state, ctx), { subgraphs: [inner] })
       .addEdge(START, "call")
-      .compile({ replay: "named", checkpointer: saver, ports });
+      .compile({ checkpointer: saver, ports });
     await ports.settle(graph.invoke({ note: "draft" }, config));
     const state = await graph.getState({ threadId: "t" }, { subgraphs: true });
     expect(state?.tasks[0]?.state).toMatchObject({ values: { note: "draft" }, next: ["ask"] });

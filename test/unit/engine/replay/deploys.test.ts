@@ -1,7 +1,7 @@
 /** A thread pauses under one release of its code, and continues under the next. */
 import { describe, expect, test } from "vitest";
-import { Annotation, Command, entrypoint, isInterrupted, START, StateGraph, workflow } from "../../../../src/mod.ts";
-import { dayMs, type Program, refusedWith, TestThread } from "./test-thread.ts";
+import { isInterrupted, workflow } from "../../../../src/mod.ts";
+import { type Program, refusedWith, TestThread } from "./test-thread.ts";
 
 /**
  * Builds a release from a list of steps. `pay` is a task and `pay#1` one with an id, `a+b` are concurrent, and `?` is a question.
@@ -49,7 +49,6 @@ describe("under named replay", () => {
     ["reorders ids", "pay#a pay#b ?", "pay#b pay#a ?", "pay2 pay1", "pay1 pay2"],
     ["makes tasks concurrent", "user cart ?", "cart+user ?", "cart1 user1", "user1 cart1"],
     ["moves a task behind the question", "pay ? ship", "? ship pay", "ship1 pay1", "pay1 ship1"],
-    ["renames a task, which runs it again", "pay ?", "charge ?", "charge1", "pay1 charge1"],
     ["gives only a later task an id", "pay ? pay", "pay ? pay#b", "pay1 pay2", "pay1 pay2"],
   ])("a deploy %s", async (_, before, after, result, effects) => {
     const thread = new TestThread();
@@ -78,93 +77,17 @@ describe("under named replay", () => {
     ["subgraph", (options) => (ctx) => ctx.invoke(child, 1, options)],
     ["child", (options) => (ctx) => ctx.runChild(child, 1, options)],
   ];
-  test.each(pausedCalls)("an id for a paused %s is refused", async (_, call) => {
+  test.each(pausedCalls)("an id for a paused %s is refused", async (kind, call) => {
     const thread = new TestThread();
+    if (kind === "child") thread.children = { child };
     await thread.run(call({}));
     await expect(thread.answer(call({ id: "a" }), "yes")).rejects.toEqual(refusedWith("replay-id-added"));
     expect(await finish(thread, call({}))).toBe("yes");
   });
 });
 
-describe("a change of mode", () => {
-  const inner = entrypoint("switched-review", (_: unknown, ctx) => ctx.interrupt("ok?"));
-  const pauses: [string, Program][] = [
-    ["a task", async (ctx) => (await ctx.task("pay", () => 1)) && ctx.interrupt("ok?")],
-    ["a question", (ctx) => ctx.interrupt("ok?")],
-    ["a question with an id", (ctx) => ctx.interrupt("ok?", { id: "a" })],
-    ["a signal wait", (ctx) => ctx.waitForSignal("paid", { timeoutMs: dayMs })],
-    ["a subgraph", (ctx) => ctx.invoke(inner, 1)],
-    ["a child", (ctx) => ctx.runChild(inner, 1)],
-  ];
-  const directions = [
-    ["default", "named"],
-    ["named", "strict"],
-  ] as const;
-
-  describe.each(directions)("from %s to %s", (from, to) => {
-    const [before, after] = [{ replay: from }, { replay: to }];
-
-    test.each(pauses)("is refused after %s, and the earlier code finishes", async (_, program) => {
-      const thread = new TestThread();
-      await thread.run(program, 1, before);
-      const changed: Program = async (ctx) => [await ctx.task("check", thread.act, "check"), await program(ctx)];
-      await expect(thread.answer(changed, "yes", after)).rejects.toEqual(refusedWith("replay-mode-changed"));
-      expect(await finish(thread, program, before)).toBe("yes");
-      expect(thread.effects).toEqual([]);
-    });
-
-    test.each(["invoke", "runChild"] as const)("is refused if a run was stopped inside ctx.%s", async (method) => {
-      const thread = new TestThread();
-      const slow = entrypoint("slow", () => thread.act("slow", 1_000));
-      const program: Program = (ctx) => ctx[method as "invoke"](slow, 1);
-      const stopped = thread.graph(program, before).invoke(1, { ...thread.config, timeout: 100 });
-      await expect(thread.ports.settle(stopped)).rejects.toMatchObject({ code: "DeadlineExceeded" });
-      await expect(thread.run(program, null, after)).rejects.toEqual(refusedWith("replay-mode-changed"));
-    });
-
-    test("is free between steps", async () => {
-      const thread = new TestThread();
-      const invoke = ({ replay }: typeof before | typeof after, input: object | null) => {
-        const graph = new StateGraph({ done: Annotation<unknown>() })
-          .addNode("pay", async (_, ctx) => ({ done: await ctx.task("pay", thread.act, "pay") }))
-          .addNode("ship", async (_, ctx) => ({
-            done: [await ctx.invoke(inner, 1), await ctx.task("ship", thread.act, "ship")],
-          }))
-          .addEdge(START, "pay")
-          .addEdge("pay", "ship")
-          .compile({
-            ...(replay !== "default" && { replay }),
-            checkpointer: thread.saver,
-            ports: thread.ports,
-            interruptBefore: ["ship"],
-          });
-        return thread.ports.settle(graph.invoke(input, thread.config));
-      };
-      await invoke(before, {});
-      await invoke(after, null);
-      expect(await invoke(after, new Command({ resume: "yes" }))).toEqual({ done: ["yes", "ship"] });
-      expect(thread.effects).toEqual(["pay", "ship"]);
-    });
-
-    test("is refused if it would lose the state of a subgraph", async () => {
-      const thread = new TestThread();
-      const counter = entrypoint(
-        { name: "counter", checkpointer: true },
-        (_: unknown, ctx) => Number(ctx.previous ?? 0) + 1,
-      );
-      const program: Program = (ctx) => ctx.invoke(counter, 1);
-      await thread.run(program, 1, before);
-      await expect(thread.run(program, 1, after)).rejects.toEqual(
-        refusedWith("replay-mode-changed", "checkpointer: true"),
-      );
-      expect(await thread.run(program, 1, before)).toBe(2);
-    });
-  });
-
-  test("changes the version only for named replay", () => {
-    const thread = new TestThread();
-    const versionOf = (replay: "default" | "strict" | "named") => thread.graph(() => 1, { replay }).plan.version;
-    expect(versionOf("strict")).toBe(versionOf("default"));
-    expect(versionOf("named")).not.toBe(versionOf("default"));
-  });
+test("the deprecated replay option keeps its effect on the version", () => {
+  const versionOf = (options: { replay?: "strict" | "named" }) => new TestThread().graph(() => 1, options).plan.version;
+  expect(versionOf({ replay: "strict" })).toBe(versionOf({}));
+  expect(versionOf({ replay: "named" })).not.toBe(versionOf({}));
 });

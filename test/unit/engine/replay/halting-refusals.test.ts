@@ -1,4 +1,5 @@
 /** After a halting refusal nothing acts, until the run is retried or cancelled. */
+
 import { expect, test } from "vitest";
 import {
   Annotation,
@@ -10,6 +11,7 @@ import {
   workflow,
 } from "../../../../src/mod.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { dayMs, refusedWith, retryPolicy } from "./test-thread.ts";
 
 /** A parent with two children that a deploy refuses, and a third that sleeps. */
@@ -27,14 +29,15 @@ async function haltParent() {
     return "paid";
   });
   const ship = workflow({ name: "ship", cleanup: cleanup("ship") }, (_: number, ctx) => ctx.sleep(dayMs));
-  const options = { name: "order", checkpointer: new MemorySaver(), ports, retryPolicy, cleanup: cleanup("order") };
-  const order = workflow(options, async (_: number, ctx) => {
+  const options = { name: "order", retryPolicy, cleanup: cleanup("order") };
+  const parent = workflow(options, async (_: number, ctx) => {
     try {
       return await Promise.all([ctx.runChild(pay, 1), ctx.runChild(pay, 2), ctx.runChild(ship, 3)]);
     } catch {
       return await ctx.task("refund", () => acted.push("refund"));
     }
   });
+  const { order } = (await inApp({ order: parent, pay, ship }, undefined, ports)).graphs;
   const run = await ports.settle(order.submit(0, { threadId: "t" }));
   await ports.advance(30_000);
   deploy.hasId = true;
@@ -52,7 +55,7 @@ test("one retry continues all children of a halted parent", async () => {
 });
 
 test("cancelling a halted parent runs every cleanup handler once", async () => {
-  const { ports, acted, order, run } = await haltParent();
+  const { ports, acted, run } = await haltParent();
   await ports.settle(run.cancel());
   await ports.settle(run.cancel());
   await ports.advance(60_000);

@@ -8,6 +8,7 @@ import {
 } from "../../../../src/mod.ts";
 import { type VirtualPorts, virtualPorts } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
 
 export type Program = (ctx: NodeRunContext) => unknown;
@@ -22,13 +23,29 @@ export class TestThread {
   readonly saver: MemorySaver = new MemorySaver();
   readonly config = { threadId: "t" } as const;
   readonly effects: string[] = [];
+  /** Set these to run the programs in an app, which children need. */
+  children: object | undefined;
+  #app: { close(options: { drainMs: number }): Promise<void> } | undefined;
 
   graph(program: Program, options: Options = {}) {
     const common = { name: "order", checkpointer: this.saver, ports: this.ports };
     return entrypoint({ ...common, ...options }, (_: unknown, ctx) => program(ctx));
   }
 
-  run(program: Program, input: unknown = "start", options?: Options): Promise<unknown> {
+  /** Replaces the app by one with this program and the children, and returns its copy of the program. */
+  async deploy(program: Program, options?: Options) {
+    await this.ports.settle(Promise.resolve(this.#app?.close({ drainMs: 0 })));
+    const order = entrypoint({ name: "order", ...options }, (_: unknown, ctx) => program(ctx));
+    const app = await inApp({ ...this.children, order }, this.saver, this.ports);
+    this.#app = app;
+    return app.graphs.order;
+  }
+
+  async run(program: Program, input: unknown = "start", options?: Options): Promise<unknown> {
+    if (this.children) {
+      const order = await this.deploy(program, options);
+      return await this.ports.settle(order.invoke(input, { ...this.config, onWait: "return" }));
+    }
     const graph = this.graph(program, options);
     return this.ports.settle(untilPause(graph, input, this.config)).finally(() => abandonWaits(graph));
   }

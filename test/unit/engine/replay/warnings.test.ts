@@ -1,16 +1,6 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { dayMs, type Program, TestThread } from "./test-thread.ts";
-
-test("a question that changes in every replay warns at its second unused answer", async () => {
-  const thread = new TestThread();
-  const program: Program = (ctx) => ctx.interrupt({ nonce: ctx.ports.ids.next() });
-  await thread.run(program);
-  await thread.answer(program);
-  expect(thread.warnings).toEqual([]);
-  await thread.answer(program);
-  expect(thread.warnings).toEqual(["replay-answer-unused"]);
-});
+import { dayMs, type Program, refusedWith, TestThread } from "./test-thread.ts";
 
 test("an error loses its instances in the first execution too, which warns once", async () => {
   class Declined extends Error {
@@ -30,14 +20,15 @@ test("an error loses its instances in the first execution too, which warns once"
   expect(thread.warnings).toEqual(["replay-error-changed"]);
 });
 
-test("a random id warns", async () => {
+test("a random id warns, if the task is declared as added", async () => {
   const thread = new TestThread();
   const program: Program = async (ctx) => [
     await ctx.task({ name: "mail", id: ctx.ports.ids.next() }, () => 1),
     ctx.interrupt("ok?"),
   ];
   await thread.run(program);
-  await thread.answer(program);
+  await expect(thread.answer(program)).rejects.toEqual(refusedWith("replay-call-replaced"));
+  await thread.run(program, null, { addedTasks: ["mail"] });
   expect(thread.warnings).toEqual(["replay-call-skipped"]);
 });
 
@@ -64,21 +55,12 @@ test("a failure that waits ten seconds for a task names it", async () => {
   expect(thread.ports.lines.map(({ message }) => message).join()).toContain('task "report"');
 });
 
-test("a shifted list warns, and a single changed argument does not", async () => {
-  const warningsAfter = async (before: string[]) => {
-    const thread = new TestThread();
-    const over =
-      (items: string[]): Program =>
-      async (ctx) => {
-        for (const item of items) await ctx.task("pay", thread.act, item);
-        return ctx.interrupt("ok?");
-      };
-    await thread.run(over(before));
-    await thread.answer(over(["b"]));
-    return thread.warnings;
-  };
-  expect(await warningsAfter(["a"])).toEqual([]);
-  expect(await warningsAfter(["a", "b"])).toEqual(["replay-arguments-changed"]);
+test("a single changed argument neither warns nor halts", async () => {
+  const thread = new TestThread();
+  const program: Program = async (ctx) => [await ctx.task("pay", String, ctx.ports.ids.next()), ctx.interrupt("ok?")];
+  await thread.run(program);
+  expect(await thread.answer(program)).toEqual([expect.any(String), true]);
+  expect(thread.warnings).toEqual([]);
 });
 
 test("a branch that a pause cuts off during plain I/O warns", async () => {
@@ -91,13 +73,13 @@ test("a branch that a pause cuts off during plain I/O warns", async () => {
 });
 
 test("the manual has a section for every error and warning", () => {
-  const read = (path: string) => readFileSync(new URL(`../../../../../${path}`, import.meta.url), "utf8");
+  const read = (path: string) => readFileSync(new URL(`../../../../${path}`, import.meta.url), "utf8");
   const reasons = read("src/engine/replay/identity/problems.ts").match(/(?<=\| ")replay-[a-z-]+/g)!;
   expect(
     read("docs/reference/replay.md")
       .match(/(?<=^### )replay-.*/gm)
       ?.toSorted(),
-  ).toEqual(reasons.toSorted());
+  ).toEqual([...new Set(reasons)].toSorted());
 });
 
 test("the warning about a retry names the run and its graph", async () => {

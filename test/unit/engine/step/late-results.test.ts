@@ -1,8 +1,17 @@
 /** A subgraph can fail while other tasks are running, and its parent's retry comes only after a delay. */
 import { describe, expect, test } from "vitest";
-import { entrypoint, type NodeRunContext } from "../../../../src/mod.ts";
-import { type Outside, type Program, runProgram, setups } from "../../../integration/positional-replay/program.ts";
+import { entrypoint, isInterrupted, type NodeRunContext } from "../../../../src/mod.ts";
 import { generator } from "../../../support/seed.ts";
+import { TestThread } from "../replay/test-thread.ts";
+
+interface Outside {
+  /** How many times the function has started before. */
+  readonly execution: number;
+  /** Plain I/O that takes this long. */
+  io(ms: number): Promise<void>;
+  /** Records a side effect, and returns it. */
+  effect(text: string): string;
+}
 
 type Body = (ctx: NodeRunContext, outside: Outside) => Promise<unknown>;
 
@@ -26,7 +35,7 @@ const timingOutOnce =
   (body: Body): Body =>
   (ctx, outside) =>
     entrypoint("inner", (_input: unknown, inner) => body(inner, outside))
-      .invoke({}, { ...ctx, timeout: outside.execution === 0 ? 5 : 1_000 })
+      .invoke({}, { ...ctx, timeout: outside.execution === 0 ? 5 : 60_000 })
       .catch(() => Promise.reject(new Error("Too slow")));
 
 const mail =
@@ -43,8 +52,19 @@ function generate(random: () => number, name: string, leaf: Body | undefined, de
   return leaf && random() < 0.7 ? inSubgraph(body) : body;
 }
 
-describe.each(setups)("in $title with a retry policy", (setup) => {
-  const run = (program: Program) => runProgram(program, { ...setup, maxAttempts: 2 });
+/** Runs the body with a retry policy, and answers its question, if any. */
+async function run(body: Body): Promise<{ output: unknown; effects: string[] }> {
+  const thread = new TestThread();
+  const { effects } = thread;
+  const outside = { io: (ms: number) => thread.delay(ms), effect: (text: string) => effects[effects.push(text) - 1]! };
+  let executions = 0;
+  const program = (ctx: NodeRunContext) => body(ctx, { ...outside, execution: executions++ });
+  const options = { retryPolicy: { maxAttempts: 2, logWarning: false } };
+  const result = await thread.run(program, "start", options);
+  return { output: isInterrupted(result) ? await thread.answer(program, "yes", options) : result, effects };
+}
+
+describe("with a retry policy", () => {
   const failLater: Body = async (ctx, outside) => {
     await ctx.task("pause", () => outside.io(5));
     return await flaky(ctx, outside);
@@ -85,13 +105,14 @@ describe.each(setups)("in $title with a retry policy", (setup) => {
   test("a task that finishes after the retry has begun does not replace the retry's result", async () => {
     const slow: Body = (ctx, { io, execution }) =>
       ctx.task("slow", () => io(execution ? 0 : 5_000).then(() => execution));
-    const report = await run(
-      inSubgraph(async (ctx, outside) => {
-        const results = await both(slow, flaky)(ctx, outside);
-        await ctx.task("pause", () => outside.io(10_000));
-        return [results, ctx.interrupt("Ada?")];
-      }),
-    );
-    expect(report).toMatchObject({ output: [[1, "online"], "yes"] });
+    const report = await run(async (ctx, outside) => {
+      const output = await timingOutOnce(async (inner, given) => {
+        const result = await slow(inner, given);
+        await inner.task("pause", () => given.io(10_000));
+        return result;
+      })(ctx, outside);
+      return [output, ctx.interrupt("Ada?")];
+    });
+    expect(report).toMatchObject({ output: [1, "yes"] });
   });
 });

@@ -4,16 +4,18 @@ import { errorWith } from "../../../../support/error-matchers.ts";
 import { type Program, retryPolicy, TestThread } from "../../replay/test-thread.ts";
 
 function createChild(thread: TestThread) {
-  return workflow("ship", async ({ item, ms = 1 }: { item: string; ms?: number }, ctx) => {
+  const child = workflow("ship", async ({ item, ms = 1 }: { item: string; ms?: number }, ctx) => {
     await ctx.task("pack", thread.act, `pack ${item}`, ms);
     return await ctx.task("send", item === "flaky" ? thread.actFlakily : thread.act, item);
   });
+  thread.children = { child };
+  return child;
 }
 
 test("a parent that waits for long pauses, and gets its children's results in the order in which they ended", async () => {
   const thread = new TestThread();
   const child = createChild(thread);
-  const graph = thread.graph((ctx) => {
+  const graph = await thread.deploy((ctx) => {
     thread.effects.push("parent");
     return Promise.race([
       ctx.runChild(child, { item: "a", ms: 20_005 }),
@@ -28,7 +30,9 @@ test.each([true, false])("a retry continues the failed child (stored: %s)", asyn
   const thread = new TestThread();
   const child = createChild(thread);
   const program: Program = (ctx) => ctx.runChild(child, { item: "flaky" });
-  const graph = thread.graph(program, { retryPolicy, ...(!isStored && { checkpointer: false }) });
+  const graph = isStored
+    ? await thread.deploy(program, { retryPolicy })
+    : thread.graph(program, { retryPolicy, checkpointer: false });
   expect(await thread.ports.settle(graph.invoke(1, isStored ? thread.config : {}))).toBe("flaky");
   expect(thread.effects).toEqual(["pack flaky", "flaky", "flaky"]);
 });
@@ -39,6 +43,7 @@ test("a deploy that adds a task and changes a running child's input keeps that c
     await ctx.task("read", thread.act, item),
     ctx.interrupt("ok?"),
   ]);
+  thread.children = { child };
   const release =
     (...tasks: string[]): Program =>
     async (ctx) => {
@@ -58,7 +63,7 @@ test("a task's retry continues the failed child, although it passes a later time
     const ship = () => ctx.runChild(child, { item: "flaky", atMs: ctx.ports.clock.wallMs() } as { item: string });
     return await ctx.task({ name: "ship", retryPolicy }, ship);
   };
-  const graph = thread.graph(program);
+  const graph = await thread.deploy(program);
   expect(await thread.ports.settle(graph.invoke(1, { threadId: "t" }))).toBe("flaky");
   expect(thread.effects).toEqual(["pack flaky", "flaky", "flaky"]);
 });
@@ -78,7 +83,7 @@ test("a caught failure of a child stays", async () => {
 test("continuing a failed parent continues the child that it had started", async () => {
   const thread = new TestThread();
   const child = createChild(thread);
-  const graph = thread.graph(async (ctx) => {
+  const graph = await thread.deploy(async (ctx) => {
     const handle = await ctx.startChild(child, { item: "a", ms: 1_000 });
     await ctx.task("mail", thread.actFlakily, "mail");
     return await ctx.waitForChild(handle);
@@ -94,7 +99,8 @@ test("each signal reaches a child once, and a cancellation ends it", async () =>
     await ctx.waitForSignal("go"),
     await ctx.waitForSignal("go"),
   ]);
-  const graph = thread.graph(async (ctx) => {
+  thread.children = { listener };
+  const graph = await thread.deploy(async (ctx) => {
     const [first, second] = await Promise.all([ctx.startChild(listener, 1), ctx.startChild(listener, 1)]);
     await ctx.signalChild(first, "go", "one");
     await ctx.sleep(1_000);
@@ -107,7 +113,7 @@ test("each signal reaches a child once, and a cancellation ends it", async () =>
 test("a child that is started but not awaited is stored before the parent ends", async () => {
   const thread = new TestThread();
   const child = createChild(thread);
-  const graph = thread.graph((ctx) => void ctx.startChild(child, { item: "a" }));
+  const graph = await thread.deploy((ctx) => void ctx.startChild(child, { item: "a" }));
   await thread.ports.settle(graph.invoke(1, thread.config));
   await thread.ports.advance(1_000);
   expect(thread.effects).toEqual(["pack a", "a"]);
@@ -120,16 +126,11 @@ test("a child's question fails a parent without a store", async () => {
   await expect(thread.ports.settle(graph.invoke(1))).rejects.toThrow("cannot be resumed");
 });
 
-test.each([
-  ["named", "strict"],
-  ["strict", "named"],
-] as const)("a %s graph waits for the child of its %s subgraph", async (outer, replay) => {
+test("a graph waits for the child of its subgraph", async () => {
   const thread = new TestThread();
   const child = createChild(thread);
-  const inner = entrypoint({ name: "inner", replay }, (_: unknown, ctx) =>
-    ctx.runChild(child, { item: "a", ms: 20_000 }),
-  );
-  const graph = thread.graph((ctx) => ctx.invoke(inner, 1), { replay: outer });
+  const inner = entrypoint("inner", (_: unknown, ctx) => ctx.runChild(child, { item: "a", ms: 20_000 }));
+  const graph = await thread.deploy((ctx) => ctx.invoke(inner, 1));
   expect(await thread.ports.settle(graph.invoke(1, { threadId: "t" }))).toBe("a");
   expect(thread.effects).toEqual(["pack a", "a"]);
 });

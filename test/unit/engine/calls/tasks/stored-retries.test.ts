@@ -1,6 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
-import { AgentmaticError, Annotation, entrypoint, StateGraph, tool, workflow } from "../../../../../src/mod.ts";
+import { AgentmaticError, Annotation, StateGraph, tool, workflow } from "../../../../../src/mod.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
 import { abandonWaits } from "../../../../support/until-pause.ts";
 import { dayMs, type Program, TestThread } from "../../replay/test-thread.ts";
@@ -95,7 +95,7 @@ describe("a retry with pause", () => {
   });
 
   test.each([{ pause: true }, { maxAttempts: Number.POSITIVE_INFINITY }])(
-    "is only for named tasks: %o",
+    "is only for tasks: %o",
     async (retryPolicy) => {
       const definition = {
         name: "t",
@@ -108,10 +108,6 @@ describe("a retry with pause", () => {
       expect(() => new StateGraph({ a: Annotation<number>() }).addNode("n", () => {}, { retryPolicy })).toThrow(
         "only for a task",
       );
-      const positional = entrypoint("old", (_: number, ctx) => ctx.task({ name: "send", retryPolicy }, () => 1));
-      await expect(positional.invoke(0)).rejects.toMatchObject({
-        cause: errorWith("InvalidArgument", {}, "named replay"),
-      });
     },
   );
 });
@@ -123,26 +119,23 @@ test("a long delay without pause gets one warning", async () => {
   expect(thread.warnings).toEqual(["retry-holds-slot"]);
 });
 
-test.each(["named", "default"] as const)(
-  "ctx.retryAttempt follows the innermost policy under %s replay",
-  async (replay) => {
-    const { failing, finish } = setup();
-    const seen: string[] = [];
-    const note = (name: string, attempt: number, times: number) => {
-      seen.push(name + attempt);
-      return failing(name, times)();
-    };
-    const program: Program = async (ctx) => {
-      await ctx.task("plain", () => note("plain", ctx.retryAttempt, 1));
-      await ctx.task({ name: "own", retryPolicy: quick }, () =>
-        ctx.task("inner", () => note("inner", ctx.retryAttempt, 2)),
-      );
-      seen.push(`node${ctx.retryAttempt}`);
-    };
-    await finish(program, { replay, retryPolicy: quick });
-    expect(seen).toEqual(["plain1", "plain2", "inner1", "inner2", "inner3", "node2"]);
-  },
-);
+test("ctx.retryAttempt follows the innermost policy", async () => {
+  const { failing, finish } = setup();
+  const seen: string[] = [];
+  const note = (name: string, attempt: number, times: number) => {
+    seen.push(name + attempt);
+    return failing(name, times)();
+  };
+  const program: Program = async (ctx) => {
+    await ctx.task("plain", () => note("plain", ctx.retryAttempt, 1));
+    await ctx.task({ name: "own", retryPolicy: quick }, () =>
+      ctx.task("inner", () => note("inner", ctx.retryAttempt, 2)),
+    );
+    seen.push(`node${ctx.retryAttempt}`);
+  };
+  await finish(program, { retryPolicy: quick });
+  expect(seen).toEqual(["plain1", "plain2", "inner1", "inner2", "inner3", "node2"]);
+});
 
 describe("taskDefaults", () => {
   const taskDefaults = { retryPolicy: quick, timeout: 2_000 };
@@ -171,7 +164,6 @@ describe("taskDefaults", () => {
     [{ taskDefaults: { retries: 3 } }, "taskDefaults.retries"],
     [{ taskDefaults: { retryPolicy: { maxAttempts: 0 } } }, "taskDefaults.retryPolicy.maxAttempts"],
     [{ taskDefaults: 3 }, "taskDefaults"],
-    [{ taskDefaults, replay: "strict" }, "named replay"],
   ])("refuse %o", (options, mention) => {
     expect(() => new TestThread().graph(() => 1, options as never)).toThrow(errorWith("InvalidArgument", {}, mention));
   });

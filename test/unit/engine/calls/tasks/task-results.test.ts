@@ -161,6 +161,7 @@ describe("a lost result", () => {
           return isFixed ? "paid" : new Response("paid");
         });
       const inner = workflow({ name: "inner", retryPolicy }, (_: number, ctx) => pay(ctx));
+      if (place === "a child") thread.children = { inner };
       const call: Program = async (ctx) => {
         if (place === "a task in a task") return await ctx.task({ name: "outer", retryPolicy }, () => pay(ctx));
         if (place === "a subgraph") return await ctx.invoke(inner, 0);
@@ -179,13 +180,4 @@ describe("a lost result", () => {
       expect(thread.effects).toEqual([]);
     },
   );
-
-  test("can be caught under positional replay, and is not retried", async () => {
-    const thread = new TestThread();
-    const pay = () => thread.act("pay").then(() => new Response(""));
-    const program: Program = (ctx) =>
-      ctx.task({ name: "pay", retryPolicy }, pay).catch((error) => error.details.reason);
-    expect(await thread.run(program, "start", { replay: "default" })).toBe("replay-result-lost");
-    expect(thread.effects).toEqual(["pay"]);
-  });
 });

@@ -2,9 +2,9 @@
 
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { CallResults } from "../../../../../src/engine/calls/tasks/task-call.ts";
 import { FailureTracker } from "../../../../../src/engine/records/calls/failure-tracker.ts";
 import { readRetryState } from "../../../../../src/engine/records/calls/retry-record.ts";
+import { decodeCall } from "../../../../../src/engine/scope/step-calls.ts";
 import { encodeJson } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
 
 const fixture = JSON.parse(
@@ -13,10 +13,7 @@ const fixture = JSON.parse(
 const location = { ns: "", checkpointId: "c", taskId: "c|order/id-0", path: "order" };
 
 test("reads a stored result with a Buffer and an array's members", () => {
-  const write = { ...location, kind: "done", data: encodeJson(fixture.result, "") } as const;
-  const { rows } = new CallResults(new Map([[location.taskId, write]])).find(location.taskId)!.result as {
-    rows: unknown;
-  };
+  const { rows } = decodeCall(encodeJson(fixture.result, "")).result as { rows: unknown };
   expect(rows).toStrictEqual([{ picture: Buffer.from([1, 2]) }]);
   expect(rows).toHaveProperty("count", 3);
 });
