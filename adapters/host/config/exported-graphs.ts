@@ -3,6 +3,7 @@
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { isPlainObject } from "../../../src/run/request/field-validators.ts";
+import { packageVersion } from "../../../src/util/package-version.ts";
 
 export interface ExportedGraph {
   readonly plan: Plan;
@@ -47,10 +48,17 @@ function* candidates(graphs: Graphs): Generator<unknown> {
   }
 }
 
-/** Returns the value if it is a compiled graph, its graph if it is an agent, and otherwise undefined. */
+/**
+ * Returns the value if it is a compiled graph, its graph if it is an agent, and otherwise undefined.
+ *
+ * @throws `FailedPrecondition` if another release of this package has compiled the graph.
+ */
 export function graphOf(value: unknown): ExportedGraph | undefined {
   if ((typeof value !== "object" && typeof value !== "function") || value === null) return undefined;
-  if ("plan" in value && isPlan(value.plan)) return value as ExportedGraph;
+  if ("plan" in value && isPlan(value.plan)) {
+    checkRelease(value.plan);
+    return value as ExportedGraph;
+  }
   return "graph" in value && value.graph !== value ? graphOf(value.graph) : undefined;
 }
 
@@ -58,6 +66,15 @@ function isPlan(value: unknown): value is Plan {
   if (typeof value !== "object" || value === null) return false;
   const { name, version, nodes } = value as Partial<Plan>;
   return typeof name === "string" && typeof version === "string" && nodes instanceof Map;
+}
+
+/** A graph's nodes call the engine's internals, which are the same only in copies of one release. */
+function checkRelease(plan: Plan): void {
+  if (plan.packageVersion === packageVersion) return;
+  throw new AgentmaticError(
+    "FailedPrecondition",
+    `Graph "${plan.name}" was built with agentmatic ${plan.packageVersion ?? "0.6 or earlier"}, but this process runs ${packageVersion}. Install agentmatic@${packageVersion} in the graph's project and rebuild its module, or use that project's own agentmatic command.`,
+  );
 }
 
 function invalidGraphs(field: string, problem: string): AgentmaticError {

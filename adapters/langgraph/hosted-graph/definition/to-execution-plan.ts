@@ -11,6 +11,7 @@ import {
   START,
 } from "../../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
+import { packageVersion } from "../../../../src/util/package-version.ts";
 import { type CompiledLangGraph, stateChannels } from "./compiled-graph-helpers.ts";
 
 interface Edge {
@@ -34,6 +35,7 @@ export function toExecutionPlan(graph: CompiledLangGraph | undefined, name: stri
   return {
     name,
     version,
+    packageVersion,
     hosted: true,
     hostedSubgraphs: () =>
       readSubgraphs(graph).map(([path, subgraph]) => ({

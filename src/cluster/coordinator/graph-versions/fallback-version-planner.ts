@@ -41,7 +41,7 @@ const maxCacheEntries = 1_000;
 export class FallbackVersionPlanner {
   readonly #options: FallbackVersionPlannerOptions;
   readonly #catalogs: Map<string, { readonly catalog: Promise<GraphCatalog>; readonly expiresMs: number }> = new Map();
-  /** Versions known to have been deployed. Workers of earlier releases are not in the catalog. */
+  /** Versions known to have been deployed. The catalog lacks those that only release 0.1 has served. */
   readonly #deployed: Set<string> = new Set();
 
   constructor(options: FallbackVersionPlannerOptions) {
