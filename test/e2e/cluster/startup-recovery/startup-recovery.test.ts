@@ -13,6 +13,7 @@ import { start } from "../../../support/process.ts";
 import { sharedRedis } from "../../../support/redis.ts";
 import { runtimes } from "../../../support/runtimes.ts";
 import { refusingAddress } from "../../../support/unreachable.ts";
+import { abandonWaits, untilPause } from "../../../support/until-pause.ts";
 import { until } from "../../../support/wait.ts";
 import { defineReminder } from "./reminder.ts";
 
@@ -34,7 +35,8 @@ test.concurrent.each(cases)(
     cleanup.defer(async () => void (await worker.close()));
     await saver.setup();
     const earlier = defineReminder({ checkpointer: saver });
-    await earlier.invoke({}, { threadId: "t", onWait: "return" });
+    await untilPause(earlier, {}, { threadId: "t" });
+    await abandonWaits(earlier);
     const schedules = new Schedules({ documents: saver, runs: { submit: vi.fn() }, ports: systemPorts });
     await schedules.close();
     await schedules.put({

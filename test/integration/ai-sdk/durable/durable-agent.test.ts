@@ -20,13 +20,11 @@ import { collect } from "../../../support/collect.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
 import { until } from "../../../support/wait.ts";
-import { expectWarnings } from "../../../support/warnings.ts";
 import { api, TestChat } from "../../../unit/sdk/ai-sdk/test-chat.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say } from "./mock-model.ts";
 import { createShop, deploy, failedWith, inputSchema, prompt, script, threadId } from "./shop.ts";
 
-expectWarnings("replays its error without its own class");
 vi.stubEnv("AGENTMATIC_LOG", "error");
 
 test("keeps the types of the agent's options, tools and output", async () => {
