@@ -7,6 +7,7 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Command, MemorySaver, type Saver, workflow } from "../../../src/mod.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { collect } from "../../support/collect.ts";
+import { inApp } from "../../support/in-app.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { createProject } from "../../support/project.ts";
 import { sharedRedis } from "../../support/redis.ts";
@@ -22,7 +23,7 @@ it.each(Object.entries(stores))("%s keeps the last of many concurrent reports", 
   const checkpointer = await open();
   onTestFinished(() => checkpointer.close());
   await checkpointer.setup();
-  const job = workflow({ name: "job", checkpointer }, async (count: number, ctx) => {
+  const definition = workflow("job", async (count: number, ctx) => {
     let done = 0;
     const run = async (id: string) => {
       await ctx.task({ name: "part", id }, () => id);
@@ -31,6 +32,7 @@ it.each(Object.entries(stores))("%s keeps the last of many concurrent reports", 
     await Promise.all(Array.from({ length: count }, (_, index) => run(String(index))));
     return ctx.interrupt<boolean>("go on?");
   });
+  const { job } = (await inApp({ job: definition }, checkpointer)).graphs;
   await job.invoke(50, { threadId: "t", runId: "r" });
   expect(await job.run("r").get()).toMatchObject({ status: "interrupted", progress: 50 });
   expect(await collect(job.stream(new Command({ resume: true }), { threadId: "t", streamMode: "custom" }))).toEqual([]);

@@ -102,7 +102,9 @@ test("pipelines without children keep their results after a crash at any write",
 test("a race between tasks keeps its winner, although their arguments change", async () => {
   const invoke = parentOf(async (ctx) => {
     const run = (ms: number, _nowMs: number) => delay(ctx, ms).then(() => ms);
-    const winner = await Promise.race([20, 10].map((ms) => ctx.task("run", run, ms, ctx.ports.clock.wallMs())));
+    const winner = await Promise.race(
+      [20, 10].map((ms) => ctx.task({ name: "run", id: `${ms}` }, run, ms, ctx.ports.clock.wallMs())),
+    );
     await ctx.sleep(hour);
     return winner;
   });

@@ -1,13 +1,21 @@
 /** What a child with a stricter residency rule hands to its parent stays under that rule. */
 // @tier both
 import { expect, test } from "vitest";
-import { type AgentmaticError, Command, entrypoint, MemorySaver, type NodeRunContext } from "../../../src/mod.ts";
+import {
+  type AgentmaticError,
+  Command,
+  entrypoint,
+  isGraphInterrupt,
+  MemorySaver,
+  type NodeRunContext,
+} from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
 import { CompiledGraph } from "../../../src/sdk/state-graph/compiled-graph.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { exportPersonalData } from "../../../src/storage/savers.ts";
 import { collect } from "../../support/collect.ts";
+import { inApp } from "../../support/in-app.ts";
 import { integrationOnly } from "../../support/tier.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
@@ -29,7 +37,10 @@ const logOf = (saver: MemorySaver) => saver.listDocuments({ prefix: "child/", li
 
 const parents: Record<string, (ctx: NodeRunContext, saver: MemorySaver) => Promise<unknown>> = {
   result: (ctx) => ctx.runChild(source, "return", inEu),
-  error: (ctx) => ctx.runChild(source, "fail", inEu).catch(({ message }: AgentmaticError) => message),
+  error: (ctx) =>
+    ctx
+      .runChild(source, "fail", inEu)
+      .catch((error: AgentmaticError) => (isGraphInterrupt(error) ? Promise.reject(error) : error.message)),
   question: (ctx) => ctx.runChild(source, "ask", inEu),
   "grandchild's result": (ctx) => ctx.runChild(middle, 0),
   "result that arrives while the parent executes": async (ctx, saver) => {
@@ -79,13 +90,13 @@ test.each(Object.keys(parents))("a parent adopts the rule before it reads a %s",
   expect(Buffer.concat(segments.map(({ value }) => value)).includes(secret)).toBe(false);
 });
 
-test("a parent without a cluster adopts it too", async () => {
-  const checkpointer = new MemorySaver({ region });
-  const parent = entrypoint({ name: "parent", checkpointer, region }, async (_: unknown, ctx) => [
+test("a parent in an app without workers adopts it too", async () => {
+  const parent = entrypoint("parent", async (_: unknown, ctx) => [
     await ctx.runChild(source, "return", { residency: region }),
     ctx.residency,
   ]);
-  expect(await parent.invoke({}, { threadId: "t" })).toEqual([secret, { regions: [region] }]);
+  const { graphs } = await inApp({ parent, source }, new MemorySaver({ region }), undefined, { region });
+  expect(await graphs.parent.invoke({}, { threadId: "t" })).toEqual([secret, { regions: [region] }]);
 });
 
 test("a parent that never reads the result keeps its rule, and the result keeps the child's", async () => {

@@ -26,7 +26,7 @@ const internalErrorPattern = /^500|^\d+ (2|13) |"code":"(internal|unknown|Intern
 /** Matches an error response in Connect, gRPC-web or plain HTTP. */
 const rejectionPattern = /^4\d\d|^\d+ [1-9]|grpc-status: ?[1-9]|^200 +.*"error":\{"code"/s;
 /** gRPC specifies the "internal" status for messages that cannot be parsed or decompressed. */
-const parseErrorPattern = /parse binary: |parse%20binary|know how to decompress|know%20how%20to%20decompress/;
+const parseErrorPattern = /parse( |%20)binary|incomplete( |%20)envelope|know( |%20)how( |%20)to( |%20)decompress/;
 
 function target(name: string, samples: readonly RecordedRequest[]): Target<RecordedRequest> {
   let host: Promise<ServiceHost> | undefined;
