@@ -168,7 +168,7 @@ function startSteps(plan: ImagePlan): string[] {
     "RUN agentmatic-worker --version",
     "EXPOSE 9090 9091",
     'ENTRYPOINT ["agentmatic-worker"]',
-    'CMD ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091", "--secure"]',
+    'CMD ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091"]',
   ];
 }
 

@@ -1,22 +1,22 @@
 import { createServer } from "node:net";
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
+import { tlsFrom } from "../../adapters/host/config/tls-options.ts";
 import { parseAddress } from "../../adapters/host/network/address.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Flags } from "../worker-cli/flags.ts";
-import { isListenerExposed } from "./auth-options.ts";
 
 /** Where `serve` and `dev` listen, and where the other commands look for them. */
 export const defaultServer = "127.0.0.1:9095";
 
 /**
  * Returns the address for `PORT`, or undefined if it is not set. Hosting platforms expect all interfaces, but a stray
- * variable must not expose a worker, so one without authentication stays on loopback.
+ * variable must not expose a worker, so it stays on loopback unless its settings say who may call it.
  */
 export function addressFromPort(flags: Flags, env: Env): string | undefined {
   const port = portFrom(env);
   if (port === undefined) return undefined;
-  const listen = `0.0.0.0:${port}`;
-  return isListenerExposed({ ...flags, listen }, env) ? `127.0.0.1:${port}` : listen;
+  const hasCredentials = flags.tokens || env.AGENTMATIC_TOKENS || flags.jwtKeys || tlsFrom(env, flags)?.ca;
+  return `${hasCredentials || flags.allowUnauthenticated ? "0.0.0.0" : "127.0.0.1"}:${port}`;
 }
 
 /**

@@ -41,7 +41,7 @@ job "agentmatic-worker" {
       config {
         image = var.image
         # The parent process routes all traffic, including liveness signals, through the two published ports.
-        args  = ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091", "--processes", "1", "--secure"]
+        args  = ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091", "--processes", "1"]
         ports = ["grpc", "metrics"]
       }
 

@@ -1,5 +1,5 @@
-# A cluster for local use: the workers have no authentication, and ports are published on loopback only.
-# compose.production.yaml runs the server and the console, with authentication.
+# A cluster for local use: the store's password is fixed, and ports are published on loopback only.
+# compose.production.yaml runs the server and the console, with passwords of your own.
 x-environment: &environment
   DATABASE_URL: postgres://agents:agents@postgres:5432/agents
   AGENTMATIC_STORE_REGION: eu-west-1

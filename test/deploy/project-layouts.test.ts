@@ -154,7 +154,7 @@ it.each(layouts)("$name", async (layout) => {
 
   const host = await ContainerHost.open(image, 1);
   const address = host.addresses[0]!;
-  const args = ["--listen=0.0.0.0:9090", "--metrics=0.0.0.0:9091", "--store=memory:"];
+  const args = ["--listen=0.0.0.0:9090", "--metrics=0.0.0.0:9091", "--store=memory:", "--allow-unauthenticated"];
   await host.waitUntilReady(address, await host.start(address, { args, env: {} }));
   const response = await fetch(`${host.url(address, 9090)}/agentmatic.v1.WorkerService/Execute`, {
     method: "POST",

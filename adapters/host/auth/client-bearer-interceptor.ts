@@ -12,9 +12,11 @@ export function bearerTokenInterceptor(token: Token): Interceptor {
   };
 }
 
-export function headerInterceptor(name: string, value: string): Interceptor {
+/** A function is called before each request, and may return undefined to send no header. */
+export function headerInterceptor(name: string, value: string | (() => Promise<string | undefined>)): Interceptor {
   return (next) => async (request) => {
-    request.header.set(name, value);
+    const text = typeof value === "string" ? value : await value();
+    if (text !== undefined) request.header.set(name, text);
     return await next(request);
   };
 }

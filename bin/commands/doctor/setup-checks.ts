@@ -56,7 +56,10 @@ export function connectionFailure(address: string, thrown: unknown): Check {
   if (tlsProblem) return failed("workers", tlsProblem);
   const problem = `${address}: ${error.message.replace(/\.$/, "")}.`;
   if (error.code === "Unauthenticated" || error.code === "PermissionDenied")
-    return failed("credentials", `${problem} Check AGENTMATIC_TOKEN.`);
+    return failed(
+      "credentials",
+      `${problem} Check AGENTMATIC_TOKEN, or, for a worker without --tokens, the store and its keys.`,
+    );
   return failed(error.code === "FailedPrecondition" ? "store" : "workers", `${problem} ${hint}`);
 }
 

@@ -140,4 +140,4 @@ groups:
         annotations:
           runbook: docs/operations/monitoring.md#agentmaticinsecure
           summary: "{{ $value }} workers accept unauthenticated requests"
-          description: Configure mTLS or tokens, and pass --secure so that workers cannot start without them.
+          description: Remove --allow-unauthenticated, unless a proxy authenticates every request.

@@ -111,11 +111,9 @@ resources:
   requests: { cpu: "1", memory: 1Gi }
   limits: { memory: 1Gi }
 
-# Require authentication on workers. Needs tokensSecret, tlsSecret, or --jwt-keys in extraArgs.
-secure: true
-
 # An existing Secret. Its "tokens" key lists one token and its permissions per line. Its "token" key is the one that servers
-# and peers send. Both are reloaded without a restart; docs/operations/kubernetes.md shows how to rotate them.
+# and peers send. Both are reloaded without a restart; docs/operations/kubernetes.md shows how to rotate them. Without this,
+# tlsSecret or --jwt-keys, workers admit the processes that share their store, and the server needs server.oidc.
 tokensSecret: agentmatic-tokens
 
 # A Secret in cert-manager's format (tls.crt, tls.key, ca.crt). Enables mTLS: clients need a certificate from that CA.

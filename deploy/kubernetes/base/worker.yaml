@@ -50,7 +50,7 @@ spec:
       containers:
         - name: worker
           image: agentmatic-worker:0.7.0
-          args: ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091", "--secure"]
+          args: ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091"]
           ports:
             - { name: grpc, containerPort: 9090 }
             - { name: metrics, containerPort: 9091 }

@@ -18,6 +18,9 @@ export const reauthorizeIntervalMs = 2_000;
 /** Open calls survive an identity provider's outage for this many checks, about a minute. */
 export const maxFailedChecks = 30;
 
+/** Marks an `Unavailable` that is no outage: the secret has been replaced, and the client must sign again. */
+export const wrongSignatureReason = "wrong-signature";
+
 /** Calls `reauthorize` periodically until it rejects or the watch is stopped. */
 export function watchRevocation(reauthorize: Reauthorize, timers: Timers): RevocationWatch {
   const revoked = new AbortController();
@@ -30,7 +33,9 @@ export function watchRevocation(reauthorize: Reauthorize, timers: Timers): Revoc
       await reauthorize();
       failedChecks = 0;
     } catch (cause) {
-      const isOutage = AgentmaticError.is(cause, "Unavailable", "DeadlineExceeded", "ResourceExhausted");
+      const isOutage =
+        AgentmaticError.is(cause, "Unavailable", "DeadlineExceeded", "ResourceExhausted") &&
+        cause.details.reason !== wrongSignatureReason;
       if (!stopped && (!isOutage || ++failedChecks >= maxFailedChecks)) {
         const message = "The credentials of this call are no longer valid. Reconnect with a current token.";
         revoked.abort(new AgentmaticError("Unavailable", message, { cause, details: { reason: "credentials" } }));

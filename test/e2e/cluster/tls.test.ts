@@ -3,9 +3,6 @@ import { mkdir, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
-import { describeExposure } from "../../../bin/settings/auth-options.ts";
-import { parseFlags } from "../../../bin/worker-cli/flags.ts";
-import { mentioning } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { isLong } from "../../support/seed.ts";
 import { certificate } from "../../support/tls.ts";
@@ -19,17 +16,6 @@ import { startRelay } from "./support/load-generator.ts";
 const { authority, worker, client } = certificate;
 const flags = ["--tls-cert", worker.cert, "--tls-key", worker.key, "--tls-ca", authority];
 const tls = { ...client, ca: authority };
-
-// The workers below listen on loopback, where the warning never appears.
-test("mTLS removes the warning about a public port, and TLS alone does not", () => {
-  const warningFor = (args: readonly string[]) =>
-    describeExposure(parseFlags(["--listen", "0.0.0.0:9090", ...args], "1", () => {})!, {});
-  expect(warningFor([])).toEqual(mentioning("--tls-cert", "--tokens"));
-  const withTlsOnly = warningFor(["--tls-cert", worker.cert, "--tls-key", worker.key]);
-  expect(withTlsOnly).toContain("--tokens");
-  expect(withTlsOnly).not.toContain("--tls-cert");
-  expect(warningFor(flags)).toBeUndefined();
-});
 
 test.concurrent.each([1, 2])(
   "carries runs and liveness signals over mTLS with %i worker processes",
@@ -56,7 +42,7 @@ test("authenticates peers and applications with certificates and tokens", async 
   const token = "0123456789abcdef-app";
   await writeFile(tokens, `peer ${peerToken} read,run,work,admin\napp ${token} read,run\n`);
   const env = { AGENTMATIC_TOKEN: peerToken };
-  const secureFlags = [...flags, "--tokens", tokens, "--secure"];
+  const secureFlags = [...flags, "--tokens", tokens];
   const peers = await freeAddresses(3);
   const started = peers.map(async (listen, index) => {
     const dataDir = join(cluster.folder, `peer-${index}`);

@@ -121,9 +121,8 @@ it("supports a region from the environment, and authentication without tokens", 
   );
   const regions = containers[0]!.env.filter(({ name }) => name === "AGENTMATIC_REGION");
   expect(regions).toEqual([{ name: "AGENTMATIC_REGION", value: "attic" }]);
-  expect(containers[0]!.args).toContain("--secure");
   expect(volumes.map(({ name }) => name)).toEqual(["tmp", "tls"]);
-  expect(podOf(template("secure=false", "tokensSecret=")).containers[0]!.args).not.toContain("--secure");
+  expect(podOf(template("tokensSecret=")).volumes.map(({ name }) => name)).toEqual(["tmp"]);
 });
 
 it("renders large numbers from a values file without scientific notation", () => {
@@ -166,7 +165,6 @@ it.each([
   ["envFrom[0].name=keys", /envFrom/],
   ["region=eu west", /region/],
   ["tlsSecret=Agents_TLS", /tlsSecret/],
-  ["tokensSecret=", /tokensSecret.*tlsSecret.*--jwt-keys/],
 ])("rejects %s", (value, reason) => {
   expect(() => template(value)).toThrow(reason);
 });

@@ -40,13 +40,13 @@ describe.each(["base", ...overlays])("%s", (folder) => {
   });
 
   it("requires tokens from a Secret, except in the trial overlay", () => {
-    const isSecure = folder !== "overlays/trial";
-    expect(worker.args.includes("--secure")).toBe(isSecure);
+    const hasTokens = folder !== "overlays/trial";
+    expect(worker.args).not.toContain("--allow-unauthenticated");
     const path = worker.env.find(({ name }) => name === "AGENTMATIC_TOKENS")?.value;
-    expect(path).toBe(isSecure ? "/access/tokens" : undefined);
+    expect(path).toBe(hasTokens ? "/access/tokens" : undefined);
     const mount = worker.volumeMounts!.find(({ mountPath }) => path?.startsWith(`${mountPath}/`));
     const { secret } = pod.volumes.find(({ name }) => name === mount?.name) ?? {};
-    expect(secret?.secretName).toBe(isSecure ? "agentmatic-tokens" : undefined);
+    expect(secret?.secretName).toBe(hasTokens ? "agentmatic-tokens" : undefined);
   });
 
   it("sets the worker's region from the pod's topology label", () => {

@@ -15,11 +15,10 @@ import {
 import { tlsFrom } from "../../../adapters/host/config/tls-options.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { accessFrom, checkSecure } from "../../../bin/settings/auth-options.ts";
+import { accessFrom } from "../../../bin/settings/auth-options.ts";
 import { peerOptionsFrom } from "../../../bin/worker-cli/peer-options.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
-import { errorWith } from "../../support/error-matchers.ts";
 
 const token = (name: string) => `${name}-0123456789abcdef`;
 const tokenList = `
@@ -194,16 +193,14 @@ it("does not expose an access function's error to the caller", async () => {
 });
 
 it("an empty flag does not override security settings from the environment", () => {
-  const flags = { listen: "0.0.0.0:9090", label: {}, secure: true, tokens: "", tlsCa: "" };
+  const flags = { listen: "0.0.0.0:9090", label: {}, tokens: "", tlsCa: "" };
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-flags-"));
   cleanups.push(() => rmSync(folder, { recursive: true, force: true }));
   const tokens = join(folder, "tokens");
   writeFileSync(tokens, tokenList);
   const env = { AGENTMATIC_TOKENS: tokens, AGENTMATIC_TLS_CA: "/tls/ca.crt" };
-  checkSecure(flags, env);
   expect(accessFrom(flags, env, silentLogger)).toBeDefined();
   expect(tlsFrom(env, flags)).toEqual({ ca: "/tls/ca.crt" });
-  expect(() => checkSecure(flags, {})).toThrow(errorWith("FailedPrecondition", {}, "--secure"));
 });
 
 it("an unauthenticated RPC is rejected unparsed, and a caller that is still uploading gets that error", async () => {

@@ -256,14 +256,20 @@ describe("the worker process", () => {
   });
 
   it("warns once if it listens on a public address without TLS", async () => {
-    const child = await launch(serving.with(1, "0.0.0.0:0"));
+    const child = await launch([...serving.with(1, "0.0.0.0:0"), "--store", "sqlite:public.db"]);
     expect((await waitForWorker(child)).address).toMatch(/^0\.0\.0\.0:/);
     expect(child.output.split("\n").filter((line) => line.includes("TLS"))).toHaveLength(1);
   });
 
   it.each([
-    [1, "for an unauthenticated public port", "0.0.0.0:0", []],
-    [1, "for an unauthenticated public port with --processes", "0.0.0.0:0", ["--processes", "1"]],
+    [1, "for an unauthenticated public port", "0.0.0.0:0", ["--allow-unauthenticated"]],
+    [0, "for a public port with the cluster secret", "0.0.0.0:0", ["--store", "sqlite:public.db"]],
+    [
+      1,
+      "for an unauthenticated public port with --processes",
+      "0.0.0.0:0",
+      ["--processes", "1", "--allow-unauthenticated"],
+    ],
     [0, "for a loopback port", "127.0.0.1:0", ["--processes", "1"]],
     [0, "for a public port with tokens", "0.0.0.0:0", ["--tokens", "known"]],
   ])("reports agentmatic_insecure %i %s", async (value, _where, listen, more) => {
@@ -274,13 +280,13 @@ describe("the worker process", () => {
     expect(text).toMatch(new RegExp(`^agentmatic_insecure ${value}$`, "m"));
   });
 
-  it("--secure rejects an unauthenticated public port and names the flags to set", async () => {
-    const args = [program, ...serving.with(1, "0.0.0.0:0"), "--secure"];
-    const { code, output } = await run(process.execPath, args, { cwd: folder, env: noEnv });
-    expect(output).toMatch(/--secure: 0\.0\.0\.0:0 .* --tls-cert.*--tokens.*--jwt-keys/);
-    expect(code).toBe(1);
-    const unset = { cwd: folder, env: { ...noEnv, AGENTMATIC_TOKENS: "" } };
-    expect((await run(process.execPath, args, unset)).output).toContain("--secure: ");
+  it("rejects a memory store on a public port without authentication, and names the flags to set", async () => {
+    const args = [program, ...serving.with(1, "0.0.0.0:0")];
+    for (const more of [[], ["--processes", "1"]]) {
+      const env = { ...noEnv, AGENTMATIC_TOKENS: "" };
+      const { code, output } = await run(process.execPath, [...args, ...more], { cwd: folder, env });
+      expect([code, output]).toEqual([2, expect.stringMatching(/--store: .*--tokens.*--allow-unauthenticated/)]);
+    }
     writeFileSync(join(folder, "tokens"), "app 0123456789abcdef read,run,work\n");
     const child = await launch([...args.slice(1), "--tokens", "tokens"]);
     expect((await waitForWorker(child)).address).toMatch(/^0\.0\.0\.0:/);

@@ -7,7 +7,7 @@
 {{- fail (printf "autoscaling.min is %d, which is above autoscaling.max, %d" (int .min) (int .max)) }}
 {{- end }}
 {{- end }}
-{{- $own := dict "store" "storeSecret" "region" "region" "peers" "peers.count" "id" "peers.count" "data-dir" "peers.storage" "secure" "secure" "tokens" "tokensSecret" }}
+{{- $own := dict "store" "storeSecret" "region" "region" "peers" "peers.count" "id" "peers.count" "data-dir" "peers.storage" "tokens" "tokensSecret" }}
 {{- range .Values.extraArgs }}
 {{- $flag := regexFind "^--[^=]+" . | trimPrefix "--" }}
 {{- if has $flag (list "listen" "metrics" "migrate") }}
@@ -23,9 +23,6 @@
 {{- fail (printf "terminationGracePeriodSeconds must be at least %d for %s" $least .) }}
 {{- end }}
 {{- end }}
-{{- end }}
-{{- if and .Values.secure (not .Values.tokensSecret) (not .Values.tlsSecret) (not (regexMatch "--jwt-keys" (join " " .Values.extraArgs))) }}
-{{- fail "secure needs tokensSecret, tlsSecret, or --jwt-keys among extraArgs" }}
 {{- end }}
 {{- range .Values.env }}
 {{- with get (dict "AGENTMATIC_STORE" "storeSecret" "OTEL_EXPORTER_OTLP_ENDPOINT" "otlpEndpoint") .name }}

@@ -64,9 +64,6 @@ spec:
             {{- if $peers }}
             - --listen=0.0.0.0:9090
             - --metrics=0.0.0.0:9091
-            {{- if .Values.secure }}
-            - --secure
-            {{- end }}
             {{- $names := list }}
             {{- range until $peers }}
             {{- $names = append $names (printf "agentmatic-worker-%d.agentmatic-worker:9090" .) }}
@@ -82,9 +79,6 @@ spec:
             - 0.0.0.0:9090
             - --metrics
             - 0.0.0.0:9091
-            {{- if .Values.secure }}
-            - --secure
-            {{- end }}
             {{- end }}
             {{- with .Values.region }}
             - --region={{ . }}

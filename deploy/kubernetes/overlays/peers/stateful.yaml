@@ -28,7 +28,6 @@
   value:
     - --listen=0.0.0.0:9090
     - --metrics=0.0.0.0:9091
-    - --secure
     - --peers=agentmatic-worker-0.agentmatic-worker:9090,agentmatic-worker-1.agentmatic-worker:9090,agentmatic-worker-2.agentmatic-worker:9090
     - --id=$(POD_NAME)
     - --data-dir=/data

@@ -1,4 +1,4 @@
-# Three workers with their own Postgres, for evaluation. They need no Secret, because authentication is off.
+# Three workers with their own Postgres, for evaluation. They need no Secret, and admit whoever can read that store.
 # Do not use this in production.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
@@ -9,4 +9,4 @@ images:
 replicas:
   - { name: agentmatic-worker, count: 3 }
 patches:
-  - path: open.yaml
+  - path: no-tokens.yaml

@@ -16,7 +16,8 @@ export interface ConnectionProblem {
 const maxListedProblems = 3;
 
 const rejectionHints: Partial<Record<ErrorCode, string>> = {
-  Unauthenticated: "Set the cluster's token option to a token that the workers accept.",
+  Unauthenticated:
+    "Use the workers' store and encryption keys, or, if they have --tokens, set the cluster's token option.",
   PermissionDenied: 'Give the cluster\'s token the "work" permission.',
   FailedPrecondition:
     "The application and its workers need the same store and encryption settings; a MemorySaver cannot be shared.",

@@ -200,7 +200,7 @@ export const metricDefinitions: Readonly<Record<MetricName, MetricDefinition>> =
   agentmatic_memory_bytes: { kind: "gauge", help: "Resident memory size.", labels: [] },
   agentmatic_insecure: {
     kind: "gauge",
-    help: "1 if this worker listens on a non-loopback address without authentication, which --secure forbids.",
+    help: "1 if this worker listens on a non-loopback address with --allow-unauthenticated.",
     labels: [],
     shared: true,
   },

@@ -1,4 +1,4 @@
-# Disables authentication by removing --secure and the tokens.
+# Removes the tokens, so that the workers admit the processes that share their store.
 apiVersion: apps/v1
 kind: Deployment
 metadata: { name: agentmatic-worker }
@@ -7,7 +7,6 @@ spec:
     spec:
       containers:
         - name: worker
-          args: ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091"]
           env: [{ name: AGENTMATIC_TOKENS, $patch: delete }]
           volumeMounts: [{ mountPath: /access, $patch: delete }]
       volumes: [{ name: access, $patch: delete }]
