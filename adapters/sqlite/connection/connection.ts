@@ -1,8 +1,10 @@
 /** Opens a database file and manages its pragmas, prepared statements and transactions. */
+
 import { existsSync, statSync } from "node:fs";
 import { dirname } from "node:path";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Database, openDatabase, type Row, type Statement } from "./driver.ts";
+import { type LockedCheckpoints, lockCheckpoints } from "./locked-checkpoints.ts";
 
 export type Synchronous = "full" | "normal";
 
@@ -24,6 +26,8 @@ export interface SqliteConnection extends SqliteSession {
   /** Does nothing if the transaction has already ended. */
   rollback(): void;
   exec(text: string): void;
+  /** Returns false if another connection is using the WAL. */
+  truncateWal(): boolean;
   close(): void;
 }
 
@@ -34,7 +38,7 @@ export async function openExisting(path: string, synchronous: Synchronous): Prom
       details: { reason: "not-set-up" },
     });
   rejectHardLinks(path);
-  return connect(await openDatabase(path), synchronous);
+  return await connect(await openDatabase(path), synchronous);
 }
 
 /** Opens or creates the file. Throws `FailedPrecondition` if its directory does not exist. */
@@ -46,7 +50,7 @@ export async function openOrCreate(path: string, synchronous: Synchronous): Prom
       `SQLite ${path}: the directory ${folder} does not exist. Create it first.`,
     );
   rejectHardLinks(path);
-  return connect(await openDatabase(path), synchronous);
+  return await connect(await openDatabase(path), synchronous);
 }
 
 /**
@@ -62,7 +66,8 @@ function preventReplanning(text: string): string {
  * checkpoint every 4,000 pages (32 MiB) copies frequently rewritten pages only once. `journal_size_limit` shrinks a WAL
  * that has grown.
  */
-function connect(db: Database, synchronous: Synchronous): SqliteConnection {
+async function connect(db: Database, synchronous: Synchronous): Promise<SqliteConnection> {
+  let checkpoints: LockedCheckpoints | undefined;
   try {
     db.exec(`
       PRAGMA busy_timeout = 0;
@@ -72,6 +77,7 @@ function connect(db: Database, synchronous: Synchronous): SqliteConnection {
       PRAGMA cache_size = -16384;
       PRAGMA temp_store = MEMORY;
     `);
+    checkpoints = await lockCheckpoints(db);
   } catch (error) {
     db.close();
     throw error;
@@ -85,16 +91,35 @@ function connect(db: Database, synchronous: Synchronous): SqliteConnection {
     return statement;
   };
   const begin = { IMMEDIATE: sql("BEGIN IMMEDIATE"), DEFERRED: sql("BEGIN DEFERRED") };
+  let isWriting = false;
   return {
     sql,
     threadRowIds: new Map(),
-    begin: (kind) => void begin[kind].run(),
-    commit: () => void sql("COMMIT").run(),
+    begin(kind) {
+      begin[kind].run();
+      isWriting = kind === "IMMEDIATE";
+    },
+    commit() {
+      sql("COMMIT").run();
+      if (isWriting) checkpoints?.checkpointIfDue();
+    },
     rollback() {
       if (db.inTransaction) db.exec("ROLLBACK");
     },
     exec: (text) => db.exec(text),
-    close: () => db.close(),
+    truncateWal() {
+      // If it cannot get the write lock, this checkpoint goes on without it. Waiting for the lock avoids that.
+      if (checkpoints) db.exec("PRAGMA busy_timeout = 500");
+      try {
+        return !sql<{ busy: number }>("PRAGMA wal_checkpoint(TRUNCATE)").get()?.busy;
+      } finally {
+        db.exec("PRAGMA busy_timeout = 0");
+      }
+    },
+    close() {
+      checkpoints?.close();
+      db.close();
+    },
   };
 }
 

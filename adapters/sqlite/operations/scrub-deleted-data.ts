@@ -8,8 +8,7 @@ export async function scrubDeletedData(
 ): Promise<void> {
   await retry(() => connection.exec("VACUUM"));
   await retry(() => {
-    const done = connection.sql<{ busy: number }>("PRAGMA wal_checkpoint(TRUNCATE)").get();
-    // The pragma reports an active reader in its result row instead of throwing.
-    if (done?.busy) throw Object.assign(new Error("database is locked"), { code: "SQLITE_BUSY", errcode: 5 });
+    if (!connection.truncateWal())
+      throw Object.assign(new Error("database is locked"), { code: "SQLITE_BUSY", errcode: 5 });
   });
 }
