@@ -46,7 +46,7 @@ export async function checkDurability(
     throw new AgentmaticError("FailedPrecondition", `${text}; ${advice}`, { details: { setting: problem.setting } });
   }
   const hidden = servers.filter(({ settings }) => settings.size === 0).map(({ info }) => info);
-  if (hidden.length > 0) warnUnreadableSettings(hidden, logger);
+  if (hidden.length > 0) checkUnreadableSettings(hidden, durability, logger);
   // No setting makes replication synchronous: `min-replicas-to-write` only limits the lag.
   if (durability === "always" && servers.some(({ info }) => Number(info.get("connected_slaves")) > 0))
     logger.log("warn", "Redis replicates asynchronously, so promoting a replica can lose runs and repeat steps", {
@@ -92,10 +92,6 @@ async function serversOf(
   }));
 }
 
-/**
- * Takes only the eviction policy from INFO. Services with their own transaction log report `aof_enabled:0` although
- * they are durable.
- */
 function policyIn(info: ServerFields): ServerFields {
   return new Map([["maxmemory-policy", info.get("maxmemory_policy") ?? ""]]);
 }
@@ -105,13 +101,18 @@ function replicasOf(settings: ServerFields, info: ServerFields): number {
   return settings.size > 0 ? Number(info.get("connected_slaves") ?? 0) : 0;
 }
 
-function warnUnreadableSettings(infos: readonly ServerFields[], logger: Logger): void {
+function checkUnreadableSettings(infos: readonly ServerFields[], durability: Durability, logger: Logger): void {
+  const needsLog = durability === "always" || durability === "everysec";
+  if (needsLog && infos.some((info) => info.get("aof_enabled") === "0")) {
+    const text = `appendonly: is "no" on this server (aof_enabled:0), so a restart loses runs; turn on AOF persistence, or if the service persists every write in its own way, use ${describeOption("provider")}`;
+    throw new AgentmaticError("FailedPrecondition", text, { details: { setting: "appendonly" } });
+  }
   const neverEvicts = infos.every((info) => safeEvictionPolicy.test(info.get("maxmemory_policy") ?? ""));
+  if (neverEvicts && durability === "provider") return;
   const requirement = neverEvicts ? "loses no writes" : "neither evicts keys nor loses writes";
   logger.log("warn", `Cannot read the Redis server's settings; make sure that it ${requirement}`, {
     store: "redis",
     needed: `${neverEvicts ? "" : "maxmemory-policy noeviction, "}appendonly yes, appendfsync always`,
-    ...(infos.some((info) => info.get("aof_enabled") === "0") ? { found: "aof_enabled:0" } : {}),
   });
 }
 
@@ -158,6 +159,7 @@ export function findUnsafeSettings(
     const why = "a failover may promote a replica that is far behind";
     found.push({ setting: "min-replicas-to-write", found: "0", why, wanted: "1", level: "everysec" });
   }
+  if (durability === "provider") return found.filter(({ setting }) => setting === "maxmemory-policy");
   return found.filter(({ level }) => durabilities.indexOf(durability) < durabilities.indexOf(level));
 }
 

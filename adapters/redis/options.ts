@@ -16,7 +16,8 @@ export interface CommonSaverOptions {
   region?: string;
   /**
    * The persistence that `setup()` requires of the server. If its machine crashes, `always` (the default) loses no
-   * acknowledged write, `everysec` may lose a second or two, and `none` may lose everything.
+   * acknowledged write, `everysec` may lose a second or two, and `none` may lose everything. `provider` trusts a
+   * service that persists writes without an append-only file, and is the default on the host names of Amazon MemoryDB.
    */
   durability?: Durability;
   /** How long to wait for a reply before retrying. Defaults to 2,000, which is below the heartbeat timeout. */

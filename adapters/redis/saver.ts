@@ -8,7 +8,7 @@ import { ClusterTransport } from "./connection/cluster-transport.ts";
 import { fromEnvironment, parseUrl, type RedisConfig } from "./connection/config.ts";
 import { RestTransport } from "./connection/rest-transport.ts";
 import { TcpTransport } from "./connection/tcp-transport.ts";
-import type { Durability } from "./durability-levels.ts";
+import { defaultDurabilityOf } from "./durability-levels.ts";
 import { LuaSaverBase } from "./lua-saver-base.ts";
 import { type CommonSaverOptions, commonOptionNames } from "./options.ts";
 
@@ -98,8 +98,14 @@ function resolveConnection({ url, token }: RedisSaverOptions): RedisConfig {
   return { url: unquote(url), token: unquote(token) };
 }
 
-function urlOptions({ prefix, zone, region, durability }: RedisConfig): CommonSaverOptions {
-  return omitUndefined({ prefix, zone, region, durability: durability as Durability | undefined });
+function urlOptions({
+  url,
+  prefix,
+  zone,
+  region,
+  durability = defaultDurabilityOf(url),
+}: RedisConfig): CommonSaverOptions {
+  return omitUndefined({ prefix, zone, region, durability });
 }
 
 /** Returns the explicitly set options that override those in the URL. */

@@ -114,7 +114,7 @@ test("P21: accepts a server that hides its settings, with a warning", async () =
   expect(lines).toEqual([warning, warning]);
 });
 
-test("P21: falls back to INFO without CONFIG, and warns only about settings it cannot confirm", async () => {
+test("P21: falls back to INFO without CONFIG, and rejects a server without a log unless its provider is trusted", async () => {
   const fields: unknown[] = [];
   const logger: Logger = { log: (_level, _message, given) => void fields.push(given) };
   await fixture.command("ACL", "SETUSER", "limited", "on", ">pass", "~*", "+@all", "-config");
@@ -124,11 +124,15 @@ test("P21: falls back to INFO without CONFIG, and warns only about settings it c
     await configure({ "maxmemory-policy": "allkeys-lru", appendonly: "no" });
     const expectedError = { code: "FailedPrecondition", details: { setting: "maxmemory-policy" } };
     await expect(fixture.saver(transport)).rejects.toMatchObject(expectedError);
+    await expect(fixture.saver({ ...transport, durability: "provider" })).rejects.toMatchObject(expectedError);
     await fixture.saver({ ...transport, durability: "none" });
     await configure({ "maxmemory-policy": "noeviction" });
-    await fixture.saver({ ...transport, ports: { ...systemPorts, logger } });
-    const expectedFields = { store: "redis", needed: "appendonly yes, appendfsync always", found: "aof_enabled:0" };
-    expect(fields.splice(0)).toEqual([expectedFields]);
+    for (const durability of ["always", "everysec"] as const)
+      await expect(fixture.saver({ ...transport, durability })).rejects.toThrow(
+        errorWith("FailedPrecondition", { setting: "appendonly" }, "agentmatic_durability=provider"),
+      );
+    await fixture.saver({ ...transport, durability: "provider", ports: { ...systemPorts, logger } });
+    expect(fields).toEqual([]);
   }
 });
 

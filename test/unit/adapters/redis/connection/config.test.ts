@@ -1,6 +1,7 @@
 import { expect, test } from "vitest";
 import { openStore } from "../../../../../adapters/host/config/open-store-from-url.ts";
 import { fromEnvironment, parseUrl } from "../../../../../adapters/redis/connection/config.ts";
+import { defaultDurabilityOf } from "../../../../../adapters/redis/durability-levels.ts";
 import { RedisSaver } from "../../../../../adapters/redis/mod.ts";
 import { invalidField } from "../../../../support/error-matchers.ts";
 
@@ -77,4 +78,12 @@ test("--store accepts Redis and Upstash URLs, and its errors name the flag", asy
     invalidField("--store", "agentmatic_nonsense"),
   );
   await expect(openStore("upstash+https://h")).rejects.toThrow(invalidField("--store", "token"));
+});
+
+test.each([
+  ["rediss://clustercfg.shop.abc123.memorydb.eu-west-1.amazonaws.com:6379", "provider"],
+  ["rediss://master.shop.abc123.euw1.cache.amazonaws.com:6379", undefined],
+  ["rediss://a.memorydb.eu-west-1.amazonaws.com.example.com", undefined],
+])("the default durability of %s is %s", (url, expected) => {
+  expect(defaultDurabilityOf(url)).toBe(expected);
 });
