@@ -8,7 +8,7 @@ import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { environment } from "../host/config/environment.ts";
 import { defaultAppStoreFile } from "../host/config/exported-app.ts";
 import { openWorkerStore } from "../host/config/open-worker-store.ts";
-import { sqliteUrl, storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
+import { checkDefaultStoreAllowed, sqliteUrl, storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
 import type { Runtime } from "../host/create-runtime.ts";
 import type { AppSettings } from "./app-options.ts";
 
@@ -21,9 +21,11 @@ export function chooseStore({ options }: AppSettings): Store {
   return options.store ?? storeUrlFromEnv(environment()) ?? sqliteUrl(defaultStoreFile());
 }
 
+/** Throws `FailedPrecondition` in production if no store is configured. */
 export async function openAppStore(settings: AppSettings, runtime: Pick<Runtime, "env" | "ports">): Promise<Saver> {
   const warn = (message: string) => runtime.ports.logger.log("warn", message);
   const chosen = settings.options.store ?? storeUrlFromEnv(runtime.env, warn);
+  if (chosen === undefined) checkDefaultStoreAllowed(runtime.env, defaultStoreFile());
   const store = chosen ?? sqliteUrl(defaultStoreFile());
   const saver = await openWorkerStore(runtime, store);
   const relativePath = typeof store === "string" ? /^sqlite:([^/?][^?]*)/.exec(store)?.[1] : undefined;
@@ -31,10 +33,6 @@ export async function openAppStore(settings: AppSettings, runtime: Pick<Runtime,
   if (file && standaloneFolder.test(file))
     warn(
       `Runs are stored in ${file}, which the next "next build" deletes. Stop the server, move the file out of .next, and name its absolute path in AGENTMATIC_SQLITE_PATH.`,
-    );
-  else if (chosen === undefined && runtime.env.NODE_ENV === "production")
-    warn(
-      `Runs are stored in ${defaultStoreFile()}, which other replicas cannot see and a new container does not have. Set AGENTMATIC_STORE or the \`store\` option.`,
     );
   return saver;
 }

@@ -1,10 +1,12 @@
 /** Connects the server to its store and to its workers, which it starts unless it fronts a cluster. */
+
 import process from "node:process";
 import { ClusterConfig, type ClusterOptions, Coordinator } from "../../adapters/cluster/mod.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
 import { outgoingTokenFrom } from "../../adapters/host/config/outgoing-token.ts";
 import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
+import { checkDefaultStoreAllowed } from "../../adapters/host/config/store-url-from-env.ts";
 import { tlsFrom } from "../../adapters/host/config/tls-options.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
@@ -55,10 +57,9 @@ export async function startLocalCluster(
   if (flags.attested) throw invalid("--attested", "requires --dns or a list of --workers");
   // Rejects invalid flags before any worker has started.
   queueFrom(flags);
-  const store =
-    flags.store ||
-    (await findStore(flags, environment(), process.cwd())) ||
-    (await createDefaultSqliteStore("serve.db", flags));
+  const configured = flags.store || (await findStore(flags, environment(), process.cwd()));
+  if (!configured) checkDefaultStoreAllowed(environment(), ".agentmatic/serve.db");
+  const store = configured || (await createDefaultSqliteStore("serve.db", flags));
   const saver = await openServerStore(store, flags, logger);
   const region = flags.region === undefined ? [] : [`--region=${flags.region}`];
   const residency = flags.residency === undefined ? [] : [`--residency=${flags.residency}`];

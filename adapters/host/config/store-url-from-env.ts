@@ -1,4 +1,6 @@
 /** Finds the store in the environment, the same way for workers and applications. */
+import { resolve } from "node:path";
+import { AgentmaticError } from "../../../src/errors.ts";
 import type { Env } from "./environment.ts";
 import { unquote } from "./unquote-setting.ts";
 
@@ -20,6 +22,13 @@ export function storeUrlFromEnv(env: Env, warn?: (message: string) => void): str
   // A bare `postgres:` makes the driver use the PG* variables.
   if (env.PGHOST || env.PGDATABASE || env.PGUSER) return "postgres:";
   return env.AGENTMATIC_SQLITE_PATH ? sqliteUrl(unquote(env.AGENTMATIC_SQLITE_PATH)) : undefined;
+}
+
+/** Call this before using `file` because no store is configured. Throws `FailedPrecondition` in production. */
+export function checkDefaultStoreAllowed(env: Env, file: string): void {
+  if (env.NODE_ENV !== "production") return;
+  const text = `No store is configured. In production, runs are not stored in a file by default, because other replicas cannot see it and a new container does not have it. Set AGENTMATIC_STORE to the URL of Postgres, Redis or S3. On a single host with a persistent disk, set AGENTMATIC_SQLITE_PATH=${resolve(file)}`;
+  throw new AgentmaticError("FailedPrecondition", text, { details: { field: "store" } });
 }
 
 /** Returns the variable that holds a store's URL, for error messages. */

@@ -89,13 +89,13 @@ test("a running replica finishes a killed one's runs", async () => {
   await expectFinishedOnce(store, [victim, survivor]);
 }, 180_000);
 
-test("a script outlasts a blocked node, exports its spans, warns about the default store and exits", async () => {
+test("a script outlasts a blocked node, exports its spans and exits", async () => {
   await using collector = await OtlpCollector.start();
   const { cmd, args } = node.command([application]);
-  const env = { ROLE: "script", BLOCK_MS: "3500", NODE_ENV: "production", OTEL_EXPORTER_OTLP_ENDPOINT: collector.url };
+  const env = { ROLE: "script", BLOCK_MS: "3500", OTEL_EXPORTER_OTLP_ENDPOINT: collector.url };
   const { code, output } = await run(cmd, args, { cwd: temporaryFolder(), env, timeoutMs: 120_000 });
   expect({ code, output }).toEqual({ code: 0, output: expect.stringContaining("finished, no handlers") });
-  expect([output.match(/^blocking$/gm), output.match(/agentmatic\.db/g)]).toEqual([["blocking"], ["agentmatic.db"]]);
+  expect(output.match(/^blocking$/gm)).toEqual(["blocking"]);
   const spanNames = collector.spans.map(({ name }) => name);
   expect(spanNames).toEqual(expect.arrayContaining(["agentmatic.run.admit", "agentmatic.node.execute"]));
 }, 180_000);

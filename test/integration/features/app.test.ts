@@ -204,6 +204,23 @@ describe("the lifecycle", () => {
     expect(await app.graphs.double.invoke(1, { threadId: "a" })).toBe(2);
   });
 
+  it.each(["", "mysql://shop@db.invalid/shop"])(
+    "refuses the default file in production, with DATABASE_URL=%j",
+    async (url) => {
+      const folder = temporaryFolder();
+      using _ = vi.spyOn(process, "cwd").mockReturnValue(folder);
+      const file = join(folder, "agentmatic.db");
+      vi.stubEnv("NODE_ENV", "production").stubEnv("DATABASE_URL", url);
+      const options = { graphs: { double: double() }, store: undefined };
+      const refusal = errorWith("FailedPrecondition", {}, `AGENTMATIC_SQLITE_PATH=${file}`);
+      await expect(create(options).start()).rejects.toEqual(refusal);
+      await expect(create({ ...options, background: false }).runs.get("a")).rejects.toEqual(refusal);
+      vi.stubEnv("AGENTMATIC_SQLITE_PATH", file);
+      await start(options);
+      expect(existsSync(file)).toBe(true);
+    },
+  );
+
   it("starts nothing during a build", async () => {
     vi.stubEnv("NEXT_PHASE", "phase-production-build");
     vi.stubEnv("NODE_ENV", "production");
