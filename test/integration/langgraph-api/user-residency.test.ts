@@ -20,10 +20,8 @@ it("applies the residency that authenticate returns, within the server's default
   const run = (api: typeof open, residency?: string, threadId: string | null = null) =>
     api.client(residency ? { "x-residency": residency } : {}).runs.wait(threadId as string, "report", { input: {} });
   expect(await run(open)).toEqual({ rule: "rule: undefined" });
-  for (const unrelated of ["Student hall 4", "ES"])
-    expect(await run(open, unrelated)).toEqual({ rule: "rule: undefined" });
-  for (const typo of ["Europe", "euu", "eu_west_1", "swedencentrl", "ap-south-1"])
-    await expect(run(open, typo)).rejects.toThrow("AGENTMATIC_ZONES");
+  for (const unknown of ["Student hall 4", "DE", "Europe", "euu", "eu_west_1", "swedencentrl", "ap-south-1"])
+    await expect(run(open, unknown)).rejects.toThrow("AGENTMATIC_ZONES");
   expect(await run(pinned)).toEqual({ rule: "rule: eu" });
   expect(await run(pinned, "eu-west-1,us")).toEqual({ rule: "rule: eu-west-1" });
   await expect(run(open, "us")).rejects.toThrow("residency");

@@ -215,6 +215,21 @@ test("a misplaced residency rule is rejected", async () => {
   );
 });
 
+test.each(["user", "tenant", "userId", "tenant_id"])(
+  "a misplaced %s is rejected, because erasure would miss the run",
+  async (name) => {
+    const { runs } = await start(["work"]);
+    const run = { graph: "script", [name]: "ada" };
+    await expect(runs.submit(run)).rejects.toThrow(invalidField(name));
+    await expect(runs.submit({ graph: "script", settings: { [name]: "ada" } })).rejects.toThrow(
+      invalidField(`settings.${name}`),
+    );
+    await expect(runs.putSchedule({ scheduleId: "s", atMs: 1, run })).rejects.toThrow(invalidField(`run.${name}`));
+    const schedule = { scheduleId: "s", atMs: 1, run: { graph: "script" }, [name]: "ada" };
+    await expect(runs.putSchedule(schedule)).rejects.toThrow(invalidField(name));
+  },
+);
+
 test("unknown keys of context and settings warn once", async () => {
   using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
   const options = { context: { shopper: 1 }, settings: { patience: 1 } } as never;

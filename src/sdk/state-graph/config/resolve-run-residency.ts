@@ -2,14 +2,15 @@
 
 import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { currentContextOrNone } from "../../../engine/graph/nodes/node-context.ts";
-import { AgentmaticError } from "../../../errors.ts";
+import { jsonSchemaOf } from "../../../engine/graph/standard-schema.ts";
+import { AgentmaticError, invalid } from "../../../errors.ts";
 import { ambientRun, hasAmbientRuns } from "../../../run/residency/ambient-run.ts";
 import { allowsRegion, expandRule, intersectAllRules, narrowRule } from "../../../run/residency/rule.ts";
 import { Zones, type ZoneTable } from "../../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import type { RunContext } from "../../../run/worker-protocol-types.ts";
-import { emitWarning } from "../../../util/optional-runtime-apis.ts";
+import { readProperty } from "../../../util/read-property.ts";
 import { callerSubject, type InvokeConfig, type WithSubject } from "./invoke-config.ts";
 
 /** What a graph knows about the process that calls it. */
@@ -27,12 +28,14 @@ export interface ProcessResidency {
 export function resolveResidency(
   config: InvokeConfig,
   plan: Plan,
-  { zones, defaultRule }: ProcessResidency,
+  { zones, defaultRule }: Omit<ProcessResidency, "region">,
 ): ResidencyRule | undefined {
   // A runtime without `node:async_hooks` has no ambient run, but may have an installed async context.
   const inherited = (hasAmbientRuns() ? ambientRun() : currentContextOrNone())?.residency;
-  warnAboutRuleInContext(config, plan);
-  if (config.residency === undefined && !plan.residency && !defaultRule) return inherited;
+  if (config.residency === undefined && !plan.residency && !defaultRule) {
+    if (!inherited) checkRuleInContext(config, plan, zones);
+    return inherited;
+  }
   const known = new Zones(zones);
   const limits = [plan.residency, defaultRule].flatMap((rule) => (rule ? [expandRule(rule, known)] : []));
   const requested = config.residency === undefined ? undefined : expandRule(config.residency, known);
@@ -40,19 +43,35 @@ export function resolveResidency(
   return inherited ? intersectAllRules([inherited, own]) : own;
 }
 
-const warnedPlans: WeakSet<Plan> = new WeakSet();
-
 /**
- * `context: { residency }` sets a rule in the runs API. Here `context` holds the application's own values, which may
- * include one of that name, so it gets a warning once per graph.
+ * `context: { residency }` sets a rule in the runs API, but here `context` holds the application's own values. Call this for a run
+ * without a rule. Throws `InvalidArgument` if such a value names a zone or region, and the context schema does not declare it.
  */
-export function warnAboutRuleInContext(config: InvokeConfig, plan: Plan): void {
-  const field = config.context?.residency ? "context" : config.configurable?.residency ? "configurable" : undefined;
-  if (!field || config.residency !== undefined || warnedPlans.has(plan)) return;
-  warnedPlans.add(plan);
-  emitWarning(
-    `graph "${plan.name}": ${field}.residency is only a value for nodes to read, and does not restrict the run. To set a residency rule, pass it at the top level: invoke(input, { residency: "eu" }).`,
-  );
+function checkRuleInContext(config: InvokeConfig, plan: Plan, zones: ZoneTable | undefined): void {
+  for (const field of ["context", "configurable"] as const) {
+    const value = config[field]?.residency;
+    if (!value) continue;
+    const known = new Zones(zones);
+    const names = [readProperty(value, "regions") ?? value]
+      .flat()
+      .flatMap((name) => (typeof name === "string" ? name.split(",") : []));
+    if (!names.some((name) => known.zoneOf(name.trim())) || declaresResidency(plan)) continue;
+    throw invalid(
+      `${field}.residency`,
+      'is only a value for nodes to read, and would not restrict the run. Pass it at the top level, as in invoke(input, { residency: "eu" }), or declare it in the context schema',
+    );
+  }
+}
+
+function declaresResidency({ contextSchema }: Plan): boolean {
+  if (!contextSchema) return false;
+  try {
+    return readProperty(jsonSchemaOf(contextSchema, "context").properties, "residency") !== undefined;
+  } catch {
+    // JSON Schema cannot express every schema. Zod and Valibot still list their fields.
+    const fields = readProperty(contextSchema, "shape") ?? readProperty(contextSchema, "entries");
+    return readProperty(fields, "residency") !== undefined;
+  }
 }
 
 /** Returns the residency rule for an in-process run. Throws `ResidencyViolation` if the rule excludes this process. */

@@ -102,15 +102,6 @@ test("an agent takes its region, zones and rule from the builder or the environm
   await expect(builder("us-east-1").build().invoke("hi")).rejects.toThrow(violation);
 });
 
-test.each(["context", "configurable"])("warns once that %s.residency sets no rule", async (field) => {
-  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
-  const graph = graphOf(() => 1, { region });
-  await graph.invoke({}, { [field]: { residency: "eu" }, residency: "eu" });
-  expect(warn).not.toHaveBeenCalled();
-  for (let call = 0; call < 2; call++) await graph.invoke({}, { [field]: { residency: "eu" } });
-  expect(warn.mock.calls).toEqual([[expect.stringContaining(`${field}.residency`), "AgentmaticWarning"]]);
-});
-
 test.each(["eu", "home"])("memories and threads survive a new region in zone %s", async (zone) => {
   const checkpointer = new MemorySaver({ region });
   const grown = [region, "basement"];
