@@ -4,9 +4,10 @@
  *
  * @module
  */
-import { installOutboundGuard, prepareChecksFor } from "../src/run/residency/outbound/outbound-guard.ts";
+import { regionFromEnvironment } from "../src/run/residency/environment-settings.ts";
+import { installOutboundGuardIn, prepareChecksFor } from "../src/run/residency/outbound/outbound-guard.ts";
 import { loadEnvFiles } from "./loader/env-files.ts";
 
 loadEnvFiles();
-installOutboundGuard();
+installOutboundGuardIn(regionFromEnvironment());
 await prepareChecksFor(undefined);

@@ -1,6 +1,6 @@
 import type { CoordinatorOptions } from "../../src/cluster/coordinator/options.ts";
 import { readDefaultRule } from "../../src/run/residency/environment-settings.ts";
-import { installOutboundGuard } from "../../src/run/residency/outbound/outbound-guard.ts";
+import { installOutboundGuardIn } from "../../src/run/residency/outbound/outbound-guard.ts";
 import { correctDeclaredRegion } from "../../src/run/residency/platform-location.ts";
 import type { ZoneTable } from "../../src/run/residency/zones.ts";
 import { auditKeyFrom } from "../host/config/audit-key.ts";
@@ -25,7 +25,7 @@ export function resolveClusterOptions(options: ClusterOptions): ResolvedClusterO
   const region = correctDeclaredRegion(declaredRegion.trim(), options.zones);
   const zones = options.zones ?? zonesFrom(environment());
   const defaultRule = readDefaultRule(options.residency);
-  installOutboundGuard();
+  installOutboundGuardIn(region);
   auditKeyFrom(environment());
   return { options, region, zones, defaultRule };
 }

@@ -5,7 +5,7 @@ import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { parseEnvFile } from "../settings/parse-env-file.ts";
 
-const pinningSettings = ["AGENTMATIC_OUTBOUND_GUARD", "AGENTMATIC_REGION", "AGENTMATIC_RESIDENCY"];
+const pinningSettings = ["AGENTMATIC_REGION", "AGENTMATIC_RESIDENCY"];
 const privacySettings = [...pinningSettings, "AGENTMATIC_MEMORY_SCOPE"];
 
 /**
@@ -28,6 +28,8 @@ export function checkKeptSettings(
   const missing = privacySettings
     .filter((name) => wanted[name] && isMissing(name))
     .map((name) => `\n  ${name}=${wanted[name]}`);
+  if (region !== undefined && ["off", "report"].includes(own.AGENTMATIC_OUTBOUND_GUARD ?? ""))
+    missing.push("\n  AGENTMATIC_OUTBOUND_GUARD=enforce");
   if (missing.length === 0) return;
   const advice = `Set these variables in it:${missing.join("")}`;
   if (region !== undefined)

@@ -14,7 +14,6 @@ export function pinProject(files: Map<string, string>, region: string, envFile =
     throw invalid("--region", `must be a region such as ${exampleRegion}. ${zones.explainUnknown(region) ?? ""}`);
   const settings = files
     .get(".env.example")!
-    .replace("GUARD=enforce", "GUARD=pinned")
     .replace(/^# (AGENTMATIC_(STORE_REGION|REGION|RESIDENCY)=)/gm, "$1")
     .replace("AGENTMATIC_RESIDENCY=eu", `AGENTMATIC_RESIDENCY=${zone}`);
   const relocate = (text: string) => text.replaceAll(exampleRegion, region);

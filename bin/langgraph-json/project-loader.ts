@@ -1,10 +1,12 @@
 /** Loads a LangGraph project's environment and modules from disk. */
+
 import { existsSync } from "node:fs";
 import { extname, isAbsolute } from "node:path";
 import { pathToFileURL } from "node:url";
 import { checkLangGraphVersion } from "../../adapters/host/config/langgraph-version.ts";
 import { codeUrl } from "../../adapters/host/package-info.ts";
-import { installOutboundGuard } from "../../src/run/residency/outbound/outbound-guard.ts";
+import { regionFromEnvironment } from "../../src/run/residency/environment-settings.ts";
+import { installOutboundGuardIn } from "../../src/run/residency/outbound/outbound-guard.ts";
 import { applyProjectEnv } from "../loader/env-files.ts";
 import { importModule } from "../loader/import-module.ts";
 import { adapterModule, type ModuleLoader } from "./host-graphs.ts";
@@ -16,7 +18,7 @@ export const adapterUrl: string = `${codeUrl}adapters/langgraph/mod${extname(imp
 export function loadProjectEnv({ env }: ProjectConfig): void {
   if (typeof env !== "string" || existsSync(env)) applyProjectEnv(env);
   // The variables may turn the guard on, and the project's HTTP clients may keep the `fetch` they find.
-  installOutboundGuard();
+  installOutboundGuardIn(regionFromEnvironment());
 }
 
 export function createProjectLoader({ path }: ProjectConfig, importFile: ModuleLoader = importModule): ModuleLoader {

@@ -3,7 +3,8 @@
 import { readFileSync, realpathSync } from "node:fs";
 import nodeModule from "node:module";
 import { pathToFileURL } from "node:url";
-import { installOutboundGuard, prepareChecksFor } from "../../src/run/residency/outbound/outbound-guard.ts";
+import { regionFromEnvironment } from "../../src/run/residency/environment-settings.ts";
+import { installOutboundGuardIn, prepareChecksFor } from "../../src/run/residency/outbound/outbound-guard.ts";
 import { emptyServerOnly, serverOnly } from "./framework-modules.ts";
 import { hideTypelessPackageWarning } from "./hide-typeless-package-warning.ts";
 import { isProjectFile, readSource, resolveExactly, scanImports } from "./scan-imports.ts";
@@ -27,7 +28,7 @@ const commonJsDefinitionOrGuard = /\b(const|let|var|import|typeof)\s+(\{[^}]*)?\
  */
 export async function importModule(path: string): Promise<ModuleExports> {
   // The module may keep the HTTP clients that it finds.
-  installOutboundGuard();
+  installOutboundGuardIn(regionFromEnvironment());
   await prepareChecksFor(undefined);
   const url = pathToFileURL(path).href;
   const resolvesServerOnly = emptyServerOnly();

@@ -25,7 +25,7 @@ afterAll(() => {
   vi.useRealTimers().restoreAllMocks().unstubAllGlobals().unstubAllEnvs();
   restoreEnvironment(variables);
   // Loading a graph module and serving a worker each change how the whole process behaves.
-  for (const name of ["commandProcess", "startupRecovery"])
+  for (const name of ["commandProcess", "startupRecovery", "process-location"])
     Reflect.deleteProperty(globalThis, Symbol.for(`agentmatic.${name}`));
 });
 

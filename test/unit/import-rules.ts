@@ -180,6 +180,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/engine/graph",
       "src/storage/checkpoint",
       "src/run",
+      "src/run/residency",
       "src/run/telemetry",
       ...base,
     ],

@@ -22,7 +22,7 @@ import {
   withoutAmbientRun,
 } from "../../../src/run/residency/ambient-run.ts";
 import { keepUndiciContext } from "../../../src/run/residency/outbound/keep-undici-context.ts";
-import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
+import { allowParentServer } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { readEnvironmentVariable } from "../../../src/util/optional-runtime-apis.ts";
 import { splitList } from "../config/environment.ts";
 import { isLoopback } from "./address.ts";
@@ -66,7 +66,7 @@ export function enableSelfCalls({ isLocalWorker }: { isLocalWorker: boolean }): 
   const server = readOwnServer(isLocalWorker);
   const announced = URL.parse(readEnvironmentVariable("LANGGRAPH_API_URL") ?? "");
   const urls = [...(server?.urls ?? []), ...(announced ? [announced] : [])];
-  if (server?.parentPid !== undefined) allowOwnHost(server.urls[0]!);
+  if (server?.parentPid !== undefined) allowParentServer(server.urls);
   interceptSdk(server);
   if (server) signFetch(server);
   if (urls.length > 0) sendRuleTo(urls);

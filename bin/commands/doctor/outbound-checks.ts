@@ -55,7 +55,8 @@ export function checkOutbound(setup: ObservedOutbound): Check[] {
   const { guard, hosts, zones, region, hasRules, workers } = setup;
   if (region === "" && !hasRules && guard !== "pinned") return [];
   const unknownRegions = hosts.regions.flatMap((name) => zones.explainUnknown(name) ?? []);
-  const isGuardUsed = hasRules || guard !== "off" || workers.some(({ info }) => info.outboundGuard);
+  const modes = [guard, ...workers.map(({ info }) => info.outboundGuard)];
+  const isGuardUsed = hasRules || modes.some((mode) => mode === "pinned" || mode === "report");
   return [
     ...(isGuardUsed ? checkGuards(setup) : []),
     ...unknownRegions.map((hint) => warning("outbound", `AGENTMATIC_HOST_REGIONS: ${hint}`)),
@@ -80,7 +81,7 @@ function checkGuards({ guard, runtime, workers }: ObservedOutbound): Check[] {
 function checkGuard(where: string, mode: GuardMode, runtime: string): Check[] {
   if (mode === "off" || mode === "report") {
     const state = mode === "off" ? "is off" : "only reports";
-    const fix = "Set AGENTMATIC_OUTBOUND_GUARD=pinned, or enforce if runs of several zones share the process.";
+    const fix = "Unset AGENTMATIC_OUTBOUND_GUARD.";
     return [warning("outbound", `The guard ${state} on ${where}, so nodes can send to any host. ${fix}`)];
   }
   const platform = 'let the platform enforce "agentmatic residency allow-list"';

@@ -26,6 +26,8 @@ export interface AmbientRun {
   readonly clearIfErased?: ((cache: { clear(erasureId: string): Promise<void> }) => Promise<void>) | undefined;
   /** Adds an entry to the run's audit record, if it has one. Never rejects. */
   readonly audit: ((event: OutboundEvent) => Promise<void>) | undefined;
+  /** Set on the copy of the run `by` that `inDeclaredRegion` makes. */
+  readonly declared?: { readonly region: string; readonly by: AmbientRun };
 }
 
 interface AsyncStorage {
@@ -52,6 +54,13 @@ export function hasAmbientRuns(): boolean {
 export function withAmbientRun<T>(run: AmbientRun, body: () => T): T {
   globals[key] ??= createStorage();
   return globals[key] ? globals[key].run(run, body) : body();
+}
+
+/** Calls a model or server that has a declared region. The outbound guard assumes it for hosts that are not in the host table. */
+export function inDeclaredRegion<T>(region: string | undefined, call: () => T): T {
+  const run = region ? ambientRun() : undefined;
+  if (!run?.residency) return call();
+  return withAmbientRun(Object.create(run, { declared: { value: { region, by: run.declared?.by ?? run } } }), call);
 }
 
 /**

@@ -9,7 +9,7 @@ import type {
   StoreItem,
 } from "../../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
-import { ambientRun } from "../../run/residency/ambient-run.ts";
+import { ambientRun, inDeclaredRegion } from "../../run/residency/ambient-run.ts";
 import { withDeclaredRegion } from "../../run/residency/langchain/langchain-scope.ts";
 import { allowsRegion } from "../../run/residency/rule.ts";
 import { embeddingTexts } from "./embedding-text.ts";
@@ -153,7 +153,9 @@ export class LongTermStore {
     const vectors = await inRun(() => {
       // A store that the application opened itself knows no rule, but a run may still be its caller.
       const rule = ambientRun()?.residency;
-      return rule && allowsRegion(rule, index.region ?? "") ? withDeclaredRegion(embed) : embed();
+      return rule && allowsRegion(rule, index.region ?? "")
+        ? inDeclaredRegion(index.region, () => withDeclaredRegion(embed))
+        : embed();
     });
     if (!texts.every((_, at) => vectors[at]?.length))
       throw invalid("index.embed", "must return one vector for each text");

@@ -49,7 +49,7 @@ test("shows a run's audit record and audits all runs with a residency rule", asy
   expect(shown.code).toBe(0);
   const all = await agentmatic("audit", "--since", "1d");
   expect(all.output).toMatch(/^first +succeeded +eu-west-1\nsecond +succeeded +eu-west-1\n\D*2\D+0\D*$/);
-  expect(all.output).toMatch(/NOT SEEN.*no outbound guard/);
+  expect(all.output).toMatch(/NOT SEEN.*enforce/);
   expect(all.code).toBe(0);
   const future = await agentmatic("--json", "audit", "--since", "2999-01-01");
   expect(JSON.parse(future.output)).toEqual({ runs: 0, problems: 0 });
@@ -77,7 +77,7 @@ test("reports a tampered audit record and exits with 1", async () => {
   expect(lines).toMatchObject([
     { runId: "first", problems: [] },
     { runId: "second", problems: [expect.stringMatching(/\b2\b/)] },
-    { runs: 2, problems: 1, unseen: [{ guard: "off", runs: 2 }] },
+    { runs: 2, problems: 1, unseen: [{ guard: "enforce", runs: 2 }] },
   ]);
   expect(all.code).toBe(1);
   const shown = await agentmatic("residency", "show", "second");

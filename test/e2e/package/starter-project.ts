@@ -1,6 +1,6 @@
 /** Follows the tutorial in a project created by `agentmatic init`. */
 
-import { appendFileSync, mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
+import { appendFileSync, mkdirSync, readdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
@@ -128,8 +128,6 @@ export async function expectToFitWindow(page: Page, screenshotName: string): Pro
 export async function expectRefundToSurviveKill(cwd: string, runtime: RuntimeName): Promise<void> {
   configure(cwd, `DATABASE_URL=${await createDatabase()}`, "AGENTMATIC_STORE_REGION=eu-west-1");
   configure(cwd, "AGENTMATIC_REGION=eu-west-1", "AGENTMATIC_RESIDENCY=eu", "REFUND_DELAY_MS=600000");
-  const settings = join(cwd, ".env");
-  writeFileSync(settings, readFileSync(settings, "utf8").replace("GUARD=enforce", "GUARD=pinned"));
   configure(cwd, `AGENTMATIC_ENCRYPTION_KEYS=k1:${Buffer.alloc(32, "key").toString("base64")}`);
   const { cmd, args } = runtimes()
     .find(({ name }) => name === runtime)!

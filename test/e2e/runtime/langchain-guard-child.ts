@@ -37,6 +37,9 @@ function run(residency: "eu" | undefined, work: () => Promise<unknown>): Promise
     );
 }
 
+// Only `queue` turns the guard on.
+process.env.AGENTMATIC_OUTBOUND_GUARD = "off";
+
 const scenarios = {
   /** The client sends two calls at once, and queues the rest. */
   async queue() {

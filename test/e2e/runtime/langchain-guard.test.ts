@@ -33,6 +33,7 @@ test("refuses a run with a rule if LangChain's internals have changed, unless th
       import { configureOutbound, entrypoint } from ${JSON.stringify(join(import.meta.dirname, "../../../src/mod.ts"))};
       const graph = entrypoint("chat", async () => (await new FakeChatModel({}).invoke("secret"), "called"));
       const call = (residency) => graph.invoke({}, { residency }).catch(({ code }) => code);
+      configureOutbound({ guard: "off" });
       const results = [await call("eu"), await call(undefined)];
       configureOutbound({ guard: "enforce" });
       console.log(...results, await call("eu"));`,
@@ -79,7 +80,7 @@ test.each(["langgraph-oldest", "network-clients"] as const)(
       minify: true,
     };
     await build({ input: join(folder, "main.mjs"), platform: "node", output });
-    const options = { cwd: output.dir, env: { AGENTMATIC_REGION: "eu-west-1" } };
+    const options = { cwd: output.dir, env: { AGENTMATIC_REGION: "eu-west-1", AGENTMATIC_OUTBOUND_GUARD: "off" } };
     const execute = async (...args: string[]) => (await run(process.execPath, ["main.mjs", ...args], options)).output;
     const printed = await execute();
     expect(printed).toContain("ResidencyViolation called called");

@@ -47,19 +47,17 @@ test.each(sampled(setUps, 1, 2))(
   async (kind, _, runtime) => {
     await using stack = new AsyncDisposableStack();
     const { eu, us, cluster, env, agentmatic, worker } = await setUp(stack, kind);
-    const exporter = { OTEL_EXPORTER_OTLP_ENDPOINT: us.url, OTEL_BSP_SCHEDULE_DELAY: "10" };
     const background = await startRecordingServer().then((server) => stack.use(server));
     const { address, child } = await cluster.startWorker({
       ...worker,
       runtime,
-      env: { ...env, ...exporter, BACKGROUND_URL: background.url },
+      env: { ...env, BACKGROUND_URL: background.url },
     });
     const coordinator = cluster.coordinator([address], { region });
     await cluster.ready(coordinator, 1);
     expect(await send(coordinator.runs, eu.url, "eu")).toBe("succeeded");
-    await until(() => child.output.includes(`Host ${us.host}`), { what: "the refusal of the exporter" });
+    await until(() => child.output.includes(`Host ${background.host}`), { what: "the refusal of the timer" });
     expect(await send(coordinator.runs, us.url, "eu")).toBe("ResidencyViolation");
-    expect(child.output).toContain(`Host ${background.host}`);
     expect([eu, us, background].map(({ requests }) => requests.length)).toEqual([1, 0, 0]);
 
     expect(await agentmatic("audit", "--since", "1h")).toMatch(/NOT SEEN.*pinned.*child processes/);
@@ -81,6 +79,31 @@ test("a pinned worker gets only runs whose rule is within its zone", async () =>
   await cluster.ready(both, 2);
   for (let count = 0; count < 6; count++) expect(await send(both.runs, us.url)).toBe("succeeded");
 });
+
+test("AGENTMATIC_RESIDENCY alone pins a worker", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { us, cluster, worker } = await setUp(stack, "sqlite");
+  const { child } = await cluster.startWorker({
+    ...worker,
+    env: { AGENTMATIC_RESIDENCY: "eu", BACKGROUND_URL: us.url },
+  });
+  await until(() => child.output.includes(`Host ${us.host}`), { what: "the refusal of the timer" });
+  expect(us.requests).toEqual([]);
+});
+
+test.each(["", "127.0.0.1:4318=us"])(
+  "a pinned worker does not start with a collector and the hosts %j",
+  async (hosts) => {
+    const args = [program, "--graphs", graphs, "--store", "memory:", "--listen", "127.0.0.1:0", "--region", region];
+    const env = {
+      AGENTMATIC_RESIDENCY: "eu",
+      AGENTMATIC_HOST_REGIONS: hosts,
+      OTEL_EXPORTER_OTLP_ENDPOINT: "http://127.0.0.1:4318",
+    };
+    const { code, output } = await run(process.execPath, args, { env });
+    expect([code, output]).toEqual([2, expect.stringContaining("127.0.0.1:4318=REGION")]);
+  },
+);
 
 test("a pinned worker needs a region", async () => {
   const args = [program, "--graphs", graphs, "--store", "memory:", "--listen", "127.0.0.1:0"];
@@ -128,7 +151,7 @@ test("Deno enforces the allow list even with the guard off", async () => {
     name: "deno",
     command: (args) => ({ cmd: deno.command([]).cmd, args: ["run", ...permissions, ...args] }),
   };
-  await cluster.startWorker({ ...worker, listen, runtime });
+  await cluster.startWorker({ ...worker, listen, runtime, env: { AGENTMATIC_OUTBOUND_GUARD: "off" } });
   const coordinator = cluster.coordinator([listen], { region });
   await cluster.ready(coordinator, 1);
   expect(await send(coordinator.runs, eu.url, "eu")).toBe("succeeded");

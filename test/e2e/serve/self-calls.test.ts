@@ -84,7 +84,9 @@ it.each([
       tokens: `ada ${keyOf("ada")} read,run ada eu\nbob ${keyOf("bob")} read,run bob`,
     });
     symlinkSync(join(root, "node_modules"), join(cwd, "node_modules"));
-    const server = await startServer(cwd, ["serve", "--workers", "1", "--region", "eu-west-1", ...flags]);
+    const args = ["serve", "--workers", "1", "--region", "eu-west-1", ...flags];
+    // Only the proxy is called by that name.
+    const server = await startServer(cwd, args, { AGENTMATIC_HOST_REGIONS: "localhost=eu" });
     await using child = server.child;
     const apiUrl = flags.includes("--langgraph-listen") ? (await child.line(/at the root: (\S+)/))[1]! : server.apiUrl;
     const turn = async (owner: string, rule?: string) => {
@@ -103,7 +105,7 @@ it.each([
       return expect(await runs.wait(null, "delegate", { input: {} })).toMatchObject({ out: { owner: "eve" } });
     // Bob's token has no rule, and the worker does not know that the proxy's port leads to its own server.
     await using proxy = await FaultProxy.to(Number(new URL(apiUrl).port));
-    const out = { apiKey: keyOf("bob"), publicUrl: `http://127.0.0.1:${proxy.port}/langgraph` };
+    const out = { apiKey: keyOf("bob"), publicUrl: `http://localhost:${proxy.port}/langgraph` };
     const ruled = { owner: "bob", rule: adasRule };
     expect(await runs.wait(null, "unsigned", { input: { out } })).toMatchObject({ out: [ruled, ruled, ruled] });
   },

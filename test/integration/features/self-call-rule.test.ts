@@ -12,7 +12,7 @@ const server = createServer((request, response) => response.end(request.headers[
 await once(server.listen(0, "127.0.0.1"), "listening");
 const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 const undiciFetch = fetch;
-vi.stubEnv("LANGGRAPH_API_URL", url);
+vi.stubEnv("LANGGRAPH_API_URL", url).stubEnv("AGENTMATIC_OUTBOUND_GUARD", "off");
 enableSelfCalls({ isLocalWorker: false });
 afterAll(() => server[Symbol.asyncDispose]());
 

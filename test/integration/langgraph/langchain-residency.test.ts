@@ -85,6 +85,7 @@ test.each<[string, (model: FakeChatModel) => unknown]>([
 });
 
 test("ctx.checkRegion declares the unknown models of its own node", async () => {
+  using _ = configureOutbound({ guard: "off" });
   const declare: Work = (ctx) => ctx.checkRegion(region, "the model");
   await runNative((ctx) => Promise.all([declare(ctx), modelIn().invoke("a"), embeddings.embedQuery("a")]));
   await runNative(() => outsideRun(() => modelIn().invoke("a")));
@@ -93,6 +94,7 @@ test("ctx.checkRegion declares the unknown models of its own node", async () => 
 });
 
 test.each([runNative, runHosted])("with the guard off, embeddings need a declared host (%#)", async (run) => {
+  using _off = configureOutbound({ guard: "off" });
   const work = async () => {
     await modelIn(region).invoke("secret");
     return await embeddings.embedQuery("secret");
@@ -101,7 +103,7 @@ test.each([runNative, runHosted])("with the guard off, embeddings need a declare
   expect(send).not.toHaveBeenCalled();
   await work();
   await run(() => fetch("https://llm.test/notes", { method: "POST" }));
-  using _ = configureOutbound({ hosts: { "llm.test": "eu" } });
+  using _ = configureOutbound({ guard: "off", hosts: { "llm.test": "eu" } });
   await run(work);
   expect(send).toHaveBeenCalledTimes(3);
 });

@@ -6,7 +6,7 @@ import { invalidField } from "../../support/error-matchers.ts";
 import { createProject } from "../../support/project.ts";
 
 const template = readFileSync(new URL("../../../templates/common/_env.example", import.meta.url), "utf8");
-const defaults = ["AGENTMATIC_OUTBOUND_GUARD=enforce", "AGENTMATIC_MEMORY_SCOPE=user"];
+const defaults = ["AGENTMATIC_MEMORY_SCOPE=user"];
 
 test.each<[string, Record<string, string>, string[]]>([
   ["a new project", { ".env": `${template}\nAGENTMATIC_TOKEN=secret` }, defaults],

@@ -7,7 +7,7 @@ import { createProject } from "../../support/project.ts";
 
 test("init names the privacy settings that an existing .env lacks, and does not pin a project without them", () => {
   using warn = vi.spyOn(console, "warn").mockImplementation(() => {});
-  const template = "AGENTMATIC_OUTBOUND_GUARD=pinned\n";
+  const template = "AGENTMATIC_RESIDENCY=eu\n";
   checkKeptSettings(createProject({ ".env": template }), template, "eu-west-1");
   const folder = createProject({ ".env": `KEY=1\n# ${template}` });
   expect(() => checkKeptSettings(folder, template, "eu-west-1")).toThrow(errorWith("FailedPrecondition"));
@@ -25,7 +25,7 @@ test("init names a .env that PowerShell saved as UTF-16", () => {
 test.each(["AGENTMATIC_REGION=us-east-1", "AGENTMATIC_RESIDENCY=", "AGENTMATIC_OUTBOUND_GUARD=off"])(
   "init does not pin a project whose .env ends with %s",
   (line) => {
-    const template = "AGENTMATIC_REGION=eu-west-1\nAGENTMATIC_RESIDENCY=eu\nAGENTMATIC_OUTBOUND_GUARD=pinned\n";
+    const template = "AGENTMATIC_REGION=eu-west-1\nAGENTMATIC_RESIDENCY=eu\n";
     const folder = createProject({ ".env": template + line });
     expect(() => checkKeptSettings(folder, template, "eu-west-1")).toThrow(line.split("=")[0]);
   },

@@ -19,7 +19,6 @@ test.each([
   const files = readTemplates();
   pinProject(files, region);
   expect(parseEnv(files.get(".env")!)).toMatchObject({
-    AGENTMATIC_OUTBOUND_GUARD: "pinned",
     AGENTMATIC_REGION: region,
     AGENTMATIC_RESIDENCY: zone,
     AGENTMATIC_STORE_REGION: region,

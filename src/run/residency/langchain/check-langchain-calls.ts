@@ -22,6 +22,12 @@ export function checkLangChainCalls<T>(node: () => T): T {
   // The callback and the guard both find the run through its async context.
   if (!hasAmbientRuns() && isLangChainLoaded())
     refuseNode("in this runtime", "Use one with node:async_hooks, such as Cloudflare's with nodejs_compat.");
+  if (!hasAmbientRuns() && isGuardEnforced()) {
+    const text = `The node was not started, because its requests cannot be checked against the run's residency rule without node:async_hooks. On Cloudflare Workers, set the nodejs_compat flag.`;
+    throw new AgentmaticError("ResidencyViolation", text, {
+      details: { filter: "residency", reason: "outbound-call" },
+    });
+  }
   return withLangChainScope(new NodeModelCheck(), node);
 }
 

@@ -9,7 +9,7 @@ import { type AmbientRun, ambientRun } from "../ambient-run.ts";
 import { langChainScope } from "../langchain/langchain-scope.ts";
 import { allowsRegion, formatRegions } from "../rule.ts";
 import { describeHostDeclaration, outboundSettings } from "./outbound-settings.ts";
-import { isOwnHost } from "./own-hosts.ts";
+import { isOwnHost, isParentServer } from "./own-hosts.ts";
 import { pinnedRule, unknownLocationAdvice } from "./pinned-rule.ts";
 import { routedZoneOfUrl } from "./provider-routing.ts";
 import { type OutboundContact, recordOutboundEvent } from "./record-outbound-event.ts";
@@ -82,7 +82,8 @@ function decide(url: URL, run: AmbientRun | undefined): RequestDecision {
   // `data:`, `blob:` and `file:` URLs have no host.
   if (url.host === "" || (!run && isOwnHost(url))) return {};
   const { hosts, guard } = outboundSettings();
-  const hostRegion = hosts.regionOf(url) ?? "";
+  const hostRegion =
+    hosts.regionOf(url) ?? ambientRun()?.declared?.region ?? (run && isParentServer(url) ? run.region : "");
   const violation =
     findViolation(run?.residency, url, hostRegion) ??
     findViolation(guard === "pinned" ? pinnedRule() : undefined, url, hostRegion);
@@ -109,7 +110,11 @@ function createRefusal(url: URL, { rule, region, isRouted }: Violation, run: Amb
   const subject = isRouted ? `The model at ${url.host}` : `Host ${url.host}`;
   const ruleName = rule === run?.residency ? "the run's residency rule" : "the rule that this process is pinned to";
   const fix = region ? "" : ` To declare its region, ${describeHostDeclaration(url)}.`;
-  const text = `${subject} is in ${region || "no known region"}, outside of ${ruleName} (${formatRegions(rule.regions) || unknownLocationAdvice}): the request was not sent.${fix}`;
+  const sharedWork =
+    rule === run?.residency
+      ? " If this is shared work that the run only started, such as a timer, start it in outsideRun()."
+      : "";
+  const text = `${subject} is in ${region || "no known region"}, outside of ${ruleName} (${formatRegions(rule.regions) || unknownLocationAdvice}): the request was not sent.${fix}${sharedWork}`;
   const error = new AgentmaticError("ResidencyViolation", text, { details: { ...refusalDetails, host: url.host } });
   // LangChain retries every error without this mark.
   return Object.defineProperty(error, Symbol.for("langchain.errors.retryable"), { value: false });

@@ -8,7 +8,12 @@ import { isLangChainLoaded } from "../langchain/langchain-presence.ts";
 import { guardFetch } from "./guard-fetch.ts";
 import { guardNativeClients } from "./guard-native-clients.ts";
 import { guardSockets } from "./guard-sockets.ts";
-import { type OutboundOptions, outboundSettings, overrideOutboundSettings } from "./outbound-settings.ts";
+import {
+  isGuardChosen,
+  type OutboundOptions,
+  outboundSettings,
+  overrideOutboundSettings,
+} from "./outbound-settings.ts";
 
 /**
  * Declares the regions of hosts and sets the outbound guard's mode, for this whole process. Call it before creating HTTP
@@ -25,16 +30,27 @@ export function configureOutbound(options: OutboundOptions = {}): Disposable {
 }
 
 /**
+ * Installs the guard at startup, before HTTP clients keep the `fetch` that they find. A process without a region executes no run
+ * with a rule, so by default its globals stay as they are. Throws `InvalidArgument` for an invalid variable.
+ */
+export function installOutboundGuardIn(region: string | undefined): void {
+  if (isGuardChosen() || region) installOutboundGuard();
+}
+
+/**
  * Installs the guard if it is on, and returns whether it is. Each run with a rule calls this again, in case the
  * application has replaced `fetch` since.
  */
 export function installOutboundGuard(): boolean {
   if (outboundSettings().guard === "off") return false;
-  if (!findBuiltinModule("node:async_hooks"))
+  if (!findBuiltinModule("node:async_hooks")) {
+    // `checkLangChainCalls` then refuses each node under a rule.
+    if (!isGuardChosen()) return false;
     throw new AgentmaticError(
       "Unsupported",
       "The outbound guard needs node:async_hooks. Use Node, Deno or Bun, or turn it off.",
     );
+  }
   wrapMethodOnce(globalThis, "fetch", guardFetch);
   guardSockets();
   guardNativeClients();

@@ -1,8 +1,10 @@
 /** The host table and the guard's mode. They are process-wide, like the `fetch` that they govern. */
+
 import { checkNames } from "../../../errors.ts";
 import { readEnvironmentVariable } from "../../../util/optional-runtime-apis.ts";
 import { checkOneOf } from "../../request/field-validators.ts";
 import { HostRegions, type HostRegionTable } from "./host-regions.ts";
+import { isWorkerWithRule } from "./pinned-rule.ts";
 
 /** Options for `configureOutbound`. */
 export interface OutboundOptions {
@@ -12,7 +14,7 @@ export interface OutboundOptions {
    * What happens to a run's request to a host that is undeclared or outside its residency rule: `enforce` fails it, and
    * `report` sends it and records a problem for the audit. `pinned` also refuses every other connection of this process
    * that would leave `AGENTMATIC_RESIDENCY`, or else the zone of `AGENTMATIC_REGION`. Default:
-   * `AGENTMATIC_OUTBOUND_GUARD`, or else `off`.
+   * `AGENTMATIC_OUTBOUND_GUARD`, or else `pinned` on a worker with `AGENTMATIC_RESIDENCY`, and `enforce` elsewhere.
    */
   readonly guard?: "pinned" | "enforce" | "report" | "off" | undefined;
 }
@@ -20,6 +22,11 @@ export interface OutboundOptions {
 export interface OutboundSettings {
   readonly hosts: HostRegions;
   readonly guard: GuardMode;
+}
+
+interface GivenSettings {
+  readonly hosts: HostRegions;
+  readonly guard: GuardMode | undefined;
 }
 
 export type GuardMode = NonNullable<OutboundOptions["guard"]>;
@@ -32,13 +39,23 @@ const guardVariable = "AGENTMATIC_OUTBOUND_GUARD";
 
 // Stored on globalThis so that all copies of this package in a process share the settings.
 const key = Symbol.for("agentmatic.outbound");
-const globals = globalThis as { [key]?: OutboundSettings | undefined };
+const globals = globalThis as { [key]?: GivenSettings | undefined };
 
 /** Env files may be loaded after the first read, so the parsed settings are kept together with their source. */
-let fromEnvironment: { readonly source: string; readonly settings: OutboundSettings } | undefined;
+let fromEnvironment: { readonly source: string; readonly settings: GivenSettings } | undefined;
 
 /** Throws `InvalidArgument` for an invalid environment variable. */
 export function outboundSettings(): OutboundSettings {
+  const { hosts, guard = isWorkerWithRule() ? "pinned" : "enforce" } = givenSettings();
+  return { hosts, guard };
+}
+
+/** Whether the application or its operator has chosen the guard's mode. */
+export function isGuardChosen(): boolean {
+  return givenSettings().guard !== undefined;
+}
+
+function givenSettings(): GivenSettings {
   if (globals[key]) return globals[key];
   const source = [guardVariable, hostsVariable].map(readEnvironmentVariable).join();
   if (fromEnvironment?.source !== source) fromEnvironment = { source, settings: parseOutboundOptions({}) };
@@ -67,15 +84,13 @@ export function describeHostDeclaration({ host }: URL): string {
   return `add ${host}=REGION to ${hostsVariable}`;
 }
 
-function parseOutboundOptions(options: OutboundOptions): OutboundSettings {
+function parseOutboundOptions(options: OutboundOptions): GivenSettings {
   checkNames("", options, { hosts: true, guard: true });
-  const {
-    hosts = readEnvironmentVariable(hostsVariable) ?? "",
-    guard = readEnvironmentVariable(guardVariable) ?? "off",
-  } = options;
+  const { hosts = readEnvironmentVariable(hostsVariable) ?? "", guard = readEnvironmentVariable(guardVariable) } =
+    options;
   checkOneOf(options.guard === undefined ? guardVariable : "guard", guard, guardModes);
   return {
     hosts: new HostRegions(hosts, options.hosts === undefined ? hostsVariable : "hosts"),
-    guard: guard as GuardMode,
+    guard: guard as GuardMode | undefined,
   };
 }

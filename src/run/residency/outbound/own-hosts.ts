@@ -6,10 +6,12 @@ import { portOf } from "./socket-url.ts";
 
 /** Workers get new addresses when they restart. The address that was used longest ago is forgotten first. */
 const maxOwnHosts = 10_000;
+const loopbackNames = ["localhost", "127.0.0.1", "[::1]"];
 
 // Shared by all copies of this package in a process, since any of them may have installed the guard.
 const key = Symbol.for("agentmatic.own-hosts");
-const globals = globalThis as { [key]?: Set<string> };
+const parentKey = Symbol.for("agentmatic.parent-server");
+const globals = globalThis as { [key]?: Set<string>; [parentKey]?: Set<string> };
 
 export function allowOwnHost(url: URL): void {
   globals[key] ??= new Set();
@@ -28,4 +30,17 @@ export function isOwnHost(url: URL): boolean {
 
 function addressOf(url: URL): string {
   return `${url.hostname}:${portOf(url)}`;
+}
+
+/** Declares the server that started this worker. It is on the same machine, and so in the region of the worker's runs. */
+export function allowParentServer(urls: readonly URL[]): void {
+  allowOwnHost(urls[0]!);
+  // The last URL is the one that it listens on. A public name may lead through a proxy anywhere.
+  globals[parentKey] = new Set(
+    urls.filter((url) => url === urls.at(-1) || loopbackNames.includes(url.hostname)).map(addressOf),
+  );
+}
+
+export function isParentServer(url: URL): boolean {
+  return globals[parentKey]?.has(addressOf(url)) ?? false;
 }

@@ -16,15 +16,21 @@ export interface ProcessLocation {
 export const unknownLocationAdvice = "a pinned process needs AGENTMATIC_REGION or AGENTMATIC_RESIDENCY";
 
 const key = Symbol.for("agentmatic.process-location");
-const globals = globalThis as { [key]?: ProcessLocation };
+const globals = globalThis as { [key]?: ProcessLocation & { readonly isWorker?: boolean } };
 const variables = ["AGENTMATIC_REGION", "AGENTMATIC_RESIDENCY", "AGENTMATIC_ZONES"];
 
 /** Env files may be loaded after the first read, so the rule is kept together with its source. */
 let cached: { readonly source: string; readonly rule: ResidencyRule } | undefined;
 
-/** Registers the location from a worker's or server's options with the guard. */
-export function locateProcess({ region, residency, zones }: ProcessLocation): void {
-  globals[key] = { region, residency, zones };
+/** Registers the location from a worker's or server's options with the guard. `isWorker` says that it has no backend. */
+export function locateProcess({ region, residency, zones }: ProcessLocation, isWorker = false): void {
+  globals[key] = { region, residency, zones, isWorker: isWorker || globals[key]?.isWorker === true };
+}
+
+/** Such a process does nothing but execute runs under that rule, so pinning it refuses no request of a backend. */
+export function isWorkerWithRule(): boolean {
+  const location = globals[key];
+  return !!location?.isWorker && (location.residency ?? readEnvironmentVariable("AGENTMATIC_RESIDENCY")) !== undefined;
 }
 
 /** Returns the process's default rule, or else the zone of its region. Without either, the rule allows no region. */

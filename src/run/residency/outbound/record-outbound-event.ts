@@ -19,7 +19,8 @@ const maxHostChars = 259;
 const writesByRun: WeakMap<AmbientRun, AuditWrites> = new WeakMap();
 
 /** Records each event and target once per attempt. Resolves once the audit record has the entry, and never rejects. */
-export function recordOutboundEvent(run: AmbientRun, given: OutboundContact): Promise<void> | undefined {
+export function recordOutboundEvent(sender: AmbientRun, given: OutboundContact): Promise<void> | undefined {
+  const run = sender.declared?.by ?? sender;
   const writes: AuditWrites = writesByRun.get(run) ?? new Map();
   writesByRun.set(run, writes);
   const contact = fitInAuditRecord(given, writes);

@@ -6,6 +6,7 @@
 import { isThenable, type JsonSchema } from "../../../engine/graph/standard-schema.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { checkOneOf, isObject } from "../../../run/request/field-validators.ts";
+import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
 import { findClientRegion } from "../../../run/residency/outbound/client-endpoint.ts";
 import {
   policyNames,
@@ -148,7 +149,9 @@ export async function mcpTools(
       convertMcpResult(
         mcpTool.name,
         await connection
-          .request((current) => callMcpTool(current, mcpTool.name, input, context))
+          .request((current) =>
+            inDeclaredRegion(options.region, () => callMcpTool(current, mcpTool.name, input, context)),
+          )
           .catch((thrown) => {
             throw options.onSessionLost === "report" && isSessionLostError(thrown) ? thrown.cause : thrown;
           }),

@@ -3,6 +3,7 @@
 import type { LanguageModelV4CallOptions, LanguageModelV4GenerateResult } from "@ai-sdk/provider";
 import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { type TimeoutPolicy, withTimeout } from "../../../engine/policy/timeout.ts";
+import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
 import { unwrapBlockedRequest } from "../../../run/residency/outbound/check-request.ts";
 import { noSpan } from "../../../run/telemetry/tracing/tracing-interface.ts";
 import { withoutClientKeys } from "../../../util/client-keys.ts";
@@ -68,7 +69,9 @@ export async function requestModel(
   const streams = !quiet && (alwaysStream || context.streamsMessages);
   const call = (activity: Activity) => {
     const options = { ...settings, ...adapted.options, abortSignal: activity.signal };
-    return streams ? streamResponse(model, options, stream, activity) : generateResponse(model, options);
+    return inDeclaredRegion(region, () =>
+      streams ? streamResponse(model, options, stream, activity) : generateResponse(model, options),
+    );
   };
   const send = () =>
     (timeout ? callWithTimeout(timeout, model, context, call) : call(context)).catch((thrown: unknown) => {

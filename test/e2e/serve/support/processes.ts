@@ -21,8 +21,12 @@ export interface Server {
 }
 
 /** Starts `agentmatic serve` or `agentmatic dev` on a free port. */
-export async function startServer(cwd: string, args: readonly string[]): Promise<Server> {
-  const child = await start(process.execPath, [cli, ...args, "--listen", "0"], { cwd, env });
+export async function startServer(
+  cwd: string,
+  args: readonly string[],
+  variables: Record<string, string> = {},
+): Promise<Server> {
+  const child = await start(process.execPath, [cli, ...args, "--listen", "0"], { cwd, env: { ...env, ...variables } });
   const apiUrl = await waitForLangGraphApi(child, startupTimeout);
   return { child, apiUrl };
 }

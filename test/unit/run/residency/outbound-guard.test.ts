@@ -133,7 +133,7 @@ test("leaves the requests of a custom saver alone", async () => {
 test("the table gives models, MCP servers and embeddings their region, also without the guard", async () => {
   await using eu = await startRecordingServer(answer);
   await using other = await startRecordingServer();
-  using _ = configureOutbound({ hosts: { [eu.host]: "eu" } });
+  using _ = configureOutbound({ guard: "off", hosts: { [eu.host]: "eu" } });
   const agent = euAgent().llm(createOpenAI({ baseURL: other.url, apiKey: "k" }).chat("m"));
   await expect(agent.build().invoke("hi")).rejects.toThrow(errorWith("ResidencyViolation", {}, `${other.host}=REGION`));
   agent.fallbacks([createAnthropic({ baseURL: eu.url, apiKey: "k" })("m")]);
