@@ -93,8 +93,9 @@ async function waitForFirstResult(): Promise<void> {
   try {
     for (const endMs = performance.now() + maxWaitMs; performance.now() < endMs; ) {
       const stored = await saver.get(threadId, "");
-      const done = stored?.writes.filter(({ kind }) => kind === "done").length ?? 0;
-      if (done === 1 && journal.read().filter(({ event }) => event === "started").length === 2) return;
+      // The engine's own records have IDs that start with two underscores.
+      const isStored = stored?.writes.some(({ kind, taskId }) => kind === "done" && !taskId.startsWith("__"));
+      if (isStored && journal.read().filter(({ event }) => event === "started").length === 2) return;
       await new Promise((resolve) => setTimeout(resolve, 20));
     }
     throw new Error(`no tool call was stored within ${maxWaitMs} ms`);

@@ -215,7 +215,9 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
     );
     const app = createApp({ name: tag, graphs: { parent, child }, store: saver, region, logger: silentLogger });
     await app.start();
-    await app.graphs.parent.invoke({}, { threadId: `${tag}-parent`, tenant, user }).finally(() => app.close());
+    // The app leaves a timer for the child. Once the thread has expired, only its prefix names the timer's tenant.
+    const threadId = `${tenant}/${tag}-parent`;
+    await app.graphs.parent.invoke({}, { threadId, tenant, user }).finally(() => app.close());
     const direct = fromLangGraph(hosted, { name: "hosted", checkpointer: saver, region });
     const configurable = { thread_id: `${tag}-direct`, token: userToken, langgraph_auth_user: { id: userToken } };
     await direct.invoke({ text: "hi" }, { configurable, tenant, user });
