@@ -1,4 +1,5 @@
 /** Verifies the minimal Deno permissions listed in docs/guides/integration/deno-and-bun.md. */
+import { realpathSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { start } from "../../support/process.ts";
@@ -66,7 +67,8 @@ test.each([
       const write = (path) => Deno.permissions.querySync({ name: "write", path: import.meta.dirname + path }).state;
       if (Deno.ppid !== ${process.pid}) console.error("write:", write("/a"), write("/no go"), write("/.."));`,
   });
-  const { cmd } = deno.command([]);
+  // Deno starts workers by its real path.
+  const cmd = realpathSync(deno.command([]).cmd);
   const flags = ["-RES", "--allow-net=127.0.0.1", `--allow-run=${cmd}`, `-W=${folder}`, `--deny-write=${folder}/no go`];
   const settings = [join(folder, "graphs.ts"), "--listen", "127.0.0.1:0", "--store", `sqlite:${folder}/runs.db`];
   await using child = await start(cmd, ["run", ...flags, join(root, "bin", program!), ...args, ...settings]);

@@ -16,7 +16,7 @@ async function performSlowly(effect: string): Promise<string> {
   return perform(effect);
 }
 
-const order = workflow("order", async (items: string[], ctx) => {
+const order = workflow({ name: "order", addedTasks: isFirstRelease ? [] : ["check"] }, async (items: string[], ctx) => {
   if (!isFirstRelease) await ctx.task("check", perform, "check");
   const prices = await Promise.all(items.map((id) => ctx.task({ name: "price", id }, perform, `price ${id}`)));
   if (isFirstRelease) await ctx.task("mail", perform, "mail");

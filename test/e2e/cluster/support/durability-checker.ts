@@ -6,6 +6,7 @@
 import { isTerminal, type RunRecord } from "../../../../src/run/run-record.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { decodeChannel } from "../../../../src/storage/checkpoint/format/decode-channel-values.ts";
+import { isReleaseMarker } from "../../../../src/storage/checkpoint/format/release-marker.ts";
 import type { Saver, StoredCheckpoint } from "../../../../src/storage/checkpoint/saver.ts";
 import type { Effect, ExecutionLogEntry, ExecutionMark, NodeStart } from "./execution-log.ts";
 
@@ -293,9 +294,9 @@ export async function readStoredTasks(
   const found: ExecutionMark[] = [];
   for (const threadId of threadIds) {
     const current = await saver.get(threadId, "");
-    for (const { kind, data } of current?.writes ?? []) {
-      if (kind !== "done") continue;
-      const [updates] = decodeValue(data) as [[channel: string, value: unknown][]];
+    for (const write of current?.writes ?? []) {
+      if (write.kind !== "done" || isReleaseMarker(write)) continue;
+      const [updates] = decodeValue(write.data) as [[channel: string, value: unknown][]];
       for (const [channel, value] of updates) if (channel === "trail") found.push(...(value as ExecutionMark[]));
     }
   }
