@@ -53,7 +53,7 @@ export async function* children(cluster: BenchCluster, size = 10_000): AsyncGene
 
 async function complete(runs: RunsApi, graph: string, input: Partial<FanOut>): Promise<void> {
   const { runId } = await runs.submit({ graph, input });
-  const { run } = await runs.wait(runId, { follow: true });
+  const { run } = await runs.wait(runId);
   if (run.status !== "succeeded") throw new Error(`${graph} ended as ${run.status}: ${run.error?.message}`);
 }
 

@@ -14,9 +14,9 @@ find("form").addEventListener("submit", async (event) => {
   await follow(runId);
 });
 
-async function follow(runId: string): Promise<void> {
+async function follow(runId: string, after?: string): Promise<void> {
   const steps = new Map<string, HTMLElement>();
-  for await (const frame of runs.join(runId, { events: ["custom", "updates"] })) {
+  for await (const frame of runs.join(runId, { events: ["custom", "updates"], ...(after && { after }) })) {
     if (frame.type === "end") {
       const [question] = frame.interrupts;
       if (question) ask(frame.run.threadId, String(question.value));
@@ -36,7 +36,7 @@ function ask(threadId: string, text: string): void {
   question.onclick = async ({ target }) => {
     if (!(target instanceof HTMLButtonElement)) return;
     question.hidden = true;
-    const { runId } = await runs.resume({ threadId, answer: target.value });
-    await follow(runId);
+    const { runId, after } = await runs.resume({ threadId, answer: target.value });
+    await follow(runId, after);
   };
 }

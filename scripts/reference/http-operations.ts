@@ -27,11 +27,6 @@ export const queryParameters: Readonly<Record<string, { description: string; sch
   caller: { description: "Only runs of this caller.", schema: text },
   checkpoint: { description: "A checkpoint ID. Default: the current checkpoint.", schema: text },
   events: { description: "Comma-separated event kinds. Default: `updates,messages,custom`.", schema: text },
-  follow: {
-    description:
-      "`true` follows the run through its waits, answers and retries; `waits` stops at an answer. Default: false.",
-    schema: { ...text, enum: ["true", "false", "waits"] },
-  },
   format: {
     description: "`full` (default), or `compact` to merge and abbreviate tokens.",
     schema: { ...text, enum: ["full", "compact"] },

@@ -8,7 +8,7 @@ import { Zones } from "../../src/run/residency/zones.ts";
 import type { RunRecord, RunStatus } from "../../src/run/run-record.ts";
 import { noMetrics as metrics } from "../../src/run/telemetry/metrics/metrics-interface.ts";
 import { createDataApi } from "../../src/server/runs-service/data/data-api.ts";
-import { runView } from "../../src/server/runs-service/response-views.ts";
+import { RunReader } from "../../src/server/runs-service/run-reader.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { RunChain } from "../../src/storage/waits/chain/run-chain.ts";
 
@@ -29,7 +29,7 @@ export function openDataApi(
   });
   const reject = () => Promise.reject(new Error("This call needs a coordinator."));
   const chain = new RunChain({ saver, ports, start: reject, cancelRun: reject, isInRegion: async () => true });
-  const waits = { signal: reject, chain };
+  const waits = { signal: reject };
   return createDataApi({
     schedules: { repairIndex: async () => {} },
     waits,
@@ -37,7 +37,7 @@ export function openDataApi(
     enforcer,
     ports,
     callerRule: undefined,
-    viewRun: async (record) => runView(record),
+    reader: new RunReader({ saver, enforcer, explainWait: reject }, { discardResult() {} }, chain),
   });
 }
 

@@ -10,8 +10,12 @@ import { formatAge, previewJson, quoteArgument } from "../output.ts";
 const maxQuestionChars = 2_000;
 const maxOutputChars = 2_000;
 
-/** Says what the latest run of a chain is doing, and how to move it on. `storeFlag` ends the commands that are suggested. */
-export function formatPresent(run: RunView, result: RunResult | undefined, storeFlag: string): string {
+/** Says what a run is doing, and how to move it on. `storeFlag` ends the commands that are suggested. */
+export function formatPresent(
+  run: RunView,
+  result: Pick<RunResult, "output" | "interrupts"> | undefined,
+  storeFlag: string,
+): string {
   const { threadId, waiting, error } = run;
   const suggest = (verb: string, command: string, ...args: string[]) =>
     `${verb} with: agentmatic runs ${command} ${args.map(quoteArgument).join(" ")}${storeFlag}`;
@@ -21,7 +25,8 @@ export function formatPresent(run: RunView, result: RunResult | undefined, store
   const task = error?.details?.task;
   const lines = [
     labelRun(run, Date.now()) + (task === undefined ? "" : ` in the task "${task}"`),
-    waiting && `reason  ${waiting.reason}: ${waiting.message}`,
+    waiting && waiting.reason !== "answer" && `reason  ${waiting.reason}: ${waiting.message}`,
+    run.rejection && `the last answer was rejected: ${run.rejection.message}`,
     ...questions.map(({ id, value }) => `asks ${id}: ${previewJson(value, maxQuestionChars)}`),
     questions.length > 0 && suggest("answer", "resume", threadId, answer),
     waiting?.signal !== undefined && suggest("send it", "signal", threadId, waiting.signal, "<json>"),
@@ -33,18 +38,15 @@ export function formatPresent(run: RunView, result: RunResult | undefined, store
   return lines.filter(Boolean).join("\n");
 }
 
-export function formatRun(run: RunView, latest: RunView): string {
+export function formatRun(run: RunView): string {
   const rows: [string, string | undefined][] = [
     ["run", run.runId],
     [
       "status",
       run.cancelRequested && !terminalStatuses.has(run.status) ? `${run.status}, to be cancelled` : formatStatus(run),
     ],
-    ["submitted as", run.submittedRunId],
     ["child of", run.parentRunId],
     ["answered", run.answer && formatAnswer(run.answer)],
-    ["continued by", run.nextRunId],
-    ["latest run", latest.runId === run.runId ? undefined : latest.runId],
     ["graph", `${run.graph.name} ${run.graph.version}`],
     ["thread", run.threadId],
     ["accepted", new Date(run.createdAtMs).toISOString()],
@@ -107,16 +109,12 @@ function formatResult({ run, output, interrupts }: RunResult, maxInterruptChars?
   const answer = interrupts.some(({ value }) => !isWait(value))
     ? [`answer with: agentmatic runs resume ${run.threadId} '<json>'`]
     : [];
-  const wake = interrupts.some(({ value }) => isWait(value))
-    ? [`it continues when the wait ends; see: agentmatic runs watch ${run.runId} --follow`]
-    : [];
   const error = run.error ? [`${run.error.code}: ${run.error.message}`, ...formatCauses(run)] : [];
   return [
     run.status,
     ...error,
     ...interruptLines,
     ...answer,
-    ...wake,
     ...(output === null ? [] : [JSON.stringify(output, null, 2)]),
   ].join("\n");
 }

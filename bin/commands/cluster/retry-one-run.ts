@@ -10,7 +10,6 @@ import { type Output, quoteArgument } from "../output.ts";
 import { parseJson } from "./json-arguments.ts";
 
 export interface OneRunFlags extends Pick<RetryOptions, "siblings" | "confirm"> {
-  readonly follow?: boolean;
   readonly from?: string;
   readonly id?: string;
   readonly index?: number;
@@ -26,7 +25,7 @@ export async function retryOneRun(
   runId: string,
   flags: OneRunFlags & { readonly storeFlag: string },
 ): Promise<void> {
-  const { follow, siblings, confirm, dryRun, storeFlag } = flags;
+  const { siblings, confirm, dryRun, storeFlag } = flags;
   const from = parseFrom(flags);
   const describe = (preview: RetryPreview) => {
     const start = preview.finalFailure?.from;
@@ -43,7 +42,7 @@ export async function retryOneRun(
     const preview = await previewPlainRetry(runs, runId);
     output.note(preview && describe(preview));
   } else if (confirm === undefined) options = await decide(runs, output, runId, options, flags.yes === true);
-  const run = await runs.retry(runId, { follow, ...options });
+  const run = await runs.retry(runId, options);
   output.print(run, () => `${run.runId} ${run.status}`);
 }
 

@@ -5,7 +5,6 @@ import { type Command, Option } from "commander";
 import { AgentmaticError, type ErrorValue, errorCodes, errorValue, invalid } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
-import { isAnswerRejection } from "../../../src/run/classify-run-end.ts";
 import { formatCount } from "../format-count.ts";
 import { formatTable, type Output } from "../output.ts";
 import { type OneRunFlags, previewPlainRetry, retryOneRun } from "./retry-one-run.ts";
@@ -30,7 +29,7 @@ interface Result {
   readonly skipped?: string | undefined;
   /** Set if its cleanup handler has run, which a retry does not undo. */
   readonly cleanedUp?: true;
-  readonly retryRunId?: string;
+  readonly retried?: true;
   readonly error?: ErrorValue;
 }
 
@@ -40,8 +39,7 @@ const progressIntervalMs = 1_000;
 
 export function addRetry(runs: Command): void {
   addStoreFlags(runs.command("retry [run]"))
-    .description("continue a failed, cancelled or dead run as a new run, or all failed runs that match the filters")
-    .option("--follow", "with a run ID: try once more if an earlier retry has failed too")
+    .description("continue a failed, cancelled or dead run, or all failed runs that match the filters")
     .option(
       "--from <task>",
       "run a workflow's task again and discard the calls after it: a name, or JSON as in the API",
@@ -88,7 +86,7 @@ function checkSelection(runId: string | undefined, flags: Selection & OneRunFlag
   }
   if (filter === undefined)
     throw invalid("run", "is required unless --status, --graph, --error-code, --since or --until selects runs");
-  for (const name of ["follow", "from", "id", "index", "within", "siblings", "confirm"] as const)
+  for (const name of ["from", "id", "index", "within", "siblings", "confirm"] as const)
     if (flags[name] !== undefined) throw invalid(`--${name}`, "requires a run ID");
 }
 
@@ -129,10 +127,9 @@ async function findRuns(client: Required<RunsApi>, selection: Selection): Promis
 
 /** A parent's retry continues the children that it still needs, so they are left to it. */
 function markSkipped(runs: readonly RunView[]): Result[] {
-  const selectedIds = new Set(runs.map(({ submittedRunId, runId }) => submittedRunId ?? runId));
-  const findReason = ({ superseded, error, parentRunId }: RunView) => {
+  const selectedIds = new Set(runs.map(({ runId }) => runId));
+  const findReason = ({ superseded, parentRunId }: RunView) => {
     if (superseded) return superseded;
-    if (isAnswerRejection(error)) return "rejected answer";
     return parentRunId !== undefined && selectedIds.has(parentRunId) ? "child of a selected run" : undefined;
   };
   return runs.map((run) => ({ run, skipped: findReason(run) }));
@@ -149,7 +146,8 @@ async function checkOne(client: Required<RunsApi>, run: RunView, { skipCleanedUp
 /** Throws only the errors that every other retry would get too. */
 async function retryOne(client: Required<RunsApi>, run: RunView): Promise<Result> {
   try {
-    return { run, retryRunId: (await client.retry(run.runId)).runId };
+    await client.retry(run.runId);
+    return { run, retried: true };
   } catch (thrown) {
     if (AgentmaticError.is(thrown, "Unavailable", "Unauthenticated", "PermissionDenied")) throw thrown;
     return { run, error: errorValue(AgentmaticError.from(thrown)) };
@@ -158,15 +156,15 @@ async function retryOne(client: Required<RunsApi>, run: RunView): Promise<Result
 
 function formatResults(results: readonly Result[], { dryRun }: Selection): string {
   if (results.length === 0) return "no matching runs";
-  const describe = ({ skipped, retryRunId, error, cleanedUp }: Result) => {
+  const describe = ({ skipped, retried, error, cleanedUp }: Result) => {
     if (skipped) return `skipped: ${skipped}`;
     if (error) return `${error.code}: ${error.message}`;
-    const outcome = retryRunId ? `retried as ${retryRunId}` : dryRun ? "would be retried" : "not retried";
+    const outcome = retried ? "retried" : dryRun ? "would be retried" : "not retried";
     return cleanedUp ? `${outcome}, after its cleanup` : outcome;
   };
   const rows = results.map((each) => [each.run.runId, each.run.graph.name, each.run.error?.code ?? "", describe(each)]);
   const skipped = results.filter((result) => result.skipped).length;
-  const retried = results.filter((result) => result.retryRunId).length;
+  const retried = results.filter((result) => result.retried).length;
   const left = results.length - skipped - retried;
   const summary = dryRun
     ? `${left} would be retried, ${skipped} skipped`
@@ -188,7 +186,7 @@ function describeRisks(results: readonly Result[], dryRun: boolean | undefined):
     ),
     ...count(({ cleanedUp, skipped }) => cleanedUp && skipped && skipped !== finalFailure, "skipped after a cleanup"),
     ...count(
-      ({ cleanedUp, skipped, retryRunId }) => cleanedUp && (dryRun ? !skipped : retryRunId),
+      ({ cleanedUp, skipped, retried }) => cleanedUp && (dryRun ? !skipped : retried),
       `${dryRun ? "would be " : ""}retried after a cleanup, which is not undone; --skip-cleaned-up skips such runs`,
     ),
   ];

@@ -42,8 +42,7 @@ export function addRuns(program: Command): void {
     .option("--webhook <url>", "URL to notify when the run pauses or ends")
     .option("--start-at <time>", "start at this time, such as 2027-01-31T07:00:00Z")
     .addOption(durationOption("--delay <duration>", "start after this time, such as 30m").conflicts("startAt"))
-    .option("--wait", "stream events until the run ends")
-    .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
+    .option("--wait", "stream events until the run ends or needs an answer")
     .action(async (graph: string, options: SubmitOptions, command: Command) => {
       await withRunsClient(command, async (client, output) => {
         const { input, thread, run, webhook, startAt, delay } = options;
@@ -59,7 +58,7 @@ export function addRuns(program: Command): void {
           ...(delay === undefined ? {} : { delayMs: delay }),
           ...(options.wait && { events }),
         });
-        if (options.wait) await watch(client, output, view.runId, options);
+        if (options.wait) await watch(client, output, view.runId);
         else output.print(view, () => view.runId);
       });
     });
@@ -93,10 +92,9 @@ export function addRuns(program: Command): void {
 
   runs
     .command("watch <run>")
-    .description("stream a run's events from the start until it ends")
-    .option("--follow", "continue through waits, answers and retries")
-    .action(async (runId: string, options: WatchOptions, command: Command) => {
-      await withRunsClient(command, (client, output) => watch(client, output, runId, options));
+    .description("stream a run's events from the start until it ends or needs an answer")
+    .action(async (runId: string, _options: unknown, command: Command) => {
+      await withRunsClient(command, (client, output) => watch(client, output, runId));
     });
 
   addRunSearch(runs);
@@ -125,8 +123,7 @@ export function addRuns(program: Command): void {
     .description("resume a thread, optionally with a JSON value for its pending interrupt")
     .option("--context <json>", "replace the context of the paused or failed run (default: keep it)")
     .option("--user <name>", "the person who answers")
-    .addOption(new Option("--wait", "stream events until the run ends").conflicts(["store", "app"]))
-    .addOption(new Option("--follow", "like --wait, and also through sleeps and signal waits").implies({ wait: true }))
+    .addOption(new Option("--wait", "stream events until the run ends or needs an answer").conflicts(["store", "app"]))
     .action(
       async (threadId: string, answer: string | undefined, options: WatchOptions & ContextFlags, command: Command) => {
         await withRunsClient(command, async (client, output) => {
@@ -137,7 +134,7 @@ export function addRuns(program: Command): void {
             ...parseContextFlags(options),
             ...(options.wait && { events }),
           });
-          if (options.wait) await watch(client, output, run.runId, options);
+          if (options.wait) await watch(client, output, run.runId, run.after);
           else output.print(run, () => run.runId);
         });
       },
@@ -146,7 +143,6 @@ export function addRuns(program: Command): void {
 
 interface WatchOptions {
   readonly wait?: boolean;
-  readonly follow?: boolean;
 }
 
 interface SubmitOptions extends WatchOptions, ContextFlags {
@@ -172,12 +168,12 @@ const maxAttempts = 60;
 const retryDelayMs = 500;
 
 /** Prints a run's events. After a lost connection, resumes from the last printed event. */
-async function watch(client: RunsApi, output: Output, runId: string, { follow }: WatchOptions): Promise<void> {
+async function watch(client: RunsApi, output: Output, runId: string, start?: string): Promise<void> {
   const isTerminal = process.stdout.isTTY === true;
-  let after: string | undefined;
+  let after = start;
   for (let attempts = 1; ; attempts++) {
     try {
-      const options = { events, follow, ...(after === undefined ? {} : { after }) };
+      const options = { events, ...(after === undefined ? {} : { after }) };
       for await (const frame of client.join(runId, options)) {
         attempts = 1;
         if (frame.type === "event" && frame.id !== "") after = frame.id;

@@ -1,8 +1,7 @@
 /** Acts on many runs through the ordinary calls, so each one is authorized by itself. */
 import { Code, ConnectError } from "@connectrpc/connect";
 import { client, hasCode, isDisconnected, messageOf } from "./client.ts";
-import { chainIdOf, type Run, RunErrorSchema } from "./messages.ts";
-import { selectLatestRuns } from "./run-chains.ts";
+import { type Run, RunErrorSchema } from "./messages.ts";
 
 export interface Progress {
   /** Aborts when the user stops the work. */
@@ -25,7 +24,7 @@ export async function findAllRuns(
   let after = "";
   do {
     const page = await client.searchRuns({ ...request, after, limit: searchPageSize }, { signal });
-    for (const run of await selectLatestRuns(page.runs)) found.set(chainIdOf(run), run);
+    for (const run of page.runs) found.set(run.runId, run);
     report(found.size);
     after = page.next;
   } while (after && found.size < maxSelectedRuns);
@@ -34,11 +33,11 @@ export async function findAllRuns(
 
 /** Leaves children to their parent. Otherwise a retry would also repeat a child whose failure the parent has handled. */
 export function omitChildrenOfSelected(runs: readonly Run[]): Run[] {
-  const selectedIds = new Set(runs.map(chainIdOf));
+  const selectedIds = new Set(runs.map(({ runId }) => runId));
   return runs.filter(({ parentRunId }) => !selectedIds.has(parentRunId));
 }
 
-/** Tries every run before it reports failures. Both calls are idempotent, so the user may confirm again. */
+/** Tries every run before it reports failures. Neither call affects a run twice, unless it has failed again. */
 export async function callForEach(
   method: "retry" | "cancel",
   runs: readonly Run[],
@@ -49,9 +48,8 @@ export async function callForEach(
   let done = 0;
   let fatal: unknown;
   const work = async () => {
-    for (const run of queue) {
+    for (const { runId } of queue) {
       if (fatal || signal.aborted) return;
-      const runId = method === "cancel" ? chainIdOf(run) : run.runId;
       await client[method]({ runId }).catch((error: unknown) => {
         if (runs.length === 1 || failsEveryCall(error)) fatal = error;
         else failures.push(`${runId}: ${messageOf(error)}`);

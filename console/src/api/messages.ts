@@ -47,17 +47,14 @@ export function isHalted(error: RunError | undefined): boolean {
   return isHaltingError({ details: { reason: error?.reason ?? "" } });
 }
 
-/** The ID that was submitted, under which the console shows the whole chain of runs. */
-export function chainIdOf({ submittedRunId, runId }: Run): string {
-  return submittedRunId || runId;
+/** Changes when a run has moved on, also from one wait to the next. Queries for what it has done are keyed by this. */
+export function revisionOf({ status, attempt, checkpointId, waiting, answer, error }: Run): string {
+  const wait = status === RunStatus.INTERRUPTED ? waiting?.message : "";
+  return [status, attempt, checkpointId, wait, toMs(answer?.at), error?.message].join();
 }
 
 /** Tells a run that continues by itself from one that needs a person. */
 export function runStatusName({ status, waiting }: Run): string {
-  return status === RunStatus.INTERRUPTED && waiting && waiting.reason !== "deadline" ? "waiting" : statusName(status);
-}
-
-/** Whether the run failed because its answer was invalid or late, which left the thread as it was. */
-export function isRejectedAnswer({ error }: Run): boolean {
-  return /^resume\b/.test(error?.field ?? "");
+  const needsPerson = !waiting || waiting.reason === "deadline" || waiting.reason === "answer";
+  return status === RunStatus.INTERRUPTED && !needsPerson ? "waiting" : statusName(status);
 }

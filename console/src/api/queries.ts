@@ -74,11 +74,10 @@ export function useGraphs() {
   });
 }
 
-/** The latest run of the chain. */
 export function useRun(runId: string) {
   return useQuery({
     queryKey: ["run", runId],
-    queryFn: async () => (await client.get({ runId, follow: true })).run!,
+    queryFn: async () => (await client.get({ runId })).run!,
     enabled: runId !== "",
     refetchInterval: ({ state }) => (state.data && isUnfinished(state.data) ? liveRefreshMs : refreshMs),
   });

@@ -22,7 +22,7 @@ export function StatusBadge({ status, label }: { status: string; label?: string 
   return <span className={`badge ${tones[status] ?? "neutral"} ${label ? "sentence" : ""}`}>{label ?? status}</span>;
 }
 
-/** Says in plain words what the latest run of a chain is doing. */
+/** Says in plain words what a run is doing. */
 export function RunBadge({ run }: { run: Run }): ReactNode {
   const label = labelRun({ status: statusName(run.status), waiting: run.waiting }, Date.now());
   return <StatusBadge status={runStatusName(run)} label={label} />;

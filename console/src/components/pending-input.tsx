@@ -1,9 +1,8 @@
 import type { JsonValue } from "@bufbuild/protobuf";
 import { type ReactNode, useRef } from "react";
 import { client } from "../api/client.ts";
-import { isRejectedAnswer, type Thread, type ThreadState, toValue } from "../api/messages.ts";
+import { type Thread, type ThreadState, toValue } from "../api/messages.ts";
 import { useRun } from "../api/queries.ts";
-import { sendAnswer } from "../api/run-chains.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { NewContextField, toRunOptions } from "./context-fields.tsx";
 import { readFields } from "./form.tsx";
@@ -28,10 +27,10 @@ export function PendingInput({
   const { threadId, lastRunId, status } = thread;
   const run = useRun(lastRunId);
   const contextForm = useRef<HTMLFormElement>(null);
-  const waiting = run.data?.waiting;
+  const waiting = run.data?.waiting?.reason === "answer" ? undefined : run.data?.waiting;
   if (status === "busy" || run.isLoading) return null;
   const resume = (answers: JsonValue) =>
-    sendAnswer({ threadId, answer: toValue(answers), options: toRunOptions(readFields(contextForm.current)) });
+    client.resume({ threadId, answer: toValue(answers), options: toRunOptions(readFields(contextForm.current)) });
   // The key keeps a second click, or an outdated page, from sending a signal that a later wait would take.
   const signal = (name: string, payload: JsonValue, interruptId: string) =>
     client.signal({ threadId, name, payload: toValue(payload), idempotencyKey: interruptId.slice(-maxKeyChars) });
@@ -44,7 +43,7 @@ export function PendingInput({
       confirm="Start run"
       action={(fields) => client.resume({ threadId, options: toRunOptions(fields) })}
     >
-      <p>A new run starts from the thread's current checkpoint.</p>
+      <p>The run continues from the thread's current checkpoint.</p>
       <NewContextField />
     </ActionDialog>
   );
@@ -56,9 +55,9 @@ export function PendingInput({
         </Notice>
       )}
       {(!hasCards || waiting?.reason === "child" || waiting?.reason === "deadline") && <WaitNotice waiting={waiting} />}
-      {run.data && isRejectedAnswer(run.data) && state.interrupts.length > 0 && (
+      {run.data?.rejection && state.interrupts.length > 0 && (
         <Notice tone="bad" title="The last answer was rejected">
-          {run.data.error?.message}
+          {run.data.rejection.message}
         </Notice>
       )}
       <InterruptCards interrupts={state.interrupts} resume={resume} signal={signal} />

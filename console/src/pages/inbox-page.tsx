@@ -70,8 +70,8 @@ function InboxRow({ thread, isSelected }: { thread: Thread; isSelected: boolean 
   );
 }
 
-function FirstQuestion({ thread: { threadId, lastRunId } }: { thread: Thread }): ReactNode {
-  const { data } = useThreadState({ threadId }, lastRunId);
+function FirstQuestion({ thread: { threadId, updatedAt } }: { thread: Thread }): ReactNode {
+  const { data } = useThreadState({ threadId }, String(toMs(updatedAt)));
   const [first, ...others] = data?.interrupts.filter((interrupt) => !isChildWait(interrupt)) ?? [];
   if (!first) return data && <strong className="one-line">Stopped before {[...new Set(data.next)].join(", ")}</strong>;
   const { title, preview } = summarizeInterrupt(first);
@@ -86,7 +86,7 @@ function FirstQuestion({ thread: { threadId, lastRunId } }: { thread: Thread }):
 }
 
 function InboxItem({ thread }: { thread: Thread }): ReactNode {
-  const query = useThreadState({ threadId: thread.threadId }, thread.lastRunId);
+  const query = useThreadState({ threadId: thread.threadId }, String(toMs(thread.updatedAt)));
   const messages = chatMessagesOf(query.data?.values ?? null);
   return (
     <QueryView query={query}>

@@ -1,9 +1,8 @@
 import { type ReactNode, useState } from "react";
 import { findAllRuns, maxSelectedRuns } from "../api/bulk-actions.ts";
 import { client } from "../api/client.ts";
-import { chainIdOf, type Run, RunStatus, runStatusName, statusName } from "../api/messages.ts";
+import { type Run, RunStatus, runStatusName, statusName, toMs } from "../api/messages.ts";
 import { useLongAction, useSearch } from "../api/queries.ts";
-import { selectLatestRuns } from "../api/run-chains.ts";
 import { withFields } from "../components/form.tsx";
 import { IdLink, StatusBadge } from "../components/labels.tsx";
 import { ErrorNotice, Notice } from "../components/notice.tsx";
@@ -54,10 +53,7 @@ function RunList({ params }: { params: Params }): ReactNode {
   const [selected, select] = useState<readonly Run[]>([]);
   const query = useSearch(
     ["runs", params],
-    async () => {
-      const { runs, next } = await client.searchRuns(toRunSearch(params));
-      return { runs: await selectLatestRuns(runs), next };
-    },
+    () => client.searchRuns(toRunSearch(params)),
     // Rows must not move while the user is selecting them.
     selected.length > 0,
   );
@@ -94,11 +90,7 @@ function RunList({ params }: { params: Params }): ReactNode {
       <QueryView query={query}>
         {() =>
           runs.length === 0 ? (
-            <Empty title="No runs">
-              {query.data?.next
-                ? "The matches on this page have all been continued. Older ones follow."
-                : "Change the filters, or start a run in the playground."}
-            </Empty>
+            <Empty title="No runs">Change the filters, or start a run in the playground.</Empty>
           ) : (
             <Table
               first={selectAll}
@@ -123,17 +115,17 @@ function RunList({ params }: { params: Params }): ReactNode {
 
 function RunRow({ run, isSelected, onToggle }: { run: Run; isSelected: boolean; onToggle: () => void }): ReactNode {
   const [ref, isSeen] = useSeen();
-  const { createdAtMs, durationMs, cost, isPartial, message } = useRunSummary(run, isSeen);
+  const { durationMs, cost, isPartial, message } = useRunSummary(run, isSeen);
   return (
     <tr ref={ref} className="run-row">
       <td>
-        <input type="checkbox" aria-label={`Select ${chainIdOf(run)}`} checked={isSelected} onChange={onToggle} />
+        <input type="checkbox" aria-label={`Select ${run.runId}`} checked={isSelected} onChange={onToggle} />
       </td>
       <td>
         <StatusBadge status={runStatusName(run)} />
       </td>
       <td>
-        <IdLink page="runs" id={chainIdOf(run)} />
+        <IdLink page="runs" id={run.runId} />
         <div className="secondary">
           <IdLink page="threads" id={run.threadId} />
         </div>
@@ -143,7 +135,7 @@ function RunRow({ run, isSelected, onToggle }: { run: Run; isSelected: boolean; 
         {run.user}
       </td>
       <td className="muted" data-column="created">
-        {formatTime(createdAtMs)}
+        {formatTime(toMs(run.createdAt))}
       </td>
       <td data-column="duration">{durationMs ? formatDuration(durationMs) : ""}</td>
       <td data-column="cost">{cost ? `${isPartial ? "≥ " : ""}${formatCost(cost)}` : ""}</td>
@@ -153,7 +145,6 @@ function RunRow({ run, isSelected, onToggle }: { run: Run; isSelected: boolean; 
         </div>
         <div className="one-line muted">
           {run.parentRunId && <span className="tag">child</span>}
-          {run.runId.includes("~retry") && <span className="tag">retried</span>}
           {run.superseded && <span className="tag">{run.superseded}</span>}
           <RunDetails run={run} />
         </div>

@@ -1,6 +1,6 @@
 import type { GetOptions } from "./runs-api.ts";
 
-/** `get` and `retry` also accept a signal in place of their options. */
+/** `get` also accepts a signal in place of its options. */
 export function toGetOptions(options: GetOptions | AbortSignal | undefined): GetOptions {
   return options && "aborted" in options ? { signal: options } : (options ?? {});
 }

@@ -144,9 +144,9 @@ function toCall(name: OperationName, args: readonly unknown[]): Call {
 
 /** A retry from a task is an operation of its own, because a server or custom API that does not know `from` would retry plainly. */
 function routeRetry(call: Call): Call {
-  const { follow: _alwaysLatest, ...request } = call.request;
+  const { request } = call;
   const isPlain = (request.from ?? request.siblings ?? request.confirm) === undefined;
-  return isPlain ? call : { ...call, name: "retryFrom", operation: operations.retryFrom, request };
+  return isPlain ? call : { ...call, name: "retryFrom", operation: operations.retryFrom };
 }
 
 function invoke(target: Partial<RunsApi>, { name, operation, request, signal }: Call, extra: unknown[]): unknown {

@@ -47,7 +47,10 @@ const handoffLabels: Readonly<Record<string, string>> = {
 export function labelRun({ status, waiting }: LabelledRun, nowMs: number): string {
   if (!waiting) return statusLabels[status] ?? capitalize(status);
   const { reason, ...wait } = waiting;
-  return queueLabels[reason] ?? labelWait({ ...wait, kind: reason === "deadline" ? "question" : reason }, nowMs);
+  return (
+    queueLabels[reason] ??
+    labelWait({ ...wait, kind: reason === "deadline" || reason === "answer" ? "question" : reason }, nowMs)
+  );
 }
 
 /** Describes a wait in the present tense while it lasts, and in the past tense afterwards. */

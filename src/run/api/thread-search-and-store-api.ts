@@ -58,6 +58,8 @@ export interface PatchThreadRequest extends ThreadRequest {
 
 /** A result must match every filter that is set. */
 export interface SearchRequest<Status> extends DataRequest {
+  /** @internal Leaves out the IDs that do not start with `tenant`, which that tenant's credentials cannot address. */
+  readonly prefixOnly?: boolean | undefined;
   readonly graph?: string | undefined;
   /** Matches any of these statuses. An empty list matches all. */
   readonly statuses?: readonly Status[] | undefined;
@@ -82,6 +84,8 @@ export interface SearchRunsRequest extends SearchRequest<RunStatus> {
   readonly excludeChildren?: boolean | undefined;
   /** Only the runs that act for this person. It has no index, so combine it with other filters in a large store. */
   readonly user?: string | undefined;
+  /** @internal Finds records instead of runs, for the LangGraph API. */
+  readonly records?: "one" | undefined;
 }
 
 /** Filters and paging for a thread search. */

@@ -1,7 +1,11 @@
 /** The part of the runs API that explains runs and graphs, as the web console shows them. */
+import type { AttemptRecord, RunAnswer, RunStatus } from "../run-record.ts";
 import type { ChildrenPage, ListChildrenRequest } from "./child-runs-api.ts";
 import type { ModelCall, ModelCallRequest } from "./model-call.ts";
 import type { ListTasksRequest, TasksPage, TimelineTask } from "./run-tasks-api.ts";
+
+/** @internal A timeline's cursor is a commit number, plus this for each ticket by which its record follows the run's first. */
+export const cursorsPerRecord: number = 2 ** 32;
 
 export interface TimelineRequest {
   readonly runId: string;
@@ -56,6 +60,8 @@ export interface TimelineAttempt {
 
 /** A checkpoint of the run, and the work that ended since the one before. */
 export interface TimelineStep {
+  /** The `number` of its segment. */
+  readonly segment: number;
   /** Empty for the superstep in which the run failed or was interrupted. */
   readonly checkpointId: string;
   readonly parentId: string;
@@ -89,14 +95,36 @@ export interface ResidencyReport {
   readonly problem: string;
 }
 
+/** A stretch of a run from its submission, or from a wake-up, answer or retry, to its next pause or its end. */
+export interface TimelineSegment {
+  /** Increases from one segment to the next, not always by one. */
+  readonly number: number;
+  /** The run's status at the end of the segment, or now. */
+  readonly status: RunStatus;
+  readonly startMs: number;
+  /** When it failed, was cancelled or died, which can be long after its last step. */
+  readonly endedAtMs?: number | undefined;
+  /** The message of the error that ended it. */
+  readonly failure?: string | undefined;
+  readonly workerId?: string | undefined;
+  /** Its attempts that ended without ending it. */
+  readonly history: readonly AttemptRecord[];
+  /** The run's latest answer up to this segment. */
+  readonly answer?: RunAnswer | undefined;
+}
+
 /** The recorded steps of a run and their timings. */
 export interface Timeline {
+  /** The segments that this page covers. The last one appears again on the next page if it had not been read to its end. */
+  readonly segments: readonly TimelineSegment[];
+  /** Set on the first page if the run has more than 50 segments. Those after the first are then missing, except for the last 49. */
+  readonly isPartial?: boolean | undefined;
   /** Oldest first. Pruned checkpoints are missing. */
   readonly steps: readonly TimelineStep[];
   /** On the first page, the first 500 tasks that the run has executed so far, if any. `listTasks` has all, with their results. */
   readonly tasks?: readonly TimelineTask[] | undefined;
   readonly cursor: number;
-  /** `more`: the page is full. `live`: the run may add steps. `ended`: this is the last page. */
+  /** `more`: the page is full. `live`: the run may add steps. `ended`: the run has ended or is waiting. */
   readonly progress: "more" | "live" | "ended";
   /** When a failed, cancelled or dead run ended, which can be long after its last step. */
   readonly endedAtMs?: number | undefined;

@@ -1,9 +1,10 @@
 /** Enforces the permission that each operation declares: on the route before the body is read, and again on the call. */
 
-import { AgentmaticError } from "../../errors.ts";
+import { AgentmaticError, errorValue } from "../../errors.ts";
 import { type Call, type Middleware, runOptionsOf, withMiddleware } from "../api/middleware.ts";
 import { findRoute, type Operation, operations } from "../api/operations.ts";
 import type { RunsApi, RunView } from "../api/runs-api.ts";
+import { isAnswerRejection } from "../classify-run-end.ts";
 import { copyRetryId } from "../errors/idempotent-retry-advice.ts";
 import { isRetryRefusal } from "../errors/retry-refusals.ts";
 import type { Action } from "./grant.ts";
@@ -74,7 +75,7 @@ const writeOnly: Middleware = {
 
 /** The fields of a run that cannot quote its state. */
 const contentFreeFields: ReadonlySet<string> = new Set([
-  ...["runId", "threadId", "nextRunId", "submittedRunId", "checkpointId", "correlationId", "workerId", "graph"],
+  ...["runId", "threadId", "after", "checkpointId", "correlationId", "workerId", "graph"],
   ...["status", "attempt", "active", "cancelRequested", "createdAtMs", "caller", "history", "waiting", "superseded"],
 ]);
 
@@ -82,17 +83,19 @@ const contentFreeFields: ReadonlySet<string> = new Set([
 function redactContent(run: RunView): RunView {
   const allowed = Object.entries(run).filter(([field]) => contentFreeFields.has(field));
   const error = run.error && { error: { code: run.error.code, message: redactedMessage } };
-  return { ...Object.fromEntries(allowed), ...error } as RunView;
+  const rejection = run.rejection && { rejection: { code: run.rejection.code, message: redactedMessage } };
+  return { ...Object.fromEntries(allowed), ...error, ...rejection } as RunView;
 }
 
-/** Writing a checkpoint runs the graph's reducers, validators and routers, whose errors may quote state. */
+/** Writing a checkpoint runs the graph's reducers, validators and routers, and an answer its schema. Their errors may quote state. */
 function redactGraphError(thrown: unknown, { name, operation }: Call): unknown {
   // A refusal may name the run's tasks and signals.
   if (name === "retryFrom" && isRetryRefusal(thrown))
     return new AgentmaticError("FailedPrecondition", redactedMessage, {
       details: AgentmaticError.from(thrown).details,
     });
-  if (operation.returns !== "checkpoint") return thrown;
+  const isRejection = name === "resume" && AgentmaticError.is(thrown) && isAnswerRejection(errorValue(thrown));
+  if (operation.returns !== "checkpoint" && !isRejection) return thrown;
   const { code, retryAfterMs } = AgentmaticError.from(thrown);
   const redacted = new AgentmaticError(code, redactedMessage, retryAfterMs === undefined ? {} : { retryAfterMs });
   return copyRetryId(redacted, thrown);

@@ -30,6 +30,7 @@ export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): Runs
           `Tenants cannot call ${call.name}(). Use credentials without a tenant.`,
         );
       const request = withOwner(call, withStoredIds(call, namespace, ids), tenant);
+      if (call.name === "searchRuns" || call.name === "searchThreads") return { ...request, tenant, prefixOnly: true };
       if (tenancy === "partition") return { ...request, tenant };
       if (tenancy !== "range") return request;
       const after = request.after ? namespace.toStoredId(request.after) : await startCursor(runs, tenant, call.signal);
@@ -93,7 +94,7 @@ function tenantResults({ has, toTenantId, run, thread, schedule }: TenantNamespa
     checkpoint: ({ threadId, checkpointId }) => ({ threadId: toTenantId(threadId), checkpointId }),
     thread,
     threadIds: (threadIds) => threadIds.filter(has).map(toTenantId),
-    threadMatches: (page) => ({ ...page, threads: page.threads.map(thread) }),
+    threadMatches: (page) => ({ ...page, threads: page.threads.filter(({ threadId }) => has(threadId)).map(thread) }),
     schedule,
     schedules: (all) => all.filter(({ scheduleId }) => has(scheduleId)).map(schedule),
     // Worker names are often host names, and tenants cannot list workers.
@@ -151,9 +152,7 @@ export class TenantNamespace {
   readonly run = (view: RunView): RunView => ({
     ...view,
     runId: this.toTenantId(view.runId),
-    ...(view.nextRunId === undefined ? {} : { nextRunId: this.toTenantId(view.nextRunId) }),
     ...(view.parentRunId === undefined ? {} : { parentRunId: this.toTenantId(view.parentRunId) }),
-    ...(view.submittedRunId === undefined ? {} : { submittedRunId: this.toTenantId(view.submittedRunId) }),
     threadId: this.toTenantId(view.threadId),
   });
 

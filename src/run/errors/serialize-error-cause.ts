@@ -60,9 +60,14 @@ export function chainCauses(causes: readonly ErrorCause[]): ErrorCause | undefin
 }
 
 /** Removes the stack traces from a run's error. They show the server's files, so tenants and end users do not get them. */
-export function withoutStacks<Run extends { readonly error?: ErrorValue }>(run: Run): Run {
-  const cause = chainCauses(flattenCauses(run.error?.cause).map(({ stack: _stack, ...fields }) => fields));
-  return cause ? { ...run, error: { ...run.error, cause } } : run;
+export function withoutStacks<Run extends { readonly error?: ErrorValue; readonly rejection?: ErrorValue }>(
+  run: Run,
+): Run {
+  const strip = (field: "error" | "rejection") => {
+    const cause = chainCauses(flattenCauses(run[field]?.cause).map(({ stack: _stack, ...fields }) => fields));
+    return cause && { [field]: { ...run[field], cause } };
+  };
+  return { ...run, ...strip("error"), ...strip("rejection") };
 }
 
 /** Copies a thrown value and its causes within fixed size limits. Never throws. */

@@ -15,6 +15,11 @@ export function metadataTerms(metadata: JsonObject): string[] {
   return definedEntries(metadata).map((entry) => hashJson(entry, termLength));
 }
 
+/** Returns the term that finds a tenant's runs whose thread ID does not start with the tenant's name. */
+export function tenantTerm(tenant: string): string {
+  return hashJson({ tenant }, termLength);
+}
+
 /** Returns the terms that find a thread by the items of a top-level list: one for the list, and one for each item. */
 export function listTerms(key: string, items: readonly Json[]): string[] {
   return [...new Set(items.map((item) => hashJson([key, "contains", item], termLength))), hashJson([key], termLength)];

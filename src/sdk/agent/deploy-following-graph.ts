@@ -34,9 +34,9 @@ export class DeployFollowingGraph extends CompiledGraph<AgentChannels> {
     return await super.start(...copies, ...rest);
   }
 
-  override async signal(...args: Parameters<Graph["signal"]>): ReturnType<Graph["signal"]> {
+  override async sendSignal(...args: Parameters<Graph["sendSignal"]>): ReturnType<Graph["sendSignal"]> {
     await this.#refresh();
-    return await super.signal(...args);
+    return await super.sendSignal(...args);
   }
 
   override async getState(...args: Parameters<Graph["getState"]>): ReturnType<Graph["getState"]> {

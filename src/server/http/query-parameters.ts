@@ -5,18 +5,16 @@
 import { invalid } from "../../errors.ts";
 import { runOptionNames } from "../../run/request/run-options.ts";
 
-const stream = ["events", "follow", "format", "output", "on_disconnect"];
+const stream = ["events", "format", "output", "on_disconnect"];
 const item = ["namespace", "key", "tenant", "user", "zone"];
 
 /** The parameters by route. The other routes have none. */
 export const routeParameters: Readonly<Record<string, readonly string[]>> = {
   "POST /runs": stream,
   "GET /runs": ["status", "thread", "graph", "caller", "user", "after", "limit"],
-  "GET /runs/:id": ["follow"],
   "GET /runs/:id/children": ["status", "after", "limit"],
-  "GET /runs/:id/result": ["follow", "output", "on_disconnect"],
+  "GET /runs/:id/result": ["output", "on_disconnect"],
   "GET /runs/:id/events": [...stream, "after"],
-  "POST /runs/:id/retry": ["follow"],
   "GET /threads": ["after", "limit"],
   "POST /threads/:id/resume": ["format", "output"],
   "GET /threads/:id/state": ["checkpoint", "ns"],

@@ -1,31 +1,87 @@
-/** Reads runs and their results as the runs API shows them. */
+/** Shows each submission as one run, whichever of its records a caller names. */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { RunResult, RunView, WaitOptions } from "../../run/api/runs-api.ts";
+import { linkKindOf } from "../../run/chain-links.ts";
 import { redactRun } from "../../run/residency/cross-zone/redacted-runs-api.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { FeedRegistry } from "../../storage/feed/feed-registry.ts";
 import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
-import { SupersessionReader } from "../../storage/waits/chain/supersession-reader.ts";
+import type { RunChain } from "../../storage/waits/chain/run-chain.ts";
+import {
+  isFailureReplaced,
+  type RunStanding,
+  readFirstRecord,
+  readRunStanding,
+  standingReader,
+} from "../../storage/waits/chain/run-standing.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
 
-export class RunReader {
-  readonly #coordinator: CoordinatorCore;
-  readonly #feeds: FeedRegistry;
-  readonly #supersessions: SupersessionReader;
+type Coordinator = Pick<CoordinatorCore, "saver" | "enforcer" | "explainWait">;
+type Feeds = Pick<FeedRegistry, "discardResult">;
 
-  constructor(coordinator: CoordinatorCore, feeds: FeedRegistry) {
+export class RunReader {
+  readonly #coordinator: Coordinator;
+  readonly #feeds: Feeds;
+  readonly #chain: RunChain;
+
+  constructor(coordinator: Coordinator, feeds: Feeds, chain: RunChain) {
     this.#coordinator = coordinator;
     this.#feeds = feeds;
-    this.#supersessions = new SupersessionReader(coordinator.saver);
+    this.#chain = chain;
+  }
+
+  /** Returns the run that a record belongs to, as it stands now. */
+  async viewRun(record: RunRecord): Promise<RunView> {
+    const reader = standingReader(this.#coordinator.saver);
+    const first = await readFirstRecord(reader, record);
+    return await this.viewStanding(first, await readRunStanding(reader, first), reader);
+  }
+
+  /** `reader` is the `standingReader` that has read the standing. */
+  async viewStanding(first: RunRecord, standing: RunStanding, reader: Saver): Promise<RunView> {
+    const { latest, status, error, rejection } = standing;
+    const isReplaced = await isFailureReplaced(reader, latest).catch(() => false);
+    return await this.#redact(latest, {
+      ...asSubmitted(await this.#describe(latest, status !== "cancelled"), first),
+      status,
+      ...(error && { error }),
+      ...(rejection && { rejection }),
+      ...(isReplaced && { superseded: "replaced" }),
+    });
+  }
+
+  /** Returns one record as if it were a run. Only the LangGraph API, remote runners and webhook delivery may use this. */
+  async viewRecord(record: RunRecord, explainsPause = false): Promise<RunView> {
+    return await this.#redact(record, await this.#describe(record, explainsPause));
+  }
+
+  /** Turns the result of a run's latest record into the run's. If the run has moved on since, it keeps that record's status. */
+  async toRunResult(result: RunResult): Promise<RunResult> {
+    const reader = standingReader(this.#coordinator.saver);
+    const record = await reader.getRun(result.run.runId);
+    if (!record) return result;
+    const standing = await readRunStanding(reader, record);
+    if (standing.latest.ticket !== record.ticket) return await this.underRunId(result);
+    const run = await this.viewStanding(await readFirstRecord(reader, record), standing, reader);
+    return { ...result, run, ...(run.status === "cancelled" && { interrupts: [] }) };
+  }
+
+  /** Gives the result of one record the ID, time and metadata of its run. */
+  async underRunId(result: RunResult): Promise<RunResult> {
+    const reader = standingReader(this.#coordinator.saver);
+    const record = await reader.getRun(result.run.runId);
+    if (!record || !linkKindOf(record.spec)) return result;
+    return { ...result, run: asSubmitted(result.run, await readFirstRecord(reader, record)) };
   }
 
   /** Returns undefined if a failover has lost the final commit that `end` reports, so that the run executes again (P32). */
-  async result(
+  async recordResult(
     before: RunSummary,
     end: RunEnd,
     { encoded = false, output = true }: WaitOptions,
@@ -41,27 +97,7 @@ export class RunReader {
     }
     const whole = isComplete ? end : await loadRunResult(this.#coordinator.saver, runId, threadId, record.state);
     const result = runResult(record, whole, encoded, output);
-    return record.spec.chain?.answer ? { ...result, run: await this.viewWithAnswer(record) } : result;
-  }
-
-  async viewWithAnswer(record: RunSummary): Promise<RunView> {
-    // The run must stay readable when its approver's document is not.
-    const answer = await readAnswer(this.#coordinator.saver, record.spec).catch(() => undefined);
-    return { ...runView(record), ...(answer && { answer }) };
-  }
-
-  async view(record: RunRecord): Promise<RunView> {
-    const { runId } = record.spec;
-    // The explanation is optional: the run must stay readable when its checkpoint or the workers are not.
-    const waiting =
-      record.state.status === "queued" && (await this.#coordinator.explainWait(record).catch(() => undefined));
-    const superseded = await this.#supersessions.read(record).catch(() => undefined);
-    const view = {
-      ...(await this.viewWithAnswer(record)),
-      ...(waiting && { waiting }),
-      ...(superseded && { superseded }),
-    };
-    return (await this.#coordinator.enforcer.mayReadRun(record.spec)) ? view : redactRun(view, { runId });
+    return record.spec.chain?.answer ? { ...result, run: await this.#withAnswer(record) } : result;
   }
 
   /** Throws `NotFound`. */
@@ -73,4 +109,32 @@ export class RunReader {
       `Run ${runId} was not found. Check the ID; its thread may have been deleted.`,
     );
   }
+
+  async #withAnswer(record: RunSummary): Promise<RunView> {
+    // The run must stay readable when its approver's document is not.
+    const answer = await readAnswer(this.#coordinator.saver, record.spec).catch(() => undefined);
+    return { ...runView(record), ...(answer && { answer }) };
+  }
+
+  async #describe(record: RunRecord, explainsPause: boolean): Promise<RunView> {
+    const { status } = record.state;
+    const explaining =
+      status === "queued"
+        ? this.#coordinator.explainWait(record)
+        : status === "interrupted" && explainsPause
+          ? this.#chain.describe(record)
+          : undefined;
+    // The explanation is optional: the run must stay readable when its checkpoint or the workers are not.
+    const waiting = await explaining?.catch(() => undefined);
+    return { ...(await this.#withAnswer(record)), ...(waiting && { waiting }) };
+  }
+
+  async #redact({ spec }: RunRecord, view: RunView): Promise<RunView> {
+    return (await this.#coordinator.enforcer.mayReadRun(spec)) ? view : redactRun(view, { runId: view.runId });
+  }
+}
+
+function asSubmitted({ metadata: _ofAnswer, ...latest }: RunView, first: RunRecord): RunView {
+  const { runId, createdAtMs, metadata } = runView(first);
+  return { ...latest, runId, createdAtMs, ...(metadata && { metadata }) };
 }

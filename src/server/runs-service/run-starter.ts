@@ -4,8 +4,8 @@ import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core
 import type { AcceptedRun } from "../../cluster/coordinator/run-admitter.ts";
 import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
-import type { NewRunOptions, RunView, SubmitRequest } from "../../run/api/runs-api.ts";
-import { isHeldRun } from "../../run/chain-links.ts";
+import type { NewRunOptions, SubmitRequest } from "../../run/api/runs-api.ts";
+import { checkChosenRunId } from "../../run/chain-links.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
 import { checkId, newRunId } from "../../run/ids.ts";
 import { tenantOf } from "../../run/owner.ts";
@@ -21,18 +21,14 @@ import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
-import type { RunReader } from "./run-reader.ts";
 import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
 import { storeReplacementTimer } from "./webhooks/replacement-timer.ts";
 import type { Webhooks } from "./webhooks/webhooks.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;
-  readonly reader: RunReader;
   readonly webhooks: Webhooks | undefined;
   readonly chainWebhooks: ChainWebhooks;
-  /** Describes a held run, whose view follows its chain. */
-  readonly get: (runId: string) => Promise<RunView>;
 }
 
 export class RunStarter {
@@ -59,12 +55,14 @@ export class RunStarter {
       BoundRequest,
       "threadId" | "kind" | "input" | "fromCheckpointId" | "settings" | "within" | "subject" | "deletionMarkers"
     >,
-  ): Promise<RunView> {
+  ): Promise<RunRecord> {
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;
     if (name === undefined)
       throw invalid("graph", `is required, because thread ${runFields.threadId} has no previous run`);
     checkId("threadId", runFields.threadId);
+    // A remote runner also sends wake-ups and retries, and has checked the IDs that its own callers chose.
+    if (!options.encoded) checkChosenRunId(options.runId);
     if (version !== undefined) checkId("version", version);
     if (settings !== undefined) checkSettings(settings);
     checkOneOf("whenBusy", options.whenBusy, whenBusyNames);
@@ -152,7 +150,7 @@ export class RunStarter {
     }
   }
 
-  async accept(request: BoundRequest): Promise<RunView> {
+  async accept(request: BoundRequest): Promise<RunRecord> {
     // A retry repeats an input that was accepted before, perhaps through `invoke`, which has no such limit.
     if (!request.chain) checkValueCount("input", request.input);
     const mayReplaceQuestion = this.#options.webhooks && request.kind === "input" && request.threadId !== request.runId;
@@ -165,8 +163,6 @@ export class RunStarter {
     }
     const webhook = record.spec.webhook ?? request.webhook;
     if (webhook !== undefined) this.#options.webhooks?.watch(record.spec.runId, webhook, handle.end);
-    return isHeldRun(record)
-      ? await this.#options.get(record.spec.runId)
-      : await this.#options.reader.viewWithAnswer(record);
+    return record;
   }
 }

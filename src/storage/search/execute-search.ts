@@ -6,7 +6,7 @@ import { checkId, zoned, zoneOf } from "../../run/ids.ts";
 import { checkTenant } from "../../run/owner.ts";
 import { checkMetadata } from "../../run/request/check-metadata.ts";
 import { checkCount, checkLength, checkOneOf } from "../../run/request/field-validators.ts";
-import { metadataTerms } from "../../run/request/metadata.ts";
+import { metadataTerms, tenantTerm } from "../../run/request/metadata.ts";
 import { cachedIdentity } from "../../run/store/cached-identity.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import {
@@ -44,9 +44,11 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
   let limit = query.limit + 1;
   const views: View[] = [];
   for (let { after } = query; ; ) {
-    const pages = zones.map(([zone, store]) => {
-      const tenantPrefix = tenant && zoned(zone, `${tenant}/`);
-      return subject.find(searchIndexOf(store), { ...query, tenantPrefix, after, limit }, store);
+    const pages = zones.flatMap(([zone, store]) => {
+      const byId = { tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
+      // A caller that chooses the ID of a tenant's run or thread need not start it with the tenant's name.
+      const scopes = tenant && !request.prefixOnly ? [byId, { runTerm: tenantTerm(tenant) }] : [byId];
+      return scopes.map((scope) => subject.find(searchIndexOf(store), { ...query, ...scope, after, limit }, store));
     });
     const hits = await mergeHits(pages, limit);
     for await (const [hit, view] of loadHits(hits, query.limit, (found) => subject.load(found, query))) {

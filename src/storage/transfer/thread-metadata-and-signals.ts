@@ -4,6 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { deleteIfUnchanged, putIfAbsent } from "../../run/store/document-scans-and-updates.ts";
 import { decodeThreadRecord, inheritThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
+import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { EncodedValues, Saver, ThreadHead } from "../checkpoint/saver.ts";
 import { decodeInbox, inboxPrefix, SignalInbox } from "../waits/signal-inbox.ts";
 
@@ -71,8 +72,11 @@ export async function writeThreadDocuments(target: ImportTarget, { record, inbox
     await inheritThreadRecord(saver, threadId, source, version);
   }
   if (inbox) {
-    const document = { key: `${inboxPrefix}${threadId}` as const, version, value: inbox };
-    const source = decodeInbox(document);
+    const key = `${inboxPrefix}${threadId}` as const;
+    const { signals, ...fields } = decodeInbox({ key, version, value: inbox });
+    // The run that continues an imported thread has another ID.
+    const source = { ...fields, signals: signals.map(({ runId: _recipient, ...signal }) => signal) };
+    const document = { key, version, value: encodeValue(source, "signal") };
     if (!(await putIfAbsent(saver, document))) await new SignalInbox(saver, threadId, ports).merge(source);
   }
 }

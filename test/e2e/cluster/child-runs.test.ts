@@ -54,7 +54,7 @@ test.each(sampled<Topology>(["coordinator-worker", "p2p"]))(
     truncateSync(quota.allowed, 2 * leafCount);
 
     await using runs = connectRuns(fleet.apiAddress);
-    const { run, output } = await runs.wait("root", { follow: true }, AbortSignal.timeout(timeoutMs));
+    const { run, output } = await runs.wait("root", {}, AbortSignal.timeout(timeoutMs));
     expect(run.status, JSON.stringify(run.error)).toBe("succeeded");
     const results = output as { index: number; runId: string }[];
     expect(results.map(({ index }) => index)).toEqual([...Array(leafCount).keys()]);

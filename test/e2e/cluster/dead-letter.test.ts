@@ -44,13 +44,13 @@ test("lists a dead run, shows its cause and retries it from its last checkpoint"
 
   // This file stops the node from crashing, so the retry can succeed.
   writeFileSync(cure, "");
-  expect((await command("runs", "retry", "bad")).output).toContain("bad~retry");
-  const retried = await command("runs", "watch", "bad~retry");
+  expect((await command("runs", "retry", "bad")).output).toMatch(/^bad (queued|running)/m);
+  const retried = await command("runs", "watch", "bad");
   expect(retried.output).toContain("succeeded");
   expect(retried.code).toBe(0);
   finished = true;
   await supervisor;
   await server.close();
   expect(cluster.starts("bad").filter(({ node }) => node === "good")).toHaveLength(1);
-  expect(cluster.starts("bad~retry").map(({ node }) => node)).toEqual(["deadly"]);
+  expect(cluster.starts("bad").at(-1)?.node).toBe("deadly");
 });

@@ -108,7 +108,7 @@ let reader: ConsolePage;
 let abroad: ConsolePage;
 
 async function execute(request: SubmitRequest, runs = acme): Promise<void> {
-  await runs.wait((await runs.submit(request)).runId);
+  await runs.wait((await runs.submit(request)).runId, { records: "one" });
 }
 
 beforeAll(async () => {
@@ -194,19 +194,15 @@ it("shows each model call's prompt, response and cost", async () => {
   await ui.see('"x-api-key": "[redacted]"', ".model-call pre");
 });
 
-it("links a failed run and its retry", async () => {
+it("shows a failure and its retry on one timeline", async () => {
   await execute({ graph: "order", runId: "order-2026-1042", input: { mode: "fail" } });
   isBankDown = false;
   await ui.open("runs?id=order-2026-1042");
   await ui.press("Retry", "Retry 1 run");
   await ui.see("2 steps");
-  await ui.page.click("dt:text('Retry of') + dd a");
-  await ui.see("The bank answered 503", "[role=alert]");
-  await ui.page.click("role=tab[name='runs']");
-  await ui.see("Retry", "tbody tr:nth-child(2):last-child");
+  await ui.see("Stopped");
+  await ui.see("Succeeded");
   await ui.audit("retry");
-  await ui.page.click("dt:text('Retried as') + dd a");
-  await ui.see("Part 2 of 2: succeeded");
 });
 
 it("starts a run with a context, and answers with another", async () => {
@@ -241,7 +237,7 @@ it("sends a signal before a node waits for it, and suggests the awaited one", as
     if (!fields.name) await ui.audit("signal");
     await ui.press("Send signal");
   }
-  expect((await acme.wait("parcel", { follow: true })).output).toMatchObject({ result: [{ cents: 900 }, "DHL"] });
+  expect((await acme.wait("parcel")).output).toMatchObject({ result: [{ cents: 900 }, "DHL"] });
 });
 
 it("retries every match of a query, within the token's tenant and permissions", async () => {
@@ -264,7 +260,7 @@ it("retries every match of a query, within the token's tenant and permissions", 
   await ui.press("Retry", "Retry 53 runs");
   await ui.see("No runs");
   expect((await dataApiOf(acme).searchRuns({ metadata, limit: 200 })).runs).toHaveLength(2 * 53);
-  for (const runs of [acme, globex]) expect((await runs.get("other", { follow: true })).status).toBe("failed");
+  for (const runs of [acme, globex]) expect((await runs.get("other")).status).toBe("failed");
 });
 
 it("browses and edits memory, within the tenant, user and region", async () => {
@@ -360,7 +356,7 @@ it("shows a large tree of child runs one page at a time, and follows its progres
 
 it("includes the children and their children in a run's tokens and cost", async () => {
   await execute({ graph: "survey", runId: "survey", input: { depth: 1 } });
-  await acme.wait("survey", { follow: true });
+  await acme.wait("survey");
   await ui.open("runs?id=survey");
   await ui.page.waitForSelector("dt:text('Cost') + dd:text-is('0.02')");
   await ui.see("1,600 in, 200 out", "dt:text('Tokens') + dd");
@@ -368,7 +364,7 @@ it("includes the children and their children in a run's tokens and cost", async 
 
 it("leaves children to their parent in a bulk action", async () => {
   await execute({ graph: "relay", runId: "relay", input: { depth: 1 } });
-  await acme.wait("relay", { follow: true });
+  await acme.wait("relay");
   await ui.open("runs?graph=relay&status=failed");
   await ui.press("Select all matching");
   await ui.see("1 selected");

@@ -133,10 +133,7 @@ it("shortens a long wait, and shows the selected tool call beside the timeline",
     using _clock = vi.spyOn(systemPorts.clock, "wallMs").mockImplementation(() => Date.now() + 120_000);
     await ui.open("inbox?thread=chat-mia");
     await ui.press("Approve");
-    await vi.waitFor(
-      async () => expect((await acme.get("turn-mia", { follow: true })).status).toBe("succeeded"),
-      60_000,
-    );
+    await vi.waitFor(async () => expect((await acme.get("turn-mia")).status).toBe("succeeded"), 60_000);
   }
   await ui.open("runs?id=turn-mia");
   await ui.see("rev ", "dt:text('Graph') + dd");

@@ -15,7 +15,7 @@ test("a handler in workerd stores its threads in S3", async () => {
   expect(await runs.wait(runId), worker.child.output).toMatchObject({ run: { status: "interrupted" } });
   const { output } = await runs.wait((await runs.resume({ threadId, answer: "yes" })).runId);
   expect(output).toMatchObject({ log: ["pack", "book", "go", "yes"] });
-  expect((await runs.list()).runs).toHaveLength(2);
+  expect((await runs.list()).runs).toHaveLength(1);
   await using withoutParser = await startWorkerd(code, { ...env, WITHOUT_PARSER: "1" });
   await expect(connectRuns(withoutParser.url).list()).rejects.toThrow("@xmldom/xmldom");
   await dropBucket(bucket);

@@ -42,7 +42,7 @@ test("the previous release hands over a step that it began and this one has cont
   const answerFirstQuestion = async () => {
     await using app = await startStepsApp(current, raw, false);
     await app.answerAll(graph, recorded.questions[graph]!);
-    return (await app.runs.wait(graph, { follow: true })).interrupts.map(({ id }) => id);
+    return (await app.runs.wait(graph)).interrupts.map(({ id }) => id);
   };
   const questions = await answerFirstQuestion();
 
@@ -51,6 +51,6 @@ test("the previous release hands over a step that it began and this one has cont
   await until(async () => (await old.store.getRun(runId))?.state.history.at(-1)?.needs, { what: "the hand-over" });
 
   const app = cleanup.use(await startStepsApp(current, raw, false));
-  expect((await app.runs.wait(runId)).run.status).toBe("succeeded");
+  expect((await app.runs.wait(graph)).run.status).toBe("succeeded");
   expect([...old.effects, ...app.effects].filter((effect) => effect.graph === graph)).toEqual([]);
 });

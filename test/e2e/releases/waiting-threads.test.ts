@@ -78,7 +78,7 @@ test("threads that release 0.2 left waiting finish under their submitted IDs", a
   await runs.cancel("cancelled");
   await until(() => saver.getRun("deadline~wake2"), { what: "the deadline to pass" });
 
-  const follow = (runId: string) => runs.wait(runId, { follow: true });
+  const follow = (runId: string) => runs.wait(runId);
   for (const [runId, value] of Object.entries({ sleep: "awake", signal: "went", deadline: "expired", approval: "yes" }))
     expect(await follow(runId)).toMatchObject({ run: { status: "succeeded" }, output: [value, "ada"] });
   expect((await follow("queued")).output).toEqual({ after: ["went", "ada"] });

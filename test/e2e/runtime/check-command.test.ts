@@ -136,7 +136,7 @@ test("runs show says which patch a run waits for", async () => {
   await using app = createApp({ graphs: { order: defineOrder("charge") }, store, logger: { log() {} } });
   await app.start();
   await app.graphs.order.signal("t", "packed");
-  await until(async () => (await app.runs.get("order-7~wake1").catch(() => undefined))?.history.at(-1)?.needs, {
+  await until(async () => (await app.runs.get("order-7")).history.at(-1)?.needs, {
     what: "the hand-off",
   });
   const { output } = await command("node", cwd, ["runs", "show", "order-7", "--store", store]);

@@ -1,7 +1,14 @@
 /** Continues the threads of `steps-in-flight.ts`, and checks how they end. */
 import { expect } from "vitest";
 import { region } from "./sample-app.ts";
-import { type AppApi, createStepGraphs, type Effect, killedGraphs, type StepsInFlight } from "./steps-in-flight.ts";
+import {
+  type AppApi,
+  createStepGraphs,
+  type Effect,
+  killedGraphs,
+  type StepsInFlight,
+  throughWaits,
+} from "./steps-in-flight.ts";
 import type { RawStore } from "./store-dumps.ts";
 
 export type StepsApp = Awaited<ReturnType<typeof startStepsApp>>;
@@ -52,7 +59,7 @@ export async function startStepsApp(api: AppApi, raw: RawStore, isPositional: bo
 
 /** The recorded questions must have been answered. */
 export async function expectToFinish(app: StepsApp, graph: string, recorded: StepsInFlight): Promise<void> {
-  const follow = () => app.runs.wait(graph, { follow: true });
+  const follow = () => app.runs.wait(graph, throughWaits);
   if (graph === "entrypoint")
     await app.answerAll(
       graph,

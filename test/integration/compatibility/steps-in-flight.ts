@@ -117,6 +117,9 @@ export function createStepGraphs(api: AppApi, effects: Effect[], { hangs = false
   };
 }
 
+/** Release 0.6 stops at a wait without this option, and later releases ignore it. */
+export const throughWaits: object = { follow: true };
+
 /** Dumps the store while the app still has its leases, so that the dump shows a crash. */
 export async function leaveStepsInFlight(api: AppApi, raw: RawStore): Promise<StepsInFlight> {
   await using cleanup = new AsyncDisposableStack();
@@ -131,12 +134,12 @@ export async function leaveStepsInFlight(api: AppApi, raw: RawStore): Promise<St
 
   const questions: Record<string, string[]> = {};
   for (const graph of ["interrupt", "entrypoint", "subgraph", "child", "agent"]) {
-    const { interrupts } = await app.runs.wait(graph, { follow: true });
+    const { interrupts } = await app.runs.wait(graph, throughWaits);
     questions[graph] = interrupts
       .filter(({ value }) => (value as { type?: string }).type !== "children")
       .map(({ id }) => id);
   }
-  await app.runs.wait("sleep", { follow: false });
+  await until(async () => (await app.runs.get("sleep")).status === "interrupted", { what: "the sleep to begin" });
   const isStored = async () => {
     const results = (await saver.get("fanOut", ""))?.writes.map(({ data }) => new TextDecoder().decode(data)).join();
     const hanging = effects.filter(({ name }) => name === "charge b");

@@ -18,12 +18,17 @@ async function openSaver(harness: typeof sqlite) {
 test.each([sqlite, postgres, redis, s3])("$name loads no other tenant's run for a tenant's list", async (harness) => {
   const saver = await openSaver(harness);
   for (const runId of ["a/1", "b/1", "b0/1", "c/1"]) await seedRun(saver, { runId, atMs: 1, status: "queued" });
-  const reads = vi.spyOn(saver, "listRuns");
+  const [lists, gets] = [vi.spyOn(saver, "listRuns"), vi.spyOn(saver, "getRun")];
   for (const statuses of [[], ["queued"]] as const) {
-    const page = await listRuns(saver, { tenant: "b", after: "b/", statuses }, async (record) => runView(record));
+    const page = await listRuns(
+      saver,
+      { tenant: "b", after: "b/", statuses },
+      { viewStanding: async (record) => runView(record) },
+    );
     expect(page).toMatchObject({ runs: [{ runId: "b/1" }] });
-    expect(await reads.mock.results.at(-1)!.value).toHaveLength(1);
   }
+  const loaded = await Promise.all([...lists.mock.results, ...gets.mock.results].map(({ value }) => value));
+  expect(loaded.flat().map(({ spec }) => spec.runId)).toEqual(["b/1", "b/1"]);
 });
 
 test.each([sqlite, postgres])("$name skips a coordinator's queued runs and lists its IDs", async (harness) => {

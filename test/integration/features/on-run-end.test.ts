@@ -54,7 +54,7 @@ describe("onRunEnd", () => {
     await expect(run.answer(await question(run), "no")).rejects.toEqual(errorWith("InvalidArgument"));
     await run.answer(await question(run), true);
     await run.result();
-    await app.runs.wait(run.id, { follow: true });
+    await app.runs.wait(run.id);
     await app.close();
     const graph = { name: "job", version: expect.any(String) };
     const owner = { user: "ann", tenant: "acme" };

@@ -456,7 +456,7 @@ describe("repeated requests", () => {
     const { world, app, run, settle } = await fail(invoice);
     await run.retry({ from });
     await settle();
-    await app.runs.retry("r", { follow: true });
+    await app.runs.retry("r");
     await settle();
     expect([world.count("extract"), world.count("book")]).toEqual([
       [2, 2],

@@ -68,9 +68,11 @@ it("keeps state and metadata when runs expire, and deletes both when the thread 
   await run({});
   expect(await new ThreadExpiry(saver, expiry(1)).sweep()).toBe(0);
   await runs.wait((await runs.resume({ ...thread, answer: "yes" })).runId);
-  expect(await new RunExpiry(saver, expiry(1)).sweep()).toBe(1);
+  await run({});
+  await runs.wait((await runs.resume({ ...thread, answer: "yes" })).runId);
+  expect(await new RunExpiry(saver, expiry(1)).sweep()).toBe(2);
   expect(await data.getThread(thread)).toMatchObject({ createdAtMs, metadata, status: "idle" });
-  expect((await run({})).output).toEqual({ log: ["charge", "ship", "charge"] });
+  expect((await run({})).output).toEqual({ log: ["charge", "ship", "charge", "ship", "charge"] });
   await new ThreadExpiry(saver, { ...expiry(2), expireInterrupted: true }).sweep();
   expect((await data.searchThreads({})).threads).toEqual([]);
   expect(await saver.get("lg/t", "")).toBeUndefined();

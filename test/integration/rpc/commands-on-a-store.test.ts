@@ -87,9 +87,9 @@ test("repairs a run from a task, answers it and signals it, while only the app e
   const unconfirmed = await cli("runs retry r --from extract --app");
   expect(unconfirmed).toMatchObject({ code: 1, output: expect.stringMatching(/"extract", "notify".*--yes/s) });
   const retried = await cli("runs retry r --from extract --yes --app");
-  expect(retried.output).toContain("r~retry queued");
+  expect(retried.output).toContain("r queued");
   expect(retried.output).not.toContain("executed");
-  expect((await cli(`runs list --status queued --store ${store}`)).output).toContain("r~retry");
+  expect((await cli(`runs list --status queued --store ${store}`)).output).toMatch(/^r +queued/m);
 
   world.isBroken = false;
   const handle = (await start()).graphs.invoice.run("r");
@@ -99,7 +99,7 @@ test("repairs a run from a task, answers it and signals it, while only the app e
     /^Waiting for an answer\nasks .*"Pay it\?"\nanswer with: agentmatic runs resume r '<json>' --app/,
   );
   expect(asking).toMatch(/^extract +- +discarded/m);
-  expect((await cli("runs show r --follow --app")).output).not.toMatch(/drained|shutdown/);
+  expect((await cli("runs show r --app")).output).not.toMatch(/drained|shutdown/);
   await cli(`runs resume r true --store ${store}`);
   await reach(handle, "interrupted", "signal");
   expect((await cli(`runs show r --store ${store}`)).output).toMatch(/^Waiting for the signal paid\n/);
@@ -123,7 +123,7 @@ test("a bulk retry skips final failures, and counts or skips the runs that were 
     /1 would be retried, 1 skipped\n1 run skipped for a final failure.*\n1 run would be retried after a cleanup/,
   );
   expect(await retry("--since 1h --skip-cleaned-up")).toMatch(/0 retried, 2 skipped.*1 run skipped after a cleanup/s);
-  expect(await retry("--since 1h")).toMatch(/^seat .* retried as seat~retry, after its cleanup$/m);
+  expect(await retry("--since 1h")).toMatch(/^seat .* retried, after its cleanup$/m);
   expect(await retry("ship")).toContain("agentmatic runs retry ship --from 'ship it' --store URL");
   expect(await app.graphs.seat.run("seat").result()).toBe("private-total");
 }, 120_000);

@@ -142,7 +142,7 @@ test("only codes and statuses cross the border, not messages, interrupts or othe
   await collect(runs.join("eu::bad"));
   await collect(runs.join("eu::ask", { events: ["values", "updates", "custom", "tasks", "checkpoints"] }));
   expect(await runs.cancel("eu::ask")).toMatchObject({ status: "cancelled" });
-  expect((await runs.retry("eu::bad")).runId).toBe("eu::bad~retry");
+  expect((await runs.retry("eu::bad")).runId).toBe("eu::bad");
   const rejected: (() => Promise<unknown>)[] = [
     () => runs.getState({ threadId }),
     () => runs.getHistory({ threadId }),

@@ -62,12 +62,7 @@ async function startCluster(topology: "p2p" | "coordinator-worker", consensus: "
 
 async function startWaiting(runs: RunsApi, runId: string): Promise<void> {
   await runs.submit({ graph: "order", runId });
-  await runs.wait(runId);
-}
-
-async function resultAfterWake(runs: RunsApi, runId: string): Promise<unknown> {
-  const nextRunId = await vi.waitUntil(async () => (await runs.get(runId)).nextRunId, { timeout: 20_000 });
-  return (await runs.wait(nextRunId)).output;
+  await vi.waitUntil(async () => (await runs.get(runId)).waiting?.reason === "signal", { timeout: 20_000 });
 }
 
 describe.each([await startCluster("coordinator-worker"), await startCluster("p2p"), await startCluster("p2p", "raft")])(
@@ -89,7 +84,7 @@ describe.each([await startCluster("coordinator-worker"), await startCluster("p2p
       expect(await (await fetch(`http://${address}/threads/http/signals`, request)).json()).toEqual({
         duplicate: false,
       });
-      expect(await resultAfterWake(runs, "http")).toEqual({ paid: 5 });
+      expect((await runs.wait("http")).output).toEqual({ paid: 5 });
       expect(await runs.signal({ threadId: "http", ...signal })).toEqual({ duplicate: true });
     });
 
@@ -100,7 +95,7 @@ describe.each([await startCluster("coordinator-worker"), await startCluster("p2p
       expect(await collect(graph.stream({ napMs: 0 }, { threadId: "held", whenBusy: "hold" }))).toEqual([
         { pay: { paid: 3 } },
       ]);
-      expect((await runs.wait("held", { follow: true })).run.error?.code).toBe("DeadlineExceeded");
+      expect((await runs.wait("held")).run.error?.code).toBe("DeadlineExceeded");
     });
 
     it("cancels a wait, and retries it", async () => {
@@ -119,7 +114,7 @@ describe.each([await startCluster("coordinator-worker"), await startCluster("p2p
       await startWaiting(acme, "t");
       await dataApiOf(globex).signal({ threadId: "t", name: "paid", payload: "globex" });
       await dataApiOf(acme).signal({ threadId: "t", name: "paid", payload: "acme" });
-      expect(await resultAfterWake(acme, "t")).toEqual({ paid: "acme" });
+      expect((await acme.wait("t")).output).toEqual({ paid: "acme" });
       for (const tenant of ["acme", "globex"]) await erase(saver, { tenant });
       for (const prefix of ["signal/", "timer/"]) {
         const left = await saver.listDocuments({ prefix, limit: 100 });

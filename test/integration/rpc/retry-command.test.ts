@@ -35,7 +35,7 @@ test("retries the selected runs once, and skips and marks those that were recove
     expect(code).toBe(0);
     const { results } = JSON.parse(output) as { results: { run: { runId: string }; [field: string]: unknown }[] };
     return Object.fromEntries(
-      results.map(({ run, skipped, retryRunId }) => [run.runId, skipped ?? retryRunId ?? "selected"]),
+      results.map(({ run, skipped }) => [run.runId, skipped ?? "selected"]),
     );
   };
 
@@ -48,19 +48,18 @@ test("retries the selected runs once, and skips and marks those that were recove
   await finish(runs.resume({ threadId: "resumed" }));
 
   const filters = ["--graph", "support", "--error-code", "NodeFailed", "--since", "1h"];
-  const skipped = { twice: "retried", resumed: "recovered", old: "replaced" };
-  expect(await retry(...filters, "--dry-run")).toEqual({ ...skipped, plain: "selected", "twice~retry": "selected" });
+  const skipped = { old: "replaced" };
+  expect(await retry(...filters, "--dry-run")).toEqual({ ...skipped, plain: "selected", twice: "selected" });
   expect(await retry("--until", "1h")).toEqual({});
   const { output } = await cli("runs", "retry", ...filters);
   expect(output).toContain("retrying 1 of 2");
-  expect(output).toContain("2 retried, 3 skipped");
-  for (const runId of ["plain~retry", "twice~retry~retry"])
+  expect(output).toContain("2 retried, 1 skipped");
+  for (const runId of ["plain", "twice"])
     expect((await runs.wait(runId)).run.status).toBe("succeeded");
-  const recovered = { plain: "recovered", twice: "recovered", "twice~retry": "recovered" };
-  expect(await retry(...filters)).toEqual({ ...skipped, ...recovered });
+  expect(await retry(...filters)).toEqual(skipped);
 
   const listed = (await cli("runs", "list", "--status", "failed")).output;
-  expect(listed).toMatch(/^elsewhere +failed +other.*^old +failed \(replaced\).*^plain +failed \(recovered\)/ms);
+  expect(listed).toMatch(/^elsewhere +failed +other.*^old +failed \(replaced\)/ms);
   for (const args of [[], ["--dry-run"], ["plain", "--graph", "support"]])
     expect((await cli("runs", "retry", ...args)).code).not.toBe(0);
 });

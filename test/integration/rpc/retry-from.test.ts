@@ -52,8 +52,8 @@ test("over RPC, a tenant previews and retries its run", async () => {
   await expect(runs.retry("r", { from })).rejects.toEqual(
     errorWith("FailedPrecondition", { reason: "retry-needs-confirm" }),
   );
-  expect(await runs.retry("r", { from, confirm: preview.confirm })).toMatchObject({ runId: "r~retry" });
-  await runs.wait("r~retry");
+  expect(await runs.retry("r", { from, confirm: preview.confirm })).toMatchObject({ runId: "r" });
+  await runs.wait("r");
   await runs.resume({ threadId: "r", runId: "answer", answer: true });
   expect((await runs.wait("answer")).output).toBe(42);
 });

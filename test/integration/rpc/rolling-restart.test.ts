@@ -53,7 +53,7 @@ test.each(Object.keys(clients).flatMap((client) => ["server", "coordinator"].map
     const calls = {
       wait: async (id: string) => (await runs.wait(id)).run.status,
       encoded: async (id: string) => (await runs.wait(id, { encoded: true })).run.status,
-      follow: async (id: string) => (await runs.wait(id, { follow: true })).run.status,
+      follow: async (id: string) => (await runs.wait(id)).run.status,
       join: async (id: string) =>
         (await collect(runs.join(id, { events: ["updates"] }))).map((frame) =>
           frame.type === "end" ? frame.run.status : frame.node,

@@ -216,13 +216,13 @@ describe.each(transports)("the runs API, %s", (transport) => {
     const { runId } = await runs.submit({ graph: "fails", runId: id("r5"), context, ...queueOptions });
     expect((await runs.wait(runId)).run).toMatchObject({ status: "failed", error: { code: "NodeFailed" } });
     const retried = await runs.retry(runId);
-    expect((await store.getRun(retried.runId))?.spec).toMatchObject(queueOptions);
-    expect((await runs.retry(runId)).runId).toBe(retried.runId);
+    expect((await store.getRun(`${runId}~retry`))?.spec).toMatchObject(queueOptions);
+    expect(retried.runId).toBe(runId);
     const end = await runs.wait(retried.runId);
     // The retry resumes from the failed run's last checkpoint.
     expect(end.output).toEqual({ log: ["one"] });
     const page = await runs.list({ caller: id("c5"), statuses: ["failed"], limit: 10 });
-    expect(page.runs.map((run) => run.runId)).toEqual([runId, retried.runId]);
+    expect(page.runs.map((run) => run.runId)).toEqual([runId]);
     expect((await runs.cancel(runId)).status).toBe("failed");
     await expect(runs.get("none")).rejects.toMatchObject({ code: "NotFound" });
     await expect(runs.submit({ graph: "none" })).rejects.toMatchObject({ code: "FailedPrecondition" });

@@ -125,12 +125,9 @@ describe.each(modes)("under %s replay", (replay) => {
     expect(await listTasks(resumed.runId)).toEqual(page);
     expect(await listTasks(later.runId)).toMatchObject({ input: { file: "b.pdf" }, tasks: [{ id: "b.pdf" }, {}] });
 
-    const timelines = await Promise.all([runId, resumed.runId].map((id) => dataApiOf(runs).getTimeline({ runId: id })));
-    expect(timelines.map(({ tasks }) => tasks?.map(({ name }) => name))).toEqual([
-      ["download", "recognize"],
-      ["book", "notify"],
-    ]);
-    expect(JSON.stringify(timelines)).not.toMatch(/a\.pdf|ACME|mail server/);
+    const timeline = await dataApiOf(runs).getTimeline({ runId });
+    expect(timeline.tasks?.map(({ name }) => name)).toEqual(["download", "recognize", "book", "notify"]);
+    expect(JSON.stringify(timeline.tasks)).not.toMatch(/a\.pdf|ACME|mail server/);
   });
 
   it("keeps the error of the task that failed the run, and counts on after a retry", async () => {
@@ -187,15 +184,16 @@ describe.each(modes)("under %s replay", (replay) => {
 });
 
 it("lists a chain's waits with their outcomes, and pages them in both directions", async () => {
-  const { runId, threadId } = await execute("order", {});
-  const waiting = async () => (await runs.get(runId, { follow: true })).waiting;
+  const { runId, threadId } = await runs.submit({ graph: "order", input: {} });
+  const waiting = async () => (await runs.get(runId)).waiting;
   const waits = async () => (await listTasks(runId, { waits: true })).waits!;
   await expect.poll(waiting, patience).toMatchObject({ reason: "signal", signal: "payment" });
   await dataApiOf(runs).signal({ threadId, name: "payment", payload: { cents: 5 } });
   await expect
     .poll(async () => (await waits()).at(-1), patience)
     .toMatchObject({ question: "Ship it?", status: "waiting" });
-  await runs.wait((await runs.resume({ threadId, answer: true })).runId);
+  await runs.resume({ threadId, answer: true });
+  await expect.poll(waiting, patience).toMatchObject({ reason: "sleep" });
   const listed = await waits();
   expect(listed).toMatchObject([
     { kind: "sleep", status: "ended" },

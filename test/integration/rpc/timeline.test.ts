@@ -124,7 +124,7 @@ it("lists only the run's own steps, with its worker, and continues after a curso
   expect(spansOf(first)).toHaveLength(20);
   expect(second.steps.map(({ nodes }) => nodes)).toEqual([[], ["tick"], ["tick"]]);
   expect(second.steps[0]?.attempt).toMatchObject({ attempt: 1, workerName: "dublin", region: "eu-west-1" });
-  const rest = await dataApiOf(runs).getTimeline({ runId: "first", after: first.cursor - 1 });
+  const rest = await dataApiOf(runs).getTimeline({ runId: "first", after: first.steps.length - 1 });
   expect(rest).toEqual({ ...first, steps: first.steps.slice(-1), progress: "ended" });
 });
 
@@ -205,7 +205,7 @@ it("hides other tenants' runs and worker names from a tenant", async () => {
 it("lists a run's children as their tenant, an operator and another region may see them", async () => {
   const acme = scopeRunsToTenant(runs, "acme", systemPorts.ids);
   await acme.submit({ graph: "parent", runId: "p" });
-  const { runId } = (await acme.wait("p", { follow: true })).run;
+  const { runId } = (await acme.wait("p")).run;
   const { listChildren } = dataApiOf(acme);
   await expect.poll(async () => (await listChildren({ runId })).counts.failed).toBe(1);
   const first = await listChildren({ runId, limit: 1 });

@@ -105,7 +105,7 @@ async function checkRecords(deployment: Deployment, status: string, approver: st
       "eu",
     ]);
   const { spec, state } = runs.at(-1)!;
-  const latest = (await deployment.replica?.runs.get(runId, { follow: true })) ?? {
+  const latest = (await deployment.replica?.runs.get(runId)) ?? {
     ...state,
     answer: await readAnswer(deployment.saver, spec),
   };
@@ -155,7 +155,7 @@ async function checkFinalWebhook(deployment: Deployment, status: string) {
     await until(isDelivered, { what: "the remaining webhooks" });
   }
   const { run, output } = last().data;
-  expect(run).toMatchObject({ status, user: owner, submittedRunId: `${tenant}/${await deployment.submittedId()}` });
+  expect(run).toMatchObject({ status, user: owner, runId: `${tenant}/${await deployment.submittedId()}` });
   expect(toShown(output).text).toBe(status === "succeeded" ? result : "");
 }
 

@@ -35,7 +35,7 @@ async function setup(work: (ctx: NodeContext) => unknown, options = {}) {
     cluster,
     coordinator,
     coordinatorProcess,
-    follow: () => cluster.settle(runs.get("r", { follow: true })),
+    follow: () => cluster.settle(runs.get("r")),
     cancel: () => cluster.settle(runs.cancel("r")),
     finish,
   };

@@ -105,14 +105,14 @@ test("the feeds of queued runs keep no payloads", async () => {
   feeds.close();
 });
 
-test.each([false, true])("callers that wait for queued runs keep no payloads (follow: %s)", async (follow) => {
+test.each([false, true])("callers that wait for queued runs keep no payloads (encoded: %s)", async (encoded) => {
   const { cluster, addCoordinator, request, fill, drain } = await createCluster();
   const { coordinator } = addCoordinator();
   const service = new RunsService(coordinator);
   await fill((n) => coordinator.start(request(n)));
   const before = await retainedBytes();
   const callers = Array.from({ length: runs }, (_, n) =>
-    Promise.all([service.wait(`r${n}`, { follow }), service.join(`r${n}`, { follow, events: [] }).next()]),
+    Promise.all([service.wait(`r${n}`, { encoded }), service.join(`r${n}`, { encoded, events: [] }).next()]),
   );
   await cluster.advance(1_000);
   expect((await retainedBytes()) - before).toBeLessThan(backlogBytes / 5);

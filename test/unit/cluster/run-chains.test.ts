@@ -1,4 +1,4 @@
-/** Inheritance, cancellation, answers, `follow` and webhooks along a chain of runs, in virtual time. */
+/** Inheritance, cancellation, answers, streams and webhooks through the waits of a run, in virtual time. */
 import { expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { Annotation, Command, END, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
@@ -8,6 +8,7 @@ import { restrictToPrincipal } from "../../../src/run/auth/principal.ts";
 import { writeDocument } from "../../../src/run/store/collections.ts";
 import { dueTimeOf, encodeTimer } from "../../../src/run/store/timer-documents.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { readCurrentRun } from "../../../src/storage/waits/chain/read-chain.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
@@ -51,7 +52,7 @@ async function start(steps: Step[], options: Partial<SubmitRequest> = {}) {
   onTestFinished(() => service.close());
   const runs = service.api;
   const settle = <T>(work: Promise<T>) => cluster.settle(work, 200_000);
-  const follow = () => settle(runs.wait("r", { follow: true }));
+  const follow = () => settle(runs.wait("r"));
   const answer = (value: unknown, more = {}) =>
     runs.resume({ threadId: "r", answer: value as string, ...more }).then(({ runId }) => runs.wait(runId));
   /** Signing takes real time, so the virtual clock advances in steps. */
@@ -59,7 +60,7 @@ async function start(steps: Step[], options: Partial<SubmitRequest> = {}) {
     const pending = () =>
       cluster.sim.sleep(2_000).then(() => coordinator.saver.listDocuments({ prefix: "webhook/", limit: 1 }));
     await expect.poll(() => settle(pending()), { interval: 2, timeout: 20_000 }).toEqual([]);
-    return hooks.map(({ submittedRunId, status }) => `${submittedRunId} ${status}`);
+    return hooks.map(({ runId, status }) => `${runId} ${status}`);
   };
   const request = { graph: "script", runId: "r", input: { steps }, webhook: "http://127.0.0.1/hook" };
   await settle(
@@ -84,19 +85,19 @@ test("work keeps its options, owner and webhook through sleeps, answers and retr
   const { run, output } = await follow();
   expect(output).toMatchObject({ log: ["sleep for ann", "yes for ann", "sleep for ann", "fail once for ann"] });
   expect(run).toMatchObject({
-    submittedRunId: "r",
+    runId: "r",
     user: "ann",
     metadata: { order: 7 },
     answer: { user: "sam", subject: "desk" },
   });
-  expect((await settle(saver.getRun(run.runId)))?.spec).toMatchObject({
+  expect((await settle(readCurrentRun(saver, "r")))?.spec).toMatchObject({
     priority: "high",
     maxSteps: 9,
     deadlineMs: 50_000,
   });
-  expect(await settle(runs.get("r", { follow: true }))).toEqual(run);
-  expect(await settle(runs.get("r", { follow: "waits" }))).toMatchObject({ runId: "r~wake1" });
-  expect(await settle(runs.get("r"))).toMatchObject({ status: "interrupted" });
+  expect(await settle(runs.get("r"))).toEqual(run);
+  expect(await settle(runs.get("r", { records: "waits" }))).toMatchObject({ runId: "r~wake1" });
+  expect(await settle(runs.get("r~wake1"))).toEqual(run);
   expect((await deliveredHooks()).at(-1)).toBe("r succeeded");
 });
 
@@ -110,7 +111,7 @@ test("an answer's own context wins, and new input inherits nothing", async () =>
   await settle(runs.cancel("r"));
   const { run, output } = await settle(answer("fine"));
   expect(output).toMatchObject({ log: ["yes for bo", "fine for undefined"] });
-  expect([run.submittedRunId, run.user]).toEqual(["next", undefined]);
+  expect([run.runId, run.user]).toEqual(["next", undefined]);
 });
 
 test.each<Step>(["ask", "ask briefly"])("cancelling the submitted ID closes a later question: %s", async (ask) => {
@@ -152,13 +153,19 @@ test("invalid and duplicate answers are reported and change nothing", async () =
   const { runs, settle, follow, answer, deliveredHooks } = await start(["ask", "ask"]);
   const inbox = async () => (await settle(runs.searchThreads({ statuses: ["interrupted"] }))).threads;
   await follow();
-  expect((await settle(answer(7))).run.error?.code).toBe("InvalidArgument");
+  await expect(settle(answer(7))).rejects.toThrow(errorWith("InvalidArgument"));
   expect(await inbox()).toHaveLength(1);
-  expect((await follow()).run.runId).toBe("r");
-  const both = await settle(Promise.all([answer("one"), answer("one")]));
-  expect(both.flatMap(({ run }) => run.error?.details?.reason ?? [])).toEqual(["stale-answer"]);
+  expect((await follow()).run).toMatchObject({
+    runId: "r",
+    waiting: { reason: "answer" },
+    rejection: { code: "InvalidArgument" },
+  });
+  const both = await settle(Promise.allSettled([answer("one"), answer("one")]));
+  expect(both.flatMap((each) => (each.status === "rejected" ? each.reason.details.reason : []))).toEqual([
+    "stale-answer",
+  ]);
   expect(await inbox()).toHaveLength(1);
-  await settle(Promise.all([answer("two"), answer("two")]));
+  await settle(Promise.allSettled([answer("two"), answer("two")]));
   expect((await follow()).output).toMatchObject({ log: ["one for ann", "two for ann"] });
   expect((await settle(runs.getThread({ threadId: "r" }))).status).toBe("idle");
   expect(await deliveredHooks()).not.toContain("r failed");
@@ -167,7 +174,7 @@ test("invalid and duplicate answers are reported and change nothing", async () =
 test("a followed stream resumes after any event", async () => {
   const { runs, settle } = await start(["work", "sleep", "work", "sleep"]);
   const read = async (position = {}) => {
-    const frames = await settle(collect(runs.join("r", { events: ["updates"], follow: true, ...position })));
+    const frames = await settle(collect(runs.join("r", { events: ["updates"], ...position })));
     expect(frames.pop()).toMatchObject({ type: "end", run: { status: "succeeded" } });
     return frames as JoinedEvent[];
   };
@@ -189,7 +196,7 @@ test("a failed report of a pause is not repeated after the outcome", async () =>
 
 test("input that interrupts a sleep cancels that work", async () => {
   const { runs, settle, follow, deliveredHooks } = await start(["sleep"]);
-  await settle(runs.wait("r"));
+  await settle(runs.wait("r", { records: "one" }));
   await settle(runs.submit({ graph: "script", threadId: "r", whenBusy: "interrupt", input: { steps: ["work"] } }));
   expect((await follow()).run.status).toBe("cancelled");
   expect((await deliveredHooks()).at(-1)).toBe("r cancelled");
@@ -239,14 +246,14 @@ test("unknown keys of context and settings warn once", async () => {
   expect(warn.mock.calls.map(([text]) => String(text).split('"')[1])).toEqual(["context.shopper", "settings.patience"]);
 });
 
-test("only a retry with follow continues a failed retry", async () => {
+test("each retry of a failed run tries again, and repeating the last one changes nothing", async () => {
   const { runs, settle, follow } = await start(["fail once", "fail once"]);
   await follow();
   await settle(runs.retry("r"));
   await follow();
-  expect(await settle(runs.retry("r"))).toMatchObject({ runId: "r~retry", status: "failed" });
-  await settle(runs.retry("r", { follow: true }));
+  await settle(runs.retry("r"));
   expect((await follow()).run.status).toBe("succeeded");
+  expect(await settle(runs.retry("r"))).toMatchObject({ runId: "r", status: "succeeded" });
 });
 
 test("a question is reported as cancelled once valid input has replaced it", async () => {

@@ -74,16 +74,19 @@ test.each([
   };
   const cluster = new TestCluster(release("shop", true));
   const old = await cluster.addWorker("w0");
-  const { coordinator, runs, run } = serve(cluster);
+  const { coordinator, runs } = serve(cluster);
   runs.startBackgroundJobs();
-  await run({ runId: "r", input: { messages: [{ role: "user", content: "pay" }] } });
+  const input = { messages: [{ role: "user", content: "pay" }] };
+  await cluster.settle(
+    runs.submit({ graph: "orders", runId: "r", input }).then(() => runs.wait("r", { records: "one" })),
+  );
 
   old.proc.kill();
   await cluster.addWorker("w1", { graphs: [release(agent, false)] });
   coordinator.addWorker("w1");
   await cluster.settle(cluster.sim.sleep(200_000), 400_000);
 
-  const { interrupts } = await cluster.settle(runs.wait(`r~wake${naps}`));
+  const { interrupts } = await cluster.settle(runs.wait("r"));
   expect(execute).not.toHaveBeenCalled();
   expect(interrupts).toMatchObject([{ value: { type: "approval" } }]);
 });

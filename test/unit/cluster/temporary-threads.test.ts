@@ -42,7 +42,9 @@ test.each(["a scan", "an index"])("deletes only the finished threads of stateles
   for (const threadId of ["done", "sleeping", "delayed"])
     await cluster.settle(data.createThread({ threadId, metadata: { [temporaryKey]: true, owner: "mia" } }));
   for (const threadId of ["done", "sleeping"])
-    await cluster.settle(runs.submit({ graph: "g", threadId }).then(({ runId }) => runs.wait(runId)));
+    await cluster.settle(
+      runs.submit({ graph: "g", threadId }).then(({ runId }) => runs.wait(runId, { records: "one" })),
+    );
   const atMs = Math.ceil(ports.clock.wallMs()) + 2 * dayMs;
   await cluster.settle(runs.putSchedule({ scheduleId: "s", atMs, run: { graph: "g", threadId: "delayed" } }));
   // A fork inherits the owner, but not the temporary mark.

@@ -2,9 +2,8 @@ import type { JsonValue } from "@bufbuild/protobuf";
 import { type ReactNode, useRef, useState } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
-import { type GraphDescription, type Run, runStatusName, toValue } from "../../api/messages.ts";
+import { type GraphDescription, type Run, revisionOf, runStatusName, toValue } from "../../api/messages.ts";
 import { useAction, useGraphs, useRun, useThreadState } from "../../api/queries.ts";
-import { sendAnswer } from "../../api/run-chains.ts";
 import { Chat } from "../../components/chat.tsx";
 import { ContextFields, toRunOptions } from "../../components/context-fields.tsx";
 import { readFields } from "../../components/form.tsx";
@@ -60,14 +59,14 @@ export function PlaygroundPage(): ReactNode {
 /** Reads the questions from the thread's state, because a run's result does not have their schemas. */
 function Questions({ run, resume }: { run: Run; resume: (answers: JsonValue) => Promise<void> }): ReactNode {
   return (
-    <QueryView query={useThreadState({ threadId: run.threadId }, run.runId)}>
+    <QueryView query={useThreadState({ threadId: run.threadId }, `${run.runId} ${revisionOf(run)}`)}>
       {({ interrupts }) => <InterruptCards interrupts={interrupts} resume={resume} />}
     </QueryView>
   );
 }
 
 function Session({ graph, runId }: { graph: GraphDescription; runId: string | undefined }): ReactNode {
-  const streamed = useStreamedRun(runId);
+  const streamed = useStreamedRun(runId, useRoute().params.after);
   const polled = useRun(runId ?? "").data;
   const run = streamed.result?.run ?? polled;
   const contextForm = useRef<HTMLFormElement>(null);
@@ -79,11 +78,13 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
   const submit = useAction(async (readInput: () => JsonValue) => {
     setParams({
       graph: graph.name,
+      after: undefined,
       run: (await client.submit({ ...readRequest(), input: toValue(readInput()) })).run?.runId,
     });
   });
   const resume = async (answers: JsonValue) => {
-    setParams({ run: (await sendAnswer({ ...readRequest(), answer: toValue(answers) })).runId });
+    const { run: resumed } = await client.resume({ ...readRequest(), answer: toValue(answers) });
+    setParams({ run: resumed?.runId, after: resumed?.after });
   };
   return (
     <div className="split">
@@ -104,7 +105,9 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
           <Output {...streamed} />
         </Card>
         <FailureNotice error={run?.error} />
-        <WaitNotice waiting={polled?.status === run?.status ? polled?.waiting : undefined} />
+        <WaitNotice
+          waiting={polled?.status === run?.status && polled?.waiting?.reason !== "answer" ? polled?.waiting : undefined}
+        />
         <ErrorNotice error={submit.error ?? streamed.error} />
         {run && streamed.result?.interrupts.length ? <Questions run={run} resume={resume} /> : null}
         <InputForms

@@ -20,31 +20,29 @@ type Update = (change: (current: StreamedRun) => StreamedRun) => void;
 
 export const streamOptions = { events: [EventKind.VALUES, EventKind.MESSAGES], mergeTokens: true };
 
-export function useStreamedRun(runId: string | undefined): StreamedRun {
+/** `after` is where an answer has continued the run. */
+export function useStreamedRun(runId: string | undefined, after = ""): StreamedRun {
   const [streamed, update] = useState<StreamedRun>({ values: null, draft: "" });
   useEffect(() => {
     // The previous run's state stays visible until the next one commits.
     update(({ values }) => ({ values: runId ? values : null, draft: "" }));
     const stop = new AbortController();
-    if (runId) void followRun(runId, update, stop.signal);
+    if (runId) void followRun(runId, after, update, stop.signal);
     return () => stop.abort();
-  }, [runId]);
+  }, [runId, after]);
   return streamed;
 }
 
 /** Streams until the run ends, and resumes after the last event if the connection breaks. */
-async function followRun(runId: string, update: Update, signal: AbortSignal): Promise<void> {
+async function followRun(runId: string, start: string, update: Update, signal: AbortSignal): Promise<void> {
   // Stored messages arrive with the state, so no draft is ever completed.
   const tracker: TextTracker = new MessageTracker({
     append: (draft = "", { text }) => draft + text,
     remainder: () => [],
   });
-  for (let after = ""; !signal.aborted; await new Promise((resolve) => setTimeout(resolve, liveRefreshMs))) {
+  for (let after = start; !signal.aborted; await new Promise((resolve) => setTimeout(resolve, liveRefreshMs))) {
     try {
-      for await (const { frame } of client.join(
-        { runId, after, follow: true, ...streamOptions },
-        { signal, timeoutMs: 0 },
-      )) {
+      for await (const { frame } of client.join({ runId, after, ...streamOptions }, { signal, timeoutMs: 0 })) {
         if (frame.case === "end") {
           const result = frame.value;
           return update(({ values }) => ({

@@ -5,7 +5,7 @@ import { ChevronDown, ChevronRight } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { childOutcomes } from "../../../../src/run/api/child-runs-api.ts";
 import { client, hasCode } from "../../api/client.ts";
-import { type ChildCounts, type ChildRun, chainIdOf, type Run, RunStatus } from "../../api/messages.ts";
+import { type ChildCounts, type ChildRun, type Run, RunStatus } from "../../api/messages.ts";
 import { refreshMs } from "../../api/queries.ts";
 import { IdLink, RunBadge, StatusBadge } from "../../components/labels.tsx";
 import { ErrorNotice } from "../../components/notice.tsx";
@@ -19,7 +19,7 @@ const columns = ["Graph", "Status", "Run", "Worker", "Region", "Details"];
 const indentPx = 20;
 
 export function ChildTree({ run }: { run: Run }): ReactNode {
-  const level = useLevel(chainIdOf(run), run.status === RunStatus.SUCCEEDED);
+  const level = useLevel(run.runId, run.status === RunStatus.SUCCEEDED);
   const { data, error } = level.query;
   // A server of release 0.2 has no child runs, and the timeline already reports a denied request.
   const isExpected = hasCode(error, Code.Unimplemented) || hasCode(error, Code.PermissionDenied);

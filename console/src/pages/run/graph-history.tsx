@@ -1,4 +1,5 @@
 import { type ReactNode, useMemo } from "react";
+import type { GetTimelineResponse } from "../../api/messages.ts";
 import { type StateKey, useThreadState } from "../../api/queries.ts";
 import { JsonView } from "../../components/json-view.tsx";
 import { ErrorNotice, Notice } from "../../components/notice.tsx";
@@ -7,7 +8,6 @@ import { Empty, QueryView } from "../../components/query-view.tsx";
 import { TabCard } from "../../components/tab-card.tsx";
 import { formatCount } from "../../format.ts";
 import { setParams, useRoute } from "../../router.ts";
-import { ChainRuns, retryFacts } from "./chain-runs.tsx";
 import { ChildTree } from "./child-tree.tsx";
 import { ModelCallView, modelCallsOf } from "./model-call.tsx";
 import type { WaterfallRow } from "./nest-rows.ts";
@@ -19,36 +19,29 @@ import { TaskList, useTasks } from "./task-list.tsx";
 import { timeRangeOf } from "./time-scale.ts";
 import { ToolCallCard, toolCallsOf } from "./tool-call.tsx";
 import { useChildUsage } from "./use-child-usage.ts";
-import type { ChainTimeline, HistoryProps } from "./use-timeline.ts";
+import type { HistoryProps } from "./use-timeline.ts";
 import { Waterfall } from "./waterfall.tsx";
-import { assignTasks, toChainRows } from "./waterfall-rows.ts";
+import { assignTasks, toRunRows } from "./waterfall-rows.ts";
 
 /** The path, timeline and state changes of a graph's run. */
 export function GraphHistory({
-  run: latest,
+  run,
   nowMs,
   timeline: { isPartial, residency, progress },
   parts,
-  onlyPart,
-}: HistoryProps & { timeline: ChainTimeline }): ReactNode {
+}: HistoryProps & { timeline: GetTimelineResponse }): ReactNode {
   const { params } = useRoute();
-  const runs = parts.map((part) => part.run);
-  const run = onlyPart?.run ?? latest;
-  const chain = useMemo(() => (onlyPart ? [onlyPart] : parts), [onlyPart, parts]);
-  const steps = useMemo(() => chain.flatMap((part) => part.steps), [chain]);
-  const tasksQuery = useTasks(latest);
+  const steps = useMemo(() => parts.flatMap((part) => part.steps), [parts]);
+  const tasksQuery = useTasks(run);
   const taskPage = tasksQuery.data;
   const tasks = useMemo(() => (taskPage ? [...taskPage.tasks, ...taskPage.running] : []), [taskPage]);
-  const rows = useMemo(() => {
-    const withTasks = assignTasks(parts, tasks);
-    return toChainRows(onlyPart ? [withTasks[parts.indexOf(onlyPart)]!] : withTasks, nowMs);
-  }, [parts, onlyPart, tasks, nowMs]);
+  const rows = useMemo(() => toRunRows(assignTasks(parts, tasks), nowMs), [parts, tasks, nowMs]);
   const chosen = steps.find(({ checkpointId, ns }) => checkpointId === params.checkpoint && ns === (params.ns ?? ""));
   // Following the newest step of a live run would download its state every second.
   const step = chosen ?? (progress === "ended" ? steps.findLast(({ checkpointId }) => checkpointId) : steps[0]);
-  const calls = useMemo(() => chain.flatMap(modelCallsOf), [chain]);
+  const calls = useMemo(() => parts.flatMap(modelCallsOf), [parts]);
   const call = calls.find(({ key }) => key === params.call);
-  const toolCalls = useMemo(() => chain.flatMap(toolCallsOf), [chain]);
+  const toolCalls = useMemo(() => parts.flatMap(toolCallsOf), [parts]);
   const tool = toolCalls.find(({ key }) => key === params.tool);
   const select = (row: WaterfallRow) => {
     const key = calls.find(({ span }) => span === row.span)?.key;
@@ -56,7 +49,7 @@ export function GraphHistory({
     const toolKey = toolCalls.find(({ span }) => span === row.span)?.key;
     setParams({ ...place, call: key, tool: toolKey, ...(key && { tab: "model-call" }) });
   };
-  const childUsage = useChildUsage(latest);
+  const childUsage = useChildUsage(run);
   const { threadId } = run;
   const committed = steps.filter(({ ns, nodes }) => ns === "" && nodes.length > 0).length;
   const stepCount = formatCount(committed, "step");
@@ -64,16 +57,16 @@ export function GraphHistory({
     <>
       {isPartial && (
         <Notice tone="warn" title="Some earlier parts of this run are not shown">
-          Steps and usage cover only the parts in the Runs tab.
+          Steps and usage cover only its start and its latest waits.
         </Notice>
       )}
-      <ChildTree run={latest} />
+      <ChildTree run={run} />
       <RunFacts
         kind="Graph"
-        links={retryFacts(run, runs)}
-        runs={chain.map((part) => part.run)}
+        run={run}
+        parts={parts}
         steps={steps}
-        childUsage={onlyPart ? undefined : childUsage}
+        childUsage={childUsage}
         durationMs={rows.length > 0 ? timeRangeOf(rows).durationMs : 0}
       />
       <ErrorNotice error={tasksQuery.error} />
@@ -97,14 +90,13 @@ export function GraphHistory({
           )}
         </Card>
       </div>
-      {(step || call || residency || runs.length > 1) && (
+      {(step || call || residency) && (
         <TabCard
           panels={{
             "model call": call && <ModelCallView calls={calls} selected={call} />,
             changes: step && <StateDiff threadId={threadId} step={step} />,
             state: step && <CheckpointState threadId={threadId} checkpointId={step.checkpointId} ns={step.ns} />,
-            runs: runs.length > 1 && <ChainRuns runs={runs} />,
-            residency: run === latest && residency && <ResidencyRecord {...residency} />,
+            residency: residency && <ResidencyRecord {...residency} />,
           }}
         />
       )}

@@ -6,13 +6,14 @@ import { type PropsWithChildren, type ReactNode, useEffect, useRef, useState } f
 import type { ModelCall } from "../../../../src/run/api/model-call.ts";
 import { toChatMessage } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
-import { isObject, type Run, type TimelineSpan, type TimelineStep } from "../../api/messages.ts";
+import { isObject, type TimelineSpan } from "../../api/messages.ts";
 import { JsonView } from "../../components/json-view.tsx";
 import { Notice } from "../../components/notice.tsx";
 import { Facts } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
 import { formatCost, formatCount, formatDuration, formatTokens } from "../../format.ts";
 import { setParams } from "../../router.ts";
+import type { RunPart } from "./use-timeline.ts";
 import "../../styles/model-call.css";
 
 const messagesPerPage = 30;
@@ -25,9 +26,9 @@ interface ListedCall {
 }
 
 /** A call that was not captured has no ID, so the URL names calls by their position in their run. */
-export function modelCallsOf({ run: { runId }, steps }: { run: Run; steps: readonly TimelineStep[] }): ListedCall[] {
+export function modelCallsOf({ number, run: { runId }, steps }: RunPart): ListedCall[] {
   const spans = steps.flatMap((step) => step.spans).filter(({ kind }) => kind === "model");
-  return spans.map((span, index) => ({ key: `${runId}.${index + 1}`, runId, span }));
+  return spans.map((span, index) => ({ key: `${number}.${index + 1}`, runId, span }));
 }
 
 export function ModelCallView({ calls, selected }: { calls: readonly ListedCall[]; selected: ListedCall }): ReactNode {

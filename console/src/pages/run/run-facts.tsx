@@ -4,26 +4,26 @@ import { IdLink, Tags } from "../../components/labels.tsx";
 import { Facts } from "../../components/page.tsx";
 import { formatCost, formatCount, formatDuration, formatTime, formatTokens, sumOf } from "../../format.ts";
 import type { ChildUsage } from "./use-child-usage.ts";
+import type { RunPart } from "./use-timeline.ts";
 import { VersionLabel } from "./version-label.tsx";
 import { listHandoffs } from "./waterfall-rows.ts";
 
 export function RunFacts({
-  runs,
+  run,
+  parts,
   steps,
   childUsage,
   durationMs,
-  links,
   kind,
 }: {
   kind: "Graph" | "Workflow";
-  links: Record<string, ReactNode>;
-  runs: readonly Run[];
+  run: Run;
+  parts: readonly RunPart[];
   steps: readonly TimelineStep[];
   childUsage: ChildUsage | undefined;
   durationMs: number;
 }): ReactNode {
-  const run = runs.at(-1)!;
-  const answers = new Set(runs.flatMap(({ answer }) => (answer ? describeAnswer(answer) : [])));
+  const answers = new Set(parts.flatMap(({ run: { answer } }) => (answer ? describeAnswer(answer) : [])));
   const spans = [...steps.flatMap((step) => step.spans), ...(childUsage?.modelCalls ?? [])];
   const qualify = (total: string) => (total && childUsage?.isPartial ? `At least ${total}` : total);
   const input = sumOf(spans, ({ inputTokens }) => inputTokens);
@@ -34,8 +34,7 @@ export function RunFacts({
         [kind]: <VersionLabel run={run} steps={steps} />,
         Thread: <IdLink page="threads" id={run.threadId} />,
         Parent: run.parentRunId && <IdLink page="runs" id={run.parentRunId} />,
-        ...links,
-        Created: formatTime(toMs(runs[0]!.createdAt)),
+        Created: formatTime(toMs(run.createdAt)),
         Duration: durationMs > 0 && formatDuration(durationMs),
         Attempts: listHandoffs(run).length > 0 && run.attempt,
         Regions: [...new Set(steps.flatMap(({ attempt }) => attempt?.region || []))].join(", "),

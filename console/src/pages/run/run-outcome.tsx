@@ -4,8 +4,8 @@ import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
-import { chainIdOf, fromValue, isObject, type Run, type RunError, RunStatus } from "../../api/messages.ts";
-import { refreshMs, useRun, useThreadState } from "../../api/queries.ts";
+import { fromValue, isObject, type Run, type RunError, RunStatus, revisionOf, toMs } from "../../api/messages.ts";
+import { refreshMs, useThreadState } from "../../api/queries.ts";
 import { Chat } from "../../components/chat.tsx";
 import { JsonView } from "../../components/json-view.tsx";
 import { Notice } from "../../components/notice.tsx";
@@ -22,6 +22,7 @@ const maxFailedTasks = 20;
 
 export function RunOutcome({ run }: { run: Run }): ReactNode {
   if (run.status === RunStatus.SUCCEEDED) return <Output runId={run.runId} />;
+  if (run.error?.reason === "replaced") return <Replaced />;
   if (run.status === RunStatus.INTERRUPTED) return <OpenWaits run={run} />;
   return (
     <>
@@ -75,7 +76,7 @@ function OutputValue({ output }: { output: JsonValue }): ReactNode {
 function Failure({ run, error }: { run: Run; error: RunError }): ReactNode {
   const { runId } = run;
   const { data: task } = useQuery({
-    queryKey: ["failing-task", runId],
+    queryKey: ["failing-task", runId, revisionOf(run)],
     queryFn: async ({ signal }) => {
       const request = { runId, latest: true, search: "failed", limit: maxFailedTasks };
       const { tasks } = await client.listTasks(request, { signal });
@@ -100,27 +101,21 @@ function Failure({ run, error }: { run: Run; error: RunError }): ReactNode {
 }
 
 function OpenWaits({ run }: { run: Run }): ReactNode {
-  const { runId, threadId, waiting, checkpointId } = run;
+  const { runId, threadId } = run;
   const thread = useQuery({
-    queryKey: ["thread", threadId, runId],
+    queryKey: ["thread", threadId, runId, revisionOf(run)],
     queryFn: async () => (await client.getThread({ threadId })).thread!,
     refetchInterval: refreshMs,
   }).data;
-  const last = useRun(thread?.lastRunId ?? "").data;
-  const query = useThreadState({ threadId }, `${runId} ${thread?.lastRunId} ${thread?.status}`, thread !== undefined);
-  // A run that is held behind another has no checkpoint, and the thread's questions are not its own.
-  if (!checkpointId) return <WaitNotice waiting={waiting} />;
+  const query = useThreadState(
+    { threadId },
+    `${runId} ${revisionOf(run)} ${toMs(thread?.updatedAt)} ${thread?.status}`,
+    thread !== undefined,
+  );
   if (!thread) return null;
-  const isOvertaken = last !== undefined && chainIdOf(last) !== chainIdOf(run);
   return (
     <QueryView query={query}>
-      {(state) =>
-        isOvertaken && state.checkpointId !== checkpointId ? (
-          <Replaced />
-        ) : (
-          <PendingInput thread={thread} state={state} isOnRunPage />
-        )
-      }
+      {(state) => <PendingInput thread={{ ...thread, lastRunId: runId }} state={state} isOnRunPage />}
     </QueryView>
   );
 }

@@ -1,9 +1,9 @@
-/** The `ctx.task` calls that a graph's nodes have made in a run's whole chain. */
+/** The `ctx.task` calls that a graph's nodes have made in a run. */
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import { type ReactNode, useState } from "react";
 import { labelTask } from "../../../../src/run/api/run-labels.ts";
 import { client } from "../../api/client.ts";
-import { chainIdOf, isUnfinished, type ListTasksResponse, type Run, type RunTask } from "../../api/messages.ts";
+import { isUnfinished, type ListTasksResponse, type Run, type RunTask, revisionOf } from "../../api/messages.ts";
 import { liveRefreshMs, pageSize } from "../../api/queries.ts";
 import { JsonView } from "../../components/json-view.tsx";
 import { StatusBadge } from "../../components/labels.tsx";
@@ -19,7 +19,7 @@ const maxInlineChars = 60;
 export function useTasks(run: Run) {
   const { tasks: after } = useRoute().params;
   return useQuery({
-    queryKey: ["tasks", chainIdOf(run), run.runId, run.status, after],
+    queryKey: ["tasks", run.runId, revisionOf(run), after],
     queryFn: async ({ signal }) => {
       const startMs = performance.now();
       const page = await client.listTasks({ runId: run.runId, after, limit: pageSize }, { signal });

@@ -8,7 +8,7 @@ import { Card } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
 import { formatDuration } from "../../format.ts";
 import { setParams } from "../../router.ts";
-import type { ChainPart } from "./use-timeline.ts";
+import type { RunPart } from "./use-timeline.ts";
 
 interface Props {
   readonly threadId: string;
@@ -17,9 +17,9 @@ interface Props {
 }
 
 /** Not every call has an ID, so the URL names calls by their position in their run. */
-export function toolCallsOf({ run, steps }: ChainPart): { readonly key: string; readonly span: TimelineSpan }[] {
+export function toolCallsOf({ number, steps }: RunPart): { readonly key: string; readonly span: TimelineSpan }[] {
   const spans = steps.flatMap((step) => step.spans).filter(({ kind }) => kind === "tool");
-  return spans.map((span, index) => ({ key: `${run.runId}.${index + 1}`, span }));
+  return spans.map((span, index) => ({ key: `${number}.${index + 1}`, span }));
 }
 
 export function ToolCallCard({ threadId, steps, span }: Props): ReactNode {

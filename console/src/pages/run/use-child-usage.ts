@@ -3,9 +3,9 @@
 import { Code } from "@connectrpc/connect";
 import { type QueryClient, useQuery } from "@tanstack/react-query";
 import { client, hasCode } from "../../api/client.ts";
-import { type ChildRun, chainIdOf, isUnfinished, type Run, RunStatus, type TimelineSpan } from "../../api/messages.ts";
+import { type ChildRun, isUnfinished, type Run, RunStatus, revisionOf, type TimelineSpan } from "../../api/messages.ts";
 import { refreshMs } from "../../api/queries.ts";
-import { readChain, timesOf } from "./use-timeline.ts";
+import { readParts, timesOf } from "./use-timeline.ts";
 
 export interface ChildUsage {
   readonly modelCalls: TimelineSpan[];
@@ -18,7 +18,7 @@ export interface ChildUsage {
 
 export interface TimedChild {
   readonly run: Run;
-  /** When each run of its chain began and ended. */
+  /** When each of its segments began and ended. */
   readonly parts: readonly { readonly startMs: number; readonly endMs: number }[];
 }
 
@@ -28,9 +28,9 @@ const pageSize = 100;
 const concurrentReads = 4;
 
 export function useChildUsage(run: Run): ChildUsage {
-  const runId = chainIdOf(run);
+  const { runId } = run;
   const { data, error } = useQuery({
-    queryKey: ["child-usage", runId, run.runId, run.status],
+    queryKey: ["child-usage", runId, revisionOf(run)],
     queryFn: ({ client: cache, signal }) => readChildUsage(cache, runId, signal),
     structuralSharing: false,
     placeholderData: (earlier, query) => (query?.queryKey[1] === runId ? earlier : undefined),
@@ -93,9 +93,9 @@ async function listDescendants(
 /** A run that is not executing has a fixed timeline, which is read once. */
 function readModelCalls(cache: QueryClient, run: Run) {
   return cache.fetchQuery({
-    queryKey: ["model-calls-of-chain", run.runId, run.status, run.attempt],
+    queryKey: ["model-calls", run.runId, revisionOf(run)],
     queryFn: async ({ signal }) => {
-      const { parts, isPartial } = await readChain(run, signal);
+      const { parts, isPartial } = await readParts(run, signal);
       const steps = parts.flatMap((part) => part.steps);
       const modelCalls = steps.flatMap(({ spans }) => spans.filter(({ kind }) => kind === "model"));
       return { modelCalls, isPartial, parts: parts.map((part) => timesOf(part, Date.now())) };

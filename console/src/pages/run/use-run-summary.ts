@@ -3,20 +3,18 @@ import { useQuery } from "@tanstack/react-query";
 import { isFollowUpRun } from "../../../../src/run/child-ids.ts";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
-import { chainIdOf, isUnfinished, type Run, toMs, valuesOf } from "../../api/messages.ts";
+import { isUnfinished, type Run, revisionOf, valuesOf } from "../../api/messages.ts";
 import { slowRefreshMs, useGraphs } from "../../api/queries.ts";
 import { formatPreview, sumOf } from "../../format.ts";
 import { timeRangeOf } from "./time-scale.ts";
 import { readChildUsage } from "./use-child-usage.ts";
-import { type ChainPart, readChain } from "./use-timeline.ts";
-import { toChainRows } from "./waterfall-rows.ts";
+import { type RunPart, readParts } from "./use-timeline.ts";
+import { toRunRows } from "./waterfall-rows.ts";
 
 export interface RunSummary {
-  /** When the first run of the chain was submitted. */
-  readonly createdAtMs?: number;
   readonly durationMs?: number;
   readonly cost?: number;
-  /** Whether the cost leaves out descendants, earlier runs or calls without a price. */
+  /** Whether the cost leaves out descendants, earlier segments or calls without a price. */
   readonly isPartial?: boolean;
   readonly message?: string | undefined;
 }
@@ -27,18 +25,17 @@ const maxDescendants = 10;
 /** Leaves out what the caller may not read, or what has been deleted. */
 export function useRunSummary(run: Run, enabled: boolean): RunSummary {
   const { data } = useQuery({
-    queryKey: ["run-summary", run.runId, run.status],
+    queryKey: ["run-summary", run.runId, revisionOf(run)],
     queryFn: async ({ client: cache, signal }) => {
-      const { parts, isPartial } = await readChain(run, signal);
-      const children = await readChildUsage(cache, chainIdOf(run), signal, maxDescendants);
+      const { parts, isPartial } = await readParts(run, signal);
+      const children = await readChildUsage(cache, run.runId, signal, maxDescendants);
       const spans = [...parts.flatMap(({ steps }) => steps.flatMap((step) => step.spans)), ...children.modelCalls];
-      const rows = toChainRows(parts, Date.now());
+      const rows = toRunRows(parts, Date.now());
       return {
-        createdAtMs: toMs(parts[0]!.run.createdAt),
         durationMs: rows.length > 0 ? timeRangeOf(rows).durationMs : 0,
         cost: sumOf(spans, ({ cost = 0 }) => cost),
         isPartial: isPartial || children.isPartial || spans.some(({ cost, inputTokens }) => inputTokens > 0 && !cost),
-        isLive: isUnfinished(run) || run.waiting !== undefined || children.isLive,
+        isLive: isUnfinished(run) || (run.waiting !== undefined && run.waiting.reason !== "answer") || children.isLive,
         inputCheckpointId: findInputCheckpoint(parts[0]!),
       };
     },
@@ -47,11 +44,11 @@ export function useRunSummary(run: Run, enabled: boolean): RunSummary {
     refetchInterval: ({ state }) => state.data?.isLive === true && slowRefreshMs,
   });
   const message = useInputMessage(run, data?.inputCheckpointId);
-  return { ...(!run.submittedRunId && { createdAtMs: toMs(run.createdAt) }), ...data, message };
+  return { ...data, message };
 }
 
 /** LangGraph.js saves a checkpoint before it applies the input. */
-function findInputCheckpoint({ steps }: ChainPart): string | undefined {
+function findInputCheckpoint({ steps }: RunPart): string | undefined {
   return steps.find(({ ns, checkpointId, next }) => ns === "" && checkpointId && !next.includes("__start__"))
     ?.checkpointId;
 }
@@ -68,7 +65,7 @@ function useInputMessage(run: Run, checkpointId: string | undefined): string | u
       const { state } = await client.getState({ threadId, checkpointId }, { signal });
       return formatPreview(chatMessagesOf(valuesOf(state)).findLast(({ role }) => role === "user")?.text ?? "");
     },
-    enabled: checkpointId !== undefined && takesMessages === true && !isFollowUpRun(chainIdOf(run)),
+    enabled: checkpointId !== undefined && takesMessages === true && !isFollowUpRun(run.runId),
     staleTime: Infinity,
   }).data;
 }

@@ -1,8 +1,8 @@
 import { keepPreviousData, useInfiniteQuery } from "@tanstack/react-query";
 import { useMemo, useRef } from "react";
 import { client } from "../../api/client.ts";
-import { chainIdOf, isUnfinished, type Run } from "../../api/messages.ts";
-import { liveRefreshMs } from "../../api/queries.ts";
+import { isUnfinished, type Run, RunStatus, revisionOf } from "../../api/messages.ts";
+import { liveRefreshMs, refreshMs } from "../../api/queries.ts";
 import { useRoute } from "../../router.ts";
 import { simplifyTurnTasks } from "./turn-records.ts";
 
@@ -18,7 +18,7 @@ export function useWorkflowEntries(run: Run, enabled: boolean) {
   const { search } = useRoute().params;
   const tookMs = useRef(0);
   const query = useInfiniteQuery({
-    queryKey: ["entries", chainIdOf(run), run.runId, run.status, search],
+    queryKey: ["entries", run.runId, revisionOf(run), search],
     queryFn: async ({ pageParam: after, signal }) => {
       const startMs = performance.now();
       const request = { runId: run.runId, after, search, limit: entriesPerPage, latest: true, waits: true };
@@ -31,7 +31,9 @@ export function useWorkflowEntries(run: Run, enabled: boolean) {
     enabled,
     placeholderData: keepPreviousData,
     refetchInterval: ({ state }) =>
-      isUnfinished(run) && Math.max(liveRefreshMs, 5 * tookMs.current * (state.data?.pages.length ?? 1)),
+      // A loop can return to the same wait between two reads of its run.
+      (isUnfinished(run) || run.status === RunStatus.INTERRUPTED) &&
+      Math.max(isUnfinished(run) ? liveRefreshMs : refreshMs, 5 * tookMs.current * (state.data?.pages.length ?? 1)),
   });
   const pages = query.data?.pages;
   const lists = useMemo(() => {

@@ -13,7 +13,7 @@ import {
 } from "../../api/messages.ts";
 import { nestRows, type WaterfallRow } from "./nest-rows.ts";
 import { findSubgraphCalls } from "./subgraph-calls.ts";
-import type { ChainPart } from "./use-timeline.ts";
+import type { RunPart } from "./use-timeline.ts";
 
 interface Attempt {
   readonly worker: TimelineAttempt | undefined;
@@ -29,8 +29,8 @@ export const taskTones: Readonly<Record<string, string>> = {
   running: "info pulsing",
 };
 
-/** Gives each task to the run that was the chain's latest when the task started. */
-export function assignTasks(parts: readonly ChainPart[], tasks: readonly RunTask[]): ChainPart[] {
+/** Gives each task to the segment in which it started. */
+export function assignTasks(parts: readonly RunPart[], tasks: readonly RunTask[]): RunPart[] {
   const byPart = Map.groupBy(
     tasks,
     ({ startMs }) => parts.findLast(({ run }) => toMs(run.createdAt) <= startMs) ?? parts[0],
@@ -38,11 +38,11 @@ export function assignTasks(parts: readonly ChainPart[], tasks: readonly RunTask
   return parts.map((part) => ({ ...part, tasks: byPart.get(part) }));
 }
 
-/** Lists the runs of a chain in order, with a row for each pause between them. */
-export function toChainRows(chain: readonly ChainPart[], nowMs: number): WaterfallRow[] {
-  return chain.flatMap(({ run, steps, endedAtMs, tasks = [] }, index) => {
+/** Lists the segments of a run in order, with a row for each pause between them. */
+export function toRunRows(parts: readonly RunPart[], nowMs: number): WaterfallRow[] {
+  return parts.flatMap(({ run, steps, endedAtMs, tasks = [] }, index) => {
     const rows = insertTasks(toWaterfallRows(run, steps, isUnfinished(run) ? nowMs : endedAtMs), tasks);
-    const next = chain[index + 1]?.run;
+    const next = parts[index + 1]?.run;
     const isPaused = run.status === RunStatus.INTERRUPTED;
     if (!next && !(isPaused && run.waiting)) return rows;
     const label = next

@@ -6,7 +6,6 @@ import { Card } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
 import { TabCard } from "../../components/tab-card.tsx";
 import { setParams, useRoute } from "../../router.ts";
-import { ChainRuns } from "./chain-runs.tsx";
 import { ChildTree } from "./child-tree.tsx";
 import { ModelCallView, modelCallsOf } from "./model-call.tsx";
 import { ResidencyRecord } from "./residency-record.tsx";
@@ -27,7 +26,6 @@ export function WorkflowHistory({
   nowMs,
   timeline,
   parts,
-  onlyPart,
   entries,
 }: HistoryProps & { entries: WorkflowEntries }): ReactNode {
   const { params } = useRoute();
@@ -38,11 +36,8 @@ export function WorkflowHistory({
   const { children } = childUsage;
   const rows = useMemo(() => {
     const others = search ? { parts: [], children: [] } : { parts, children };
-    const all = toWorkflowRows({ tasks, waits, discardedSubgraphs, hasEarlier, ...others }, nowMs);
-    const times = onlyPart && timesOf(onlyPart, nowMs);
-    return times ? all.filter(({ startMs, endMs }) => endMs >= times.startMs && startMs <= times.endMs) : all;
-  }, [tasks, waits, discardedSubgraphs, hasEarlier, search, parts, children, onlyPart, nowMs]);
-  const runs = parts.map((part) => part.run);
+    return toWorkflowRows({ tasks, waits, discardedSubgraphs, hasEarlier, ...others }, nowMs);
+  }, [tasks, waits, discardedSubgraphs, hasEarlier, search, parts, children, nowMs]);
   const steps = parts.flatMap((part) => part.steps);
   const calls = parts.flatMap(modelCallsOf);
   const toolCalls = parts.flatMap(toolCallsOf);
@@ -68,8 +63,8 @@ export function WorkflowHistory({
     <>
       <RunFacts
         kind="Workflow"
-        links={{}}
-        runs={runs}
+        run={run}
+        parts={parts}
         steps={steps}
         childUsage={{ ...childUsage, isPartial: childUsage.isPartial || timeline?.isPartial === true }}
         durationMs={timeline ? endMs - timesOf(parts[0]!, nowMs).startMs : 0}
@@ -100,7 +95,7 @@ export function WorkflowHistory({
         </QueryView>
       </Card>
       {tool && <ToolCallCard key={tool.key} threadId={run.threadId} steps={steps} span={tool.span} />}
-      {(inputJson || call || runs.length > 1 || timeline?.residency) && (
+      {(inputJson || call || timeline?.residency) && (
         <TabCard
           panels={{
             input: inputJson && (
@@ -109,7 +104,6 @@ export function WorkflowHistory({
               </div>
             ),
             "model call": call && <ModelCallView calls={calls} selected={call} />,
-            runs: runs.length > 1 && <ChainRuns runs={runs} />,
             residency: timeline?.residency && <ResidencyRecord {...timeline.residency} />,
           }}
         />

@@ -3,7 +3,6 @@ import type { RetryFrom } from "../../../../src/run/api/retry-api.ts";
 import { labelRun, labelTask, labelWait } from "../../../../src/run/api/run-labels.ts";
 import {
   canRetry,
-  chainIdOf,
   RunStatus,
   type RunTask,
   statusName,
@@ -16,7 +15,7 @@ import { formatCount, formatPreview, formatTokens } from "../../format.ts";
 import { findSubgraphCalls } from "./subgraph-calls.ts";
 import { type Interval, timeRangeOf } from "./time-scale.ts";
 import type { TimedChild } from "./use-child-usage.ts";
-import { type ChainPart, timesOf } from "./use-timeline.ts";
+import { type RunPart, timesOf } from "./use-timeline.ts";
 import { handoffRows, listHandoffs, outcomeTones, taskTones, workerLabel } from "./waterfall-rows.ts";
 
 export interface WorkflowRow extends Interval {
@@ -53,7 +52,7 @@ export interface WorkflowRow extends Interval {
 export interface WorkflowRecords {
   readonly tasks: readonly RunTask[];
   readonly waits: readonly TimelineWait[];
-  readonly parts: readonly ChainPart[];
+  readonly parts: readonly RunPart[];
   readonly children: readonly TimedChild[];
   readonly discardedSubgraphs: ReadonlySet<string>;
   /** Whether earlier tasks and waits exist. What else happened before the first listed one is then left out too. */
@@ -146,7 +145,7 @@ function childRow({ run, parts }: TimedChild, nowMs: number): Row {
     startMs: parts[0]!.startMs,
     endMs: run.status === RunStatus.INTERRUPTED ? nowMs : parts.at(-1)!.endMs,
     bars: parts,
-    childId: chainIdOf(run),
+    childId: run.runId,
   };
 }
 
@@ -186,7 +185,7 @@ function isInsideTask(ns: string): boolean {
   return ns.includes(".id-");
 }
 
-function callRows({ steps }: ChainPart): SubgraphRow[] {
+function callRows({ steps }: RunPart): SubgraphRow[] {
   return steps
     .flatMap(({ spans }) => spans)
     .flatMap((span) => {
@@ -210,8 +209,8 @@ function callRows({ steps }: ChainPart): SubgraphRow[] {
     });
 }
 
-/** A run's time in the queue, its hand-offs, and its failure if a retry has followed. */
-function eventRows(part: ChainPart, next: ChainPart | undefined, nowMs: number): Row[] {
+/** A segment's time in the queue, its hand-offs, and its failure if a retry has followed. */
+function eventRows(part: RunPart, next: RunPart | undefined, nowMs: number): Row[] {
   const { run, steps } = part;
   const { startMs, endMs } = timesOf(part, nowMs);
   const workers = steps.flatMap(({ attempt }) => attempt ?? []);
@@ -235,11 +234,10 @@ function eventRows(part: ChainPart, next: ChainPart | undefined, nowMs: number):
     rows.push({ kind: "queue", label: "Queued", tone: "neutral", startMs, endMs: workers[0].startMs });
   if (next && canRetry(run)) {
     const label = `${labelRun({ status: statusName(run.status) }, nowMs)}, and was retried`;
-    const outcome = run.error?.causes[0]?.message || run.error?.message;
     rows.push({
       kind: "retry",
       label,
-      outcome,
+      outcome: part.failure,
       tone: "bad",
       startMs: endMs,
       endMs: Math.max(endMs, toMs(next.run.createdAt)),

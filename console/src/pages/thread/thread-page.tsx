@@ -39,7 +39,7 @@ export function ThreadPage({ id }: { id: string }): ReactNode {
 
 function ThreadContent({ thread, checkpointId }: { thread: Thread; checkpointId: string | undefined }): ReactNode {
   const { threadId, lastRunId, status, metadata = {} } = thread;
-  const revision = `${lastRunId} ${status}`;
+  const revision = `${toMs(thread.updatedAt)} ${status}`;
   const query = useThreadState({ threadId, checkpointId }, revision);
   const messages = chatMessagesOf(query.data?.values ?? null);
   return (

@@ -43,7 +43,7 @@ const redactedResults: Partial<ResultMappers> = {
 };
 
 /** The options of `wait` and `join` that do not concern content. */
-const followOptions: ReadonlySet<string> = new Set(["runId", "after", "events", "onDisconnect", "awaited", "follow"]);
+const followOptions: ReadonlySet<string> = new Set(["runId", "after", "events", "onDisconnect", "awaited", "records"]);
 
 export function redactedRuns(runs: RunsApi): RunsApi {
   return withMiddleware(runs, {
@@ -84,9 +84,9 @@ export function redactRun(run: RunView, supplied: CallerSuppliedIds): RunView {
     ...(workerId === undefined ? {} : { workerId }),
     ...(checkpointId === undefined ? {} : { checkpointId }),
     ...(error ? { error: redactedErrorValue(error.code) } : {}),
-    ...(run.nextRunId === undefined ? {} : { nextRunId: run.nextRunId }),
+    ...(run.rejection ? { rejection: redactedErrorValue(run.rejection.code) } : {}),
+    ...(run.after === undefined ? {} : { after: run.after }),
     ...(run.superseded === undefined ? {} : { superseded: run.superseded }),
-    ...(run.submittedRunId === undefined ? {} : { submittedRunId: run.submittedRunId }),
     history: [],
     ...(run.waiting
       ? { waiting: { reason: run.waiting.reason, message: "Details are only available inside the residency zone." } }

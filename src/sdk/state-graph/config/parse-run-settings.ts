@@ -3,6 +3,7 @@
 import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { parseWithSchema } from "../../../engine/graph/standard-schema.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
+import { checkChosenRunId } from "../../../run/chain-links.ts";
 import { checkOneOf, checkSignal, isObject } from "../../../run/request/field-validators.ts";
 import { checkSettings, type ResumeSettings, type RunSettings } from "../../../run/request/run-settings.ts";
 import { whenBusyNames } from "../../../run/runner-interface.ts";
@@ -21,6 +22,7 @@ export function parseRunSettings(
   resumes = false,
 ): RunSettings | Promise<RunSettings> {
   checkOptions(config);
+  checkChosenRunId(config.runId);
   checkOneOf("whenBusy", config.whenBusy, whenBusyNames);
   checkOneOf("onWait", config.onWait, ["follow", "return"]);
   checkSignal("signal", config.signal);

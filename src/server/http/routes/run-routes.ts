@@ -8,7 +8,6 @@ import { moveRun } from "../../../run/api/move-run-to-version.ts";
 import type { RetryFromOptions, RetryOptions } from "../../../run/api/retry-api.ts";
 import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../../run/api/runs-api.ts";
 import type { EventKind } from "../../../run/events/run-event.ts";
-import { checkOneOf } from "../../../run/request/field-validators.ts";
 import type { RunStatus } from "../../../run/run-record.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import { keepAliveJsonResponse } from "../keep-alive-json-response.ts";
@@ -72,7 +71,7 @@ export function addRunRoutes(
       ),
     );
   });
-  app.get("/runs/:id", async (c) => c.json(await runs.get(c.req.param("id"), parseFollow(c))));
+  app.get("/runs/:id", async (c) => c.json(await runs.get(c.req.param("id"))));
   app.delete("/runs/:id", async (c) => c.json(await runs.cancel(c.req.param("id"))));
   app.post("/runs/:id/move", async (c) => {
     const options = await readBody<MoveOptions>(c.req.raw, ["version"]);
@@ -82,7 +81,7 @@ export function addRunRoutes(
     // This route has no options, and ignoring `from` would retry the wrong work.
     if (readProperty(await readJson(c.req.raw).catch(() => undefined), "from") !== undefined)
       throw invalid("from", "is not an option of this route; send it to POST /runs/{id}/retry-from");
-    return c.json(await runs.retry(c.req.param("id"), parseFollow(c)), 201);
+    return c.json(await runs.retry(c.req.param("id")), 201);
   });
   const { retryFrom, previewRetry } = withMiddleware(runs, {});
   app.post("/runs/:id/retry-from", async (c) => {
@@ -94,8 +93,8 @@ export function addRunRoutes(
     return c.json(await previewRetry(c.req.param("id"), options));
   });
   app.get("/runs/:id/result", async (c) => {
-    const { onDisconnect, output, follow } = parseJoinOptions(c);
-    const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output, follow }), requestSignal(c));
+    const { onDisconnect, output } = parseJoinOptions(c);
+    const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output }), requestSignal(c));
     const response = await keepAliveJsonResponse(result, timers, errorResponse);
     // Keeps the headers that the application's middleware has set.
     return c.newResponse(response.body, response);
@@ -158,12 +157,5 @@ function parseJoinOptions(c: RunsContext, defaultKinds = defaultEventKinds): Joi
     events: events ? (events.split(",") as EventKind[]) : defaultKinds,
     ...(onDisconnect ? { onDisconnect: onDisconnect satisfies OnDisconnect } : {}),
     ...parseDelivery(c),
-    ...parseFollow(c),
   };
-}
-
-function parseFollow(c: RunsContext): Pick<JoinOptions, "follow"> | undefined {
-  const { follow = "false" } = queryOf(c);
-  checkOneOf("follow", follow, ["true", "false", "waits"]);
-  return follow === "false" ? undefined : { follow: follow === "waits" ? follow : true };
 }

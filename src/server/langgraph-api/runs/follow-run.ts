@@ -10,25 +10,23 @@ import { isTerminal } from "../../../run/run-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 
-export const followWaits = { follow: "waits" } as const;
+export const followWaits = { records: "waits" } as const;
 
 /** Returns the ID under which clients know a run record. */
-export function clientRunId({ runId, submittedRunId }: Pick<RunView, "runId" | "submittedRunId">): string {
-  return submittedRunId === undefined ? runId : baseRunId(runId);
+export function clientRunId({ runId }: Pick<RunView, "runId">): string {
+  return baseRunId(runId);
 }
 
 /** Gives a run the status that its work has reached. */
 export async function withLatestStatus({ runs }: ApiCall, run: RunView): Promise<RunView> {
   if (!isTerminal(run.status) || run.status === "succeeded") return run;
-  const { runId, status, waiting, nextRunId } = (await runs.get(run.runId, followWaits).catch(ignoreNotFound)) ?? run;
+  const { runId, status, waiting } = (await runs.get(run.runId, followWaits).catch(ignoreNotFound)) ?? run;
   if (waiting?.reason === "thread") return { ...run, status: "queued" };
   // A child's question is the parent's too.
   if (waiting?.reason === "child" && (await runs.wait(runId, { output: false })).interrupts.some(isQuestion))
     return { ...run, status };
-  const isWaiting = status === "queued" || (waiting !== undefined && waiting.reason !== "deadline");
-  // The wake run may have been admitted during the read.
-  const woken = nextRunId === undefined ? undefined : await runs.get(nextRunId).catch(ignoreNotFound);
-  return { ...run, status: isWaiting || (woken && !isTerminal(woken.status)) ? "running" : status };
+  const isWaiting = status === "queued" || (waiting && waiting.reason !== "deadline" && waiting.reason !== "answer");
+  return { ...run, status: isWaiting ? "running" : status };
 }
 
 /** False for the interrupts of `ctx.sleep`, `ctx.waitForSignal` and child runs, which no client should offer to answer. */

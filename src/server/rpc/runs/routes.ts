@@ -10,6 +10,7 @@ import { moveRun } from "../../../run/api/move-run-to-version.ts";
 import type { RetryFromOptions } from "../../../run/api/retry-api.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../../run/api/runs-api.ts";
 import { setSchedulePaused } from "../../../run/api/set-schedule-paused.ts";
+import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
 import { rejectIdentityKeys } from "../../../run/request/reject-identity-keys.ts";
 import { withHeartbeats } from "../../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
@@ -34,11 +35,11 @@ import { longTermStoreHandlers } from "./long-term-store/handlers.ts";
 import { serveMultiplexedCalls } from "./multiplex-server.ts";
 import { retryOptionsFromWire } from "./retry-conversion.ts";
 import {
-  followFromWire,
   frameToWire,
   onDisconnectFromWire,
   resultToWire,
   runToWire,
+  scopeFromWire,
   stateToWire,
 } from "./run-conversion.ts";
 import { tasksToWire } from "./run-tasks-conversion.ts";
@@ -46,7 +47,7 @@ import { listedScheduleToWire, scheduleFromWire, scheduleToWire } from "./schedu
 import { deliveryFromWire, optionsFromWire, submissionFromWire } from "./submission-conversion.ts";
 import { threadHandlers } from "./threads/handlers.ts";
 import { searchFromWire } from "./threads/proto-conversion.ts";
-import { asMessageInit } from "./timeline-and-graph-conversion.ts";
+import { asMessageInit, timelineToWire } from "./timeline-and-graph-conversion.ts";
 import { type CallContext, type Caller, createUnaryWrapper, resolveCaller } from "./unary-handler.ts";
 
 export interface RunRoutesOptions {
@@ -78,7 +79,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       encoded,
       onDisconnect: onDisconnectFromWire(onDisconnect),
       ...deliveryFromWire({ omitOutput }),
-      ...followFromWire(request),
+      ...scopeFromWire(request),
     };
     const result = await runs.wait(runId, waitOptions, signal);
     return { result: resultToWire(result) };
@@ -97,17 +98,20 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
   const service: ServiceImpl<typeof RunService> = {
     ...threadHandlers(data, unary),
     ...longTermStoreHandlers(data, unary),
-    searchRuns: unary(async ({ excludeChildren, user, ...request }) => {
+    searchRuns: unary(async ({ excludeChildren, user, records, ...request }) => {
       const statuses = request.statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status));
       const { runs, next = "" } = await data.searchRuns({
         ...searchFromWire(request),
         statuses,
         ...(excludeChildren && { excludeChildren }),
         ...(user !== undefined && { user }),
+        ...(records && { records: "one" }),
       });
       return { runs: runs.map(runToWire), next };
     }),
-    getTimeline: unary(async ({ runId, after }) => asMessageInit(await data.getTimeline({ runId, after }))),
+    getTimeline: unary(async ({ runId, after, afterSegment }) =>
+      timelineToWire(await data.getTimeline({ runId, after: afterSegment * cursorsPerRecord + after })),
+    ),
     getModelCall: unary(async ({ runId, callId }) => ({
       callJson: JSON.stringify(await data.getModelCall({ runId, callId })),
     })),
@@ -144,7 +148,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
           onDisconnect: onDisconnectFromWire(onDisconnect),
           encoded,
           ...deliveryFromWire(request),
-          ...followFromWire(request),
+          ...scopeFromWire(request),
         };
         const frames = request.resultOnly
           ? resultFrame(runs, runId, joinOptions, signal)
@@ -152,7 +156,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         openStream(context);
         for await (const frame of withHeartbeats(frames, undefined, timers)) yield frame ? frameToWire(frame) : {};
       }, mapError),
-    get: unary(async (request) => ({ run: runToWire(await runs.get(request.runId, followFromWire(request))) })),
+    get: unary(async (request) => ({ run: runToWire(await runs.get(request.runId, scopeFromWire(request))) })),
     list: unary(async ({ statuses, threadId, graph, caller, user, after, limit }) => {
       const page = await runs.list({
         statuses: statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status)),

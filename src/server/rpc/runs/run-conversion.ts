@@ -3,7 +3,6 @@
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type {
-  Follow,
   InterruptView,
   JoinedEvent,
   JoinFrame,
@@ -12,10 +11,11 @@ import type {
   RunView,
   RunWait,
   ThreadState,
+  WaitOptions,
   WaitReason,
 } from "../../../run/api/runs-api.ts";
 import { checkOneOf } from "../../../run/request/field-validators.ts";
-import type { HandoffReason, RunAnswer } from "../../../run/run-record.ts";
+import type { AttemptRecord, HandoffReason, RunAnswer } from "../../../run/run-record.ts";
 import {
   errorFromWire,
   errorToWire,
@@ -52,19 +52,13 @@ export function runToWire(run: RunView): wire.Run {
     checkpointId: run.checkpointId ?? "",
     error: run.error && errorToWire(run.error),
     waiting: run.waiting,
-    nextRunId: run.nextRunId ?? "",
+    rejection: run.rejection && errorToWire(run.rejection),
+    after: run.after ?? "",
     superseded: run.superseded ?? "",
-    submittedRunId: run.submittedRunId ?? "",
     parentRunId: run.parentRunId ?? "",
-    answer: run.answer && { ...run.answer, at: timestampFromMs(run.answer.atMs) },
+    answer: run.answer && answerToWire(run.answer),
     metadata: run.metadata && objectToWire("metadata", run.metadata),
-    history: run.history.map(({ attempt, worker, reason, atMs, nextVersion = "" }) => ({
-      attempt,
-      workerId: worker,
-      reason,
-      at: timestampFromMs(atMs),
-      nextVersion,
-    })),
+    history: run.history.map(pastAttemptToWire),
   });
 }
 
@@ -87,20 +81,38 @@ export function runFromWire(path: string, message: wire.Run | undefined): RunVie
     ...(run.metadata ? { metadata: run.metadata } : {}),
     ...(run.error ? { error: errorFromWire(run.error) } : {}),
     ...(run.waiting ? { waiting: waitFromWire(run.waiting) } : {}),
-    ...optionalString("nextRunId", run.nextRunId),
-    ...(run.superseded ? { superseded: run.superseded as NonNullable<RunView["superseded"]> } : {}),
-    ...optionalString("submittedRunId", run.submittedRunId),
+    ...(run.rejection ? { rejection: errorFromWire(run.rejection) } : {}),
+    ...optionalString("after", run.after),
+    ...(run.superseded === "replaced" ? { superseded: run.superseded } : {}),
     ...optionalString("parentRunId", run.parentRunId),
     ...(run.answer ? { answer: answerFromWire(run.answer) } : {}),
-    history: run.history.map(({ attempt, workerId, reason, at, nextVersion }) => ({
-      attempt,
-      worker: workerId,
-      ...optionalString("nextVersion", nextVersion),
-      // The reason is not validated: it is only displayed, and a newer server may add reasons.
-      reason: reason as HandoffReason,
-      atMs: msOf(at),
-    })),
+    history: run.history.map(pastAttemptFromWire),
   };
+}
+
+export function pastAttemptToWire({
+  attempt,
+  worker,
+  reason,
+  atMs,
+  nextVersion = "",
+}: AttemptRecord): wire.PastAttempt {
+  return create(wire.PastAttemptSchema, { attempt, workerId: worker, reason, at: timestampFromMs(atMs), nextVersion });
+}
+
+export function pastAttemptFromWire({ attempt, workerId, reason, at, nextVersion }: wire.PastAttempt): AttemptRecord {
+  return {
+    attempt,
+    worker: workerId,
+    ...optionalString("nextVersion", nextVersion),
+    // The reason is not validated: it is only displayed, and a newer server may add reasons.
+    reason: reason as HandoffReason,
+    atMs: msOf(at),
+  };
+}
+
+export function answerToWire(answer: RunAnswer): wire.RunAnswer {
+  return create(wire.RunAnswerSchema, { ...answer, at: timestampFromMs(answer.atMs) });
 }
 
 export function resultToWire({ run, output, interrupts, encoded }: RunResult): wire.RunResult {
@@ -135,7 +147,7 @@ function interruptToWire(interrupt: InterruptView, budget: ValueBudget): wire.In
   return create(wire.InterruptSchema, { id, value, valueJson, inputWithDefaultsJson, responseSchemaJson });
 }
 
-function answerFromWire({ subject, caller, user, at }: wire.RunAnswer): RunAnswer {
+export function answerFromWire({ subject, caller, user, at }: wire.RunAnswer): RunAnswer {
   return {
     ...optionalString("subject", subject),
     ...optionalString("caller", caller),
@@ -144,14 +156,15 @@ function answerFromWire({ subject, caller, user, at }: wire.RunAnswer): RunAnswe
   };
 }
 
-type WireFollow = Pick<wire.GetRequest, "follow" | "followOnlyWaits">;
+type WireScope = Pick<wire.GetRequest, "follow" | "followOnlyWaits" | "oneRecord">;
 
-export function followToWire(follow: Follow | undefined): WireFollow {
-  return { follow: Boolean(follow), followOnlyWaits: follow === "waits" };
+export function scopeToWire({ records, encoded }: Pick<WaitOptions, "records" | "encoded">): WireScope {
+  const follow = records ? records === "waits" : !encoded;
+  return { follow, followOnlyWaits: records === "waits", oneRecord: records === "one" };
 }
 
-export function followFromWire({ follow, followOnlyWaits }: WireFollow): { readonly follow: Follow } | undefined {
-  return follow ? { follow: followOnlyWaits ? "waits" : true } : undefined;
+export function scopeFromWire({ followOnlyWaits, oneRecord }: WireScope): Pick<WaitOptions, "records"> | undefined {
+  return followOnlyWaits ? { records: "waits" } : oneRecord ? { records: "one" } : undefined;
 }
 
 function waitFromWire({ reason, message, untilMs, signal }: wire.RunWait): RunWait {

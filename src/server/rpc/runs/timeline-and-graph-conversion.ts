@@ -1,17 +1,41 @@
 /** Converts timelines and graph descriptions, whose messages have the same fields as the API's types. */
-import type { Message } from "@bufbuild/protobuf";
+import type { Message, MessageInitShape } from "@bufbuild/protobuf";
 import type { GraphDescription, Timeline, TimelineSpan } from "../../../run/api/timeline-and-graph-api.ts";
+import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
+import { statusFromWire, statusToWire } from "../conversion/enums.ts";
 import type * as wire from "../gen/agentmatic/v1/service_pb.ts";
+import { answerFromWire, answerToWire, pastAttemptFromWire, pastAttemptToWire } from "./run-conversion.ts";
 import { taskFromWire } from "./run-tasks-conversion.ts";
 
 type DeepMutable<T> = { -readonly [Key in keyof T]: DeepMutable<T[Key]> };
 
 /** Protobuf's types ask for mutable arrays, although it only reads them. */
-export function asMessageInit<T extends Timeline | GraphDescription>(value: T): DeepMutable<T> {
+export function asMessageInit<T extends Partial<Timeline> | GraphDescription>(value: T): DeepMutable<T> {
   return value as DeepMutable<T>;
 }
 
+export function timelineToWire({
+  segments,
+  cursor,
+  ...timeline
+}: Timeline): MessageInitShape<typeof wire.GetTimelineResponseSchema> {
+  return {
+    ...asMessageInit(timeline),
+    cursor: cursor % cursorsPerRecord,
+    segmentCursor: Math.floor(cursor / cursorsPerRecord),
+    segments: segments.map(({ status, history, answer, ...segment }) => ({
+      ...segment,
+      status: statusToWire(status),
+      history: history.map(pastAttemptToWire),
+      answer: answer && answerToWire(answer),
+    })),
+  };
+}
+
 export function timelineFromWire({
+  segments,
+  segmentCursor,
+  isPartial,
   steps,
   tasks,
   cursor,
@@ -20,7 +44,14 @@ export function timelineFromWire({
   endedAtMs,
 }: wire.GetTimelineResponse): Timeline {
   return {
-    cursor,
+    segments: segments.map(({ status, history, answer, ...segment }) => ({
+      ...fieldsOf(segment),
+      status: statusFromWire("segments.status", status),
+      history: history.map(pastAttemptFromWire),
+      answer: answer && answerFromWire(answer),
+    })),
+    ...(isPartial && { isPartial }),
+    cursor: segmentCursor * cursorsPerRecord + cursor,
     endedAtMs,
     ...(tasks.length > 0 && { tasks: tasks.map(taskFromWire) }),
     progress: progress as Timeline["progress"],

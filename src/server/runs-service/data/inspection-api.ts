@@ -1,20 +1,24 @@
 /** Serves the deployed graphs, and a run's timeline, tasks, model calls and children. */
 
-import { invalid } from "../../../errors.ts";
+import { AgentmaticError, invalid } from "../../../errors.ts";
 import type { ChildrenPage, ListChildrenRequest } from "../../../run/api/child-runs-api.ts";
 import type { ModelCall, ModelCallRequest } from "../../../run/api/model-call.ts";
 import type { ListTasksRequest, TasksPage } from "../../../run/api/run-tasks-api.ts";
 import type { InspectionApi, Timeline, TimelineRequest } from "../../../run/api/timeline-and-graph-api.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { checkId } from "../../../run/ids.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
 import { readModelCall } from "../../../storage/model-calls/read-model-call.ts";
-import { readLatestRun } from "../../../storage/waits/chain/read-chain.ts";
+import { readChain, readLatestRun } from "../../../storage/waits/chain/read-chain.ts";
+import { readFirstRecord, standingReader } from "../../../storage/waits/chain/run-standing.ts";
 import { listChildViews } from "../operations/list-child-views.ts";
 import { listGraphs } from "../operations/list-graphs.ts";
 import { readTasks } from "../operations/read-tasks.ts";
 import { readTimeline } from "../operations/read-timeline.ts";
 import { mayReadRun, requireReadableRun } from "./check-access.ts";
 import type { DataOptions } from "./data-options.ts";
+
+/** A workflow that loops has a segment for each round. */
+const maxSegments = 50;
 
 export function createInspectionApi(options: DataOptions): Required<InspectionApi> {
   return {
@@ -30,19 +34,34 @@ async function getTimeline(options: DataOptions, request: TimelineRequest): Prom
   const { after = 0 } = request;
   if (!Number.isSafeInteger(after) || after < 0)
     throw invalid("after", `must be the cursor from an earlier timeline response, got ${after}`);
-  const record = await requireReadableRun(options, request);
-  const taskRange = after === 0 ? { first: record, latest: record, nowMs: options.ports.clock.wallMs() } : undefined;
-  return await readTimeline(options.saver, record, after, taskRange);
+  const all = await readRecords(options, request);
+  const isPartial = after === 0 && all.length > maxSegments;
+  const records = isPartial ? [all[0]!, ...all.slice(1 - maxSegments)] : all;
+  const timeline = await readTimeline(options.saver, records, after, options.ports.clock.wallMs());
+  return { ...timeline, ...(isPartial && { isPartial }) };
+}
+
+/** Returns the records of the requested run, in order. */
+async function readRecords(
+  options: DataOptions,
+  request: Pick<TimelineRequest, "runId" | "readerRegion">,
+): Promise<readonly RunRecord[]> {
+  const named = await requireReadableRun(options, request);
+  const reader = standingReader(options.saver);
+  const first = await readFirstRecord(reader, named);
+  const isOnly = (await readLatestRun(reader, first)).ticket === first.ticket;
+  const records = isOnly ? [first] : await readChain(reader, first);
+  // A thread's rule only narrows, so that of the latest record is the strictest.
+  const latestId = records.at(-1)!.spec.runId;
+  if (latestId !== named.spec.runId) await requireReadableRun(options, { ...request, runId: latestId });
+  return records;
 }
 
 async function listTasks(options: DataOptions, request: ListTasksRequest): Promise<TasksPage> {
   const { saver, ports } = options;
   const given = await requireReadableRun(options, request);
-  const firstId = submittedRunId(given.spec);
-  // Retention may have deleted the first run, and a new run may have taken its ID.
-  const found = firstId === given.spec.runId ? given : await saver.getRun(firstId);
-  const first = found?.spec.threadId === given.spec.threadId && found.ticket <= given.ticket ? found : given;
-  const latest = await readLatestRun(saver, given);
+  const first = await readFirstRecord(saver, given);
+  const latest = await readLatestRun(saver, first);
   for (const run of [first, latest])
     if (run !== given) await requireReadableRun(options, { ...request, runId: run.spec.runId });
   return await readTasks(saver, { first, latest, nowMs: ports.clock.wallMs() }, request);
@@ -50,7 +69,16 @@ async function listTasks(options: DataOptions, request: ListTasksRequest): Promi
 
 async function getModelCall(options: DataOptions, request: ModelCallRequest): Promise<ModelCall> {
   checkId("callId", request.callId);
-  return await readModelCall(options.saver, (await requireReadableRun(options, request)).spec, request.callId);
+  const [first, ...later] = await readRecords(options, request);
+  // A call is stored under the record that made it.
+  for (const { spec } of later.toReversed()) {
+    try {
+      return await readModelCall(options.saver, spec, request.callId);
+    } catch (thrown) {
+      if (!AgentmaticError.is(thrown, "NotFound")) throw thrown;
+    }
+  }
+  return await readModelCall(options.saver, first!.spec, request.callId);
 }
 
 async function listChildren(options: DataOptions, request: ListChildrenRequest): Promise<ChildrenPage> {

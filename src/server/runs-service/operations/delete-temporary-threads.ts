@@ -23,6 +23,7 @@ import {
 } from "../../../storage/retention/collections/declared-documents.ts";
 import { ThreadHistory } from "../../../storage/retention/deletion/thread-history.ts";
 import { abortableSaver } from "../../../storage/retention/expiry/abortable-saver.ts";
+import { readThreadRuns } from "../../../storage/waits/chain/read-chain.ts";
 import { readActiveWaits } from "../../../storage/waits/read-wait-status.ts";
 
 type VisitThread = (threadId: string) => Promise<void>;
@@ -103,11 +104,12 @@ async function searchTemporaryThreads(data: DataApi, beforeMs: number, visit: Vi
 }
 
 async function isFinished(saver: Saver, thread: ThreadView, beforeMs: number): Promise<boolean> {
-  const { threadId, status, updatedAtMs, lastRunId } = thread;
+  const { threadId, status, updatedAtMs } = thread;
   const head = await saver.head(threadId);
   const current = await saver.get(threadId, "");
   if (status === "busy" || Math.max(updatedAtMs, current?.checkpoint.atMs ?? 0) > beforeMs) return false;
-  if (lastRunId !== undefined && (await saver.getDocument(`webhook/${lastRunId}`))) return false;
+  const last = (await readThreadRuns(saver, threadId)).sort((a, b) => a.ticket - b.ticket).at(-1);
+  if (last && (await saver.getDocument(`webhook/${last.spec.runId}`))) return false;
   if ((await readActiveWaits(saver, threadId, current)).length > 0) return false;
   // A wake run may have ended those waits and begun another since the checkpoint was read.
   return (await saver.head(threadId))?.seq === head?.seq;

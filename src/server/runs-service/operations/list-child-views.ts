@@ -6,22 +6,20 @@ import {
   childOutcomes,
   type ListChildrenRequest,
 } from "../../../run/api/child-runs-api.ts";
-import type { RunView } from "../../../run/api/run-response-types.ts";
 import type { TimelineAttempt } from "../../../run/api/timeline-and-graph-api.ts";
 import { submittedRunId } from "../../../run/chain-links.ts";
 import { checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
-import type { RunChain } from "../../../storage/waits/chain/run-chain.ts";
 import { childIdPrefix } from "../../../storage/waits/children/child-documents.ts";
 import { type ListedChild, listChildren } from "../../../storage/waits/children/list-children.ts";
+import type { RunReader } from "../run-reader.ts";
 import { readLastAttempt } from "./read-timeline.ts";
 
 interface Options {
   readonly saver: Saver;
   readonly ports: Ports;
-  readonly waits: { readonly chain: Pick<RunChain, "describe"> };
-  readonly viewRun: (record: RunRecord) => Promise<RunView>;
+  readonly reader: RunReader;
   /** A child's residency rule may be narrower than its parent's. */
   readonly mayRead: (record: RunRecord) => Promise<boolean>;
 }
@@ -61,15 +59,14 @@ export async function listChildViews(
   return { counts, children: located, ...(next && { next: next.slice(prefix.length) }) };
 }
 
-async function viewChild({ mayRead, viewRun, waits }: Options, child: ListedChild): Promise<ChildView> {
+async function viewChild({ mayRead, reader }: Options, child: ListedChild): Promise<ChildView> {
   const { runId, graph, status, detached, childCount, run, error } = child;
   const view = { runId, graph, status, detached, childCount };
   if (!run) return { ...view, ...(error && { problem: error.message }) };
   if (!(await mayRead(run)))
     return { ...view, childCount: 0, problem: "Details are only available inside its regions." };
-  // A child must stay listed when its checkpoint is unreadable.
-  const wait = status === "interrupted" && (await waits.chain.describe(run).catch(() => undefined));
-  return { ...view, run: { ...(await viewRun(run)), ...wait } };
+  const shown = await reader.viewRun(run);
+  return { ...view, status: shown.status, run: shown };
 }
 
 /** Reads one timeline for each worker. Unlike the fleet, timelines also know the workers that have left. */

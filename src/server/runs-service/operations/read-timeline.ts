@@ -5,13 +5,15 @@ import type {
   ResidencyReport,
   Timeline,
   TimelineAttempt,
+  TimelineSegment,
   TimelineSpan,
   TimelineStep,
 } from "../../../run/api/timeline-and-graph-api.ts";
+import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
 import { verifyAuditRecord } from "../../../run/residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../../run/residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../../run/residency/audit/signing-key.ts";
-import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
+import { isTerminal, pastAttempts, type RunRecord } from "../../../run/run-record.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { decodeBody, sendTargets } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import {
@@ -22,24 +24,65 @@ import {
 } from "../../../storage/checkpoint/format/stored-timing-spans.ts";
 import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { NewCheckpoint, Saver } from "../../../storage/checkpoint/saver.ts";
+import { readAnswer } from "../../../storage/waits/chain/approver-documents.ts";
 import { listTimelineTasks, type RunRange } from "./read-tasks.ts";
+
+type Step = Omit<TimelineStep, "segment">;
 
 const maxTasks = 500;
 
-/** The caller must have checked the residency rules of the run and its thread. Tasks are listed only with `taskRange`. */
+/**
+ * `records` are the run's, in order. The caller must have checked their residency rules and that of their thread.
+ */
 export async function readTimeline(
   saver: Saver,
-  record: RunRecord,
+  records: readonly RunRecord[],
   after: number,
-  taskRange?: RunRange,
+  nowMs: number,
 ): Promise<Timeline> {
-  const residency = await readResidencyReport(saver, record);
-  const startSeq = after || (await findStartSeq(saver, record));
-  const { steps, tasks, cursor, isFull } = await readSteps(saver, record, startSeq, taskRange);
-  const page = { steps, ...(tasks.length > 0 && { tasks: tasks.slice(0, maxTasks) }), cursor, residency };
-  if (isFull || !isTerminal(record.state.status)) return { ...page, progress: isFull ? "more" : "live" };
-  const endedAtMs = record.state.outcome?.atMs;
-  return { ...page, steps: [...steps, ...(await readTail(saver, record))], progress: "ended", endedAtMs };
+  const latest = records.at(-1)!;
+  const page = { segments: [] as TimelineSegment[], steps: [] as TimelineStep[], tasks: [] as TimelineTask[] };
+  let cursor = after;
+  let progress: Timeline["progress"] = "ended";
+  for (const record of records) {
+    const start = (record.ticket - records[0]!.ticket) * cursorsPerRecord;
+    if (cursor >= start + cursorsPerRecord) continue;
+    const afterSeq = cursor > start ? cursor - start : await findStartSeq(saver, record);
+    const own = await readSteps(
+      saver,
+      record,
+      afterSeq,
+      after === 0 ? { first: record, latest: record, nowMs } : undefined,
+    );
+    const hasEnded = !own.isFull && isTerminal(record.state.status);
+    const steps = hasEnded ? [...own.steps, ...(await readTail(saver, record))] : own.steps;
+    page.segments.push(await toSegment(saver, record));
+    page.steps = page.steps.concat(steps.map((step) => ({ ...step, segment: record.ticket })));
+    page.tasks = page.tasks.concat(own.tasks).slice(0, maxTasks);
+    cursor = start + (hasEnded ? cursorsPerRecord : own.cursor);
+    if (hasEnded) continue;
+    progress = own.isFull ? "more" : "live";
+    break;
+  }
+  const { tasks, ...lists } = page;
+  const endedAtMs = progress === "ended" ? latest.state.outcome?.atMs : undefined;
+  const residency = await readResidencyReport(saver, latest);
+  return { ...lists, ...(tasks.length > 0 && { tasks }), cursor, progress, endedAtMs, residency };
+}
+
+async function toSegment(saver: Saver, { spec, state, ticket }: RunRecord): Promise<TimelineSegment> {
+  const { atMs, error } = state.outcome ?? {};
+  return {
+    number: ticket,
+    status: state.status,
+    startMs: spec.createdAtMs,
+    endedAtMs: atMs,
+    failure: error?.cause?.message || error?.message,
+    workerId: state.owner || undefined,
+    history: pastAttempts(state),
+    // The timeline must stay readable when an approver's document is not.
+    answer: await readAnswer(saver, spec).catch(() => undefined),
+  };
 }
 
 /** Returns where the run's latest attempt executed, once it has stored anything. */
@@ -65,8 +108,8 @@ async function readSteps(
   { spec: { runId, threadId, kind }, state }: RunRecord,
   afterSeq: number,
   taskRange: RunRange | undefined,
-): Promise<{ steps: TimelineStep[]; tasks: TimelineTask[]; cursor: number; isFull: boolean }> {
-  const steps: TimelineStep[] = [];
+): Promise<{ steps: Step[]; tasks: TimelineTask[]; cursor: number; isFull: boolean }> {
+  const steps: Step[] = [];
   if (state.base === undefined) return { steps, tasks: [], cursor: afterSeq, isFull: false };
   // A resumed run stores its first tasks on the checkpoint that it builds on.
   const base = taskRange && kind === "resume" && state.base ? await saver.get(threadId, "", state.base) : undefined;
@@ -86,7 +129,7 @@ async function readSteps(
   return { steps, tasks, cursor: reader.cursor, isFull: reader.isFull };
 }
 
-function toStep(checkpoint: NewCheckpoint): TimelineStep {
+function toStep(checkpoint: NewCheckpoint): Step {
   const { checkpointId, parentId, ns, step } = checkpoint;
   const { atMs = checkpoint.atMs ?? 0, updates, next, sends, timeline } = decodeBody(checkpoint);
   return {
@@ -100,7 +143,7 @@ function toStep(checkpoint: NewCheckpoint): TimelineStep {
   };
 }
 
-async function readTail(saver: Saver, { spec, state, ticket }: RunRecord): Promise<TimelineStep[]> {
+async function readTail(saver: Saver, { spec, state, ticket }: RunRecord): Promise<Step[]> {
   const parentId = state.outcome?.checkpointId;
   if (!parentId || state.status === "succeeded") return [];
   const stored = await saver.get(spec.threadId, "", parentId);
@@ -115,7 +158,7 @@ function expandTiming(
   { attempt, spans }: StoredTimeline,
   atMs: number,
   ns = "",
-): Pick<TimelineStep, "atMs" | "attempt" | "spans"> {
+): Pick<Step, "atMs" | "attempt" | "spans"> {
   return { atMs, attempt, spans: spans.map((span) => expandSpan(span, atMs, ns)) };
 }
 

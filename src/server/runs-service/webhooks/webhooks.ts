@@ -302,7 +302,7 @@ function hostOf(url: string): string {
 function buildPayload({ run: view, output, interrupts }: RunResult, timestamp: number, isInside: boolean): string {
   // A tenant or an end user chooses the URL of its own run.
   const isOperators = view.user === undefined && !withoutZone(view.runId).startsWith(`${view.caller}/`);
-  const run = { ...(isOperators ? view : withoutStacks(view)), submittedRunId: view.submittedRunId ?? view.runId };
+  const run = isOperators ? view : withoutStacks(view);
   const envelope = { type: `run.${run.status}`, timestamp: new Date(timestamp * 1_000).toISOString() };
   if (!isInside) return JSON.stringify({ ...envelope, data: { run: redactedOutcome(run) } });
   const whole = JSON.stringify({ ...envelope, data: { run, output, interrupts } });
@@ -310,6 +310,6 @@ function buildPayload({ run: view, output, interrupts }: RunResult, timestamp: n
 }
 
 /** Returns the fields that may leave a residency zone, which exclude text from callers and nodes. */
-function redactedOutcome({ runId, submittedRunId, status, attempt, createdAtMs, error }: RunView): object {
-  return { runId, submittedRunId, status, attempt, createdAtMs, ...(error ? { error: { code: error.code } } : {}) };
+function redactedOutcome({ runId, status, attempt, createdAtMs, error }: RunView): object {
+  return { runId, status, attempt, createdAtMs, ...(error ? { error: { code: error.code } } : {}) };
 }

@@ -151,6 +151,7 @@ class Encryption implements ContentTransform {
       ...ownerOf(owner),
       ...(key === undefined ? {} : { key }),
       ...(metadata === undefined ? {} : { metadata, terms }),
+      ...(terms && { terms }),
       ...(webhook === undefined ? {} : { webhook }),
       ...(chain && { chain }),
       ...(stored.parent && callKey !== undefined && { parent: { ...stored.parent, callKey } }),

@@ -18,8 +18,11 @@ export function blindedSearchIndex(index: SearchIndex, blind: BlindTerms): Searc
   const underEachKey =
     <Status, Hit extends SearchHit>(search: (query: SearchQuery<Status>) => Promise<readonly Hit[]>) =>
     async (query: SearchQuery<Status>) => {
-      if (query.terms.length === 0) return await search(query);
-      const pages = (await blind(query.terms)).map((terms) => search({ ...query, terms }));
+      const { terms, runTerm } = query;
+      if (terms.length === 0 && runTerm === undefined) return await search(query);
+      const pages = (await blind(runTerm === undefined ? terms : [...terms, runTerm])).map((blinded) =>
+        search({ ...query, terms: blinded.slice(0, terms.length), runTerm: blinded[terms.length] }),
+      );
       return await mergeHits(pages, query.limit);
     };
   return {

@@ -89,7 +89,7 @@ test("P32: after an asynchronous failover, a parent, a sleep and a finished run 
   });
   const config = new ClusterConfig({ topology: "coordinator-worker", workers: [`127.0.0.1:${worker.address.port}`] });
   const { runs } = stack.use(config.coordinator(delayed));
-  const outputOf = async (runId: string) => (await runs.wait(runId, { follow: true })).output;
+  const outputOf = async (runId: string) => (await runs.wait(runId)).output;
 
   await runs.submit({ graph: "relay", runId: "relay" });
   await outputOf("relay");
@@ -122,7 +122,7 @@ test("P32: after an asynchronous failover, a parent, a sleep and a finished run 
   await runs.resume({ threadId: "relay", answer: "new" });
   expect(await outputOf("relay")).toEqual(["first", "new"]);
   // A follower would wake the run itself.
-  await until(async () => (await runs.get("nap", { follow: true })).status === "succeeded", {
+  await until(async () => (await runs.get("nap")).status === "succeeded", {
     what: "the sleep to end",
   });
 }, 120_000);

@@ -31,8 +31,8 @@ function openHttp(address: string): Transport {
   return {
     submit: (request) => send("/runs", post(request, headers)),
     resume: ({ threadId, ...request }) => send(`/threads/${threadId}/resume`, post(request, headers)),
-    follow: (runId) => send(`/runs/${runId}/result?follow=true`),
-    retry: (runId) => send(`/runs/${runId}/retry?follow=true`, post({}, headers)),
+    follow: (runId) => send(`/runs/${runId}/result`),
+    retry: (runId) => send(`/runs/${runId}/retry`, post({}, headers)),
     cancel: (runId) => send(`/runs/${runId}`, { method: "DELETE" }),
   };
 }
@@ -42,8 +42,7 @@ export const grpc = runsDriver((address) => {
   onTestFinished(() => runs.close());
   return {
     ...runs,
-    retry: (runId) => runs.retry(runId, { follow: true }),
-    follow: async (runId) => (await collect(runs.join(runId, { follow: true }))).at(-1),
+    follow: async (runId) => (await collect(runs.join(runId))).at(-1),
   };
 });
 
@@ -58,8 +57,8 @@ export const cli = runsDriver((address) => {
     submit: ({ graph, threadId, context, settings, ...rest }) =>
       runs("submit", graph, ...flags({ thread: threadId, ...context, ...settings, ...rest })),
     resume: ({ threadId, answer, context }) => runs("resume", threadId, JSON.stringify(answer), ...flags(context)),
-    follow: (runId) => runs("watch", runId, "--follow"),
-    retry: (runId) => runs("retry", runId, "--follow"),
+    follow: (runId) => runs("watch", runId),
+    retry: (runId) => runs("retry", runId),
     cancel: (runId) => runs("cancel", runId),
   };
 });

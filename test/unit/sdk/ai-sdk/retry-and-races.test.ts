@@ -185,7 +185,7 @@ describe.each(agentKinds)("a chat with a %s agent", (kind) => {
         { status: "interrupted" },
       ]);
       const { runId } = await t.runs.resume({ threadId: "c1", answer: true });
-      expect((await t.runs.wait(runId)).run.submittedRunId).toBeDefined();
+      expect((await t.runs.wait(runId)).run).toMatchObject({ status: "succeeded", answer: expect.anything() });
       expect(await t.stored()).toEqual(["m1", "tool-look: found", "m2", "tool-order: paid | Done."]);
     });
   });

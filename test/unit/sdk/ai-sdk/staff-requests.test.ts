@@ -246,7 +246,7 @@ describe.each(["in process", "on workers", "on peers"])("a chat %s", (where) => 
     if (!t.cluster) return;
     const runs = new RunsService(t.cluster.coordinator);
     onTestFinished(() => runs.close());
-    expect((await runs.get(asked!.spec.runId, { follow: true })).status).toBe("cancelled");
+    expect((await runs.get(asked!.spec.runId)).status).toBe("cancelled");
     expect((await runs.data(undefined).searchRuns({ statuses: ["interrupted"] })).runs).toEqual([]);
   });
 });

@@ -41,7 +41,7 @@ test("on a busy thread, rejects the retry of a started run but queues the retry 
   await cluster.settle(runs.submit({ graph: "steps", runId: "c", threadId: "t" }));
   await cluster.settle(runs.cancel("c"));
   await expect(cluster.settle(runs.retry("a"))).rejects.toMatchObject({ code: "ThreadBusy" });
-  expect(await cluster.settle(runs.retry("c"))).toMatchObject({ runId: "c~retry", status: "queued" });
+  expect(await cluster.settle(runs.retry("c"))).toMatchObject({ runId: "c", status: "queued" });
   await expect(cluster.settle(runs.get("a~retry"))).rejects.toMatchObject({ code: "NotFound" });
   await cluster.until(() => {
     for (const open of gates.splice(0)) open();
