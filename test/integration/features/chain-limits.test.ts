@@ -1,4 +1,5 @@
 /** Budgets, usage and limits across waits, answers and retries. */
+
 import { expect, test } from "vitest";
 import { z } from "zod";
 import {
@@ -15,6 +16,7 @@ import {
 } from "../../../src/mod.ts";
 import { RunExpiry } from "../../../src/storage/savers.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { untilPause } from "../../support/until-pause.ts";
 
 const hour = 3_600_000;
 const thread = { threadId: "t" };
@@ -113,7 +115,7 @@ test.each<Pause>([nap, ask, (ctx) => ctx.waitForSignal("never")])(
   "the chain times out while paused (%#)",
   async (pause) => {
     const { graph, ports, cleaned, rounds } = setupLoop(pause);
-    await graph.invoke({}, { ...thread, onWait: "return", chainLimits: { timeoutMs: hour / 2 } });
+    await untilPause(graph, {}, { ...thread, chainLimits: { timeoutMs: hour / 2 } });
     await ports.advance(hour / 2 - 100);
     expect(cleaned).toEqual([]);
     await ports.advance(200);
@@ -135,7 +137,7 @@ test.each([{ timeout: 5 }, { maxSteps: 0 }, { budget: { tokens: -1 } }, 5])(
 test("run expiry bounds an endless loop, which can still be followed from its first ID", async () => {
   const { graph, ports, checkpointer, rounds } = setupLoop(nap);
   const config = { ...thread, runId: "r", chainLimits: { maxSteps: 40 } };
-  await graph.invoke({}, { ...config, onWait: "return" });
+  await untilPause(graph, {}, config);
   for (let sweep = 0; sweep < 3; sweep++) {
     await ports.advance(10.1 * hour);
     await ports.settle(new RunExpiry(checkpointer, { ttlMs: hour, ports }).sweep());

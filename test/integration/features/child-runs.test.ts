@@ -52,7 +52,6 @@ const asker = entrypoint("asker", (topic: string, ctx) => ctx.interrupt(topic, {
 
 /** The cluster has one worker with one slot. */
 async function deploy(
-  mode: string,
   parent: Graph,
   others: readonly Graph[] = [],
   { queue = {}, ports = systemPorts }: Pick<InProcessClusterOptions, "queue" | "ports"> = {},
@@ -60,17 +59,20 @@ async function deploy(
   const store = new MemoryStore();
   const open = () => new MemorySaver({ store, region });
   const plans = [parent, double, echo, listener, middle, asker, ...others].map(({ plan }) => plan);
-  const cluster =
-    mode === "cluster"
-      ? await InProcessCluster.start(plans, { workers: 1, worker: { slots: 1, region }, saver: open, queue, ports })
-      : undefined;
-  const service = cluster && new RunsService(cluster.coordinator);
+  const cluster = await InProcessCluster.start(plans, {
+    workers: 1,
+    worker: { slots: 1, region },
+    saver: open,
+    queue,
+    ports,
+  });
+  const service = new RunsService(cluster.coordinator);
   const saver = open();
   const graph = new CompiledGraph(parent.plan, {
     checkpointer: saver,
     region,
     ports,
-    ...(cluster && { cluster: { runner: () => cluster.coordinator } }),
+    cluster: { runner: () => cluster.coordinator },
   });
   const children = async (runId = "r") => listChildren(saver, (await saver.getRun(runId))!.spec, { limit: 100 }, ports);
   const invoke = (input: unknown, config: InvokeConfig = {}): Promise<unknown> =>
@@ -82,16 +84,15 @@ async function deploy(
     children,
     invoke,
     start: (config: InvokeConfig = {}) => invoke({}, { runId: "r", ...config }),
-    cancel: async () =>
-      service?.cancel("r") ?? (await graph.openThread("t")).waits.chain.cancel((await saver.getRun("r"))!),
+    cancel: () => service.cancel("r"),
     untilChildren: (statuses: readonly string[], runId?: string) =>
       until(async () => (await children(runId)).children.map(({ status }) => status).join() === statuses.join(), {
         what: `children to be ${statuses}`,
       }),
     async [Symbol.asyncDispose]() {
       await deleteThread(saver, "t");
-      service?.close();
-      await cluster?.[Symbol.asyncDispose]();
+      service.close();
+      await cluster[Symbol.asyncDispose]();
     },
   };
 }
@@ -104,12 +105,11 @@ function testInVirtualTime(name: string, body: (ports: Ports) => Promise<void>):
   });
 }
 
-describe.each(["local", "cluster"])("%s", (mode) => {
+describe("on a cluster", () => {
   test("returns outputs and errors, also through tasks and subgraphs", async () => {
     const nested = entrypoint("nested", (n: number, ctx) => ctx.runChild(double, n));
     const large = { text: "é".repeat(100_000), at: new Date(5) };
     await using app = await deploy(
-      mode,
       parentOf(async (ctx) => {
         expectTypeOf(await ctx.runChild(double, 1)).toBeNumber();
         const settled = await Promise.allSettled([
@@ -141,18 +141,14 @@ describe.each(["local", "cluster"])("%s", (mode) => {
   test("keeps the results of concurrent pipelines apart", async () => {
     const pipeline = async (ctx: NodeRunContext, n: number) => {
       const doubled = await ctx.runChild(double, n);
-      return ctx.runChild(double, await ctx.task("add", () => doubled + 1));
+      return ctx.runChild(double, await ctx.task({ name: "add", id: `${n}` }, () => doubled + 1), { id: `${n}` });
     };
-    await using app = await deploy(
-      mode,
-      parentOf((ctx) => Promise.all(range(8).map((n) => pipeline(ctx, n)))),
-    );
+    await using app = await deploy(parentOf((ctx) => Promise.all(range(8).map((n) => pipeline(ctx, n)))));
     expect(await app.start()).toEqual(range(8).map((n) => 4 * n + 2));
   });
 
   test("tasks that each wait for a child free the slot together", async () => {
     await using app = await deploy(
-      mode,
       parentOf((ctx) =>
         Promise.all(range(4).map((n) => ctx.task("each", () => (n > 0 ? ctx.runChild(double, n) : n)))),
       ),
@@ -177,7 +173,7 @@ describe.each(["local", "cluster"])("%s", (mode) => {
       })
       .addConditionalEdges(START, () => range(30).map((n) => new Send("each", n)), ["each"])
       .compile({ name: "parent" });
-    await using app = await deploy(mode, parent, [step]);
+    await using app = await deploy(parent, [step]);
     expect(await app.start()).toEqual({ sum: 870 });
     expect(peak).toBe(3);
     expect(executions).toBeLessThanOrEqual(30 * 7);
@@ -185,7 +181,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
 
   test("a later run signals, cancels and awaits stored handles, and another thread cannot", async () => {
     await using app = await deploy(
-      mode,
       parentOf(async (ctx, input) => {
         if (!Array.isArray(input)) return [await ctx.startChild(listener, 0), await ctx.startChild(listener, 0)];
         await ctx.signalChild(input[0], "go", "hello");
@@ -202,7 +197,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     "cancellation reaches grandchildren and unstarted children, but not a detached child",
     async (ports) => {
       await using app = await deploy(
-        mode,
         parentOf(async (ctx) => {
           await ctx.startChild(listener, 0, { detached: true });
           await Promise.all(range(2).map((n) => ctx.runChild(middle, n, { concurrency: 1 })));
@@ -225,7 +219,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
       return name;
     });
     await using app = await deploy(
-      mode,
       parentOf(async (ctx) => {
         const sibling = await ctx.startChild(listener, 0);
         const results = [await codeOf(ctx.runChild(flaky, "caught")), await ctx.runChild(flaky, "uncaught")];
@@ -246,7 +239,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
   test("the parent asks a grandchild's question, and again after an invalid answer", async () => {
     const relay = entrypoint("relay", (topic: string, ctx) => ctx.runChild(asker, topic));
     await using app = await deploy(
-      mode,
       parentOf((ctx) => ctx.runChild(relay, "price?")),
       [relay],
     );
@@ -271,7 +263,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     });
     const relay = entrypoint("relay", (_: unknown, ctx) => ctx.runChild(login, 0, { context: { own: 1 } }));
     await using app = await deploy(
-      mode,
       parentOf((ctx) => ctx.runChild(relay, 0)),
       [relay, login],
     );
@@ -285,7 +276,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
   test("a later turn answers a child without giving it its own context", async () => {
     const reveal = entrypoint("reveal", (_: unknown, ctx) => ctx.interrupt("sure?") && ctx.context);
     await using app = await deploy(
-      mode,
       parentOf((ctx) => (ctx.previous ? ctx.waitForChild(ctx.previous as ChildHandle) : ctx.startChild(reveal, 0))),
       [reveal],
     );
@@ -296,7 +286,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
 
   testInVirtualTime("new input replaces a child's question, unless a sibling is still working", async (ports) => {
     await using app = await deploy(
-      mode,
       parentOf((ctx, input) =>
         Array.isArray(input) ? Promise.all(input.map((name) => ctx.runChild(name, "?", { concurrency: 1 }))) : input,
       ),
@@ -323,7 +312,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
       return await codeOf(ctx.waitForChild(child));
     };
     await using app = await deploy(
-      mode,
       parentOf(async (ctx) => [await feed(ctx, "reader"), await feed(ctx, "listener")]),
       [reader],
     );
@@ -337,7 +325,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
       return gate.promise;
     });
     await using app = await deploy(
-      mode,
       parentOf((ctx) => ctx.startChild(busy, 0)),
       [busy],
     );
@@ -351,7 +338,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
   test("a follow-up run collects a background result", async () => {
     const results: unknown[] = [];
     await using app = await deploy(
-      mode,
       parentOf(async (ctx, input) =>
         input === "collect"
           ? results.push(await ctx.waitForChild(ctx.previous as ChildHandle))
@@ -369,7 +355,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
   test("children inherit from their parent, and can only narrow", async () => {
     const inspect = entrypoint("inspect", (_: unknown, { context, user, residency }) => ({ context, user, residency }));
     await using app = await deploy(
-      mode,
       parentOf(async (ctx) => [
         await ctx.runChild(inspect, 0, { context: { b: 2, langgraph_auth_user_id: "eve" }, residency: region }),
         await codeOf(ctx.runChild(inspect, 1, { residency: "us" })),
@@ -402,7 +387,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
       .addEdge(START, "set")
       .compile({ name: "restricted", residency: "eu" });
     await using app = await deploy(
-      mode,
       parentOf(async (ctx) => [
         await codeOf(ctx.runChild(restricted, {})),
         await ctx.runChild(restricted, {}, { residency: "eu" }),
@@ -417,7 +401,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     const ask = (ctx: NodeRunContext) =>
       ctx.runChild(agent, { messages: [{ role: "user", content: "hi" }] }, { concurrency: 1 }).then(() => "ok");
     await using app = await deploy(
-      mode,
       parentOf((ctx) => Promise.all(range(2).map(() => codeOf(ask(ctx))))),
       [agent],
     );
@@ -433,10 +416,10 @@ describe.each(["local", "cluster"])("%s", (mode) => {
     });
     const limit = (tokens: number) =>
       option === "budget" ? { budget: { tokens } } : { chainLimits: { budget: { tokens } } };
-    await using app = await deploy(mode, parent, [agent]);
+    await using app = await deploy(parent, [agent]);
     expect(await app.start(limit(1))).toBe("BudgetExceeded");
     expect(await app.invoke({}, limit(10_000))).toBe("ok");
-    if (mode === "local" && option === "budget") expect(await parent.invoke({}, limit(1))).toBe("BudgetExceeded");
+    if (option === "budget") expect(await parent.invoke({}, limit(1))).toBe("BudgetExceeded");
   });
 
   test("an agent inside a child counts towards the budget", async () => {
@@ -445,7 +428,6 @@ describe.each(["local", "cluster"])("%s", (mode) => {
       ctx.invoke(agent, { messages: [{ role: "user", content }] }).then(() => "ok"),
     );
     await using app = await deploy(
-      mode,
       parentOf(async (ctx) => [await ctx.runChild(wrapper, "a"), await codeOf(ctx.runChild(wrapper, "b"))]),
       [wrapper],
     );
@@ -461,23 +443,18 @@ describe.each(["local", "cluster"])("%s", (mode) => {
       ...policies,
     });
     await using app = await deploy(
-      mode,
       createReactAgent({ name: "parent", llm: scriptedModel([toolCall("twice", {}), "done"]), tools: [twice] }),
     );
     expect(JSON.stringify(await app.invoke({ messages: [{ role: "user", content: "go" }] }))).toContain(":1234");
   });
 
   test("endless recursion stops at the depth limit", async () => {
-    await using app = await deploy(
-      mode,
-      parentOf((ctx) => ctx.runChild("parent", 0)),
-    );
+    await using app = await deploy(parentOf((ctx) => ctx.runChild("parent", 0)));
     await expect(app.start()).rejects.toThrow("depth of at most 8");
   });
 
   testInVirtualTime("deleting the parent's thread deletes its tree", async (ports) => {
     await using app = await deploy(
-      mode,
       parentOf((ctx) => ctx.runChild(middle, "x".repeat(5_000))),
       [],
       { ports },
@@ -499,7 +476,6 @@ test("a fan-out neither fails on a small queue nor keeps another tenant out", as
   const gate = Promise.withResolvers<void>();
   const work = entrypoint("work", async (n: number) => void (order.push(n) && (await gate.promise)));
   await using app = await deploy(
-    "cluster",
     parentOf((ctx, input) =>
       input === "small" ? order.push(input) : Promise.all(range(40).map((n) => ctx.runChild(work, n))),
     ),
@@ -516,10 +492,7 @@ test("a fan-out neither fails on a small queue nor keeps another tenant out", as
 });
 
 test.each(["r", "acme/r"])("only its own tenant can use the ID in the handle of a child of %s", async (runId) => {
-  await using app = await deploy(
-    "cluster",
-    parentOf((ctx) => ctx.startChild(listener, 0)),
-  );
+  await using app = await deploy(parentOf((ctx) => ctx.startChild(listener, 0)));
   const runsOf = (tenant: string) => scopeRunsToTenant(app.service!, tenant, systemPorts.ids);
   const stored = `acme/${runId}`;
   const handle = (await app.start({ runId: stored, threadId: stored, tenant: "acme" })) as ChildHandle;
@@ -609,7 +582,7 @@ test("a thread cannot be copied in a step whose children the copy would repeat",
     .addEdge(START, "call")
     .addEdge("call", "confirm")
     .compile({ name: "parent" });
-  await using app = await deploy("local", parent);
+  await using app = await deploy(parent);
   const copy = () => codeOf(copyThread(app.saver, "t", { threadId: "copy" }));
   await app.start();
   for (const resume of [1, 2]) {
@@ -625,7 +598,6 @@ test("a thread cannot be copied in a step whose children the copy would repeat",
 
 test("a retried child gets the signal that could not be sent to it", async () => {
   await using app = await deploy(
-    "cluster",
     parentOf(async (ctx) => {
       const child = await ctx.startChild(listener, 0);
       await ctx.signalChild(child, "go", ctx.interrupt("?"));
@@ -634,7 +606,7 @@ test("a retried child gets the signal that could not be sent to it", async () =>
   );
   await app.start();
   await app.untilChildren(["interrupted"]);
-  const outage = vi.spyOn(app.cluster!.coordinator, "checkPlaceable").mockImplementation(({ parent, residency }) => {
+  const outage = vi.spyOn(app.cluster.coordinator, "checkPlaceable").mockImplementation(({ parent, residency }) => {
     if (parent && residency) throw new AgentmaticError("ResidencyViolation", "no worker is in the EU");
   });
   expect(await codeOf(app.invoke(new Command({ resume: "hello" }), { residency: "eu" }))).toBe("ResidencyViolation");
@@ -837,7 +809,6 @@ test.each([ThreadExpiry, RunExpiry])(
   "$name keeps a parent until its children have ended, and then deletes them",
   async (Expiry) => {
     await using app = await deploy(
-      "local",
       parentOf((ctx, input) =>
         Array.isArray(input) ? input[0] && ctx.signalChild(input[0], "go") : ctx.startChild(listener, 0),
       ),

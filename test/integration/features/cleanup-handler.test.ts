@@ -11,10 +11,10 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { untilPause } from "../../support/until-pause.ts";
 
 const hour = 3_600_000;
 const thread = { threadId: "t" };
-const detached = { ...thread, onWait: "return" } as const;
 const fail = () => Promise.reject(new Error("declined"));
 const hang = () => new Promise(() => {});
 const nap = (ctx: NodeContext) => ctx.sleep(hour);
@@ -62,8 +62,8 @@ test("runs again if the retry fails too", async () => {
 
 test.each([nap, ask])("runs when new input replaces a pause (%#)", async (pay) => {
   const { graph, cleaned } = setup(pay);
-  await graph.invoke({}, detached);
-  await graph.invoke({ seat: "none" }, { ...detached, whenBusy: "interrupt" });
+  await untilPause(graph, {}, thread);
+  await untilPause(graph, { seat: "none" }, { ...thread, whenBusy: "interrupt" });
   expect(cleaned).toEqual(["4A cancelled"]);
 });
 
@@ -71,7 +71,7 @@ test("does not run for rejected requests or a success", async () => {
   const { graph, ports, cleaned } = setup(async (ctx) => [ask(ctx), await nap(ctx)]);
   await graph.invoke({}, thread);
   await expect(graph.invoke(new Command({ resume: 1 }), thread)).rejects.toMatchObject({ code: "InvalidArgument" });
-  await graph.invoke(new Command({ resume: true }), detached);
+  await untilPause(graph, new Command({ resume: true }), thread);
   await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "ThreadBusy" });
   await ports.advance(2 * hour);
   await graph.invoke({}, thread);

@@ -1,7 +1,7 @@
 /** `startAt` and `delayMs`. */
 
 import { describe, expect, it } from "vitest";
-import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../src/mod.ts";
+import { Annotation, START, StateGraph, workflow } from "../../../src/mod.ts";
 import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
 import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/runs/submission-conversion.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
@@ -113,12 +113,5 @@ describe("a delayed run", () => {
     expect(effects).toEqual(["first"]);
     await ports.advance(2_000);
     expect(effects).toEqual(["first", "second"]);
-  });
-
-  it("works with only a checkpointer", async () => {
-    const { ports } = createDeployment();
-    const clock = workflow({ name: "clock", checkpointer: new MemorySaver(), ports }, () => ports.clock.wallMs());
-    const startAt = ports.clock.wallMs() + 5_000;
-    expect(await ports.settle((await clock.submit(1, { startAt })).result())).toBeGreaterThanOrEqual(startAt);
   });
 });

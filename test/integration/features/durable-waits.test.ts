@@ -1,4 +1,5 @@
 /** Sleeps, deadlines and signals in one process, on the virtual clock. */
+
 import { describe, expect, expectTypeOf, it, vi } from "vitest";
 import { z } from "zod";
 import {
@@ -19,14 +20,12 @@ import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { maxPendingSignals } from "../../../src/storage/waits/signal-inbox.ts";
 import { checkCrashes, scriptedModel, virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
+import { inApp } from "../../support/in-app.ts";
 import { sampled } from "../../support/seed.ts";
-import { expectWarnings } from "../../support/warnings.ts";
-
-expectWarnings("is continuing a run that another process");
+import { abandonWaits, untilPause } from "../../support/until-pause.ts";
 
 const hour = 3_600_000;
 const thread = { threadId: "t" };
-const detached = { ...thread, onWait: "return" } as const;
 
 type Branch = (ctx: NodeContext) => unknown;
 
@@ -52,7 +51,9 @@ function setup(...branches: Branch[]) {
     await ports.advance(ms);
     return (await graph.getState(thread))?.values.log;
   };
-  return { graph, ports, checkpointer, restart, logAfter };
+  const startApp = async (options = {}) =>
+    (await inApp({ graph: parallel(...branches).compile() }, checkpointer, ports, options)).graphs.graph;
+  return { graph, ports, checkpointer, restart, startApp, logAfter };
 }
 
 const nap: Branch = (ctx) => ctx.sleep(hour).then(() => "awake");
@@ -76,18 +77,19 @@ describe("sleep", () => {
   });
 
   it("keeps its wake-up time across a restart and an early resume", async () => {
-    const { graph, restart, logAfter } = setup(nap);
-    const { __interrupt__ } = await graph.invoke({}, detached);
+    const { graph, startApp, logAfter } = setup(nap);
+    const { __interrupt__ } = await untilPause(graph, {}, thread);
     await logAfter(hour / 2);
-    expect(await graph.invoke(null, detached)).toMatchObject({ __interrupt__ });
-    await restart().startTimers();
+    expect(await untilPause(graph, null, thread)).toMatchObject({ __interrupt__ });
+    await abandonWaits(graph);
+    await startApp();
     expect(await logAfter(hour / 2 - 100)).toEqual([]);
     expect(await logAfter(200)).toEqual(["awake"]);
   });
 
   it("continues in the background from one sleep to the next", async () => {
     const { graph, logAfter } = setup(async (ctx) => [await nap(ctx), await nap(ctx)]);
-    await graph.invoke({}, detached);
+    await untilPause(graph, {}, thread);
     expect(await logAfter(3 * hour)).toEqual([["awake", "awake"]]);
   });
 
@@ -110,11 +112,11 @@ describe("sleep", () => {
 
   it("makes the thread busy, unless the new run interrupts it", async () => {
     const { graph, logAfter } = setup(nap);
-    await graph.invoke({}, detached);
+    await untilPause(graph, {}, thread);
     await expect(graph.invoke({}, thread)).rejects.toMatchObject({ code: "ThreadBusy" });
     await expect(graph.updateState(thread, {}, "n0")).rejects.toMatchObject({ code: "ThreadBusy" });
     await logAfter(hour / 2);
-    await graph.invoke({}, { ...detached, whenBusy: "interrupt" });
+    await untilPause(graph, {}, { ...thread, whenBusy: "interrupt" });
     await expect(graph.invoke({}, { ...thread, whenBusy: "reject" })).rejects.toMatchObject({ code: "ThreadBusy" });
     expect(await logAfter(hour - 100)).toEqual([]);
     expect(await logAfter(200)).toEqual(["awake"]);
@@ -122,9 +124,9 @@ describe("sleep", () => {
 
   it("does not make a copy of the thread busy", async () => {
     const { graph, checkpointer } = setup(nap);
-    await graph.invoke({}, detached);
+    await untilPause(graph, {}, thread);
     await copyThread(checkpointer, "t", { threadId: "copy" });
-    expect(await graph.invoke({}, { ...detached, threadId: "copy" })).toHaveProperty("__interrupt__");
+    expect(await untilPause(graph, {}, { ...thread, threadId: "copy" })).toHaveProperty("__interrupt__");
   });
 
   it("is an ordinary timer without a checkpointer", async () => {
@@ -140,20 +142,23 @@ describe("sleep", () => {
 
 describe("deadlines", () => {
   it("accepts a resume before the deadline while another branch keeps sleeping", async () => {
-    const { graph, ports } = setup(approval, nap);
+    const { startApp, ports } = setup(approval, nap);
+    const graph = await startApp();
     await graph.invoke({}, thread);
     expect(await ports.settle(graph.invoke(new Command({ resume: "yes" }), thread))).toEqual({ log: ["yes", "awake"] });
   });
 
   it("still times out after an invalid resume value", async () => {
-    const { graph, logAfter } = setup(approval, nap);
+    const { startApp, logAfter } = setup(approval, nap);
+    const graph = await startApp();
     await graph.invoke({}, thread);
     await expect(graph.invoke(new Command({ resume: 1 }), thread)).rejects.toMatchObject({ code: "InvalidArgument" });
     expect(await logAfter(hour + 100)).toEqual(["expired", "awake"]);
   });
 
   it("rejects a late resume even if no timer has fired", async () => {
-    const { graph, logAfter } = setup(approval);
+    const { startApp, logAfter } = setup(approval);
+    const graph = await startApp({ background: false });
     await graph.invoke({}, thread);
     await logAfter(2 * hour);
     await expect(graph.invoke(new Command({ resume: "yes" }), thread)).rejects.toMatchObject({
@@ -163,7 +168,8 @@ describe("deadlines", () => {
   });
 
   it("fails the wake run without onTimeout", async () => {
-    const { graph, logAfter, checkpointer } = setup((ctx) => ctx.interrupt("ok?", { timeoutMs: 100 }));
+    const { startApp, logAfter, checkpointer } = setup((ctx) => ctx.interrupt("ok?", { timeoutMs: 100 }));
+    const graph = await startApp();
     await graph.invoke({}, { ...thread, runId: "r" });
     await logAfter(hour);
     expect((await checkpointer.getRun("r~wake1"))?.state.status).toBe("failed");
@@ -190,9 +196,8 @@ describe("deadlines", () => {
       ["pay", "ask"].map((toolName) => ({ type: "tool-call" as const, toolName, toolCallId: toolName, input: "{}" })),
       "done",
     ]);
-    const agent = new Agent(
-      createReactAgent({ name: "clerk", llm, tools: [pay, ask], checkpointer: new MemorySaver(), ports }),
-    );
+    const clerk = new Agent(createReactAgent({ name: "clerk", llm, tools: [pay, ask] }));
+    const agent = (await inApp({ clerk }, undefined, ports)).graphs.clerk;
     await agent.invoke("go", thread);
     await ports.advance(2 * hour);
     await agent.graph.signal("t", "reply", "hello");
@@ -221,21 +226,22 @@ describe("signals", () => {
 
   it("keeps a signal that lost to the timeout for the next wait", async () => {
     const { graph, logAfter } = setup(async (ctx) => [await payment(ctx), await payment(ctx)]);
-    await graph.invoke({}, detached);
-    await logAfter(2 * hour);
+    await untilPause(graph, {}, thread);
+    await logAfter(1.5 * hour);
     await graph.signal("t", "paid", 5);
     expect(await logAfter(1_000)).toEqual([["unpaid", 5]]);
   });
 
   it("wakes the thread if the sender dies just after storing the signal", async () => {
-    const { graph, checkpointer, restart, logAfter } = setup((ctx) => ctx.waitForSignal("paid"));
-    await graph.invoke({}, detached);
+    const { graph, checkpointer, startApp, logAfter } = setup((ctx) => ctx.waitForSignal("paid"));
+    await untilPause(graph, {}, thread);
+    await abandonWaits(graph);
     await logAfter(1_000);
     const died = Promise.withResolvers<void>();
     vi.spyOn(checkpointer, "get").mockImplementationOnce(() => new Promise(() => died.resolve()));
     void graph.signal("t", "paid", 5);
     await died.promise;
-    await restart().startTimers();
+    await startApp();
     expect(await logAfter(60_000)).toEqual([5]);
     expect(await checkpointer.listDocuments({ prefix: "timer/", limit: 1 })).toEqual([]);
   });

@@ -1,4 +1,5 @@
 /** A process dies as soon as it has stored a child's run, and the parent was cancelled or deleted just before. */
+
 import { expect, test } from "vitest";
 import { CompiledGraph, entrypoint, MemorySaver } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
@@ -9,6 +10,7 @@ import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memor
 import { deleteThread } from "../../../src/storage/retention/deletion/delete-thread.ts";
 import { ChildLog } from "../../../src/storage/waits/children/child-log.ts";
 import { buildFailureEntry } from "../../../src/storage/waits/children/child-outcomes.ts";
+import { inApp } from "../../support/in-app.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
@@ -70,33 +72,18 @@ test.each([
   expect([await status(), executions]).toEqual([withdrawal, []]);
 });
 
-test.each(["cancelled", "deleted"])("without a cluster, a child that was %s never starts", async (withdrawal) => {
-  const { saver, open, parent, executions, requested, proceed, admitted } = setUp();
-  const graph = new CompiledGraph(parent.plan, { checkpointer: open() });
-  await graph.invoke({}, parentRef);
-  const { spec } = await requested.promise;
-  await (withdrawal === "deleted" ? deleteThread(saver, "t") : cancelChild(saver));
-
-  proceed.resolve();
-  await admitted.promise;
-
-  const status = async () => (await saver.getRun(spec.runId))?.state.status ?? "deleted";
-  await until(async () => [withdrawal, "succeeded"].includes(await status()), { what: "the child's end" });
-  expect([await status(), executions]).toEqual([withdrawal, []]);
-});
-
-test("without a cluster, the next process deletes the child of a deleted parent", async () => {
-  const { saver, open, parent, executions, requested } = setUp();
+test("the next app deletes the child of a deleted parent", async () => {
+  const { saver, open, parent, child, executions, requested, proceed } = setUp();
   // The timers that it leaves behind are then due at once.
   const clock = { monotonicMs: () => performance.now(), wallMs: () => Date.now() - 60_000 };
-  const dying = new CompiledGraph(parent.plan, { checkpointer: open(), ports: { ...systemPorts, clock } });
-  await dying.invoke({}, parentRef);
+  const dying = await inApp({ parent, child }, open(), { ...systemPorts, clock });
+  await dying.graphs.parent.invoke({}, parentRef);
   const admission = await requested.promise;
   await deleteThread(saver, "t");
-  await saver.admit(admission);
+  await saver.admit({ ...admission, coordinator: anyone });
 
-  const next = new CompiledGraph(parent.plan, { checkpointer: saver });
-  await next.startTimers();
+  await inApp({ parent, child }, saver);
   await until(async () => (await saver.listRuns({ limit: 1 })).length === 0, { what: "the child's deletion" });
+  proceed.resolve();
   expect(executions).toEqual([]);
 });

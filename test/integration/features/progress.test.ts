@@ -3,7 +3,6 @@ import { describe, expect, it, vi } from "vitest";
 import {
   Annotation,
   Command,
-  entrypoint,
   MemorySaver,
   type NodeRunContext,
   type ProgressContext,
@@ -14,6 +13,7 @@ import {
 import { readProgress } from "../../../src/storage/checkpoint/format/stored-progress.ts";
 import { collect } from "../../support/collect.ts";
 import { invalidField } from "../../support/error-matchers.ts";
+import { inApp } from "../../support/in-app.ts";
 
 const config = { threadId: "t", streamMode: "custom" } as const;
 const resume = new Command({ resume: true });
@@ -22,15 +22,12 @@ async function reported(events: AsyncIterable<unknown>): Promise<unknown[]> {
   return (await collect(events)).map((event) => (event as { value: unknown }).value);
 }
 
-describe.each([
-  ["named", workflow],
-  ["positional", entrypoint],
-] as const)("ctx.progress under %s replay", (_mode, create) => {
-  const define = (body: (ctx: NodeRunContext & ProgressContext) => Promise<unknown>, options = {}) =>
-    create({ name: "job", checkpointer: new MemorySaver(), ...options }, (_input: number, ctx) => body(ctx));
+describe("ctx.progress in a workflow", () => {
+  const define = async (body: (ctx: NodeRunContext & ProgressContext) => Promise<unknown>, options = {}) =>
+    (await inApp({ job: workflow({ name: "job", ...options }, (_input: number, ctx) => body(ctx)) })).graphs.job;
 
   it.each(["sync", "async", "exit"] as const)("emits each report once, with %s durability", async (durability) => {
-    const job = define(async (ctx) => {
+    const job = await define(async (ctx) => {
       ctx.progress("start");
       let done = 0;
       await Promise.all(
@@ -55,7 +52,7 @@ describe.each([
 
   it("emits new reports after a replay that made fewer than the first execution", async () => {
     let isFirst = true;
-    const job = define(async (ctx) => {
+    const job = await define(async (ctx) => {
       for (const n of isFirst ? [1, 2, 3] : []) ctx.progress(n);
       isFirst = false;
       ctx.interrupt("go on?");
@@ -68,7 +65,7 @@ describe.each([
   it("skips what a retry replays, but not the reports of a task that really runs again", async () => {
     const retryPolicy = { maxAttempts: 2, initialInterval: 1, logWarning: false };
     let tries = 0;
-    const job = define(
+    const job = await define(
       async (ctx) => {
         ctx.progress("start");
         await ctx.task("first", () => 1);
@@ -110,12 +107,13 @@ describe("ctx.progress", () => {
         value.done++;
       })
       .addEdge(START, "report");
-    const graph = new StateGraph(State)
+    const outer = new StateGraph(State)
       .addNode("inner", inner.compile())
       .addNode("ask", (_state, ctx) => void ctx.interrupt("go on?"))
       .addEdge(START, "inner")
       .addEdge("inner", "ask")
-      .compile({ checkpointer: new MemorySaver() });
+      .compile();
+    const { graph } = (await inApp({ graph: outer })).graphs;
     await graph.invoke({}, { threadId: "t", runId: "r" });
     expect((await graph.run("r").get()).progress).toEqual({ done: 1 });
     await graph.invoke(resume, { threadId: "t" });

@@ -10,10 +10,11 @@ import {
   tool,
 } from "../../../src/mod.ts";
 import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { inApp } from "../../support/in-app.ts";
+import { abandonWaits, untilPause } from "../../support/until-pause.ts";
 
 const hour = 3_600_000;
 const thread = { threadId: "t" };
-const detached = { ...thread, onWait: "return" } as const;
 const order = {
   overdue: { sleep: hour },
   paid: { signal: "paid", schema: z.number() },
@@ -55,15 +56,16 @@ test("the winner stays the same after a losing date has passed", async () => {
 
 test("a late wake-up picks the wait that ended first", async () => {
   const { graph, ports } = setup(async (ctx) => [(await raceWaits(ctx, order)).name, await ctx.waitForSignal("paid")]);
-  await graph.invoke({}, detached);
+  await untilPause(graph, {}, thread);
+  await abandonWaits(graph);
   await ports.advance(2 * hour);
   await graph.signal("t", "paid", 5);
-  await ports.advance(1_000);
-  expect((await graph.getState(thread))?.values).toEqual(["overdue", 5]);
+  expect(await ports.settle(graph.invoke(null, thread))).toEqual(["overdue", 5]);
 });
 
 test("an answer wins once it is valid", async () => {
-  const { graph } = setup((ctx) => raceWaits(ctx, { ...order, waived: { interrupt: "Waive?", schema: z.boolean() } }));
+  const waits = { ...order, waived: { interrupt: "Waive?", schema: z.boolean() } };
+  const { graph } = (await inApp({ graph: entrypoint("order", (_: unknown, ctx) => raceWaits(ctx, waits)) })).graphs;
   await graph.invoke({}, thread);
   await expect(graph.invoke(new Command({ resume: 1 }), thread)).rejects.toMatchObject({ code: "InvalidArgument" });
   expect(await graph.invoke(new Command({ resume: true }), thread)).toEqual({ name: "waived", value: true });

@@ -1,4 +1,5 @@
 /** `submit` and `run`, in an app, on a cluster and through the URL client. */
+
 import { describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { createApp } from "../../../adapters/app/mod.ts";
@@ -22,6 +23,7 @@ import { connect, connectGraph, createRunStore, runHandler } from "../../../src/
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { inApp } from "../../support/in-app.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
@@ -418,20 +420,17 @@ it("a run that a task submits has its parent's tenant, also in its handle", asyn
 
 it("a process outside a run's regions does not fetch its input", async () => {
   const store = new MemoryStore();
-  const { notes } = define({ checkpointer: new MemorySaver({ store, region }), region });
+  const { notes } = (await inApp({ notes: define().notes }, new MemorySaver({ store, region }), undefined, { region }))
+    .graphs;
   const run = await notes.submit({ text: "private" }, { threadId: "pinned", residency: "eu" });
   await run.result();
   const checkpointer = new MemorySaver({ store, region });
+  const usApp = await inApp({ notes: define().notes }, checkpointer, undefined, {
+    region: "us-east-1",
+    background: false,
+  });
   const getRun = vi.spyOn(checkpointer, "getRun");
-  const abroad = define({ checkpointer, region: "us-east-1" }).notes.run(run.id);
+  const abroad = usApp.graphs.notes.run(run.id);
   await expect(abroad.get()).rejects.toEqual(errorWith("ResidencyViolation"));
   expect(getRun.mock.calls).toEqual([[run.id, { omitInput: true }]]);
-});
-
-it("a graph with only a checkpointer has the same handle", async () => {
-  const { order } = define({ checkpointer: new MemorySaver() });
-  const run = await order.submit({});
-  await finishOrder(run);
-  expect(await run.result()).toMatchObject({ paid: 40 });
-  await expect(define().order.submit({})).rejects.toEqual(invalidField("checkpointer"));
 });

@@ -1,5 +1,5 @@
 /** Subgraphs that a node calls with `graph.invoke()`, which finds the parent through the async context. */
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { afterAll, describe, expect, it } from "vitest";
 import { z } from "zod";
 import { installAsyncContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import {
@@ -17,7 +17,6 @@ import { invalidField, mentioning, nodeFailedWith } from "../../support/error-ma
 import { settle, virtualPorts, watched } from "../../unit/engine/policy/async-helpers.ts";
 import { checkpointerModes, collect, listChannel, thread } from "./helpers.ts";
 
-beforeAll(install);
 afterAll(() => installAsyncContext(undefined as never));
 
 const channels = { answer: Annotation<string>() };

@@ -1,6 +1,6 @@
 // @isolate a refused call adds a listener to the process
 /** Calls without `ctx` from code that has outlived its node. */
-import { beforeAll, describe, expect, it, vi } from "vitest";
+import { describe, expect, it, vi } from "vitest";
 import {
   Agent,
   Annotation,
@@ -18,8 +18,6 @@ import { settle } from "../../unit/engine/policy/async-helpers.ts";
 import { collect, thread } from "./helpers.ts";
 
 expectWarnings("started as an independent run");
-
-beforeAll(install);
 
 const refused = { code: "Cancelled", details: { reason: "caller-stopped" } };
 const echo = entrypoint("echo", (text: string) => text);

@@ -1,4 +1,5 @@
 /** Whose long-term memory a run uses, for each way of naming its owner. */
+
 import { afterEach, describe, expect, test, vi } from "vitest";
 import {
   Agent,
@@ -13,6 +14,7 @@ import {
 } from "../../../src/mod.ts";
 import { encrypted, erase, KeyRing, longTermStore } from "../../../src/storage/savers.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
+import { inApp } from "../../support/in-app.ts";
 
 const notes = ["notes"];
 const ada = { caller: "acme", user: "ada", memoryScope: "user" } as const;
@@ -128,13 +130,14 @@ describe("the scope of a run that names only its user", () => {
 
   test.each(["subgraph", "child", "run"])("passes from a subgraph that declares it to a %s", async (kind) => {
     const saver = new MemorySaver();
-    const inner = entrypoint({ name: "inner", checkpointer: saver }, remember);
-    const middle = entrypoint({ name: "middle", memoryScope: "user" }, async (_: unknown, ctx) => {
+    const inner = entrypoint("inner", remember);
+    const middle = entrypoint({ name: "middle", memoryScope: "user" }, async (_: unknown, ctx): Promise<void> => {
       if (kind === "child") await ctx.runChild(inner, {});
-      else await (kind === "run" ? inner.invoke({}, { threadId: "other" }) : ctx.invoke(inner, {}));
+      else await (kind === "run" ? app.graphs.inner.invoke({}, { threadId: "other" }) : ctx.invoke(inner, {}));
     });
-    const outer = entrypoint({ name: "outer", checkpointer: saver }, (_: unknown, ctx) => ctx.invoke(middle, {}));
-    await outer.invoke({}, { threadId: "t", user: "ada" });
+    const outer = entrypoint("outer", (_: unknown, ctx) => ctx.invoke(middle, {}));
+    const app = await inApp({ outer, inner }, saver);
+    await app.graphs.outer.invoke({}, { threadId: "t", user: "ada" });
     expect(await isShared(saver)).toBe(false);
     expect(await longTermStore(saver, { user: "ada" }).search([])).toHaveLength(1);
   });

@@ -1,10 +1,12 @@
 /** A parent stays in memory, without its slot, while its children are quick. */
+
 import { expect, onTestFinished, test, vi } from "vitest";
-import { CompiledGraph, entrypoint, MemorySaver, type NodeRunContext } from "../../../src/mod.ts";
+import { CompiledGraph, entrypoint, type NodeRunContext } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { maxChildren } from "../../../src/run/request/child-options.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { inApp } from "../../support/in-app.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
@@ -24,13 +26,11 @@ function createLimiter() {
 }
 
 function startParent(body: (ctx: NodeRunContext) => unknown, options: { timeout?: number } = {}) {
-  const log = vi.fn();
-  const ports = Object.assign(virtualPorts(), { logger: { log } });
+  const ports = virtualPorts();
   const executions = vi.fn((_: unknown, ctx: NodeRunContext) => body(ctx));
-  const graph = entrypoint({ name: "parent", checkpointer: new MemorySaver(), ports, ...options }, executions);
-  const stop = new AbortController();
-  const result = ports.settle(graph.invoke({}, { threadId: "t", signal: stop.signal }));
-  return { result, executions, log, stop };
+  const parent = entrypoint({ name: "parent", ...options }, executions);
+  const run = async () => (await inApp({ parent, slow }, undefined, ports)).graphs.parent.invoke({}, { threadId: "t" });
+  return { result: ports.settle(run()), executions };
 }
 
 test("a limiter that outlives the function works around quick children", async () => {
@@ -40,15 +40,6 @@ test("a limiter that outlives the function works around quick children", async (
   );
   expect(await result).toEqual(range(5));
   expect(executions).toHaveBeenCalledOnce();
-});
-
-test("a replay that waits for the limiter of its suspended execution says so", async () => {
-  const limit = createLimiter();
-  const { result, log, stop } = startParent((ctx) => limit(() => ctx.runChild(slow, { n: 1, ms: 60_000 })));
-  const ended = result.catch(() => undefined);
-  await until(() => log.mock.calls.some(([, , fields]) => fields?.reason === "replay-stuck"), { what: "the warning" });
-  stop.abort();
-  await ended;
 });
 
 test("a loop of quick children executes once", async () => {
