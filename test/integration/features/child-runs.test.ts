@@ -31,6 +31,7 @@ import { copyThread, exportThread } from "../../../src/storage/transfer/mod.ts";
 import { listChildren } from "../../../src/storage/waits/children/list-children.ts";
 import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { oldKey, ring } from "../../fixtures/savers/keys.ts";
+import { inApp } from "../../support/in-app.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster, type InProcessClusterOptions } from "./in-process-cluster.ts";
 
@@ -640,12 +641,10 @@ test.each([
 describe("in virtual time", () => {
   const hour = 3_600_000;
   const sleeper = entrypoint("sleeper", (ms: number, ctx) => ctx.sleep(ms).then(() => ms));
-  function run(body: (ctx: NodeRunContext) => unknown, config: InvokeConfig = {}) {
+  async function run(body: (ctx: NodeRunContext) => unknown, config: InvokeConfig = {}) {
     const ports = virtualPorts();
-    const graph = entrypoint({ name: "parent", checkpointer: new MemorySaver(), ports }, (_: unknown, ctx) =>
-      body(ctx),
-    );
-    return ports.settle(graph.invoke(0, { threadId: "t", ...config }));
+    const { graphs } = await inApp({ parent: parentOf(body) }, undefined, ports);
+    return await ports.settle(graphs.parent.invoke(0, { threadId: "t", ...config }));
   }
 
   test("deadlines end paused children", async () => {
@@ -660,13 +659,14 @@ describe("in virtual time", () => {
     async (limit) => {
       const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
       const busy = entrypoint("busy", (ms: number, ctx) => sleep(ports.timers, ms, ctx.signal).then(() => ms));
-      const graph = entrypoint({ name: "parent", checkpointer, ports }, (_: unknown, ctx) =>
+      const parent = parentOf((ctx) =>
         Promise.all([
           ctx.runChild(busy, 1.01 * hour, { detached: true }),
           ctx.runChild(busy, 1.02 * hour),
           ctx.runChild(sleeper, 2 * hour),
         ]),
       );
+      const graph = (await inApp({ parent }, checkpointer, ports)).graphs.parent;
       expect(await codeOf(ports.settle(graph.invoke(0, { threadId: "t", runId: "r", ...limit })))).toBe(
         "DeadlineExceeded",
       );

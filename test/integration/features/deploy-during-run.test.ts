@@ -1,8 +1,8 @@
 /** A deploy kills the process of a run. The same changes let the run continue, with and without a cluster. */
-import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { describe, expect, test } from "vitest";
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { LocalRunner } from "../../../src/engine/local/local-runner.ts";
-import { Annotation, CompiledGraph, type CompileOptions, START, StateGraph } from "../../../src/mod.ts";
+import { Annotation, type CompileOptions, START, StateGraph } from "../../../src/mod.ts";
 import { currentGraph } from "../../../src/run/run-record.ts";
 import { readCatalog } from "../../../src/run/store/graph-version-catalog.ts";
 import { listGraphs } from "../../../src/server/runs-service/operations/list-graphs.ts";
@@ -190,27 +190,5 @@ describe("without a cluster", () => {
     await deployment.deployAndRun({}, "old");
     const saver = deployment.cluster.world.open();
     expect([await readCatalog(saver, "steps"), await listGraphs(saver)]).toEqual([[], []]);
-  });
-
-  test.each([
-    { process: "dead", warnings: 1 },
-    { process: "alive", warnings: 0 },
-  ])("startTimers warns $warnings times about the run of a process that is $process", async (row) => {
-    const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
-    onTestFinished(() => warn.mockRestore());
-    const deployment = new Deployment("local");
-    const { cluster } = deployment;
-    const { plan } = await deployment.deployAndRun({}, "old", "answer");
-    if (row.process === "dead") deployment.kill();
-    const proc = new SimProcess(cluster.sim, "restarted");
-    const graph = new CompiledGraph(plan, { checkpointer: cluster.world.saver(proc), ports: proc.ports });
-    for (let call = 0; call < 2; call++) {
-      await cluster.settle(graph.startTimers());
-      await cluster.advance(30_000);
-    }
-    expect(warn.mock.calls.map(([text]) => text)).toEqual(
-      Array(row.warnings).fill(expect.stringContaining("createApp")),
-    );
-    expect(cluster.runState("old")).toMatchObject({ status: "running", attempt: 1 });
   });
 });

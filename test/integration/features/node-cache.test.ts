@@ -252,8 +252,6 @@ describe("a cached computation that hangs", () => {
     await settle();
     expect(first.value).toEqual({ a: "nothing" });
     fails = false;
-    const second = watched(graph.invoke({}));
-    await settle();
-    expect(second.value).toEqual({ a: "call 2" });
+    expect(await graph.invoke({})).toEqual({ a: "call 2" });
   });
 });

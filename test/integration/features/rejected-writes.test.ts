@@ -34,20 +34,26 @@ function flakyModel() {
 }
 
 describe.each([true, false])("a rejected write, with a parallel node: %s", (hasSibling) => {
-  it("reruns the subgraph that produced it", async () => {
-    const { graph: inner, asked } = flakyModel();
-    const graph = buildGraph((_state, ctx) => ctx.invoke(inner, {}) as Promise<object>, hasSibling);
+  it("reruns the node that produced it", async () => {
+    const { ask, asked } = flakyModel();
+    const graph = buildGraph(ask, hasSibling);
     await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
     expect(asked()).toBe(2);
   });
 
-  it("reruns a subgraph that the error handler called", async () => {
-    const { graph: inner } = flakyModel();
-    const errorHandler = (_state: unknown, _failure: unknown, ctx: NodeContext) => ctx.invoke(inner, {});
-    const graph = buildGraph(() => Promise.reject(new Error("down")), hasSibling, { errorHandler });
+  it("reruns the error handler that produced it", async () => {
+    const graph = buildGraph(() => Promise.reject(new Error("down")), hasSibling, { errorHandler: flakyModel().ask });
     await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
     expect((await graph.invoke(null, thread)).answer).toBe("fine");
+  });
+
+  it("does not repeat a subgraph that has finished", async () => {
+    const { graph: inner, asked } = flakyModel();
+    const graph = buildGraph((_state, ctx) => ctx.invoke(inner, {}) as Promise<object>, hasSibling);
+    await expect(graph.invoke({}, thread)).rejects.toThrow("bad answer");
+    await expect(graph.invoke(null, thread)).rejects.toThrow("bad answer");
+    expect(asked()).toBe(1);
   });
 
   it("is replaced in the cache by the next result", async () => {

@@ -1,4 +1,4 @@
-/** The replay checks hold for an EU tenant's encrypted run that fails on one replica's worker and is retried on another's. */
+/** Replay holds for an EU tenant's encrypted run that fails on one replica's worker and is retried on another's. */
 import { expect, test } from "vitest";
 import { entrypoint, MemorySaver, type NodeRunContext, type Saver } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
@@ -16,41 +16,17 @@ interface Shop {
   send(text: string): string;
 }
 
-/** Both mails have the same name and position, and no arguments. */
-async function afterFailedTask(ctx: NodeRunContext, shop: Shop) {
-  try {
-    await ctx.task("pay", () => shop.charge());
-  } catch (error) {
-    await ctx.task("mail", () => shop.send("Sorry, Ada"));
-    throw error;
-  }
-  return await ctx.task("mail", () => shop.send("Thanks, Ada"));
-}
-
-async function afterPlainError(ctx: NodeRunContext, shop: Shop) {
+async function checkOut(ctx: NodeRunContext, shop: Shop) {
   try {
     shop.charge();
   } catch (error) {
-    await ctx.task("mail", () => shop.send("Sorry, Ada"));
+    await ctx.task("mail", shop.send, "Sorry, Ada");
     throw error;
   }
-  return await ctx.task("mail", () => shop.send("Thanks, Ada"));
+  return await ctx.task("mail", shop.send, "Thanks, Ada");
 }
 
-test.each([
-  {
-    title: "a call after a failure gets its own result",
-    checkOut: afterFailedTask,
-    result: { run: { status: "succeeded" }, output: "Thanks, Ada" },
-    resent: ["Thanks, Ada"],
-  },
-  {
-    title: "a changed path is refused",
-    checkOut: afterPlainError,
-    result: { run: { status: "failed", error: { details: { reason: "replay-path-changed" } } } },
-    resent: [],
-  },
-])("$title, and erasure leaves no record of it", async ({ checkOut, result, resent }) => {
+test("a call gets its own result, and erasure leaves no record of it", async () => {
   const store = new MemoryStore();
   const open = () =>
     encrypted(new MemorySaver({ store, region }), { keys: KeyRing.parse(`k:${btoa("k".repeat(32))}`) });
@@ -67,7 +43,7 @@ test.each([
         return text;
       },
     };
-    const graph = entrypoint({ name: "order", replay: "strict" }, async (_: unknown, ctx) => {
+    const graph = entrypoint("order", async (_: unknown, ctx) => {
       await ctx.task("confirm", () => shop.send("Hello, Ada"));
       return await checkOut(ctx, shop);
     });
@@ -88,7 +64,7 @@ test.each([
   expect(await readWrites(new MemorySaver({ store, region }))).not.toMatch(/Sorry, Ada|"mail"/);
 
   const retried = await runOnNewReplica(true);
-  expect(retried).toMatchObject({ ...result, sent: resent });
+  expect(retried).toMatchObject({ run: { status: "succeeded" }, output: "Thanks, Ada", sent: ["Thanks, Ada"] });
   expect((await open().getRun(`acme/${retried.run.runId}`))?.spec.residency?.regions).toContain(region);
 
   expect(await erase(open(), { tenant: "acme" })).toMatchObject({ threads: 1, runs: 2 });

@@ -137,9 +137,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     await settle();
     expect(first.state).toBe("rejected");
     fails = false;
-    const second = watched(graph.invoke({}, { threadId: "second" }));
-    await settle();
-    expect(second.value).toEqual({ answer: "call 2" });
+    expect(await graph.invoke({}, { threadId: "second" })).toEqual({ answer: "call 2" });
   });
 
   it.each(["runId", "durability", "interruptBefore", "residency"] as const)("rejects the %s option", async (field) => {

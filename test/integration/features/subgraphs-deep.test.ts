@@ -1,10 +1,7 @@
-/** If a node fails after its nested subgraphs have finished, they run again with the same idempotency keys. */
+/** If a node fails after its nested subgraphs have finished, they do not run again. */
 import { describe, expect, it } from "vitest";
 import { Annotation, Command, MemorySaver, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
-import { expectWarnings } from "../../support/warnings.ts";
 import { listChannel, thread } from "./helpers.ts";
-
-expectWarnings("has restarted with other data");
 
 const retryPolicy = { initialInterval: 0 };
 
@@ -45,27 +42,27 @@ function buildNestedGraph({ keys, stateful, fails: [middle, outer], retried }: N
 describe.each(["sync", "async", "exit"] as const)("durability %s", (durability) => {
   const config = { ...thread, durability };
 
-  it("reuses the idempotency key when a failed run is resumed", async () => {
+  it("pays once when a failed run is resumed", async () => {
     const keys: string[] = [];
     const graph = buildNestedGraph({ keys, fails: [0, 1], retried: false });
     await expect(graph.invoke({}, config)).rejects.toThrow("again");
-    expect((await graph.invoke(null, config)).log).toEqual(["payment 2"]);
-    expect(new Set(keys).size).toBe(1);
+    expect((await graph.invoke(null, config)).log).toEqual(["payment 1"]);
+    expect(keys).toHaveLength(1);
   });
 
-  it("reuses the idempotency key when a stateful subgraph is retried", async () => {
+  it("pays once when a stateful subgraph is retried", async () => {
     const keys: string[] = [];
     const graph = buildNestedGraph({ keys, stateful: true, fails: [0, 1], retried: true });
-    expect((await graph.invoke({}, config)).log).toEqual(["payment 1", "payment 2"]);
-    expect(new Set(keys).size).toBe(1);
+    expect((await graph.invoke({}, config)).log).toEqual(["payment 1"]);
+    expect(keys).toHaveLength(1);
   });
 });
 
-it("counts failures separately at each nesting level", async () => {
+it("pays once when each nesting level is retried", async () => {
   const keys: string[] = [];
   const graph = buildNestedGraph({ keys, stateful: true, fails: [1, 1], retried: true });
-  expect((await graph.invoke({}, thread)).log).toEqual(["payment 1", "payment 2", "payment 3"]);
-  expect(new Set(keys).size).toBe(1);
+  expect((await graph.invoke({}, thread)).log).toEqual(["payment 1"]);
+  expect(keys).toHaveLength(1);
 });
 
 describe.each([{}, { checkpointer: true as const }])(

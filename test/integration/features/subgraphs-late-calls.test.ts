@@ -1,5 +1,6 @@
 // @isolate a refused call adds a listener to the process
 /** Calls without `ctx` from code that has outlived its node. */
+
 import { describe, expect, it, vi } from "vitest";
 import {
   Agent,
@@ -13,11 +14,9 @@ import {
   task,
 } from "../../../src/mod.ts";
 import { scriptedModel, virtualPorts } from "../../../src/testing/mod.ts";
-import { expectWarnings } from "../../support/warnings.ts";
+import { inApp } from "../../support/in-app.ts";
 import { settle } from "../../unit/engine/policy/async-helpers.ts";
 import { collect, thread } from "./helpers.ts";
-
-expectWarnings("started as an independent run");
 
 const refused = { code: "Cancelled", details: { reason: "caller-stopped" } };
 const echo = entrypoint("echo", (text: string) => text);
@@ -34,12 +33,7 @@ interface Scene {
 type Case = [name: string, node: (scene: Scene) => unknown, policies?: object];
 
 /** Runs a node, and after the end of its run makes the call that it left behind. */
-async function callLate(
-  [, node, policies]: Case,
-  call: () => Promise<unknown>,
-  isStored = true,
-  isStrict = true,
-): Promise<unknown> {
+async function callLate([, node, policies]: Case, call: () => Promise<unknown>, isStored = true): Promise<unknown> {
   const ended = Promise.withResolvers<void>();
   const abort = new AbortController();
   let late: Promise<unknown> | undefined;
@@ -49,7 +43,7 @@ async function callLate(
   await new StateGraph({ unused: Annotation() })
     .addNode("n", async (_, ctx) => void (await node({ ctx, leave, cancel: () => abort.abort() })), policies)
     .addEdge(START, "n")
-    .compile({ ...(isStored && { checkpointer: new MemorySaver() }), ...(isStrict && { replay: "strict" }) })
+    .compile(isStored ? { checkpointer: new MemorySaver() } : {})
     .invoke({}, { ...thread, signal: abort.signal })
     .catch(() => undefined);
   await settle();
@@ -86,10 +80,6 @@ const finished: Case[] = [
   ["a retry that returned", ({ ctx, leave }) => (ctx.retryAttempt === 1 ? fail() : leave()), { retryPolicy }],
   ["a finished task of a node that paused", ({ ctx, leave }) => ctx.task("t", leave).then(() => ctx.interrupt("Pay?"))],
   [
-    "a finished task whose sibling is running when the node fails",
-    ({ ctx, leave }) => Promise.all([ctx.task("slow", never), ctx.task("t", leave).then(fail)]),
-  ],
-  [
     "a finished task of a node that timed out",
     ({ ctx, leave }) => ctx.task({ name: "t", timeout: 60_000 }, async () => leave()).then(never),
     { timeout: 100 },
@@ -106,21 +96,11 @@ const finished: Case[] = [
 ];
 
 describe.each([true, false])("with a store: %s", (isStored) => {
-  it.each(cutOff)("under strict, refuses a call from %s", async (...scenario) => {
+  it.each(cutOff)("refuses a call from %s", async (...scenario) => {
     await expect(callLate(scenario, () => echo.invoke("ran"), isStored)).rejects.toMatchObject(refused);
   });
 
-  it.each(cutOff)("without strict, starts a call that nothing awaits from %s", async (...scenario) => {
-    expect(await callLate(scenario, () => echo.invoke("ran"), isStored, false)).toBe("ran");
-  });
-
-  it("without strict, keeps serving a queue that has run a job for the node", async () => {
-    const node = leaveAnd(() => echo.invoke("first").then(fail));
-    const runBatch = async () => await Promise.all(["a", "b"].map(async (job) => await echo.invoke(await job)));
-    expect(await callLate(["", node], runBatch, isStored, false)).toEqual(["a", "b"]);
-  });
-
-  it("without strict, refuses the remaining jobs of a limiter", async () => {
+  it("refuses the remaining jobs of a limiter", async () => {
     const limit = createLimiter();
     const started: string[] = [];
     const node = ({ cancel }: Scene) => {
@@ -130,12 +110,12 @@ describe.each([true, false])("with a store: %s", (isStored) => {
       });
       return Promise.all(["a", "b", "c"].map((who) => limit(() => pay.invoke(who))));
     };
-    await callLate(["", node], never, isStored, false);
+    await callLate(["", node], never, isStored);
     await limit(settle);
     expect(started).toEqual(["a"]);
   });
 
-  it.each(["node", "branch"])("without strict, refuses a call that a %s awaits, and later ones", async (awaiter) => {
+  it.each(["node", "branch"])("refuses a call that a %s awaits, and later ones", async (awaiter) => {
     const lookup = Promise.withResolvers<void>();
     const outcome = Promise.withResolvers<unknown>();
     const work = async () => {
@@ -147,30 +127,13 @@ describe.each([true, false])("with a store: %s", (isStored) => {
       lookup.resolve();
       return outcome.promise.then(() => echo.invoke("ran"));
     };
-    await expect(callLate(["", node, { timeout: 20 }], later, isStored, false)).rejects.toMatchObject(refused);
+    await expect(callLate(["", node, { timeout: 20 }], later, isStored)).rejects.toMatchObject(refused);
     expect(await outcome.promise).toMatchObject(refused);
   });
 
   it.each(finished)("starts an independent run from %s", async (...scenario) => {
     expect(await callLate(scenario, () => echo.invoke("ran"), isStored)).toBe("ran");
   });
-});
-
-it("keeps serving a timer that a paused node started, and warns once for the node", async () => {
-  const log = vi.fn();
-  const tick = Promise.withResolvers<void>();
-  const results: Promise<unknown>[] = [];
-  const ports = { ...virtualPorts(), logger: { log } };
-  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver(), ports }, (_: number, ctx) => {
-    for (const job of ["a", "b"])
-      results.push(new Promise((resolve) => void tick.promise.then(() => resolve(echo.invoke(job)))));
-    ctx.interrupt("Continue?");
-  });
-  for (const threadId of ["t", "u"]) await graph.invoke(1, { threadId });
-  tick.resolve();
-  expect(await Promise.all(results)).toEqual(["a", "b", "a", "b"]);
-  const warnings = () => log.mock.calls.filter(([level]) => level === "warn").map(([, text]) => text);
-  await expect.poll(warnings).toEqual([expect.stringMatching(/Pass ctx .* threadId/)]);
 });
 
 const agent = Agent.builder("agent").llm(scriptedModel([])).build();
@@ -184,13 +147,10 @@ it.each<[string, () => Promise<unknown>]>([
   await expect(callLate(paused, call)).rejects.toMatchObject(refused);
 });
 
-it("refuses a task function after a pause", async () => {
-  await expect(
-    callLate(
-      paused,
-      task("pay", () => "ran"),
-    ),
-  ).rejects.toMatchObject({ code: "Cancelled" });
+it("does not run a task function after a pause", async () => {
+  const pay = vi.fn();
+  await expect(callLate(paused, task("pay", pay))).rejects.toThrow("interrupted");
+  expect(pay).not.toHaveBeenCalled();
 });
 
 it("starts a call that names its thread after a pause", async () => {
@@ -207,12 +167,12 @@ function createLimiter() {
   };
 }
 
-it("under strict, pays each customer once, as the run's user, through a shared limiter and a pause", async () => {
+it("pays each customer once, as the run's user, through a shared limiter and a pause", async () => {
   const paid: string[] = [];
   const limit = createLimiter();
   const lookup = Promise.withResolvers<void>();
   const pay = entrypoint("pay", (who: string, ctx) => paid.push(`${who} ${ctx.threadId} ${ctx.user}`));
-  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver(), replay: "strict" }, async (_: number, ctx) => {
+  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, async (_: number, ctx) => {
     await pay.invoke("first");
     const payments = ["a", "b"].map((who) => limit(() => lookup.promise.then(() => pay.invoke(who))));
     ctx.interrupt("Continue?");
@@ -237,13 +197,14 @@ it("wakes a suspended parent for its call", async () => {
     started.resolve();
     return delay(60_000);
   });
-  const graph = entrypoint({ name: "g", checkpointer: new MemorySaver(), ports }, async (_: number, ctx) => {
+  const parent = entrypoint("parent", async (_: number, ctx) => {
     executions++;
     await pay.invoke(0);
     await Promise.allSettled([ctx.runChild(child, 1), delay(20_000).then(() => pay.invoke(1))]);
   });
-  const result = graph.invoke(1, { threadId: "t" });
-  await started.promise;
+  const { graphs } = await inApp({ parent, child }, undefined, ports);
+  const result = graphs.parent.invoke(1, { threadId: "t" });
+  await ports.settle(started.promise);
   await ports.clock.advance(50_000);
   expect({ paid, executions }).toEqual({ paid: ["t", "t"], executions: 2 });
   await ports.clock.advance(60_000);

@@ -1,4 +1,4 @@
-/** Which subgraphs restart or resume when their node is retried, and with which idempotency keys. */
+/** Which subgraphs run again or resume when their node is retried, and with which idempotency keys. */
 import { describe, expect, it } from "vitest";
 import {
   Annotation,
@@ -12,7 +12,6 @@ import {
   untracked,
 } from "../../../src/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
-import type { Commit } from "../../../src/storage/checkpoint/saver.ts";
 import { crashAfterWrite, fastClockPorts } from "../../support/crash-after-write.ts";
 import { until } from "../../support/wait.ts";
 import { checkpointerModes, listChannel, thread } from "./helpers.ts";
@@ -28,29 +27,40 @@ function model(answers: readonly string[], keys: string[] = []) {
     .compile({ name: "model" });
 }
 
-async function invokeAndParse(graph: ReturnType<typeof model>, ctx: NodeContext) {
-  const { answer } = (await ctx.invoke(graph, {})) as { answer: string };
+async function invokeAndParse(graph: ReturnType<typeof model>, ctx: NodeContext, id?: string) {
+  const { answer } = (await ctx.invoke(graph, {}, { id })) as { answer: string };
   return { answer: JSON.parse(answer) as string };
 }
 
 describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
-  it("reruns a finished subgraph with the same idempotency key", async () => {
+  it("gives a retry the output of a finished subgraph", async () => {
     const keys: string[] = [];
     const inner = model(["not json", '"fine"'], keys);
     const graph = newBuilder()
       .addNode("call", (_state, ctx) => invokeAndParse(inner, ctx), { retryPolicy })
       .addEdge(START, "call")
       .compile(compileOptions());
-    expect((await graph.invoke({}, thread)).answer).toBe("fine");
-    expect([keys.length, new Set(keys).size]).toEqual([2, 1]);
+    await expect(graph.invoke({}, thread)).rejects.toThrow("not valid JSON");
+    expect(keys).toHaveLength(1);
   });
 
-  it("reruns a finished subgraph inside a retried durable task", async () => {
+  it("runs a subgraph again, with new keys, if its ID names the attempt", async () => {
+    const keys: string[] = [];
+    const inner = model(["not json", '"fine"'], keys);
+    const graph = newBuilder()
+      .addNode("call", (_state, ctx) => invokeAndParse(inner, ctx, String(ctx.retryAttempt)), { retryPolicy })
+      .addEdge(START, "call")
+      .compile(compileOptions());
+    expect((await graph.invoke({}, thread)).answer).toBe("fine");
+    expect([keys.length, new Set(keys).size]).toEqual([2, 2]);
+  });
+
+  it("does the same inside a retried task", async () => {
     const keys: string[] = [];
     const inner = model(["not json", "nor this", '"fine"'], keys);
     const graph = newBuilder()
       .addNode("call", (_state, ctx) =>
-        ctx.task({ name: "parse", retry: retryPolicy }, () => invokeAndParse(inner, ctx)),
+        ctx.task({ name: "parse", retry: retryPolicy }, () => invokeAndParse(inner, ctx, String(ctx.retryAttempt))),
       )
       .addEdge(START, "call")
       .compile(compileOptions());
@@ -58,7 +68,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
     expect(keys).toHaveLength(3);
   });
 
-  it.each([true, false])("lets a retry call a different subgraph (named: %s)", async (named) => {
+  it("lets a retry call a different subgraph", async () => {
     const steps: string[] = [];
     const service = (name: string, fails: boolean) =>
       newBuilder()
@@ -69,7 +79,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
         })
         .addEdge(START, "connect")
         .addEdge("connect", `ask ${name}`)
-        .compile(named ? { name } : {});
+        .compile({ name });
     const [cloud, local] = [service("cloud", true), service("local", false)];
     const graph = newBuilder()
       .addNode("call", (_state, ctx) => ctx.invoke(ctx.retryAttempt === 1 ? cloud : local, {}) as Promise<object>, {
@@ -131,14 +141,15 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
 });
 
 describe("with stored subgraph state", () => {
-  it("after a failure, reruns a finished subgraph and resumes an unfinished one", async () => {
-    const inner = model(["not json", "nor this", '"fine"']);
+  it("after a failure, resumes an unfinished subgraph and keeps the output of a finished one", async () => {
+    const keys: string[] = [];
+    const inner = model(['"fine"'], keys);
     const steps: string[] = [];
     const long = new StateGraph({ log: listChannel() })
       .addNode("one", () => void steps.push("one"))
       .addNode("two", async (_state, ctx) => {
-        steps.push("two");
         await invokeAndParse(inner, ctx);
+        if (steps.push("two") < 4) throw new Error("not yet");
       })
       .addEdge(START, "one")
       .addEdge("one", "two")
@@ -147,13 +158,15 @@ describe("with stored subgraph state", () => {
       .addNode("long", long)
       .addEdge(START, "long")
       .compile({ checkpointer: new MemorySaver() });
-    await expect(graph.invoke({}, thread)).rejects.toThrow("not valid JSON");
-    await expect(graph.invoke(null, thread)).rejects.toThrow("not valid JSON");
+    await expect(graph.invoke({}, thread)).rejects.toThrow("not yet");
+    await expect(graph.invoke(null, thread)).rejects.toThrow("not yet");
     await graph.invoke(null, thread);
     expect(steps).toEqual(["one", "two", "two", "two"]);
+    expect(keys).toHaveLength(1);
   });
 
-  it("keeps a subgraph's resume value and idempotency keys across attempts", async () => {
+  it("keeps the output of an approved subgraph across attempts", async () => {
+    let attempts = 0;
     const keys: string[] = [];
     const inner = newBuilder()
       .addNode("approve", (_state, ctx) => ({ answer: ctx.interrupt<string>("fine?") }))
@@ -166,7 +179,7 @@ describe("with stored subgraph state", () => {
         "call",
         async (_state, ctx) => {
           const end = await ctx.invoke(inner, {});
-          if (keys.length < 3) throw new SyntaxError("not yet");
+          if (++attempts < 3) throw new SyntaxError("not yet");
           return end as object;
         },
         { retryPolicy: { ...retryPolicy, maxAttempts: 2 } },
@@ -176,7 +189,7 @@ describe("with stored subgraph state", () => {
     await graph.invoke({}, thread);
     await expect(graph.invoke(new Command({ resume: "yes" }), thread)).rejects.toThrow("not yet");
     expect((await graph.invoke(null, thread)).answer).toBe("yes");
-    expect([keys.length, new Set(keys).size]).toEqual([3, 1]);
+    expect(keys).toHaveLength(1);
   });
 
   it.each([1, 2])("does not rerun subgraphs that finished before a crash in attempt %i", async (crashAttempt) => {
@@ -205,55 +218,10 @@ describe("with stored subgraph state", () => {
         .compile({ name: "g", checkpointer: saver, ports });
     const config = { threadId: "t", runId: "r" };
     // The parent commits its input, then each subgraph commits its input and its result.
-    const first = crashAfterWrite(store, "commit", 1 + 2 * (crashAttempt + 1));
+    const first = crashAfterWrite(store, "commit", 5);
     void make(first.saver, first.ports, true).invoke({}, config);
     await until(first.isDead, { what: "the first process to crash" });
     expect((await make(new MemorySaver({ store }), fastClockPorts(), false).invoke({}, config)).answer).toBe("done");
-    expect(ran).toEqual([...Array.from({ length: crashAttempt }, () => "one"), "two", "after"]);
-  });
-
-  it("resumes an error handler's subgraph stored under the legacy namespace", async () => {
-    const store = new MemoryStore();
-    const ran: string[] = [];
-    const make = (saver: Saver, ports: Ports) => {
-      const refund = new StateGraph({ log: listChannel() })
-        .addNode("one", () => void ran.push("one"))
-        .addNode("two", () => void ran.push("two"))
-        .addEdge(START, "one")
-        .addEdge("one", "two")
-        .compile({ name: "refund" });
-      return new StateGraph({ log: listChannel() })
-        .addNode("order", () => Promise.reject(new Error("declined")), {
-          errorHandler: (_state, _failure, ctx) => ctx.invoke(refund, {}) as Promise<object>,
-        })
-        .addEdge(START, "order")
-        .compile({ name: "g", checkpointer: saver, ports });
-    };
-    const config = { threadId: "t", runId: "r" };
-    const first = crashAfterWrite(store, "commit", 3);
-    void make(legacyNamespaceSaver(first.saver), first.ports).invoke({}, config);
-    await until(first.isDead, { what: "the first process to crash" });
-    await make(new MemorySaver({ store }), fastClockPorts()).invoke({}, config);
-    expect(ran).toEqual(["one", "two"]);
+    expect(ran).toEqual(["one", "two", "after"]);
   });
 });
-
-/** Stores an error handler's subgraph under the namespace that older versions used. */
-function legacyNamespaceSaver(saver: Saver): Saver {
-  return new Proxy(saver, {
-    get(target, key) {
-      const value = Reflect.get(target, key, target) as unknown;
-      if (typeof value !== "function") return value;
-      if (key !== "commit") return value.bind(target);
-      return (commits: readonly Commit[]) =>
-        target.commit(
-          commits.map((commit) => {
-            const { checkpoint } = commit;
-            return checkpoint
-              ? { ...commit, checkpoint: { ...checkpoint, ns: checkpoint.ns.replace("/~", "/") } }
-              : commit;
-          }),
-        );
-    },
-  });
-}

@@ -239,17 +239,13 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     expect(end.state).toBe("resolved");
   });
 
-  it("stops a failed attempt's parallel subgraphs, including those in durable tasks", async () => {
+  it("lets a failed attempt's parallel subgraphs finish, so that the retry repeats none", async () => {
     const ran: string[] = [];
     let attempts = 0;
-    const gate = Promise.withResolvers<void>();
+    const failed = Promise.withResolvers<void>();
     const slow = new StateGraph({ log: listChannel() })
-      .addNode("wait", async () => {
-        if (attempts === 1) await gate.promise;
-      })
-      .addNode("then", () => {
-        ran.push(`then in try ${attempts}`);
-      })
+      .addNode("wait", () => failed.promise.then(settle))
+      .addNode("then", () => void ran.push(`then in try ${attempts}`))
       .addEdge(START, "wait")
       .addEdge("wait", "then")
       .compile();
@@ -259,6 +255,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         async (_state, ctx) => {
           attempts++;
           const fails = async () => {
+            failed.resolve();
             if (attempts === 1) throw new Error("not yet");
           };
           await Promise.all([ctx.invoke(slow, {}), ctx.task("slow", async () => await slow.invoke({}, ctx)), fails()]);
@@ -266,15 +263,10 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
         },
         { retryPolicy: { initialInterval: 0 } },
       )
-      .addNode("after", async () => {
-        gate.resolve();
-        for (let turn = 0; turn < 10; turn++) await settle();
-      })
       .addEdge(START, "call")
-      .addEdge("call", "after")
       .compile(compileOptions());
     expect((await graph.invoke({}, thread)).log).toEqual(["try 2"]);
-    expect(ran).toEqual(["then in try 2", "then in try 2"]);
+    expect(ran).toEqual(["then in try 1", "then in try 1"]);
   });
 
   it("resets the calling node's idle timeout on subgraph steps and heartbeats", async () => {

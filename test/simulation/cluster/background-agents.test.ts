@@ -1,4 +1,5 @@
 /** The delivery of background results in virtual time: under crashes, beside unfinished turns, and after a stop. */
+
 import { expect, test } from "vitest";
 import { z } from "zod";
 import {
@@ -14,6 +15,7 @@ import { isFollowUpRun } from "../../../src/run/child-ids.ts";
 import { textOf } from "../../../src/sdk/agent/messages.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
+import { inApp } from "../../support/in-app.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
@@ -29,7 +31,7 @@ const researcher = Agent.builder("researcher")
   .build();
 
 /** The message "call A B" calls those tools, and "fail" fails once. */
-function createLead(options: object = {}) {
+function createLead() {
   let failures = 0;
   const llm = scriptedModel(({ prompt }) => {
     const [verb, ...names] = textOf(prompt.at(-1) as AgentMessage).split(" ");
@@ -38,14 +40,14 @@ function createLead(options: object = {}) {
     return verb === "Background" ? "News." : "OK.";
   });
   const tools = [researcher.asTool({ runAs: "background" }), pay, hang];
-  return createReactAgent({ name: "lead", llm, tools, ...options });
+  return createReactAgent({ name: "lead", llm, tools });
 }
 
 const say = (content: string) => ({ messages: [{ role: "user" as const, content }] });
 
-function setUp() {
+async function setUp() {
   const [saver, ports] = [new MemorySaver(), virtualPorts()];
-  const lead = createLead({ checkpointer: saver, ports });
+  const { lead } = (await inApp({ lead: createLead() }, saver, ports)).graphs;
   const invoke = (...[input, config]: Parameters<typeof lead.invoke>) =>
     ports.settle(lead.invoke(input, { ...thread, ...config }).catch((thrown: unknown) => thrown));
   const repliesAfter = async (delayMs: number) => {
@@ -63,7 +65,7 @@ const unfinishedTurns = [
 ] as const;
 
 test.each(unfinishedTurns)("a result waits behind %s", async (_name, text, config, resume) => {
-  const { invoke, repliesAfter } = setUp();
+  const { invoke, repliesAfter } = await setUp();
   await invoke(say("call researcher"));
   await invoke(say(text), config);
   expect(await repliesAfter(30_000)).toBe("OK.");
@@ -75,7 +77,7 @@ test.each([
   ["a retry", null, "OK. OK. News."],
   ["the next message", say("hello"), "OK. News."],
 ])("a result never replaces a failed turn, and arrives with %s", async (_name, input, replies) => {
-  const { invoke, repliesAfter } = setUp();
+  const { invoke, repliesAfter } = await setUp();
   await invoke(say("call researcher"));
   await invoke(say("fail"));
   expect(await repliesAfter(29 * 3_600_000)).toBe("OK.");
@@ -87,11 +89,12 @@ test("a follow-up with data waits a day for the retry of a failed run, and then 
   const [checkpointer, ports] = [new MemorySaver(), virtualPorts()];
   const child = entrypoint("child", (_: unknown, ctx) => ctx.sleep(10_000));
   const inputs: string[] = [];
-  const parent = entrypoint({ name: "parent", checkpointer, ports }, async (text: string, ctx) => {
+  const definition = entrypoint("parent", async (text: string, ctx) => {
     inputs.push(text);
     if (text === "start") await ctx.startChild(child, 0, { detached: true, followUp: "collect" });
     if (text === "fail") throw new Error("planned");
   });
+  const { parent } = (await inApp({ parent: definition, child }, checkpointer, ports)).graphs;
   await ports.settle(parent.invoke("start", thread));
   await expect(ports.settle(parent.invoke("fail", thread))).rejects.toThrow("planned");
   await ports.advance(23 * 3_600_000);
@@ -102,7 +105,7 @@ test("a follow-up with data waits a day for the retry of a failed run, and then 
 });
 
 test("a follow-up that another turn overtakes leaves that turn paused, and is repeated", async () => {
-  const { saver, lead, invoke, repliesAfter } = setUp();
+  const { saver, lead, invoke, repliesAfter } = await setUp();
   const admit = saver.admit.bind(saver);
   saver.admit = async (admission) => {
     if (isFollowUpRun(admission.spec.runId)) {
@@ -120,7 +123,7 @@ test("a follow-up that another turn overtakes leaves that turn paused, and is re
 });
 
 test("a stop before the tool's result is stored cancels the task, and continuing restarts it", async () => {
-  const { saver, ports, invoke, repliesAfter } = setUp();
+  const { saver, ports, invoke, repliesAfter } = await setUp();
   const stop = new AbortController();
   const put = saver.putDocument.bind(saver);
   saver.putDocument = async (write) => {
@@ -137,7 +140,7 @@ test("a stop before the tool's result is stored cancels the task, and continuing
 });
 
 test("a stop after the tool's result is stored leaves the task running", async () => {
-  const { ports, invoke, repliesAfter } = setUp();
+  const { ports, invoke, repliesAfter } = await setUp();
   const stop = new AbortController();
   ports.timers.after(1_000, () => stop.abort());
   await invoke(say("call researcher hang"), { signal: stop.signal });

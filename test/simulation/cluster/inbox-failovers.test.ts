@@ -1,11 +1,13 @@
 /** A thread and its signal inbox go back separately: the inbox in a Redis Cluster failover, and the thread in time travel. */
+
 import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { filterInbox, SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { untilPause } from "../../support/until-pause.ts";
 
-const detached = { threadId: "t", onWait: "return" } as const;
+const thread = { threadId: "t" };
 const range = (length: number) => Array.from({ length }, (_, index) => `n${index}`);
 
 /** Each step of the graph consumes `batch` signals. A signal's payload is also its idempotency key. */
@@ -79,7 +81,7 @@ test("an inbox that has lost more fails every wait until the failed run is conti
   const refusal = { code: "DataLoss", details: { reason: "signal-receipts-lost" } };
   await expect(listen()).rejects.toMatchObject(refusal);
   await expect(listen()).rejects.toMatchObject(refusal);
-  await ports.settle(graph.invoke(null, detached));
+  await ports.settle(untilPause(graph, null, thread));
 
   expect(await listen()).toEqual(["counted", ...range(101), "n0", "new"]);
 });
@@ -91,7 +93,7 @@ test("a worker whose claim went back with the inbox leaves the signals there", a
   await consume(["one"]);
   await replaceInbox(value);
   const putWrites = saver.putWrites.bind(saver);
-  await graph.invoke({ batch: 1 }, detached);
+  await untilPause(graph, { batch: 1 }, thread);
   vi.spyOn(saver, "putWrites").mockImplementation((batch) =>
     putWrites(batch.map((request) => ({ ...request, fence: { ...request.fence, epoch: -1 } }))),
   );

@@ -2,24 +2,17 @@
 
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
-import {
-  Annotation,
-  Command,
-  entrypoint,
-  type InvokeConfig,
-  MemorySaver,
-  START,
-  StateGraph,
-} from "../../../src/mod.ts";
+import { Annotation, Command, entrypoint, type InvokeConfig, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { inApp } from "../../support/in-app.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const childMs = 60_000;
 const thread = { threadId: "t" };
 
-function setUp() {
+async function setUp() {
   const ports = virtualPorts();
   const child = entrypoint("helper", async (name: string, ctx) => {
     if (name === "ask") return ctx.interrupt<string>("sure?");
@@ -27,7 +20,7 @@ function setUp() {
     return "result";
   });
   const state = { name: Annotation<string>(), log: listChannel() };
-  const graph = new StateGraph({ state, input: z.object({ name: z.string() }) })
+  const parent = new StateGraph({ state, input: z.object({ name: z.string() }) })
     .addNode("first", ({ name }) => ({ log: [name] }))
     .addNode("second", async ({ name }, ctx) => {
       if (name === "sleep") await ctx.sleep(childMs);
@@ -37,7 +30,8 @@ function setUp() {
     .addEdge(START, "first")
     .addEdge("first", "second")
     .addEdge("second", "third")
-    .compile({ name: "parent", checkpointer: new MemorySaver(), ports });
+    .compile({ name: "parent" });
+  const graph = (await inApp({ parent, child }, undefined, ports)).graphs.parent;
   const call = (input: unknown, config: InvokeConfig = {}) => graph.invoke(input as never, { ...thread, ...config });
   return {
     graph,
@@ -47,7 +41,6 @@ function setUp() {
       call({ name }, config).catch(() => undefined);
       await ports.advance(ms);
     },
-    [Symbol.asyncDispose]: async () => undefined,
   };
 }
 
@@ -60,7 +53,7 @@ describe("rollback", () => {
     ["woken", childMs + 2_000],
     ["suspended again", childMs + 30_000],
   ])("undoes all steps of a parent that is %s", async (_state, ms) => {
-    await using app = setUp();
+    const app = await setUp();
     await app.invoke({ name: "before" });
     await app.runFor(ms, "parent");
     expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: ["before", "after"] });
@@ -86,14 +79,14 @@ describe("rollback", () => {
   });
 
   test("of a rollback does not bring back the first parent's steps", async () => {
-    await using app = setUp();
+    const app = await setUp();
     await app.runFor(30_000, "parent");
     await app.runFor(30_000, "parent", rollback);
     expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: ["after"] });
   });
 
   test.each(["ask", "sleep"])("keeps the steps of a run that paused to %s", async (name) => {
-    await using app = setUp();
+    const app = await setUp();
     await app.runFor(30_000, name);
     expect(await app.invoke({ name: "after" }, rollback)).toMatchObject({ log: [name, "after"] });
   });
@@ -101,7 +94,7 @@ describe("rollback", () => {
   test.each(["working", "suspended"])("of a %s parent keeps the steps before its last signal", async (state) => {
     const ports = virtualPorts();
     const child = entrypoint("slow", () => sleep(ports.timers, childMs));
-    const graph = new StateGraph({ log: listChannel() })
+    const payments = new StateGraph({ log: listChannel() })
       .addNode("first", async (_state, ctx) => void (await ctx.runChild(child, 1)))
       .addNode("wait", async (_state, ctx) => ({ log: [await ctx.waitForSignal<string>("pay")] }))
       .addNode("work", async (_state, ctx) => {
@@ -111,7 +104,8 @@ describe("rollback", () => {
       .addEdge("first", "wait")
       .addEdge("wait", "work")
       .addEdge("work", "wait")
-      .compile({ name: "payments", checkpointer: new MemorySaver(), ports });
+      .compile({ name: "payments" });
+    const graph = (await inApp({ payments, child }, undefined, ports)).graphs.payments;
     graph.invoke({ log: ["start"] }, thread).catch(() => undefined);
     for (const payment of ["one", "two"]) {
       await ports.advance(2 * childMs);
@@ -123,7 +117,7 @@ describe("rollback", () => {
   });
 
   test("keeps the steps of a parent that was cancelled earlier", async () => {
-    await using app = setUp();
+    const app = await setUp();
     const controller = new AbortController();
     await app.runFor(30_000, "parent", { signal: controller.signal });
     controller.abort();
@@ -134,7 +128,7 @@ describe("rollback", () => {
 
 describe("a child's question stays open", () => {
   test("after invalid input", async () => {
-    await using app = setUp();
+    const app = await setUp();
     await app.invoke({ name: "ask" });
     const [question] = (await app.graph.getState(thread))!.tasks.flatMap(({ interrupts }) => interrupts);
     await expect(app.invoke({ name: 7 })).rejects.toMatchObject({ code: "InvalidArgument" });
@@ -146,7 +140,7 @@ describe("a child's question stays open", () => {
   });
 
   test("after input that would overtake a held run", async () => {
-    await using app = setUp();
+    const app = await setUp();
     await app.invoke({ name: "ask" });
     await app.runFor(1_000, "held", { whenBusy: "hold" });
     await expect(app.invoke({ name: "late" }, { whenBusy: "reject" })).rejects.toMatchObject({ code: "ThreadBusy" });

@@ -1,4 +1,5 @@
 /** Failovers at chosen moments, in virtual time. `test/simulation/cluster` places them at random. */
+
 import { expect, test } from "vitest";
 import { entrypoint, MemorySaver } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
@@ -9,6 +10,7 @@ import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";
 import { collect } from "../../support/collect.ts";
+import { inApp } from "../../support/in-app.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(5_000).then(() => text));
@@ -90,14 +92,16 @@ test("the scan pages through many paused runs", async () => {
   expect(await cluster.until(() => succeeded().length === 60)).toBe(true);
 });
 
-test("without a cluster, startTimers repairs a sleep that has lost its timer", async () => {
+test("an app without workers repairs a sleep that has lost its timer", async () => {
   const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
-  const graph = entrypoint({ name: "nap", checkpointer, ports }, (_: unknown, ctx) => ctx.sleep(5_000));
-  await ports.settle(graph.invoke({}, { threadId: "t", runId: "r", onWait: "return" }));
+  const nap = entrypoint("nap", (_: unknown, ctx) => ctx.sleep(5_000));
+  const first = await inApp({ nap }, checkpointer, ports);
+  await ports.settle(first.graphs.nap.invoke({}, { threadId: "t", runId: "r", onWait: "return" }));
+  await ports.settle(first.close({ drainMs: 0 }));
   for (const { key, version } of await checkpointer.listDocuments({ prefix: "timer/", limit: 10 }))
     await checkpointer.deleteDocument(key, version);
 
-  await graph.startTimers();
+  await inApp({ nap }, checkpointer, ports);
   await ports.advance(30_000);
 
   expect((await checkpointer.getRun("r~wake1"))?.state.status).toBe("succeeded");

@@ -1,5 +1,5 @@
 import { AsyncLocalStorage } from "node:async_hooks";
-import { describe, expect, test, vi } from "vitest";
+import { describe, expect, test } from "vitest";
 import { currentContextOrNone } from "../../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,
@@ -46,7 +46,9 @@ const calls: Record<string, (ctx: NodeRunContext) => Job> = {
 };
 
 describe.each([true, false])("behind a shared queue (checkpointer: %s)", (isStored) => {
-  test.each(Object.entries(calls))("a %s keeps its own run's rule and user", async (_kind, call) => {
+  // With a store, a child needs an app.
+  const kinds = Object.entries(calls).filter(([kind]) => !isStored || kind !== "child");
+  test.each(kinds)("a %s keeps its own run's rule and user", async (_kind, call) => {
     const run = (ada: object, bo: object) =>
       runInOtherContext(call, ada, bo, isStored ? { checkpointer: new MemorySaver({ region }) } : {});
     expect(await run({ user: "ada" }, { user: "bo", residency: "eu" })).toEqual(["bo", "eu"]);
@@ -69,17 +71,6 @@ test("behind a shared queue, a memory is embedded under its own run's rule", asy
   const put = (ctx: NodeRunContext) => () => ctx.store.withIndex({ embed, region }).put(["notes"], "1", { text: "Hi" });
   await runInOtherContext(put, {}, { user: "bo", residency: "eu" }, { checkpointer: new MemorySaver({ region }) });
   expect(seen).toEqual([["bo", "eu"]]);
-});
-
-test("behind a shared queue, a call that a running task may have made is reported", async () => {
-  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  const done = Promise.withResolvers<void>();
-  const createJob = (ctx: NodeRunContext) => {
-    void ctx.task("outer", () => done.promise);
-    return () => ctx.task("inner", () => done.resolve());
-  };
-  await runInOtherContext(createJob, {}, {}, { checkpointer: new MemorySaver() });
-  expect(warn.mock.calls.join()).toMatch(/task "inner".*AsyncLocalStorage.bind/);
 });
 
 test("a task that its own run starts through outsideRun stays outside", async () => {

@@ -29,6 +29,7 @@ import {
   createAgentGraph,
   declareDeviations,
 } from "../../../support/agent-kinds.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { api, TestChat } from "./test-chat.ts";
 
 const authorize = () => true;
@@ -105,13 +106,17 @@ async function setUpKind(
   const graph = kind === "builder" ? createReactAgent({ name: "chat", llm, tools }) : createDurableGraph(llm, pay);
   const checkpointer = new MemorySaver();
   const cluster = where === "in process" ? undefined : await InProcessCluster.start([graph.plan]);
+  // The deadline of an approval needs an app.
+  const hasDeadline = JSON.stringify(script)?.includes('"bid"');
+  const app = !cluster && hasDeadline ? await inApp({ graph }, checkpointer) : undefined;
   onTestFinished(async () => {
     release();
     await cluster?.[Symbol.asyncDispose]();
   });
   const startReplica = (overrides: Partial<ChatHandlerOptions> = {}) => {
     const remote = where === "on peers" ? cluster?.asClient(graph) : cluster?.bind(graph);
-    return chatHandler(remote ? new Agent(remote) : new CompiledGraph(graph.plan, { checkpointer }), {
+    const inProcess = () => app?.graphs.graph ?? new CompiledGraph(graph.plan, { checkpointer });
+    return chatHandler(remote ? new Agent(remote) : inProcess(), {
       authorize,
       ...options,
       ...overrides,

@@ -1,9 +1,11 @@
 /** A chat answers the questions of its child runs. */
+
 import { expect, it } from "vitest";
 import { z } from "zod";
-import { createReactAgent, entrypoint, MemorySaver, tool } from "../../../../src/mod.ts";
+import { createReactAgent, entrypoint, tool } from "../../../../src/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { TestChat } from "./test-chat.ts";
 
 it.each([false, true])(
@@ -18,7 +20,7 @@ it.each([false, true])(
       execute: (_, context) => context.runChild(child, 1),
     });
     const llm = scriptedModel([toolCall("ask"), "Done."]);
-    const agent = createReactAgent({ name: "chat", llm, tools: [ask], checkpointer: new MemorySaver() });
+    const { agent } = (await inApp({ agent: createReactAgent({ name: "chat", llm, tools: [ask] }), child })).graphs;
     const chat = await TestChat.load(chatHandler(agent, { authorize: () => true, maxWaitMs: 60_000 }), { reconnects });
     const reply = (answer: unknown) => {
       const { id } = chat.lastMessage!.parts.findLast(({ type }) => type === "data-interrupt") as { id: string };

@@ -1,4 +1,5 @@
 /** `connectChat` with the AI SDK's own chat client, connected directly to a handler. */
+
 import { AbstractChat, type ChatInit, type ChatState, isToolUIPart, type UIMessage } from "ai";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
@@ -8,6 +9,7 @@ import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { FetchHandler } from "../../../../src/server/http/cors.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../../src/testing/mod.ts";
 import { invalidField } from "../../../support/error-matchers.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { createResearchTeam } from "../../../support/research-team.ts";
 import { replayable } from "../../../support/seed.ts";
 import { until } from "../../../support/wait.ts";
@@ -182,19 +184,19 @@ describe("an idle page", () => {
 
 describe("a sub-agent's progress", () => {
   const searching = 'tool-researcher: {"agent":"researcher","text":"","tools":["search"]}';
-  const setUp = (runAs: "child" | "background", sendSubagents = true) => {
+  const setUp = async (runAs: "child" | "background", sendSubagents = true) => {
     const team = createResearchTeam();
     // A child's progress shows once its parent is suspended, which takes `maxResidentMs`.
     const ports = virtualPorts();
     const finished = Promise.withResolvers<void>();
     const ticking = ports.settle(finished.promise);
-    const lead = team.createLead({ runAs }, { checkpointer: new MemorySaver(), ports });
+    const { lead } = (await inApp({ lead: team.createLead({ runAs }) }, undefined, ports)).graphs;
     onTestFinished(() => Promise.all([finished.resolve(), ticking]).then(() => {}));
     return { ...team, handler: chatHandler(lead, { authorize: () => true, sendSubagents }) };
   };
 
   test("shows for a child run, also after a reload and with reconnectingFetch alone", async () => {
-    const { handler, finishSearches } = setUp("child");
+    const { handler, finishSearches } = await setUp("child");
     const chat = await TestChat.load(handler, { reconnects: true });
     const answer = chat.sendMessage({ text: "research tea" });
     await expect.poll(() => chat.transcript[1]).toBe(searching);
@@ -207,7 +209,7 @@ describe("a sub-agent's progress", () => {
   });
 
   test("gives way to the child's approval request and its result", async () => {
-    const { handler, searches, finishSearches } = setUp("child");
+    const { handler, searches, finishSearches } = await setUp("child");
     const page = await openPage(handler);
     await page.chat.sendMessage({ text: "research paid" });
     await page.decide(true);
@@ -218,7 +220,7 @@ describe("a sub-agent's progress", () => {
   });
 
   test("shows for a background task until its result arrives", async () => {
-    const { handler, finishSearches } = setUp("background");
+    const { handler, finishSearches } = await setUp("background");
     const page = await openPage(handler);
     await page.chat.sendMessage({ text: "research tea" });
     await expect.poll(() => page.transcript()[1]).toBe(`${searching} | On it.`);
@@ -229,7 +231,7 @@ describe("a sub-agent's progress", () => {
   });
 
   test.each(["child", "background"] as const)("of a %s run stays private without sendSubagents", async (runAs) => {
-    const { handler, searches, finishSearches } = setUp(runAs, false);
+    const { handler, searches, finishSearches } = await setUp(runAs, false);
     const seen: string[] = [];
     const page = await openPage(async (request) => {
       const response = await handler(request);

@@ -1,4 +1,5 @@
 /** A request for staff returns to the Inbox after a failed turn that no chat handler has seen end. */
+
 import { expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { Command, createReactAgent, MemorySaver, tool } from "../../../../src/mod.ts";
@@ -7,6 +8,7 @@ import { RunsService } from "../../../../src/server/runs-service/runs-service.ts
 import { readCurrentRun } from "../../../../src/storage/waits/chain/read-chain.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
 import { InProcessCluster } from "../../../integration/features/in-process-cluster.ts";
+import { inApp } from "../../../support/in-app.ts";
 import { until } from "../../../support/wait.ts";
 
 const config = { threadId: "c1", user: "ann" };
@@ -16,10 +18,10 @@ async function setUp(hasCluster: boolean) {
   const tools = [tool({ name: "refund", description: "Refunds.", input: z.object({}), approver: "staff", execute })];
   const llm = scriptedModel([toolCall("refund"), new Error("no credit"), "Done."], { by: "call" });
   const checkpointer = new MemorySaver();
-  const agent = createReactAgent({ name: "desk", llm, tools, checkpointer });
+  const agent = createReactAgent({ name: "desk", llm, tools });
   const cluster = hasCluster ? await InProcessCluster.start([agent.plan]) : undefined;
   const service = cluster && new RunsService(cluster.coordinator);
-  const graph = cluster?.bind(agent) ?? agent;
+  const graph = cluster?.bind(agent) ?? (await inApp({ agent }, checkpointer)).graphs.agent;
   const { clock } = cluster?.coordinator.ports ?? systemPorts;
   const wallMs = clock.wallMs.bind(clock);
   const now = vi.spyOn(clock, "wallMs");
@@ -38,7 +40,7 @@ async function setUp(hasCluster: boolean) {
     },
     async fireTimers() {
       now.mockImplementation(() => wallMs() + 60_000);
-      await (service ?? agent).startTimers();
+      await (service ? service.startTimers() : inApp({ agent }, checkpointer));
     },
   };
 }

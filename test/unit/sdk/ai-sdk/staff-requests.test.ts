@@ -1,4 +1,5 @@
 /** What later input does to a tool call that awaits approval. */
+
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { Agent, Command, createReactAgent, createSupervisor, MemorySaver, tool } from "../../../../src/mod.ts";
@@ -13,6 +14,8 @@ import {
 import { InProcessCluster } from "../../../integration/features/in-process-cluster.ts";
 import { openDataApi } from "../../../support/data-api.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { inApp } from "../../../support/in-app.ts";
+import { untilPause } from "../../../support/until-pause.ts";
 import { api, TestChat } from "./test-chat.ts";
 
 const thread = { threadId: "c1" };
@@ -39,17 +42,16 @@ function toolResults(llm: ScriptedModel): string {
 }
 
 describe("new input to an agent", () => {
-  function setUp(script: Script, options: { interruptBefore?: string[] } = {}) {
+  async function setUp(script: Script, options: { interruptBefore?: string[] } = {}) {
     const { tools, refund } = createTools();
     const llm = scriptedModel(script, { by: "call" });
-    const agent = new Agent(
-      createReactAgent({ name: "desk", llm, tools, checkpointer: new MemorySaver(), ...options }),
-    );
+    const desk = new Agent(createReactAgent({ name: "desk", llm, tools, ...options }));
+    const agent = (await inApp({ desk })).graphs.desk;
     return { agent, llm, refund };
   }
 
   it("keeps a staff request with its ID, its deadline and its context", async () => {
-    const { agent, llm, refund } = setUp([toolCall("credit"), "Not yet.", "Still not.", "Done."]);
+    const { agent, llm, refund } = await setUp([toolCall("credit"), "Not yet.", "Still not.", "Done."]);
     const first = await agent.invoke("Refund", { ...thread, context: { order: 8 } });
     await agent.invoke("News?", { ...thread, context: { order: 9 } });
     const { text, approvals, __interrupt__ } = await agent.invoke("And now?", { ...thread, context: { order: 10 } });
@@ -62,7 +64,11 @@ describe("new input to an agent", () => {
   });
 
   it("keeps two requests apart although the provider reuses their call ID", async () => {
-    const { agent, llm, refund } = setUp([toolCall("refund", {}, "call"), toolCall("refund", {}, "call"), "Done."]);
+    const { agent, llm, refund } = await setUp([
+      toolCall("refund", {}, "call"),
+      toolCall("refund", {}, "call"),
+      "Done.",
+    ]);
     await agent.invoke("Refund", { ...thread, context: { order: 8 } });
     const { approvals = [] } = await agent.invoke("This one too", { ...thread, context: { order: 9 } });
     await agent.invoke(new Command({ resume: Object.fromEntries(approvals.map(({ id }) => [id, true])) }), thread);
@@ -75,7 +81,7 @@ describe("new input to an agent", () => {
     ["a breakpoint", "look", { interruptBefore: ["tools"] }, {}],
     ["a staff approval, if it interrupts", "refund", {}, { whenBusy: "interrupt" }],
   ] as const)("tells the model that a call has not run after replacing %s", async (_, name, options, config) => {
-    const { agent, llm } = setUp([toolCall(name), "No."], options as never);
+    const { agent, llm } = await setUp([toolCall(name), "No."], options as never);
     await agent.invoke("Do it", thread);
     expect((await agent.invoke("Did you?", { ...thread, ...config })).approvals).toBeUndefined();
     expect(toolResults(llm)).toContain("not executed");
@@ -85,15 +91,14 @@ describe("new input to an agent", () => {
     "is rejected if it would discard the request of %s",
     async (who) => {
       const { tools, refund } = createTools();
-      const checkpointer = new MemorySaver();
       const script = [toolCall("refund"), "Refunded"];
-      const clerk = createReactAgent({ name: "clerk", llm: scriptedModel(script), tools, checkpointer });
+      const clerk = createReactAgent({ name: "clerk", llm: scriptedModel(script), tools });
       const llm = scriptedModel([toolCall("transfer_to_clerk", { task: "Refund" }), "Done."]);
       const agents = [
         who === "a child run" ? { graph: clerk, description: "A clerk.", runAs: "child" as const } : clerk,
       ];
-      const graph = who === "another user" ? clerk : createSupervisor({ name: "desk", llm, checkpointer, agents });
-      const agent = new Agent(graph as typeof clerk);
+      const graph = who === "another user" ? clerk : createSupervisor({ name: "desk", llm, agents });
+      const { agent } = (await inApp({ agent: new Agent(graph as typeof clerk) })).graphs;
       const { approvals } = await agent.invoke("Refund", thread);
       const later = agent.invoke("News?", { ...thread, ...(who === "another user" && { user: "bob" }) });
       await expect(later).rejects.toEqual(errorWith("ThreadBusy"));
@@ -227,7 +232,7 @@ describe.each(["in process", "on workers", "on peers"])("a chat %s", (where) => 
   it("does not cut off a call that staff has approved", async () => {
     const t = await setUp([toolCall("ship"), "Shipped.", "Yes."]);
     await t.chat.sendMessage({ text: "Ship" });
-    await t.graph.invoke(new Command({ resume: true }), { ...thread, onWait: "return" });
+    await untilPause(t.graph, new Command({ resume: true }), thread);
     await t.chat.sendMessage({ text: "News?" });
     await t.graph.signal("c1", "go", "sent");
     await eventually(t.stored).toEqual(["Ship", "tool-ship: sent | Shipped.", "News?", "Yes."]);

@@ -4,7 +4,6 @@ import { createApp } from "../../../../adapters/app/mod.ts";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import {
   Annotation,
-  entrypoint,
   MemorySaver,
   type Saver,
   START,
@@ -108,11 +107,10 @@ describe("is refused", () => {
     expect(await causeOf(workflow("wrong", run).invoke(0))).toEqual(misuse);
   });
 
-  test("in a node, and under positional replay", async () => {
+  test("in a node", async () => {
     const run = (_: unknown, ctx: unknown) => void (ctx as Rounds).continueAsNew({});
     const graph = new StateGraph({ n: Annotation<number>() }).addNode("a", run).addEdge(START, "a");
     expect(await causeOf(graph.compile({ replay: "named" }).invoke({}))).toEqual(misuse);
-    expect(await causeOf(entrypoint("positional", run).invoke(0))).toEqual(misuse);
   });
 });
 

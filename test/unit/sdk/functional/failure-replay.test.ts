@@ -5,11 +5,7 @@ import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { checkpointerModes, recordingSaver, thread } from "../../../integration/features/helpers.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 
-expectWarnings(
-  "failed while another branch was pausing",
-  "ran after a failure",
-  "replays its error without its own class",
-);
+expectWarnings("replays its error without its own class");
 
 const retryPolicy = { maxAttempts: 2, initialInterval: 1, logWarning: false };
 
@@ -65,12 +61,13 @@ test("replays a subgraph's failure so that the resume value reaches the same int
   expect(prompts).toEqual(["a"]);
 });
 
-test("does not store an uncaught failure that happens in parallel with an interrupt", async () => {
+test("an uncaught failure beside an interrupt fails the run, and a retry runs the call again", async () => {
   const { ask } = flakyModel("a");
   const graph = entrypoint({ name: "g", checkpointer: new MemorySaver() }, (_: number, ctx) =>
     Promise.all([ctx.task("question", () => ctx.interrupt("well?")), ask(ctx, "a")]),
   );
-  await graph.invoke(1, thread);
+  await expect(graph.invoke(1, thread)).rejects.toThrow("no answer to a");
+  await graph.invoke(null, thread);
   expect(await graph.invoke(new Command({ resume: "yes" }), thread)).toEqual(["yes", "A"]);
 });
 
@@ -90,54 +87,17 @@ test("prefers a recorded failure over a late result from an earlier attempt", as
 });
 
 describe.each(checkpointerModes)("a retry $mode", ({ compileOptions }) => {
-  test.each(["report", "mail"])(
-    "does not reuse the result of the cleanup task %s for the call that takes its position",
-    async (name) => {
-      const { ask } = flakyModel("a");
-      const sent: string[] = [];
-      const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
-        const send = (text: string) => sent.push(text);
-        await ask(ctx, "a").catch(async (error: unknown) => {
-          await ctx.task(name, send, "sorry");
-          throw error;
-        });
-        await ctx.task("mail", send, "receipt");
-      });
-      await graph.invoke(1, thread);
-      expect(sent).toEqual(["sorry", "receipt"]);
-    },
-  );
-
-  test.each([
-    { how: "directly", wrap: (error: unknown) => error },
-    { how: "as a cause", wrap: (cause: unknown) => new Error("gave up", { cause }) },
-    { how: "in an AggregateError", wrap: (error: unknown) => new AggregateError([error]) },
-  ])("reruns a call whose error was rethrown $how, even if other calls followed it", async ({ wrap }) => {
-    const { prompts, ask } = flakyModel("a", "b");
+  test("replays a failure that a cleanup task has followed, and says why", async () => {
+    const { prompts, ask } = flakyModel("a");
+    const sent: string[] = [];
     const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
-      const a = await ask(ctx, "a").catch(() => "none");
-      const [b] = await Promise.allSettled([ask(ctx, "b")]);
-      const c = await ask(ctx, "c");
-      if (b.status === "rejected") throw wrap(b.reason);
-      return [a, b.value, c];
-    });
-    expect(await graph.invoke(1, thread)).toEqual(["none", "B", "C"]);
-    expect(prompts).toEqual(["a", "b", "c", "b"]);
-  });
-
-  test("does not replay the failures or results of cleanup calls for different calls", async () => {
-    const down = new Set(["order", "undo", "price"]);
-    const http = (path: string) => (down.delete(path) ? Promise.reject(new Error(`no ${path}`)) : path);
-    const graph = entrypoint({ name: "g", retryPolicy, ...compileOptions() }, async (_: number, ctx) => {
-      const get = (path: string) => ctx.task("http", http, path);
-      await get("order").catch(async (error: unknown) => {
-        await get("undo").catch(() => undefined);
-        await get("log");
+      await ask(ctx, "a").catch(async (error: unknown) => {
+        await ctx.task("mail", (text: string) => sent.push(text), "sorry");
         throw error;
       });
-      return await get("price").catch(async (error: Error) => [error.message, await get("estimate")]);
     });
-    expect(await graph.invoke(1, thread)).toEqual(["no price", "estimate"]);
+    await expect(graph.invoke(1, thread)).rejects.toThrow("put the retry policy on the task");
+    expect([prompts, sent]).toEqual([["a"], ["sorry"]]);
   });
 
   test("reruns trailing failed calls even if an unrelated error was thrown", async () => {
@@ -161,7 +121,7 @@ test("stores an error's name, message, code and primitive fields, but no nested 
   });
   await graph.invoke(1, thread);
   await graph.invoke(new Command({ resume: "yes" }), thread);
-  expect(seen[0]![0]).toBe(errors[0]);
+  expect(seen[0]![0]).toEqual(seen[1]![0]);
   const [api, ours, text, unserializable] = seen[1]!;
   expect(api).toMatchObject({ name: "ApiError", message: "gone", status: 404 });
   expect(AgentmaticError.is(ours, "Timeout")).toBe(true);

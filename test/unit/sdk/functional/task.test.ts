@@ -1,5 +1,4 @@
 import { describe, expect, test } from "vitest";
-import { installAsyncContext } from "../../../../src/engine/graph/nodes/node-context.ts";
 import {
   Annotation,
   Command,
@@ -111,35 +110,11 @@ describe("a task", () => {
     await expect(graph.invoke(1, thread)).rejects.toThrow(errorWith("NodeFailed", { task: "bad" }, "deep[0].go"));
   });
 
-  test("fails and names both tasks if the call order changes on replay", async () => {
-    const graph = (names: string[]) =>
-      entrypoint({ name: "g", checkpointer: saver }, async (_: number, ctx) => {
-        for (const name of names) await ctx.task(name, () => name);
-        return ctx.interrupt("?");
-      });
-    const saver = new MemorySaver();
-    await graph(["a", "b"]).invoke(1, thread);
-    await expect(graph(["a", "c"]).invoke(new Command({ resume: 1 }), thread)).rejects.toMatchObject({
-      cause: errorWith("FailedPrecondition", {}, '"b"', '"c"'),
-    });
-  });
-
-  test("fails outside a run or without an async context", async () => {
-    const work = task("work", async () => 1);
-    await expect(work()).rejects.toMatchObject({
+  test("fails outside a run", async () => {
+    await expect(task("work", async () => 1)()).rejects.toMatchObject({
       code: "Unsupported",
       details: { task: "work" },
-      message: expect.not.stringContaining("install()"),
     });
-    installAsyncContext(undefined as never);
-    try {
-      await expect(entrypoint("g", () => work()).invoke(1)).rejects.toMatchObject({
-        cause: errorWith("Unsupported", { task: "work" }, "ctx.task()", "install()"),
-      });
-      const withContext = entrypoint("g", (n: number, ctx) => ctx.task("work", (m: number) => m + 1, n));
-      expect(await withContext.invoke(1)).toBe(2);
-    } finally {
-    }
   });
 
   test("causes no unhandled rejection if it is not awaited", async () => {

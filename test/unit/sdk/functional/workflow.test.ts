@@ -1,11 +1,10 @@
-// @isolate must run in a process that has not called install()
 import { expect, test } from "vitest";
 import { Command, entrypoint, interrupt, MemorySaver, task, workflow } from "../../../../src/mod.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 
 const config = { threadId: "t" };
 
-test("task(), interrupt() and nested graphs work without install()", async () => {
+test("task(), interrupt() and nested graphs find their run without a context argument", async () => {
   let count = 0;
   const reserve = task("reserve", async (item: string) => `${item}${++count}`);
   const review = workflow("review", async (item: string) => [await reserve(item), interrupt("ok?")]);
@@ -15,11 +14,6 @@ test("task(), interrupt() and nested graphs work without install()", async () =>
   ]);
   await order.invoke("tea", config);
   expect(await order.invoke(new Command({ resume: true }), config)).toEqual(["tea1", ["tea2", true]]);
-});
-
-test("a workflow does not install the async context for other graphs", async () => {
-  await workflow("first", () => 1).invoke(1);
-  await expect(entrypoint("second", () => interrupt("ok?")).invoke(1)).rejects.toThrow("install()");
 });
 
 test.each([workflow, entrypoint])("can be pinned to a zone (%#)", async (define) => {
@@ -33,7 +27,6 @@ test.each([workflow, entrypoint])("can be pinned to a zone (%#)", async (define)
 });
 
 test("rejects invalid options", () => {
-  expect(() => workflow({ name: "order", replay: "strict" } as never, () => 1)).toThrow(invalidField("replay"));
   expect(() => workflow({ name: "order", residency: [] }, () => 1)).toThrow(invalidField("residency"));
   expect(() => workflow("order", undefined as never)).toThrow(invalidField('workflow "order"'));
 });

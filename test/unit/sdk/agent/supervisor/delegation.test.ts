@@ -14,16 +14,17 @@ import { textOf } from "../../../../../src/sdk/agent/messages.ts";
 import { chatHandler } from "../../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../../../support/error-matchers.ts";
+import { inApp } from "../../../../support/in-app.ts";
 import { createResearchTeam } from "../../../../support/research-team.ts";
 import { until } from "../../../../support/wait.ts";
 import { api, TestChat } from "../../ai-sdk/test-chat.ts";
 
 const thread = { threadId: "c1" };
 
-function setUp(delegation: AgentToolOptions) {
+async function setUp(delegation: AgentToolOptions) {
   const team = createResearchTeam();
   const saver = new MemorySaver();
-  const lead = team.createLead(delegation, { checkpointer: saver });
+  const { lead } = (await inApp({ lead: team.createLead(delegation) }, saver)).graphs;
   const state = async () => (await lead.getState(thread))!;
   const results = async () => (await state()).values.messages.filter(({ backgroundResult }) => backgroundResult);
   const runs = () => saver.listRuns({ limit: 100 });
@@ -43,7 +44,7 @@ function setUp(delegation: AgentToolOptions) {
 
 describe("a sub-agent as a child run", () => {
   it("runs on a thread of its own, and counts towards the caller's usage", async () => {
-    const { lead, searches, finishSearches } = setUp({ runAs: "child" });
+    const { lead, searches, finishSearches } = await setUp({ runAs: "child" });
     finishSearches();
     const { text, usage } = await lead.invoke("research tea tea", thread);
     expect([text, usage.calls, usage.inputTokens]).toEqual(["Re: facts on tea", 6, 600]);
@@ -51,7 +52,7 @@ describe("a sub-agent as a child run", () => {
   });
 
   it("reports a failure to the model, with the usage before it", async () => {
-    const { lead, finishSearches } = setUp({ runAs: "child" });
+    const { lead, finishSearches } = await setUp({ runAs: "child" });
     finishSearches();
     const { text, usage } = await lead.invoke("research broken", thread);
     expect([text, usage.calls]).toEqual([expect.stringContaining("The archive is closed."), 3]);
@@ -60,7 +61,7 @@ describe("a sub-agent as a child run", () => {
   it.each([{ budget: { tokens: 250 } }, { chainLimits: { budget: { tokens: 250 } } }])(
     "gets what is left of %j",
     async (limit) => {
-      const { lead, finishSearches } = setUp({ runAs: "child" });
+      const { lead, finishSearches } = await setUp({ runAs: "child" });
       finishSearches();
       await expect(lead.invoke("research tea", { ...thread, ...limit })).rejects.toEqual(
         errorWith("BudgetExceeded", { used: 110, allowed: 140 }),
@@ -69,7 +70,7 @@ describe("a sub-agent as a child run", () => {
   );
 
   it("reports its own exhausted budget to the model, but not the caller's", async () => {
-    const { lead, finishSearches } = setUp({ runAs: "child", child: { budget: { tokens: 150 } } });
+    const { lead, finishSearches } = await setUp({ runAs: "child", child: { budget: { tokens: 150 } } });
     finishSearches();
     expect((await lead.invoke("research tea", thread)).text).toContain("budget.tokens of 150 is exhausted");
     await expect(lead.invoke("research tea", { threadId: "c2", budget: { tokens: 250 } })).rejects.toThrow(
@@ -78,7 +79,7 @@ describe("a sub-agent as a child run", () => {
   });
 
   it("gets the budget that an approval sets", async () => {
-    const { lead, finishSearches } = setUp({ runAs: "child" });
+    const { lead, finishSearches } = await setUp({ runAs: "child" });
     finishSearches();
     await lead.invoke("research paid", { ...thread, budget: { tokens: 250 } });
     const { text } = await lead.invoke(new Command({ resume: true }), { ...thread, budget: { tokens: 10_000 } });
@@ -86,24 +87,24 @@ describe("a sub-agent as a child run", () => {
   });
 
   it("has its limits checked when the tool is built", () => {
-    expect(() => setUp({ runAs: "child", child: { timeout: -1 } })).toThrow("child.timeout");
+    expect(() => createResearchTeam().createLead({ runAs: "child", child: { timeout: -1 } })).toThrow("child.timeout");
   });
 
   it("ends at the tool's timeout", async () => {
-    const { lead } = setUp({ runAs: "child", timeoutMs: 50 });
+    const { lead } = await setUp({ runAs: "child", timeoutMs: 50 });
     expect((await lead.invoke("research tea", thread)).text).toMatch(/deadline|time/i);
   });
 
   it("runs again under the tool's retry policy", async () => {
     const retryPolicy = { maxAttempts: 2, initialInterval: 1, jitter: false, retryOn: () => true };
-    const { lead, searches, finishSearches } = setUp({ runAs: "child", retryPolicy });
+    const { lead, searches, finishSearches } = await setUp({ runAs: "child", retryPolicy });
     finishSearches();
     expect((await lead.invoke("research broken", thread)).text).toContain("The archive is closed.");
     expect(searches).toHaveLength(2);
   });
 
   it("asks for approval through the caller", async () => {
-    const { lead, searches, finishSearches } = setUp({ runAs: "child" });
+    const { lead, searches, finishSearches } = await setUp({ runAs: "child" });
     finishSearches();
     expect((await lead.invoke("research paid", thread)).approvals).toMatchObject([{ tool: "search" }]);
     expect((await lead.invoke(new Command({ resume: false }), thread)).text).toBe("Re: denied");
@@ -111,7 +112,7 @@ describe("a sub-agent as a child run", () => {
   });
 
   it("is cancelled when a chat message replaces its approval request", async () => {
-    const { lead, saver } = setUp({ runAs: "child" });
+    const { lead, saver } = await setUp({ runAs: "child" });
     const chat = await TestChat.load(chatHandler(lead, { authorize: () => true }));
     await chat.sendMessage({ text: "research paid" });
     await chat.sendMessage({ text: "never mind" });
@@ -142,7 +143,7 @@ describe("a sub-agent as a child run", () => {
 
 describe("a sub-agent in the background", () => {
   it("lets the conversation go on, and then adds each result once", async () => {
-    const { lead, finishSearches, followUps, results, state } = setUp({ runAs: "background" });
+    const { lead, finishSearches, followUps, results, state } = await setUp({ runAs: "background" });
     expect((await lead.invoke("research tea broken", thread)).text).toBe("On it.");
     expect((await lead.invoke("hello", thread)).text).toBe("Re: hello");
     finishSearches();
@@ -157,7 +158,9 @@ describe("a sub-agent in the background", () => {
   });
 
   it("waits for the turn in progress, and counts its usage in the run that delivers it", async () => {
-    const { lead, finishSearches, finishSlowReply, childEnded, followUps, state } = setUp({ runAs: "background" });
+    const { lead, finishSearches, finishSlowReply, childEnded, followUps, state } = await setUp({
+      runAs: "background",
+    });
     await lead.invoke("research tea", thread);
     const slow = lead.invoke("slow", thread);
     await until(async () => textOf((await state()).values.messages.at(-1)) === "slow", { what: "the slow turn" });
@@ -171,7 +174,7 @@ describe("a sub-agent in the background", () => {
   });
 
   it("asks again after a message has replaced its question, and returns to the background once answered", async () => {
-    const { lead, finishSearches, followUps, results, state } = setUp({ runAs: "background" });
+    const { lead, finishSearches, followUps, results, state } = await setUp({ runAs: "background" });
     await lead.invoke("research paid", thread);
     await until(async () => (await state()).approvals.length > 0, { what: "the question" });
     expect(await lead.invoke("hello", thread)).toMatchObject({ text: "Re: hello", approvals: [{ tool: "search" }] });
@@ -182,7 +185,7 @@ describe("a sub-agent in the background", () => {
   });
 
   it.each([false, true])("survives a stop and a regeneration in a chat with steering: %s", async (steering) => {
-    const { lead, finishSearches, followUps, results, state } = setUp({ runAs: "background" });
+    const { lead, finishSearches, followUps, results, state } = await setUp({ runAs: "background" });
     const handler = chatHandler(lead, { authorize: () => true, steering });
     const chat = await TestChat.load(handler);
     await chat.sendMessage({ text: "research tea" });
@@ -200,7 +203,7 @@ describe("a sub-agent in the background", () => {
   });
 
   it("is approved in the chat", async () => {
-    const { lead, searches, finishSearches, followUps, state } = setUp({ runAs: "background" });
+    const { lead, searches, finishSearches, followUps, state } = await setUp({ runAs: "background" });
     const handler = chatHandler(lead, { authorize: () => true });
     await (await TestChat.load(handler)).sendMessage({ text: "research paid" });
     await until(async () => (await state()).approvals.length > 0, { what: "the question" });
@@ -214,7 +217,7 @@ describe("a sub-agent in the background", () => {
   });
 
   it("tells a copy of the conversation that no result will come", async () => {
-    const { lead } = setUp({ runAs: "background" });
+    const { lead } = await setUp({ runAs: "background" });
     const { messages } = await lead.invoke("research tea", thread);
     const copy = await lead.invoke({ messages }, { threadId: "copy" });
     expect(copy.messages.at(-2)?.backgroundResult?.status).toBe("failed");
@@ -232,18 +235,18 @@ describe("a sub-agent in the background", () => {
         Agent.builder("outer")
           .llm(llm)
           .tools([lead.asTool({ runAs })])
-          .checkpoint(new MemorySaver())
           .build();
-      const { messages } = await (outer ? outer.invoke("Go.", thread) : lead.invoke("research tea"));
+      const app = outer && (await inApp({ outer }));
+      const { messages } = await (app ? app.graphs.outer.invoke("Go.", thread) : lead.invoke("research tea"));
       expect(JSON.stringify(messages)).toContain("Re: facts on tea");
     },
   );
 
   it("limits the tasks that follow one user message", async () => {
     const calls = (length: number) => Array.from({ length }, () => toolCall("researcher", { task: "tea" }));
-    const options = { checkpointer: new MemorySaver(), llm: scriptedModel([calls(50), calls(1), "Done."]) };
+    const options = { llm: scriptedModel([calls(50), calls(1), "Done."]) };
     const lead = createResearchTeam().createLead({ runAs: "background", child: { concurrency: 1 } }, options);
-    const { messages } = await lead.invoke("Go.", thread);
+    const { messages } = await (await inApp({ lead })).graphs.lead.invoke("Go.", thread);
     expect(messages.filter(({ backgroundTask }) => backgroundTask)).toHaveLength(50);
     expect(messages.at(-2)?.content).toMatchObject([{ output: { type: "error-text" } }]);
   });
@@ -257,14 +260,14 @@ describe("a supervisor", () => {
   ] as const)("applies its own runAs unless the agent has one: %j", async (own, answer, isSameThread) => {
     const { researcher, leadModel, searches, finishSearches } = createResearchTeam();
     finishSearches();
-    const team = createSupervisor({
+    const supervisor = createSupervisor({
       name: "team",
       llm: leadModel("transfer_to_researcher"),
       agents: [{ graph: researcher.graph, ...own }],
       runAs: "child",
       child: { priority: "low" },
-      checkpointer: new MemorySaver(),
     });
+    const { team } = (await inApp({ team: supervisor })).graphs;
     await team.invoke({ messages: [{ role: "user", content: "research tea" }] }, thread);
     await until(async () => textOf((await team.getState(thread))!.values.messages.at(-1)) === answer, { what: answer });
     expect(searches.map(({ threadId }) => threadId === thread.threadId)).toEqual([isSameThread]);

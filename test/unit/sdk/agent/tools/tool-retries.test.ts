@@ -67,7 +67,7 @@ test("does not repeat an answered global interrupt() on retry", async () => {
   expect([attempts, toolOutput()]).toEqual([3, { type: "text", value: "yes" }]);
 });
 
-test("gives a nested agent the same idempotency keys on each attempt", async () => {
+test("does not rerun a nested agent that finished in an earlier attempt", async () => {
   const keys: string[] = [];
   const bank = createChargingAgent(keys);
   let attempts = 0;
@@ -78,8 +78,7 @@ test("gives a nested agent the same idempotency keys on each attempt", async () 
   });
   await agent.invoke(userInput, thread);
   expect(toolOutput()).toEqual({ type: "text", value: "paid" });
-  // As in a retried node, a subgraph that finished in an earlier attempt runs again.
-  expect([keys.length, new Set(keys).size]).toEqual([3, 1]);
+  expect(keys).toHaveLength(1);
 });
 
 test("on resume, does not rerun a nested agent that finished in the interrupted attempt", async () => {
@@ -94,7 +93,7 @@ test("on resume, does not rerun a nested agent that finished in the interrupted 
   await agent.invoke(userInput, thread);
   await agent.invoke(new Command({ resume: "yes" }), thread);
   expect(toolOutput()).toEqual({ type: "text", value: "yes" });
-  expect([keys.length, new Set(keys).size]).toEqual([2, 1]);
+  expect(keys).toHaveLength(1);
 });
 
 test("prevents leftover work of a failed attempt from starting tasks", async () => {

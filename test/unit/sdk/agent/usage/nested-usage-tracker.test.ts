@@ -173,7 +173,7 @@ test.each<[string, Tool["execute"], number]>([
   expect(usage).toMatchObject({ calls: 1, total: { calls: 2 + nestedCalls } });
 });
 
-test("resumes with a larger budget after a tool ran a cleanup task on BudgetExceeded", async () => {
+test("does not continue a sub-agent whose tool has cleaned up after BudgetExceeded", async () => {
   const inner = worker(modelCalling("look", 3));
   const helps = helper(
     async (_input, { invoke, task }) => {
@@ -187,6 +187,5 @@ test("resumes with a larger budget after a tool ran a cleanup task on BudgetExce
   await expect(lead.invoke(userInput, { threadId: "t", budget: { tokens: 5 } })).rejects.toMatchObject({
     code: "BudgetExceeded",
   });
-  const { messages } = await lead.invoke(null, { threadId: "t", budget: { tokens: 1_000 } });
-  expect(JSON.stringify(messages)).toContain("helped");
+  await expect(lead.invoke(null, { threadId: "t", budget: { tokens: 1_000 } })).rejects.toThrow("No plain retry");
 });
