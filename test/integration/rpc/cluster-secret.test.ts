@@ -16,6 +16,9 @@ import { errorWith } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { run } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";
+import { expectWarnings } from "../../support/warnings.ts";
+
+expectWarnings("Cannot connect to worker", "Connected to worker", "became the Raft leader");
 
 const cli = join(import.meta.dirname, "../../../bin/agentmatic.ts");
 let beforeShout = async () => {};
