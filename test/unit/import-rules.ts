@@ -25,7 +25,9 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/storage/admission": {
     folders: ["src/storage/waits", "src/run/residency", "src/storage/checkpoint", "src/run", ...base],
   },
-  "src/storage/search": { folders: ["src/run/auth", "src/storage/checkpoint", "src/run", "src/errors"] },
+  "src/storage/search": {
+    folders: ["src/run/auth", "src/storage/waits", "src/storage/checkpoint", "src/run", "src/errors"],
+  },
   "src/storage/long-term-store": {
     folders: [
       "src/run/auth",
@@ -209,6 +211,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   // A server executes these calls without the package `ai`.
   "src/sdk/ai-sdk/turn/caller": {
     folders: [
+      "src/storage/waits",
       "src/storage/turn-files",
       "src/sdk/ai-sdk/durable",
       "src/sdk/ai-sdk",

@@ -593,5 +593,5 @@ test("a retry that fails in admission reports the original run ID", async () => 
     message: expect.not.stringContaining("~"),
     details: { runId: "r" },
   });
-  expect(await cluster.settle(runs.retry("r"))).toMatchObject({ runId: "r", status: "queued" });
+  expect(await cluster.settle(runs.retry("r"))).toMatchObject({ runId: "r", after: expect.any(String) });
 });

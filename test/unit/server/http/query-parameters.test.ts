@@ -39,7 +39,7 @@ test.each([
   ["GET /runs?tenant=acme", "tenant"],
   ["GET /runs?metadata.team=a", "metadata.team"],
   ["GET /runs?sinceMs=5", "sinceMs"],
-  ["GET /runs/r?folow=true", "folow"],
+  ["GET /runs/r/result?ouptut=false", "ouptut"],
   ["GET /threads?status=busy", "status"],
   ["GET /threads/t/history?after=c", "after"],
   ["GET /schedules?graph=g", "graph"],
