@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
 import type { CheckpointBody } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
-import { compareVersions } from "../graph/compiler/graph-version.ts";
+import { compareVersions, isVersionOf } from "../graph/compiler/graph-version.ts";
 import type { Plan, StoredState } from "../graph/execution-plan.ts";
 import { initialSnapshot, type Snapshot } from "./in-memory-snapshot.ts";
 import { migrateOnce, recordMigrated } from "./repeated-migration.ts";
@@ -28,7 +28,7 @@ export interface AdaptedSnapshot {
  * @throws `FailedPrecondition` if `migrate` fails.
  */
 export function adaptSnapshot(plan: Plan, stored: Snapshot, body: CheckpointBody): AdaptedSnapshot {
-  const from = body.version ?? plan.version;
+  const from = body.version === undefined || isVersionOf(plan, body.version) ? plan.version : body.version;
   const order = from === plan.version ? 0 : compareVersions(from, plan.version);
   const unknown = Object.keys(stored.values).filter((name) => !plan.channels.has(name));
   const defaults = initialSnapshot(plan).values;
@@ -54,7 +54,7 @@ export function adaptSnapshot(plan: Plan, stored: Snapshot, body: CheckpointBody
     ),
   };
   const preserved = order < 0 ? [] : unknown;
-  const alreadyMigrated = body.migrated?.find(([version]) => version === plan.version)?.[1] ?? [];
+  const alreadyMigrated = body.migrated?.findLast(([version]) => isVersionOf(plan, version))?.[1] ?? [];
   const result = migrateOnce(input, alreadyMigrated, (state) => runMigrate(plan, state, from, preserved));
   const restored = Object.entries(stored.values).filter(
     ([name]) => alreadyPreserved.includes(name) && plan.channels.has(name),

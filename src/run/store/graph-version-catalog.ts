@@ -8,7 +8,7 @@ import { bytesToHex } from "@noble/hashes/utils.js";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import type { ResidencyRule } from "../run-record.ts";
-import { servesVersion } from "../versions/graph-version.ts";
+import { baseVersion, servesVersion, toolFingerprint, withFingerprint } from "../versions/graph-version.ts";
 import { type DocumentKey, writeDocument } from "./collections.ts";
 import { eachDocument, readVersionedDocument } from "./document-scans-and-updates.ts";
 import {
@@ -53,6 +53,8 @@ export interface CatalogEntry {
   /** The edges of its subgraphs. Absent if it has none, or if they are too large to record. */
   readonly subgraphs?: readonly { readonly path: string; readonly edges: GraphOutline["edges"] }[];
   readonly version: string;
+  /** The version's hash without `replay: "named"`, if that differs. An entry of 0.6 gets it when an equivalent version is registered. */
+  readonly normalizedVersion?: string;
   /** Absent if the graph is too large to record. */
   readonly parts?: readonly GraphPart[];
   /** The paths of the graphs that have a `migrate` function. */
@@ -118,6 +120,31 @@ export function indexOfVersion(catalog: GraphCatalog, version: string): number {
   return catalog.findIndex((entry) => servesVersion(entry.version, version));
 }
 
+/** Returns the version without the deprecated option `replay: "named"`. Versions that agree in the result are one. */
+export function normalizeVersion(catalog: GraphCatalog, version: string): string {
+  const entry = catalog.find((each) => each.normalizedVersion && baseVersion(each.version) === baseVersion(version));
+  return entry ? withFingerprint(entry.normalizedVersion!, toolFingerprint(version)) : version;
+}
+
+/** Like `servesVersion`, but ignores `replay: "named"`. */
+export function servesEquivalent(catalog: GraphCatalog, served: string, wanted: string): boolean {
+  return servesVersion(normalizeVersion(catalog, served), normalizeVersion(catalog, wanted));
+}
+
+/** Returns the entry of this version, or else that of an equivalent one. One that workers have served takes precedence. */
+export function findEquivalentEntry(catalog: GraphCatalog, version: string): CatalogEntry | undefined {
+  const own = catalog[indexOfVersion(catalog, version)];
+  if (own && !own.pending) return own;
+  return catalog.find((entry) => !entry.pending && servesEquivalent(catalog, entry.version, version)) ?? own;
+}
+
+/** Records `normalizedVersion` in the entries of one graph's equivalent versions, the first of which is the normalized one. */
+export function linkEquivalents(catalog: GraphCatalog, equivalents: readonly string[] = []): CatalogEntry[] {
+  return catalog.map((entry) =>
+    equivalents.indexOf(baseVersion(entry.version)) > 0 ? { ...entry, normalizedVersion: equivalents[0]! } : entry,
+  );
+}
+
 /** The version for a run that names none while no worker is available. A retired one is the last resort. */
 export function defaultEntry(catalog: GraphCatalog): CatalogEntry | undefined {
   const current = catalog.find((entry) => entry.current);
@@ -142,11 +169,12 @@ export function registerVersion(
   graphName: string,
   given: CatalogEntry,
   isNewer: (version: string) => boolean,
+  equivalents?: readonly string[],
 ): Promise<void> {
   return updateCatalog(store, ids, graphName, (catalog) => {
     const index = catalog.findIndex(({ version }) => version === given.version);
     const { retired, ...recorded } = catalog[index] ?? given;
-    if (given.pending && !recorded.pending) return catalog.with(index, recorded);
+    if (given.pending && !recorded.pending) return linkEquivalents(catalog.with(index, recorded), equivalents);
     const entry: CatalogEntry = given.pending
       ? trimToFit(given)
       : { ...trimToFit(given), current: true, ...(retired && { retired }) };
@@ -156,12 +184,12 @@ export function registerVersion(
     const firstNewer = versions.findIndex(({ version }) => isNewer(version));
     if (index >= 0) versions[index] = entry;
     else versions.splice(firstNewer < 0 ? versions.length : firstNewer, 0, entry);
-    // Leaves room to retire every version.
-    const maxBytes = maxDocumentBytes - maxVersions * ',"retired":true'.length;
+    // Leaves room to retire and to link every version.
+    const maxBytes = maxDocumentBytes - maxVersions * ',"retired":true,"normalizedVersion":"h-0123456789abcdef"'.length;
     while (versions.length > maxVersions || (versions.length > 1 && encode(versions).length > maxBytes)) {
       versions.splice(versions[0] === entry ? 1 : 0, 1);
     }
-    return versions;
+    return linkEquivalents(versions, equivalents);
   });
 }
 

@@ -5,6 +5,8 @@ import {
   type GraphCatalog,
   type GraphPart,
   indexOfVersion,
+  normalizeVersion,
+  servesEquivalent,
 } from "../store/graph-version-catalog.ts";
 import { baseVersion } from "./graph-version.ts";
 
@@ -49,10 +51,12 @@ export function obstacleToAutomaticMove(move: Move): string | undefined {
   const [fromIndex, toIndex] = [indexOfVersion(catalog, from), indexOfVersion(catalog, to)];
   const [source, target] = [catalog[fromIndex], catalog[toIndex]];
   if (target?.retired && !source?.retired) return "it is retired";
+  if (servesEquivalent(catalog, to, from)) return undefined;
   if (source?.pinned || target?.pinned) return "runs are pinned to their version (--pin-versions)";
   const obstacle = obstacleToForcedMove(move);
   // Only tools differ between equal base versions, and the run carries its caller's tool settings with it.
-  if (obstacle || baseVersion(from) === baseVersion(to)) return obstacle;
+  const baseOf = (version: string) => baseVersion(normalizeVersion(catalog, version));
+  if (obstacle || baseOf(from) === baseOf(to)) return obstacle;
   const repeatsTasks = (path: string) =>
     path === "" ? position.hasFinishedTasks : position.hasFinishedSubgraphTasks && isInside(position, path);
   if (target?.migrates.some(repeatsTasks)) return "migrate would repeat the finished tasks of the current superstep";
@@ -81,7 +85,9 @@ function obstacleFromUnrecorded(target: CatalogEntry, position: RunPosition): st
 }
 
 function lostParts({ parts: before = [] }: CatalogEntry, { parts: after = [] }: CatalogEntry): readonly GraphPart[] {
-  const keyOf = ({ kind, path, name, detail }: GraphPart) => JSON.stringify([kind, path, name, detail]);
+  // An entrypoint's detail is its replay mode, and a run continues in either.
+  const keyOf = ({ kind, path, name, detail }: GraphPart) =>
+    JSON.stringify([kind, path, name, kind === "entrypoint" || detail]);
   const kept = new Set(after.map(keyOf));
   return before.filter((part) => !kept.has(keyOf(part)));
 }

@@ -1,6 +1,6 @@
 /** Rolling updates and rollbacks of a graph, in virtual time. */
 
-import { expect, test } from "vitest";
+import { describe, expect, test } from "vitest";
 import type { CoordinatorOptions } from "../../../src/cluster/coordinator/options.ts";
 import { DrainPolicy } from "../../../src/cluster/worker/drain-policy.ts";
 import type { WorkerOptions } from "../../../src/cluster/worker/worker.ts";
@@ -41,9 +41,9 @@ function deployment(options: Partial<CoordinatorOptions> = {}) {
     for (const [index, name] of nodes.entries()) {
       graph
         .addNode(name, async () => {
-          started.push(name + compile.version);
+          started.push(name + (compile.version ?? ""));
           await new Promise<void>((resolve) => app.ports.timers.after(stepMs, resolve));
-          return { log: [name + compile.version] };
+          return { log: [name + (compile.version ?? "")] };
         })
         .addEdge(nodes[index - 1] ?? START, name);
     }
@@ -69,6 +69,7 @@ function deployment(options: Partial<CoordinatorOptions> = {}) {
     started,
     pass,
     deploy,
+    planOf,
     submit: (runId: string, fields: Partial<SubmitRequest> = {}) =>
       cluster.settle(runs.submit({ runId, threadId: "t", graph: "shop", ...fields })),
     reach: (step: string) => cluster.until(() => started.includes(step)),
@@ -277,4 +278,26 @@ test("every queued run reports why it waits", async () => {
   await submit("4", { threadId: "v" });
   const page = await cluster.settle(runs.list());
   expect(page.runs.map(({ waiting }) => waiting?.reason)).toEqual([undefined, "thread", "limit", "capacity"]);
+});
+
+describe('pinned workers that differ only in replay: "named"', () => {
+  const plain = { ...v1, version: undefined as never };
+  const named = { ...plain, replay: "named" } as const;
+
+  test("continue each other's runs", async () => {
+    const { deploy, submit, reach, logOf } = deployment();
+    const old = await deploy(named, { pinVersions: true });
+    await submit("r");
+    await reach("b");
+    await deploy(plain, { pinVersions: true });
+    old.kill();
+    expect(await logOf("r")).toBe("a,b");
+  });
+
+  test("take the runs of a backend that has deleted the option first", async () => {
+    const { deploy, submit, logOf, planOf } = deployment();
+    await deploy(named, { pinVersions: true });
+    await submit("r", { version: planOf(plain).version });
+    expect(await logOf("r")).toBe("a,b");
+  });
 });

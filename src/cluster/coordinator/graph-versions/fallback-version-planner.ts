@@ -8,6 +8,7 @@ import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import {
   type CatalogEntry,
   emptyIfUnreadable,
+  findEquivalentEntry,
   type GraphCatalog,
   indexOfVersion,
   isRetired,
@@ -99,7 +100,7 @@ export class FallbackVersionPlanner {
     const catalog = await this.catalog(name, run.threadId);
     const isPoolUnreachable = servedVersions(this.#options.workers(), name).length === 0;
     const canMoveTo = (to: string) => !obstacleToAutomaticMove({ catalog, from, to, position: startPosition });
-    const entry = catalog[indexOfVersion(catalog, from)];
+    const entry = findEquivalentEntry(catalog, from);
     return entry?.pending || isPoolUnreachable || this.alternatives(run).some(canMoveTo) ? entry : undefined;
   }
 
@@ -116,7 +117,7 @@ export class FallbackVersionPlanner {
     const { name, version: from } = graph;
     const catalog = await this.catalog(name, record.spec.threadId);
     if (record.state.claimSeq !== null) this.#noteDeployed(graph);
-    const entry = catalog[indexOfVersion(catalog, from)];
+    const entry = findEquivalentEntry(catalog, from);
     if (mode === "automatic" && (!entry || entry.pending) && !this.#deployed.has(versionKey(graph))) {
       // The application was probably deployed before its workers, and its runs must not execute older code.
       return { obstacle: "The run's version has not been deployed to any worker yet." };
