@@ -1,6 +1,7 @@
 /** `agentmatic runs retry RUN`: retries one run, plainly or from a task, and asks before it discards finished work. */
 import process from "node:process";
 import { createInterface } from "node:readline/promises";
+import { START } from "../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
 import type { RetryFrom, RetryOptions, RetryPreview } from "../../../src/run/api/retry-api.ts";
@@ -14,6 +15,7 @@ export interface OneRunFlags extends Pick<RetryOptions, "siblings" | "confirm"> 
   readonly id?: string;
   readonly index?: number;
   readonly within?: string;
+  readonly restartStep?: boolean;
   readonly yes?: boolean;
   readonly dryRun?: boolean;
 }
@@ -26,7 +28,7 @@ export async function retryOneRun(
   flags: OneRunFlags & { readonly storeFlag: string },
 ): Promise<void> {
   const { siblings, confirm, dryRun, storeFlag } = flags;
-  const from = parseFrom(flags);
+  const from = flags.restartStep ? { name: START } : parseFrom(flags);
   const describe = (preview: RetryPreview) => {
     const start = preview.finalFailure?.from;
     const advice = start ? [`agentmatic runs retry ${quoteArgument(runId)} ${formatFrom(start)}${storeFlag}`] : [];
@@ -99,7 +101,7 @@ async function decide(
   }
   const losesWork = preview.discarded.some(({ status }) => status === "finished");
   if (!isConfirmed && (preview.needsConfirm || (canAsk && losesWork))) {
-    const answer = canAsk ? await ask("Retry from this task? [y/N]") : "";
+    const answer = canAsk ? await ask("Discard this and retry? [y/N]") : "";
     if (answer !== "y" && answer !== "yes")
       throw refuseRetry("needs-confirm", `it was not confirmed. Add --yes, or --confirm ${preview.confirm}`);
   }

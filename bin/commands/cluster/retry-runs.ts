@@ -53,8 +53,14 @@ export function addRetry(runs: Command): void {
         "rerun",
       ]),
     )
-    .option("--yes", "with --from: discard finished work without asking")
-    .option("--confirm <value>", "with --from: discard what the --dry-run that printed this value has shown")
+    .addOption(
+      new Option(
+        "--restart-step",
+        "run the step of a run that halted with replay-mode-changed again, with new keys",
+      ).conflicts(["from", "id", "index", "within", "siblings"]),
+    )
+    .option("--yes", "with --from or --restart-step: discard finished work without asking")
+    .option("--confirm <value>", "like --yes: discard what the --dry-run that printed this value has shown")
     .addOption(
       new Option("--status <status...>", "select runs by status (default: failed)").choices(["failed", "dead"]),
     )
@@ -88,6 +94,7 @@ function checkSelection(runId: string | undefined, flags: Selection & OneRunFlag
     throw invalid("run", "is required unless --status, --graph, --error-code, --since or --until selects runs");
   for (const name of ["from", "id", "index", "within", "siblings", "confirm"] as const)
     if (flags[name] !== undefined) throw invalid(`--${name}`, "requires a run ID");
+  if (flags.restartStep) throw invalid("--restart-step", "requires a run ID");
 }
 
 /** A run that cannot be retried does not stop the others. Repeating the command retries only what is left. */

@@ -133,7 +133,10 @@ function runMigrate(plan: Plan, from: Snapshot, version: string, preserved: read
 }
 
 /** Returns the IDs of the scheduled tasks, using the node names from before the migration. */
-export function scheduledTaskIds({ checkpointId, next, sends }: Snapshot, ns: string): ReadonlySet<string> {
+export function scheduledTaskIds(
+  { checkpointId, next, sends }: Pick<Snapshot, "checkpointId" | "next" | "sends">,
+  ns: string,
+): ReadonlySet<string> {
   const prefix = ns === "" ? checkpointId : `${checkpointId}|${ns}`;
   return new Set([...next, ...sends.map(({ node }, index) => `${node}#${index}`)].map((name) => `${prefix}|${name}`));
 }

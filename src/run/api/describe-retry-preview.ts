@@ -21,8 +21,13 @@ export function describeRetryPreview({ discarded, siblingCount, cleanedUp, final
     ),
     ...list(
       "Unfinished work that is discarded",
-      ({ newKey, status }) => newKey && status !== "finished" && status !== "answered",
+      ({ newKey, status }) => newKey && !["finished", "answered", "cancelled"].includes(status),
       "It gets a new idempotency key, so an effect that it has already had can repeat.",
+    ),
+    ...list("Child runs that are cancelled", ({ status }) => status === "cancelled", "New ones start in their place."),
+    ...list(
+      "Signals that must be sent again",
+      ({ name, status, id }) => name === "waitForSignal" && status === "finished" && id !== undefined,
     ),
     ...(answerCount > 0
       ? [`${answerCount === 1 ? "1 answer is" : `${answerCount} answers are`} discarded, and will be asked for again.`]

@@ -3,6 +3,7 @@ import { AgentmaticError } from "../../errors.ts";
 /** Each follows `retry-` in the error's `details.reason`. */
 export type RetryRefusal =
   | "not-failed"
+  | "not-halted"
   | "not-a-workflow"
   | "thread-advanced"
   | "not-found"

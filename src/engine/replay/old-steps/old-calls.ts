@@ -9,14 +9,7 @@ import type { Claim } from "../identity/call-names.ts";
 import type { CallKind, CallRequest, Outcome } from "../identity/call-request.ts";
 import { locateInterrupt, resolveInterruptId } from "../identity/interrupt-ids.ts";
 import { describeCall, patchOrRollBack, refusal } from "../identity/problems.ts";
-import {
-  hasTaskWithoutTurn,
-  type LateCall,
-  type OldRecord,
-  OldRecords,
-  startedSuffix,
-  subgraphSequence,
-} from "./old-records.ts";
+import { OldRecords, hasTaskWithoutTurn, startedSuffix, subgraphSequence, type LateCall, type OldRecord } from "./old-records.ts";
 import { childKeyOf, contentOf, labelOf, replacementKeyOf } from "./old-slots.ts";
 
 /** The name of the task that stores the result of a tool's approval function. */
@@ -231,6 +224,7 @@ export function checkOldChild(request: CallRequest, key: string, log: ChildLogSt
 }
 
 function unidentifiedCall(request: CallRequest, reason: string): AgentmaticError {
-  const text = `A release before 0.7 began this step, and its records do not show whether it has made ${describeCall(request)}: ${reason}. Nothing is lost. Restart the step, or cancel the run.`;
-  return refusal("replay-mode-changed", text);
+  const { runId, submittedRunId = runId } = request.contextOwner.options.scope;
+  const text = `A release before 0.7 began this step, and its records do not show whether it has made ${describeCall(request)}: ${reason}. Nothing is lost. Cancel the run, or preview and restart the step with "agentmatic runs retry ${submittedRunId} --restart-step".`;
+  return refusal("replay-mode-changed", text, { oldStep: true });
 }
