@@ -69,9 +69,9 @@ async function drip(connections: ReturnType<Attacker["connections"]>, chunk: str
 }
 
 const slowRequests: Readonly<Record<string, { first: string | Uint8Array; next: string | Uint8Array }>> = {
-  "HTTP/1.1 headers": { first: "POST /x HTTP/1.1\r\nhost: worker\r\n", next: "a: b\r\n" },
+  "HTTP/1.1 headers": { first: "POST /x HTTP/1.1\r\nhost: localhost\r\n", next: "a: b\r\n" },
   "an HTTP/1.1 body": {
-    first: `POST ${executePath} HTTP/1.1\r\nhost: worker\r\ncontent-type: application/json\r\ncontent-length: 100000\r\n\r\n`,
+    first: `POST ${executePath} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\ncontent-length: 100000\r\n\r\n`,
     next: " ",
   },
   "HTTP/2 frames": {
@@ -124,7 +124,7 @@ describe("a worker on Node withstands", () => {
   });
 
   it("oversized headers and HPACK bombs", async () => {
-    const many = attacker.connections(20, "GET / HTTP/1.1\r\nhost: worker\r\n");
+    const many = attacker.connections(20, "GET / HTTP/1.1\r\nhost: localhost\r\n");
     for (const connection of many)
       await attacker.flood(connection, 2_000, (n) => Buffer.from(`x${n}: ${"y".repeat(100)}\r\n`));
     // Each one-byte reference expands to the 3,900-byte header in the worker's dynamic table.
@@ -185,7 +185,7 @@ describe("a worker on Node withstands", () => {
 
   it("HTTP/1.1 responses that are never read", async () => {
     const body = executeRequest(100);
-    const head = `POST ${executePath} HTTP/1.1\r\nhost: worker\r\ncontent-type: application/json\r\n`;
+    const head = `POST ${executePath} HTTP/1.1\r\nhost: localhost\r\ncontent-type: application/json\r\n`;
     const all = attacker.connections(6, `${head}content-length: ${body.length}\r\n\r\n${body}`.repeat(25));
     for (const { socket } of all) socket.pause();
     // A paused socket does not notice the close, so the test watches the worker's side.
@@ -211,7 +211,7 @@ describe("a worker on Node withstands", () => {
 
   it("a flood of pipelined metrics requests", async () => {
     const other = new Attacker(worker.metrics);
-    other.connections(40, "GET /metrics HTTP/1.1\r\nhost: worker\r\n\r\n".repeat(200));
+    other.connections(40, "GET /metrics HTTP/1.1\r\nhost: localhost\r\n\r\n".repeat(200));
     await client.waitForResponses(6);
     other.close();
   });

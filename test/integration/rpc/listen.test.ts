@@ -64,8 +64,8 @@ describe("one port for HTTP/1.1 and HTTP/2", () => {
   it("accepts a preface or request that arrives byte by byte", async () => {
     const { listener } = await start();
     for (const [text, response] of [
-      ["PROPFIND / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n", /^HTTP\/1\.1 404/],
-      ["POST / HTTP/1.1\r\nhost: x\r\ncontent-length: 0\r\nconnection: close\r\n\r\n", /^HTTP\/1\.1 404/],
+      ["PROPFIND / HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n", /^HTTP\/1\.1 404/],
+      ["POST / HTTP/1.1\r\nhost: localhost\r\ncontent-length: 0\r\nconnection: close\r\n\r\n", /^HTTP\/1\.1 404/],
     ] as const) {
       const { socket, closed, received } = openRawConnection(listener);
       socket.setNoDelay(true);
