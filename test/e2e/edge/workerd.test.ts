@@ -135,7 +135,7 @@ test.each([
   [
     "fails with an explanation otherwise",
     undefined,
-    { status: "failed", error: { message: expect.stringContaining("async") } },
+    { status: "failed", error: { message: expect.stringContaining("nodejs_compat") } },
   ],
 ])("the standalone interrupt() %s", async (_, date, outcome) => {
   const runs = connectRuns((await startEdgeWorker(code, {}, date)).url, { token: readerToken });

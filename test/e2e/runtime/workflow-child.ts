@@ -16,7 +16,9 @@ async function performSlowly(effect: string): Promise<string> {
   return perform(effect);
 }
 
-const order = workflow({ name: "order", addedTasks: isFirstRelease ? [] : ["check"] }, async (items: string[], ctx) => {
+/** The unfinished "reserve" has no record, so without "mail" it would look like that task's replacement. */
+const addedTasks = isFirstRelease ? [] : ["check", "reserve"];
+const order = workflow({ name: "order", addedTasks }, async (items: string[], ctx) => {
   if (!isFirstRelease) await ctx.task("check", perform, "check");
   const prices = await Promise.all(items.map((id) => ctx.task({ name: "price", id }, perform, `price ${id}`)));
   if (isFirstRelease) await ctx.task("mail", perform, "mail");
