@@ -87,7 +87,7 @@ describe("ctx.progress in a workflow", () => {
         for (const n of [1, 2, 3]) await ctx.task("step", () => (reports ? ctx.progress(n) : undefined));
         ctx.interrupt("go on?");
       };
-      await (await define(body, { checkpointer })).invoke(0, { threadId: "t" });
+      await workflow({ name: "job", checkpointer }, (_: number, ctx) => body(ctx)).invoke(0, { threadId: "t" });
       return spies.map((spy) => spy.mock.calls.length);
     };
     expect(await countRequests(true)).toEqual(await countRequests(false));
