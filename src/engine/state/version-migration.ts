@@ -64,6 +64,21 @@ export function adaptSnapshot(plan: Plan, stored: Snapshot, body: CheckpointBody
   return { snapshot, converted: true, preserved, version: plan.version, migrated };
 }
 
+/**
+ * Throws if the plan lacks a stored channel and has one that the writer lacked. Without `migrate`, a renamed channel would start
+ * from its default. An additive change and its rollback each have only one of the two differences.
+ */
+export function checkChannelsKept(plan: Plan, storedNames: readonly string[], body: CheckpointBody): void {
+  if (plan.migrate || body.version === plan.version || body.graph !== plan.name) return;
+  const removed = storedNames.find((name) => !plan.channels.has(name) && !body.preserved?.includes(name));
+  if (removed === undefined) return;
+  const known = new Set([...storedNames, ...(body.unset ?? [])]);
+  const added = [...plan.channels].find(([name, { kind }]) => kind !== "untracked" && !known.has(name))?.[0];
+  if (added === undefined) return;
+  const text = `graph "${plan.name}" has no channel "${removed}", which holds this thread's data, and its channel "${added}" is new. Compile with migrate to move or drop the value, or restore the channel. See docs/guides/graphs/versioning.md#migrating-state`;
+  throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "channel-replaced" } });
+}
+
 function omit(values: StoredState["values"], names: readonly string[]): StoredState["values"] {
   if (names.length === 0) return values;
   return Object.fromEntries(Object.entries(values).filter(([name]) => !names.includes(name)));

@@ -17,6 +17,7 @@ export function isCheckpointBody(value: unknown): boolean {
     Object.values(joins).every(isNames) &&
     (output === undefined || isNames(output)) &&
     (preserved === undefined || isNames(preserved)) &&
+    (value.unset === undefined || isNames(value.unset)) &&
     (value.migrated === undefined || (Array.isArray(value.migrated) && value.migrated.every(isMigrated))) &&
     (held === undefined || (Array.isArray(held) && held.every(Array.isArray))) &&
     (deferred === undefined || isNames(deferred)) &&

@@ -94,6 +94,10 @@ export interface CheckpointBody {
   readonly asNode?: string | undefined;
   /** Version of the graph that wrote it; absent in checkpoints of the first format. */
   readonly version?: string;
+  /** The name of the graph that wrote it. Absent in the checkpoints of releases up to 0.6, which also lack `unset`. */
+  readonly graph?: string | undefined;
+  /** The writer's channels that have no stored value. */
+  readonly unset?: readonly string[] | undefined;
   /** The output channels, if only some channels are returned to callers. A functional graph has exactly one. */
   readonly output?: readonly string[];
   /** Channels that the writer did not know and carried over unchanged. Always comes with an `output` that omits them. */
