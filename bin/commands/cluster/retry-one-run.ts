@@ -10,7 +10,7 @@ import { refuseRetry } from "../../../src/run/errors/retry-refusals.ts";
 import { type Output, quoteArgument } from "../output.ts";
 import { parseJson } from "./json-arguments.ts";
 
-export interface OneRunFlags extends Pick<RetryOptions, "siblings" | "confirm"> {
+export interface OneRunFlags extends Pick<RetryOptions, "siblings" | "confirm" | "afterCleanup"> {
   readonly from?: string;
   readonly id?: string;
   readonly index?: number;
@@ -39,7 +39,7 @@ export async function retryOneRun(
     const token = from ? `\nconfirm with: --confirm ${preview.confirm}` : "";
     return output.print(preview, () => (describe(preview) || "A plain retry continues where the run stopped.") + token);
   }
-  let options: RetryOptions = { from, siblings, confirm };
+  let options: RetryOptions = from ? { from, siblings, confirm } : { afterCleanup: flags.afterCleanup };
   if (!from) {
     const preview = await previewPlainRetry(runs, runId);
     output.note(preview && describe(preview));

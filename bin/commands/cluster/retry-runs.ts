@@ -19,7 +19,7 @@ interface Selection {
   readonly since?: string;
   readonly until?: string;
   readonly children?: boolean;
-  readonly skipCleanedUp?: boolean;
+  readonly afterCleanup?: boolean;
   readonly dryRun?: boolean;
 }
 
@@ -71,7 +71,7 @@ export function addRetry(runs: Command): void {
     .option("--since <time>", "select runs created at or after this ISO date, or this long ago, such as 2h")
     .option("--until <time>", "select runs created before this ISO date, or this long ago")
     .option("--children", "also select child runs, unless their parent is retried")
-    .option("--skip-cleaned-up", "skip selected runs whose cleanup handler has run")
+    .option("--after-cleanup", "also continue runs whose cleanup handler has run, without what that has released")
     .option("--dry-run", "show what would be retried or discarded, and change nothing")
     .action(async (runId: string | undefined, flags: Selection & OneRunFlags, command: Command) => {
       checkSelection(runId, flags);
@@ -84,10 +84,10 @@ export function addRetry(runs: Command): void {
 }
 
 function checkSelection(runId: string | undefined, flags: Selection & OneRunFlags): void {
-  const { status, graph, errorCode, since, until, children, skipCleanedUp } = flags;
+  const { status, graph, errorCode, since, until, children } = flags;
   const filter = status ?? graph ?? errorCode ?? since ?? until;
   if (runId !== undefined) {
-    if ((filter ?? children ?? skipCleanedUp) !== undefined) throw invalid("run", "cannot be combined with filters");
+    if ((filter ?? children) !== undefined) throw invalid("run", "cannot be combined with filters");
     return;
   }
   if (filter === undefined)
@@ -109,7 +109,8 @@ async function retrySelected(client: Required<RunsApi>, output: Output, selectio
         output.note(`${selection.dryRun ? "checking" : "retrying"} ${done + 1} of ${pending.length}`);
       }
       const checked = await checkOne(client, run, selection);
-      results[index] = checked.skipped || selection.dryRun ? checked : { ...checked, ...(await retryOne(client, run)) };
+      results[index] =
+        checked.skipped || selection.dryRun ? checked : { ...checked, ...(await retryOne(client, run, selection)) };
     }
   } finally {
     output.print({ results }, () => formatResults(results, selection));
@@ -142,18 +143,17 @@ function markSkipped(runs: readonly RunView[]): Result[] {
   return runs.map((run) => ({ run, skipped: findReason(run) }));
 }
 
-async function checkOne(client: Required<RunsApi>, run: RunView, { skipCleanedUp }: Selection): Promise<Result> {
+async function checkOne(client: Required<RunsApi>, run: RunView, { afterCleanup }: Selection): Promise<Result> {
   const preview = await previewPlainRetry(client, run.runId);
   const result = { run, ...(preview?.cleanedUp && { cleanedUp: true as const }) };
   if (preview?.finalFailure) return { ...result, skipped: finalFailure };
-  if (!skipCleanedUp || preview?.cleanedUp === false) return result;
-  return { ...result, skipped: preview ? "cleaned up" : "no preview of its cleanup" };
+  return preview?.cleanedUp && !afterCleanup ? { ...result, skipped: "cleaned up" } : result;
 }
 
 /** Throws only the errors that every other retry would get too. */
-async function retryOne(client: Required<RunsApi>, run: RunView): Promise<Result> {
+async function retryOne(client: Required<RunsApi>, run: RunView, { afterCleanup }: Selection): Promise<Result> {
   try {
-    await client.retry(run.runId);
+    await client.retry(run.runId, { afterCleanup });
     return { run, retried: true };
   } catch (thrown) {
     if (AgentmaticError.is(thrown, "Unavailable", "Unauthenticated", "PermissionDenied")) throw thrown;
@@ -191,10 +191,13 @@ function describeRisks(results: readonly Result[], dryRun: boolean | undefined):
       ({ skipped }) => skipped === finalFailure,
       "skipped for a final failure, which needs: runs retry RUN --from TASK",
     ),
-    ...count(({ cleanedUp, skipped }) => cleanedUp && skipped && skipped !== finalFailure, "skipped after a cleanup"),
+    ...count(
+      ({ cleanedUp, skipped }) => cleanedUp && skipped && skipped !== finalFailure,
+      "skipped after a cleanup; --after-cleanup retries such runs",
+    ),
     ...count(
       ({ cleanedUp, skipped, retried }) => cleanedUp && (dryRun ? !skipped : retried),
-      `${dryRun ? "would be " : ""}retried after a cleanup, which is not undone; --skip-cleaned-up skips such runs`,
+      `${dryRun ? "would be " : ""}retried after a cleanup, which is not undone`,
     ),
   ];
 }

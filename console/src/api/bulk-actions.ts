@@ -37,9 +37,9 @@ export function omitChildrenOfSelected(runs: readonly Run[]): Run[] {
   return runs.filter(({ parentRunId }) => !selectedIds.has(parentRunId));
 }
 
-/** Tries every run before it reports failures. Neither call affects a run twice, unless it has failed again. */
+/** Tries every run before it reports failures. Neither a retry nor a cancellation affects a run twice, unless it has failed again. */
 export async function callForEach(
-  method: "retry" | "cancel",
+  call: (runId: string) => Promise<unknown>,
   runs: readonly Run[],
   { signal, report }: Progress,
 ): Promise<void> {
@@ -50,7 +50,7 @@ export async function callForEach(
   const work = async () => {
     for (const { runId } of queue) {
       if (fatal || signal.aborted) return;
-      await client[method]({ runId }).catch((error: unknown) => {
+      await call(runId).catch((error: unknown) => {
         if (runs.length === 1 || failsEveryCall(error)) fatal = error;
         else failures.push(`${runId}: ${messageOf(error)}`);
       });

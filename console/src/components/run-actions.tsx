@@ -1,5 +1,6 @@
 import type { ReactNode } from "react";
 import { callForEach, omitChildrenOfSelected } from "../api/bulk-actions.ts";
+import { client } from "../api/client.ts";
 import { canRetry, isHalted, isUnfinished, type Run, RunStatus } from "../api/messages.ts";
 import { formatCount } from "../format.ts";
 import { ActionDialog } from "./action-dialog.tsx";
@@ -26,10 +27,16 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () 
         title={`${retry}?`}
         confirm={retry}
         disabled={retryable.length === 0}
-        action={(_fields, progress) => callForEach("retry", retryable, progress).then(onDone)}
+        action={(fields, progress) => {
+          const afterCleanup = Boolean(fields.afterCleanup);
+          return callForEach((runId) => client.retry({ runId, afterCleanup }), retryable, progress).then(onDone);
+        }}
       >
         <p>A retry continues from the last checkpoint. Finished steps do not run again.</p>
         {retryable.length === 1 && <PlainRetryPreview runId={retryable[0]!.runId} />}
+        <label className="row">
+          <input type="checkbox" name="afterCleanup" /> Continue even if the cleanup handler has run
+        </label>
         {childNote}
       </ActionDialog>
       <ActionDialog
@@ -38,7 +45,9 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () 
         title={`${cancel}?`}
         confirm={cancel}
         disabled={cancellable.length === 0}
-        action={(_fields, progress) => callForEach("cancel", cancellable, progress).then(onDone)}
+        action={(_fields, progress) =>
+          callForEach((runId) => client.cancel({ runId }), cancellable, progress).then(onDone)
+        }
       >
         <p>The current step is aborted, and open questions are closed. Checkpoints are kept, so you can retry later.</p>
         {childNote}

@@ -8,8 +8,10 @@ const maxDepth = 32;
 /** Throws `InvalidArgument`, also for an unknown option: a misspelled `from` would otherwise retry plainly. */
 export function checkRetryOptions(options: RetryOptions): void {
   checkObject("options", options);
-  checkNames("", options, { from: true, siblings: true, confirm: true });
-  const { from, siblings, confirm } = options;
+  checkNames("", options, { from: true, siblings: true, confirm: true, afterCleanup: true });
+  const { from, siblings, confirm, afterCleanup } = options;
+  if (afterCleanup !== undefined && (typeof afterCleanup !== "boolean" || from))
+    throw invalid("afterCleanup", "must be a boolean, and is only for a plain retry; with from, pass confirm");
   checkOneOf("siblings", siblings, ["keep", "rerun"]);
   if (confirm !== undefined && typeof confirm !== "string")
     throw invalid("confirm", "must be the confirm value of a preview");

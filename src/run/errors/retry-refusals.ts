@@ -10,12 +10,18 @@ export type RetryRefusal =
   | "ambiguous"
   | "needs-siblings"
   | "needs-confirm"
+  | "cleaned-up"
   | "passes-signal"
   | "passes-child";
 
 export function refuseRetry(reason: RetryRefusal, text: string): AgentmaticError {
   const details = { reason: `retry-${reason}` };
   return new AgentmaticError("FailedPrecondition", `Cannot retry the run: ${text}.`, { details });
+}
+
+export function refuseAfterCleanup(fact: string): AgentmaticError {
+  const fix = "To continue it without what that has released, pass afterCleanup: true, or --after-cleanup";
+  return refuseRetry("cleaned-up", `${fact}. ${fix}`);
 }
 
 export function isRetryRefusal(thrown: unknown): boolean {

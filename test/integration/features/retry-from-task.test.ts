@@ -408,6 +408,14 @@ describe("refusals", () => {
     expect(await repair({ from })).toBe("good");
   });
 
+  it("requires a flag for a plain retry after a cleanup", async () => {
+    const { app, run } = await fail(invoice, { cleanup: () => {} });
+    await expect(run.retry()).rejects.toEqual(refusal("cleaned-up", "afterCleanup"));
+    await expect(app.runs.retry("r")).rejects.toEqual(refusal("cleaned-up", "afterCleanup"));
+    await expect(run.retry({ from, afterCleanup: true })).rejects.toEqual(invalidField("afterCleanup"));
+    await expect(app.runs.retry("r", { afterCleanup: true })).resolves.toMatchObject({ runId: "r" });
+  });
+
   it("names what is wrong with a request", async () => {
     const graph = new StateGraph(Text)
       .addNode("work", (_state, ctx) => ctx.task("extract", () => void check("bad")))

@@ -111,19 +111,20 @@ test("repairs a run from a task, answers it and signals it, while only the app e
   expect(world.charges).toBe(1);
 }, 120_000);
 
-test("a bulk retry skips final failures, and counts or skips the runs that were cleaned up", async () => {
+test("a bulk retry skips final failures, and without a flag the runs that were cleaned up", async () => {
   const { store, world, start, cli } = createProject();
   const app = await start();
   for (const name of ["ship", "seat"] as const)
     await reach(await app.graphs[name].submit("in", { runId: name }), "failed");
   world.isBroken = false;
   const retry = async (args: string) => (await cli(`runs retry ${args} --store ${store}`)).output;
-  const preview = await retry("--since 1h --dry-run");
+  const preview = await retry("--since 1h --dry-run --after-cleanup");
   expect(preview).toMatch(
     /1 would be retried, 1 skipped\n1 run skipped for a final failure.*\n1 run would be retried after a cleanup/,
   );
-  expect(await retry("--since 1h --skip-cleaned-up")).toMatch(/0 retried, 2 skipped.*1 run skipped after a cleanup/s);
-  expect(await retry("--since 1h")).toMatch(/^seat .* retried, after its cleanup$/m);
+  expect(await retry("--since 1h")).toMatch(/0 retried, 2 skipped.*1 run skipped after a cleanup/s);
+  expect(await retry("seat")).toContain("--after-cleanup");
+  expect(await retry("--since 1h --after-cleanup")).toMatch(/^seat .* retried, after its cleanup$/m);
   expect(await retry("ship")).toContain("agentmatic runs retry ship --from 'ship it' --store URL");
   expect(await app.graphs.seat.run("seat").result()).toBe("private-total");
 }, 120_000);

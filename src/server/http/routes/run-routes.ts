@@ -78,10 +78,12 @@ export function addRunRoutes(
     return c.json(await moveRun(runs, c.req.param("id"), options));
   });
   app.post("/runs/:id/retry", async (c) => {
-    // This route has no options, and ignoring `from` would retry the wrong work.
-    if (readProperty(await readJson(c.req.raw).catch(() => undefined), "from") !== undefined)
+    const body = await readJson(c.req.raw).catch(() => undefined);
+    // Ignoring `from` would retry the wrong work.
+    if (readProperty(body, "from") !== undefined)
       throw invalid("from", "is not an option of this route; send it to POST /runs/{id}/retry-from");
-    return c.json(await runs.retry(c.req.param("id")), 201);
+    const afterCleanup = readProperty(body, "afterCleanup") as boolean | undefined;
+    return c.json(await runs.retry(c.req.param("id"), afterCleanup === undefined ? undefined : { afterCleanup }), 201);
   });
   const { retryFrom, previewRetry } = withMiddleware(runs, {});
   app.post("/runs/:id/retry-from", async (c) => {

@@ -173,8 +173,8 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     move: unary(async ({ runId, version }) => ({
       run: runToWire(await moveRun(runs, runId, optionalString("version", version))),
     })),
-    retry: unary(async ({ runId }) => {
-      const run = await runs.retry(runId);
+    retry: unary(async ({ runId, afterCleanup }) => {
+      const run = await runs.retry(runId, afterCleanup ? { afterCleanup } : undefined);
       return { run: runToWire(run), notice: run.notice };
     }),
     retryFrom: unary(async (request) => ({
