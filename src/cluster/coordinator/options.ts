@@ -6,6 +6,7 @@ import type { ResidencyRule } from "../../run/run-record.ts";
 import type { Metrics } from "../../run/telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { Dialer, GraphRef } from "../../run/worker-protocol-types.ts";
+import type { WorkflowKey } from "../../run/workflow-key.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { Strategy } from "../placement/strategies.ts";
 import type { Discovery } from "../placement/worker-discovery-interface.ts";
@@ -13,6 +14,8 @@ import type { ClusterLimits } from "./queue/cluster-scope/cluster-limits.ts";
 import type { QueueOptions } from "./queue/limits.ts";
 
 export interface CoordinatorOptions {
+  /** @internal The key of each graph whose code this process has, by name. Undefined for a graph without one. */
+  readonly workflowKeys?: ReadonlyMap<string, WorkflowKey | undefined> | undefined;
   readonly saver: Saver;
   readonly dialer: Dialer;
   readonly workers: readonly string[];

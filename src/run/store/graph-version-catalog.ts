@@ -67,6 +67,8 @@ export interface CatalogEntry {
   readonly cleanup?: true;
   /** Set if the graph or one of its subgraph nodes uses named replay. */
   readonly namedReplay?: true;
+  /** Set for a workflow with a `key`, which only a process with its code can compute. */
+  readonly hasKey?: true;
   /** Set for a `durableTurn`, which end users must not call. */
   readonly isTurn?: true;
   /** Set if the channel `messages` has the built-in reducer, so that stopped text can be appended to it. */

@@ -59,7 +59,7 @@ type Overridden = "invoke" | "stream" | "start" | "getState" | "getStateHistory"
 
 /** A `CompiledGraph` whose input and output can be any serializable value. */
 export interface EntrypointGraph<Input, Output>
-  extends Omit<CompiledGraph, Overridden | "bindToApp" | "residencyOf" | "startRetry"> {
+  extends Omit<CompiledGraph, Overridden | "bindToApp" | "residencyOf" | "cancel" | "startRetry"> {
   /**
    * Resolves with the function's return value, or with `{ __interrupt__ }` if the run is interrupted. See
    * `isInterrupted`.
@@ -118,10 +118,24 @@ export interface TypedWorkflow<Input, Output, Signals = SignalSchemas, Progress 
   run(id: string, options?: RunOwnerOptions): TypedWorkflowRun<Output, Signals, Progress>;
 }
 
-export type WorkflowOf<Input, Output, Signals, Progress> =
-  IsUntyped<Signals, Progress> extends true
-    ? RetryableWorkflow<Input, Output>
-    : TypedWorkflow<Input, Output, Signals, Progress>;
+/** What a workflow with a `key` has besides. */
+export interface KeyedWorkflow {
+  /**
+   * Cancels the unfinished runs of a key, and resolves with their IDs, oldest first. Inside a run, `tenant` defaults to that run's.
+   *
+   * @example
+   * ```ts
+   * await app.graphs.sync.cancel({ key: "acme" });
+   * ```
+   */
+  cancel(options: { readonly key: string; readonly tenant?: string }): Promise<string[]>;
+}
+
+/** `Key` is the result of the workflow's key function, or `never` without one. */
+export type WorkflowOf<Input, Output, Signals, Progress, Key = never> = (IsUntyped<Signals, Progress> extends true
+  ? RetryableWorkflow<Input, Output>
+  : TypedWorkflow<Input, Output, Signals, Progress>) &
+  ([Key] extends [never] ? unknown : KeyedWorkflow);
 
 /** The type of the `entrypoint` function. With `replay: "named"`, it takes the options of a job too. */
 export interface Entrypoint {
@@ -132,13 +146,14 @@ export interface Entrypoint {
     Schema extends StandardSchema = StandardSchema,
     Signals extends SignalSchemas = SignalSchemas,
     Progress extends StandardSchema = StandardSchema,
+    Key extends string = never,
   >(
-    nameOrOptions: string | (EntrypointOptions & JobOptions<NoInfer<Input>, Schema, Signals, Progress>),
+    nameOrOptions: string | (EntrypointOptions & JobOptions<NoInfer<Input>, Schema, Signals, Progress, Key>),
     run: (
       input: SchemaOutput<Schema, Input>,
       context: NodeRunContext & ProgressContext & PatchContext,
     ) => Returned | Promise<Returned>,
-  ): WorkflowOf<SchemaInput<Schema, Input>, ValueOf<Returned>, Signals, Progress>;
+  ): WorkflowOf<SchemaInput<Schema, Input>, ValueOf<Returned>, Signals, Progress, Key>;
   /** Returns `value` to the caller and saves `save` as `ctx.previous` for the thread's next run. */
   final<Value = undefined, Save = undefined>(result: { value?: Value; save?: Save }): EntrypointFinal<Value, Save>;
 }

@@ -1,7 +1,7 @@
 /** Calls an application's `onRunEnd` for the chains that end at its coordinator. */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
-import { AgentmaticError } from "../../errors.ts";
+import { AgentmaticError, type ErrorValue } from "../../errors.ts";
 import { linkKindOf, submittedRunId } from "../../run/chain-links.ts";
 import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import { type Owner, ownerOf } from "../../run/owner.ts";
@@ -15,7 +15,8 @@ import {
 } from "../../run/run-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readUnreportedUsage, sinceLastEnding } from "../../storage/model-calls/unreported-usage.ts";
-import { readChain } from "../../storage/waits/chain/read-chain.ts";
+import { mayChangeThread, readChain } from "../../storage/waits/chain/read-chain.ts";
+import { readRunStanding } from "../../storage/waits/chain/run-standing.ts";
 import { Semaphore } from "../../util/semaphore.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 
@@ -62,10 +63,12 @@ export class RunEndReporter {
   constructor(coordinator: CoordinatorCore, onRunEnd: OnRunEnd) {
     this.#coordinator = coordinator;
     this.#onRunEnd = onRunEnd;
-    coordinator.onEnded(({ status }, { runId }, hadEnded) => {
-      if (!hadEnded && isEnding(status)) this.#add(runId, coordinator.id);
+    coordinator.onEnded(({ status }, { runId, threadId, kind }, hadEnded) => {
+      if (hadEnded) return;
+      if (kind === "input" && threadId !== runId) this.#add(runId, () => this.#readReplaced(runId));
+      if (isEnding(status)) this.#add(runId, () => this.#read(runId, coordinator.id));
     });
-    coordinator.onUnassignedRunCancelled((runId) => this.#add(runId, anyone));
+    coordinator.onUnassignedRunCancelled((runId) => this.#add(runId, () => this.#read(runId, anyone)));
   }
 
   /** Waits for the unfinished reports, within a limit. */
@@ -76,18 +79,18 @@ export class RunEndReporter {
     logger.log("warn", "Closing before onRunEnd has finished", { count: this.#pending.size });
   }
 
-  #add(runId: string, coordinatorId: string): void {
+  #add(runId: string, read: () => Promise<EndedRun | undefined>): void {
     // An error's message may quote the run's data, and logs may leave its region.
     const warn = (code: string) => this.#coordinator.ports.logger.log("warn", "onRunEnd failed", { runId, code });
     if (this.#pending.size >= maxPendingReports) return void warn("ResourceExhausted");
-    const report: Promise<void> = this.#report(runId, coordinatorId)
+    const report: Promise<void> = this.#report(read)
       .catch((thrown: unknown) => warn(AgentmaticError.from(thrown).code))
       .finally(() => this.#pending.delete(report));
     this.#pending.add(report);
   }
 
-  async #report(runId: string, coordinatorId: string): Promise<void> {
-    const ended = await this.#reads.run(() => this.#read(runId, coordinatorId));
+  async #report(read: () => Promise<EndedRun | undefined>): Promise<void> {
+    const ended = await this.#reads.run(read);
     if (ended) await this.#onRunEnd(ended);
   }
 
@@ -96,14 +99,37 @@ export class RunEndReporter {
     const run = await saver.getRun(runId);
     // Every coordinator that follows a run sees it end, and only its owner reports that.
     if (run?.state.coordinator !== coordinatorId || !(await enforcer.mayReadRun(run.spec))) return undefined;
-    const { spec, state } = run;
+    const { status, outcome } = run.state;
+    return isEnding(status) ? await this.#describe(run, status, outcome?.error) : undefined;
+  }
+
+  /** Reads the paused run that this run's input has replaced, if any. None of that run's own records ends it. */
+  async #readReplaced(runId: string): Promise<EndedRun | undefined> {
+    const { saver, enforcer, id } = this.#coordinator;
+    const run = await saver.getRun(runId);
+    if (run?.state.coordinator !== id || !run.state.base || !mayChangeThread(run)) return undefined;
+    if (run.spec.fromCheckpointId !== undefined || !(await enforcer.mayReadRun(run.spec))) return undefined;
+    const base = await saver.get(run.spec.threadId, "", run.state.base, { waitsOnly: true });
+    const writer = base && (await saver.getRun(base.checkpoint.runId));
+    if (writer?.spec.threadId !== run.spec.threadId || writer.state.status === "succeeded") return undefined;
+    const { latest, status, error } = await readRunStanding(saver, writer);
+    const isReplaced = status === "cancelled" && latest.state.status === "interrupted";
+    return isReplaced ? await this.#describe(latest, status, error) : undefined;
+  }
+
+  async #describe(
+    run: RunRecord,
+    status: EndedRun["status"],
+    error: ErrorValue | undefined,
+  ): Promise<EndedRun | undefined> {
+    const { saver } = this.#coordinator;
+    const { spec } = run;
     const runs = await readRunsSinceLastEnding(saver, run);
-    if (runs.length === 0 || !isEnding(state.status)) return undefined;
-    const error = state.outcome?.error;
+    if (runs.length === 0) return undefined;
     return {
       runId: submittedRunId(spec),
       threadId: spec.threadId,
-      status: state.status,
+      status,
       graph: currentGraph(run),
       owner: ownerOf(spec),
       ...(error && { error: fromRunErrorValue(error) }),

@@ -3,6 +3,7 @@
 import { describe, expect, it } from "vitest";
 import { workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { maxHeldRuns } from "../../../src/storage/waits/held/held-run-queue.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -38,6 +39,24 @@ describe("a full queue", () => {
       expect((await unwanted.get()).status).toBe("cancelled");
     },
   );
+});
+
+it("a key refuses its 501st waiting run, even before it holds the others", async () => {
+  const { start, ports } = createDeployment();
+  const job = workflow({ name: "job", key: () => "k" }, async (n: number, ctx) => {
+    if (n > 0) return n;
+    await ctx.task("work", () => sleep(ports.timers, 1_000));
+    return await ctx.waitForSignal("go");
+  });
+  const { graphs } = await start({ job });
+  const submit = (n: number) => graphs.job.submit(n, { runId: `r${n}` });
+  for (let n = 0; n < maxHeldRuns; n++) await submit(n);
+  await expect(submit(maxHeldRuns)).rejects.toEqual(errorWith("ResourceExhausted"));
+  await ports.advance(2_000);
+  const last = await submit(maxHeldRuns);
+  await expect(submit(maxHeldRuns + 1)).rejects.toEqual(errorWith("ResourceExhausted"));
+  await ports.advance(100);
+  expect([(await submit(1)).id, (await last.get()).status]).toEqual(["r1", "queued"]);
 });
 
 describe("a batch of due timers", () => {

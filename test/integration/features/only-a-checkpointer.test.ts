@@ -187,6 +187,8 @@ describe("work that needs an app", () => {
     await expect(graph.invoke("", { ...thread, onWait: "return" })).rejects.toEqual(needsApp);
     await expect(graph.stream("", { ...thread, onWait: "return" }).next()).rejects.toEqual(needsApp);
     expect(() => workflow({ name: "seat", concurrency: 1, checkpointer: saver }, () => 1)).toThrow(needsApp);
+    for (const options of [{ key: String }, { key: String, debounceMs: 1 }])
+      expect(() => workflow({ name: "seat", ...options, checkpointer: saver }, () => 1)).toThrow(needsApp);
     expect(await saver.listRuns({ limit: 1 })).toEqual([]);
   });
 

@@ -22,14 +22,14 @@ async function deploy(concurrency: NonNullable<JobOptions<Job>["concurrency"]> =
   const deployment = createDeployment();
   const { ports, start } = deployment;
   const log: string[] = [];
-  const nap = workflow("nap", (_: null, ctx) => ctx.sleep(60_000));
+  const nap = workflow("nap", (_: 0, ctx) => ctx.sleep(60_000));
   const job = workflow({ name: "job", concurrency }, async (input: Job, ctx): Promise<string> => {
     const { id, wait, workMs = 0, children = [] } = input;
     await ctx.task("begin", () => sleep(ports.timers, workMs).then(() => void log.push(`+${id}`)));
     if (wait === "sleep") await ctx.sleep(60_000);
     if (wait === "signal") await ctx.waitForSignal("go");
     if (wait === "question") ctx.interrupt("Go?", { schema: z.boolean() });
-    if (wait === "child") await ctx.runChild(nap, null);
+    if (wait === "child") await ctx.runChild(nap, 0);
     if (wait === "retry")
       await ctx.task({ name: "call", retryPolicy: { initialInterval: 60_000, jitter: false, pause: true } }, () => {
         if (ctx.retryAttempt === 1) throw Object.assign(new Error("Service Unavailable"), { status: 503 });

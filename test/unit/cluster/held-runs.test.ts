@@ -147,7 +147,7 @@ test("the repair does not revive a cancelled held run whose deletion stopped hal
   expect([...cluster.world.store.runs.keys()]).toEqual(["nap", "nap~wake1"]);
 });
 
-test("a run that finds the queue full fails at once, and the thread still wakes", async () => {
+test("a run that finds the queue full is refused, and the thread still wakes", async () => {
   const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
   const graph = builder.compile({ checkpointer, ports });
   const thread = { threadId: "t", ...hold };
@@ -156,7 +156,7 @@ test("a run that finds the queue full fails at once, and the thread still wakes"
   for (let count = 0; count < maxHeldRuns; count++) await start("held");
   const startMs = ports.clock.wallMs();
 
-  expect(await start("extra")).toMatchObject({ status: "failed", attempt: 1, error: { code: "ResourceExhausted" } });
+  await expect(start("extra")).rejects.toMatchObject({ code: "ResourceExhausted" });
   expect(ports.clock.wallMs() - startMs).toBeLessThan(1_000);
   await graph.signal(thread.threadId, "wake");
   await ports.advance(1_500);

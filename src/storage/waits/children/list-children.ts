@@ -46,9 +46,11 @@ export async function listChildren(
   const log = await ChildLog.open(saver, { threadId: parent.threadId, runId: submittedRunId(parent) }, ports);
   const last = after === undefined ? -1 : log.find(after)?.index;
   if (last === undefined) throw invalid("after", "must be the ID of one of the run's children");
-  const counts = { total: log.state.children.length, ...log.state.counts };
-  const matching = log.state.children
-    .slice(last + 1)
+  const all = log.state.children.filter(({ start }) => !start.submissionId);
+  const counts = { total: all.length, unfinished: 0, succeeded: 0, failed: 0, cancelled: 0 };
+  for (const { end } of all) counts[end?.status ?? "unfinished"]++;
+  const matching = all
+    .filter(({ index }) => index > last)
     .filter(({ end }) => !statuses?.length || statuses.includes(end?.status ?? "unfinished"));
   const children = await Promise.all(matching.slice(0, limit).map((child) => describeChild(saver, log, child, ports)));
   const next = matching.length > limit && children.at(-1)?.runId;

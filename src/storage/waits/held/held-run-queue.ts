@@ -19,7 +19,10 @@ import type { RunStore } from "../../../run/store/run-store-interface.ts";
 export const heldPrefix = "held/";
 /** Leaves room in the document to mark every run as displaced. */
 export const maxHeldBytes: number = maxDocumentBytes - 10_000;
+/** Admission enforces this. The document has room for more, because concurrent admissions do not see each other. */
 export const maxHeldRuns = 500;
+/** An entry gains its ticket and timeout when its run is held. */
+const maxAdmittedBytes = maxHeldBytes - 8_000;
 const format = 1;
 
 export interface HeldRun {
@@ -63,12 +66,32 @@ export class HeldRunQueue {
       // An entry for this ID may be left from an admission that a failover has lost.
       const runs = listed.filter(({ runId }) => runId !== run.runId);
       if (fits([...runs, run])) return insertByTicket(runs, run);
-      const pending: HeldRun[] = [];
-      for (const other of runs) if (await this.#isPending(other)) pending.push(other);
+      const pending = await this.#filterPending(runs);
       if (fits([...pending, run])) return insertByTicket(pending, run);
-      const text = `Thread ${this.#threadId} is waiting and already holds ${pending.length} queued runs. Cancel some, or retry this run later.`;
-      throw new AgentmaticError("ResourceExhausted", text, { details: { limit: "held-runs" } });
+      throw this.#fullError(pending.length);
     });
+  }
+
+  /** Returns `ResourceExhausted` unless there is room for these runs too. */
+  async findRefusal(arriving: readonly HeldRun[]): Promise<AgentmaticError | undefined> {
+    const hasRoom = (runs: readonly HeldRun[]) => runs.length <= maxHeldRuns && encode(runs).length <= maxAdmittedBytes;
+    const listed = decodeHeldRuns(await this.#store.getDocument(this.#key)).filter(
+      (run) => !arriving.some(({ runId }) => runId === run.runId),
+    );
+    if (hasRoom([...listed, ...arriving])) return undefined;
+    const runs = [...(await this.#filterPending(listed)), ...arriving];
+    return hasRoom(runs) ? undefined : this.#fullError(runs.length - 1);
+  }
+
+  async #filterPending(runs: readonly HeldRun[]): Promise<HeldRun[]> {
+    const pending: HeldRun[] = [];
+    for (const run of runs) if (await this.#isPending(run)) pending.push(run);
+    return pending;
+  }
+
+  #fullError(count: number): AgentmaticError {
+    const text = `Thread ${this.#threadId} already holds ${count} queued runs. Cancel some, or submit this run later.`;
+    return new AgentmaticError("ResourceExhausted", text, { details: { limit: "held-runs" } });
   }
 
   /** Lists a run whose entry a failover has lost. It had a place, so the limits do not apply. */
@@ -113,10 +136,10 @@ export class HeldRunQueue {
 
   /** Whether the listed run has yet to finish its turn. A stale worker can write to the list, so the run records decide. */
   async #isPending({ runId }: HeldRun): Promise<boolean> {
-    const run = await this.#store.getRun(runId);
+    const run = await this.#store.getRun(runId, { omitInput: true });
     if (run?.spec.threadId !== this.#threadId) return false;
     if (!isHeldRun(run)) return !isTerminal(run.state.status);
-    const next = await this.#store.getRun(wakeRunId(runId));
+    const next = await this.#store.getRun(wakeRunId(runId), { omitInput: true });
     return !next || isStrayWake(run, next) || (await this.#isPending(next.spec));
   }
 
@@ -157,7 +180,7 @@ function insertByTicket(runs: readonly HeldRun[], run: HeldRun): readonly HeldRu
 }
 
 function fits(runs: readonly HeldRun[]): boolean {
-  return runs.length <= maxHeldRuns && encode(runs).length <= maxHeldBytes;
+  return encode(runs).length <= maxHeldBytes;
 }
 
 function encode(runs: readonly HeldRun[]): Uint8Array {
