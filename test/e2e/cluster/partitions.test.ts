@@ -1,11 +1,11 @@
 /** Cuts a worker from a real store, and skews the clocks of real processes (docs/internals/protocol.md, P30 and P31). */
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
+import { createApp } from "../../../adapters/app/mod.ts";
 import { inspectSetup } from "../../../bin/commands/doctor/inspect-setup.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
-import { inApp } from "../../support/in-app.ts";
 import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, readMetric, type StoreKind } from "./support/cluster.ts";
@@ -60,12 +60,16 @@ describe.concurrent("partitions and clocks", () => {
         .addNode("ask", ({ ms }, ctx) => ({ answer: ctx.interrupt("ok?", { timeoutMs: ms, onTimeout: "expired" }) }))
         .addEdge(START, "ask");
       const graph = builder.compile({ name: "g" });
-      const behind = await inApp({ graph }, checkpointer, skewed(-hourMs));
+      const createSkewedApp = (ms: number) =>
+        createApp({ name: crypto.randomUUID(), graphs: { graph }, store: checkpointer, ports: skewed(ms) });
+      await using behind = createSkewedApp(-hourMs);
+      await behind.start();
       await behind.graphs.graph.invoke({ ms: hourMs / 12 }, { threadId: "long" });
       await behind.graphs.graph.invoke({ ms: 2_000 }, { threadId: "short" });
       await behind.close({ drainMs: 0 });
 
-      const ahead = await inApp({ graph }, checkpointer, skewed(hourMs));
+      await using ahead = createSkewedApp(hourMs);
+      await ahead.start();
       const answerOf = async (threadId: string) => (await ahead.graphs.graph.getState({ threadId }))?.values.answer;
       await until(async () => (await answerOf("short")) === "expired", { what: "the short question to expire" });
 
