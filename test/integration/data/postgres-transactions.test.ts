@@ -144,12 +144,12 @@ describe("a run that is submitted in a transaction", () => {
     const inMemory = await start({ store: new MemorySaver() });
     const handler = inMemory.handler({ access: "open" });
     const fetch = (target: string | URL | Request, init?: RequestInit) => handler(new Request(target, init));
-    const others = [
-      inMemory.graphs.echo,
-      workflow({ name: "local", checkpointer: new MemorySaver() }, (input: string) => input),
-      await connectGraph<typeof echo>("echo", { url: "http://localhost", fetch }),
-    ];
+    const others = [inMemory.graphs.echo, await connectGraph<typeof echo>("echo", { url: "http://localhost", fetch })];
     for (const graph of others)
       await expect(graph.submit("x", { transaction })).rejects.toEqual(errorWith("Unsupported"));
+    const local = workflow({ name: "local", checkpointer: new MemorySaver() }, (input: string) => input);
+    await expect(local.submit("x", { transaction })).rejects.toEqual(
+      errorWith("FailedPrecondition", { reason: "needs-app" }),
+    );
   });
 });
