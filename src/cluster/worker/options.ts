@@ -8,6 +8,7 @@ import { checkCount, checkMs } from "../../run/request/field-validators.ts";
 import type { EnforcementPoint } from "../../run/residency/enforcement-points.ts";
 import type { Zones } from "../../run/residency/zones.ts";
 import type { RunSpec } from "../../run/run-record.ts";
+import type { Retention } from "../../run/store/graph-version-catalog.ts";
 import type { Metrics } from "../../run/telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
@@ -33,6 +34,8 @@ export interface WorkerOptions extends FailureLogOptions {
   readonly leaseMs?: number;
   /** Never move runs to or from this worker's graph versions automatically. */
   readonly pinVersions?: boolean;
+  /** Recorded with the graphs, so that the TTLs of processes that do not list them spare their data. */
+  readonly retention?: Retention;
   readonly config?: Readonly<Record<string, unknown>>;
   readonly metrics?: Metrics;
   readonly spans?: Spans;

@@ -45,6 +45,13 @@ export interface GraphInterface {
   readonly state?: "call" | "thread" | "none";
 }
 
+/** How long a worker keeps threads and runs. A missing TTL means for ever. */
+export interface Retention {
+  readonly threadTtlMs?: number | undefined;
+  readonly runTtlMs?: number | undefined;
+  readonly expireInterrupted?: boolean | undefined;
+}
+
 export interface CatalogEntry {
   /** The graph's name, which the document's key holds only as a hash. */
   readonly name?: string;
@@ -69,6 +76,8 @@ export interface CatalogEntry {
   readonly namedReplay?: true;
   /** Set for a workflow with a `key`, which only a process with its code can compute. */
   readonly hasKey?: true;
+  /** That of the worker or app that served the version last. */
+  readonly retention?: Retention;
   /** Set for a `durableTurn`, which end users must not call. */
   readonly isTurn?: true;
   /** Set if the channel `messages` has the built-in reducer, so that stopped text can be appended to it. */

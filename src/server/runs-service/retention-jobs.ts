@@ -5,6 +5,7 @@ import type { BackgroundJob } from "../../run/background-job.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { findBlockingRule } from "../../run/residency/thread-rule-store.ts";
 import { Zones, type ZoneTable } from "../../run/residency/zones.ts";
+import { eachCatalogEntry, type Retention } from "../../run/store/graph-version-catalog.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { abortableSaver } from "../../storage/retention/expiry/abortable-saver.ts";
 import {
@@ -20,10 +21,9 @@ import type { WorkerJobs } from "./background-jobs.ts";
 import { isInStoreZone, type ProcessLocation } from "./is-in-store-zone.ts";
 import { sweepEachZone } from "./sweep-job.ts";
 
-interface RetentionOptions {
-  readonly threadTtlMs?: number | undefined;
-  readonly runTtlMs?: number | undefined;
-  readonly expireInterrupted?: boolean | undefined;
+interface RetentionOptions extends Retention {
+  /** The graphs that the process lists. Any other expires by the TTLs that it was last served with, if those are longer. */
+  readonly graphNames?: readonly string[];
   /** The worker's region. */
   readonly region?: string | undefined;
   readonly zones?: ZoneTable | undefined;
@@ -33,15 +33,16 @@ const hashDigits = 16;
 
 /** @throws `InvalidArgument` if a TTL is not positive. */
 export function createRetentionJobs(saver: Saver, ports: Ports, options: RetentionOptions): WorkerJobs {
-  const { threadTtlMs, runTtlMs, expireInterrupted = false, region = "", zones } = options;
+  const { threadTtlMs, runTtlMs, expireInterrupted = false, region = "", zones, graphNames = [] } = options;
   const location = { region, zones: new Zones(zones) };
   if (threadTtlMs !== undefined) fitRefreshInterval(saver, checkDurationMs("ttlMs", threadTtlMs));
   return {
     threadRetention:
       threadTtlMs === undefined
         ? undefined
-        : createJob(saver, ports, location, "threads", { ttlMs: threadTtlMs, expireInterrupted }),
-    runRetention: runTtlMs === undefined ? undefined : createJob(saver, ports, location, "runs", { ttlMs: runTtlMs }),
+        : createJob(saver, ports, location, graphNames, "threads", { ttlMs: threadTtlMs, expireInterrupted }),
+    runRetention:
+      runTtlMs === undefined ? undefined : createJob(saver, ports, location, graphNames, "runs", { ttlMs: runTtlMs }),
   };
 }
 
@@ -49,6 +50,7 @@ function createJob(
   saver: Saver,
   ports: Ports,
   location: ProcessLocation,
+  graphNames: readonly string[],
   subject: SweepSubject,
   policy: Pick<ThreadExpiryOptions, "ttlMs" | "expireInterrupted">,
 ): BackgroundJob {
@@ -65,8 +67,12 @@ function createJob(
       maySweepEarly: () => mayReadAllThreads(store),
       async sweep(signal, progress) {
         const view = abortableSaver(withoutRefresh(store), signal);
-        if (await mayReadAllThreads(view))
-          await sweepAndLog(new Expiry(view, { ...policy, ports, progress }), subject, ports);
+        if (!(await mayReadAllThreads(view))) return;
+        const otherGraphs = new Map<string, Retention>();
+        for await (const { name, current, retention } of eachCatalogEntry(view))
+          if (name !== undefined && current && retention && !graphNames.includes(name))
+            otherGraphs.set(name, retention);
+        await sweepAndLog(new Expiry(view, { ...policy, ports, progress, otherGraphs }), subject, ports);
       },
     };
   });

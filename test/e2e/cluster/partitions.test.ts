@@ -1,11 +1,12 @@
 /** Cuts a worker from a real store, and skews the clocks of real processes (docs/internals/protocol.md, P30 and P31). */
+
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
-import { createApp } from "../../../adapters/app/mod.ts";
 import { inspectSetup } from "../../../bin/commands/doctor/inspect-setup.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
+import { createReplica } from "../../support/replica.ts";
 import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, readMetric, type StoreKind } from "./support/cluster.ts";
@@ -61,7 +62,7 @@ describe.concurrent("partitions and clocks", () => {
         .addEdge(START, "ask");
       const graph = builder.compile({ name: "g" });
       const createSkewedApp = (ms: number) =>
-        createApp({ name: crypto.randomUUID(), graphs: { graph }, store: checkpointer, ports: skewed(ms) });
+        createReplica({ graphs: { graph }, store: checkpointer, ports: skewed(ms) });
       await using behind = createSkewedApp(-hourMs);
       await behind.start();
       await behind.graphs.graph.invoke({ ms: hourMs / 12 }, { threadId: "long" });

@@ -1,5 +1,7 @@
 /** Continues the threads of `steps-in-flight.ts`, and checks how they end. */
+
 import { expect } from "vitest";
+import { createReplica } from "../../support/replica.ts";
 import { region } from "./sample-app.ts";
 import {
   type AppApi,
@@ -42,7 +44,7 @@ export async function startStepsApp(api: AppApi, raw: RawStore, isPositional: bo
   const effects: Effect[] = [];
   const store = raw.open(api);
   const graphs = createStepGraphs(api, effects, { isPositional });
-  const app = api.createApp({ name: crypto.randomUUID(), graphs, store, region, logger: { log() {} } });
+  const app = createReplica({ graphs, store, region, logger: { log() {} } }, api.createApp);
   await app.start();
   return {
     effects,

@@ -1,7 +1,7 @@
 /** An application that stores a different unique string through every entry point and in every collection. */
+
 import * as langgraph from "@langchain/langgraph";
 import { Auth } from "@langchain/langgraph-sdk/auth";
-import { createApp } from "../../../adapters/app/mod.ts";
 import { ClusterConfig, langGraphFetch, runsFetch, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
@@ -12,6 +12,7 @@ import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { durableTurn } from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
+import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
 import { region } from "../compatibility/sample-app.ts";
 import { connect, post } from "../langgraph-api/test-cluster.ts";
@@ -213,7 +214,7 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
       "parent",
       async (_: unknown, ctx) => void (await ctx.runChild(child, { text: childText })),
     );
-    const app = createApp({ name: tag, graphs: { parent, child }, store: saver, region, logger: silentLogger });
+    const app = createReplica({ name: tag, graphs: { parent, child }, store: saver, region, logger: silentLogger });
     await app.start();
     // The app leaves a timer for the child. Once the thread has expired, only its prefix names the timer's tenant.
     const threadId = `${tenant}/${tag}-parent`;

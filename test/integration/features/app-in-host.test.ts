@@ -1,10 +1,12 @@
 /** What an app offers the backend that hosts it. test/e2e/runtime/boot-app.test.ts signals real processes. */
+
 import { afterEach, describe, expect, it, onTestFinished, vi } from "vitest";
 import { findLifecycle } from "../../../adapters/app/app-lifecycle.ts";
-import { type AppOptions, bootApp, createApp } from "../../../adapters/app/mod.ts";
+import { type AppOptions, bootApp } from "../../../adapters/app/mod.ts";
 import { parseTokens, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import { AgentmaticError, MemorySaver, workflow } from "../../../src/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
 
 afterEach(() => {
@@ -18,7 +20,7 @@ function create(options: Partial<AppOptions<object>> = {}) {
     log: (level: string, text: string, fields = {}) => void logged.push(`${level} ${text} ${Object.values(fields)}`),
   };
   const graphs = { double: workflow("double", async (value: number) => value * 2) };
-  const app = createApp({ name: crypto.randomUUID(), store: new MemorySaver(), logger, ...options, graphs });
+  const app = createReplica({ store: new MemorySaver(), logger, ...options, graphs });
   onTestFinished(() => app.close({ drainMs: 0 }));
   return { app, logged };
 }

@@ -1,4 +1,5 @@
 /** `createApp` within one process. test/e2e/runtime/app.test.ts kills real ones. */
+
 import { AsyncLocalStorage } from "node:async_hooks";
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -7,7 +8,7 @@ import { StateGraph as LangGraph, MessagesAnnotation } from "@langchain/langgrap
 import { smoothStream, ToolLoopAgent } from "ai";
 import { afterEach, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
-import { type App, type AppOptions, createApp } from "../../../adapters/app/mod.ts";
+import type { App, AppOptions } from "../../../adapters/app/mod.ts";
 import { ClusterConfig, parseTokens, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
@@ -18,6 +19,7 @@ import { erase } from "../../../src/storage/savers.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
 import { mockModel, say } from "../ai-sdk/durable/mock-model.ts";
 
@@ -28,7 +30,7 @@ const double = () => entrypoint("double", (value: number) => value * 2);
 afterEach(() => void vi.unstubAllEnvs());
 
 function create<Graphs extends object>(options: AppOptions<Graphs>): App<Graphs> {
-  const app = createApp({ name: crypto.randomUUID(), store: new MemorySaver(), logger: silent, ...options });
+  const app = createReplica({ store: new MemorySaver(), logger: silent, ...options });
   onTestFinished(() => app.close({ drainMs: 0 }));
   return app;
 }

@@ -1,9 +1,11 @@
 /** Apps on one memory store and one virtual clock, for the tests of a job's options. */
+
 import { onTestFinished } from "vitest";
-import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
+import type { AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { createReplica } from "../../support/replica.ts";
 
 export interface Deployment {
   readonly ports: ReturnType<typeof virtualPorts>;
@@ -31,8 +33,7 @@ export function createDeployment(region?: string): Deployment {
     warnings,
     openStore,
     async start(graphs, options) {
-      const app = createApp({
-        name: crypto.randomUUID(),
+      const app = createReplica({
         graphs,
         store: openStore(),
         ports,

@@ -1,11 +1,12 @@
 import { describe, expect, it, onTestFinished } from "vitest";
 import { z } from "zod";
-import { type AppOptions, createApp, type EndedRun } from "../../../adapters/app/mod.ts";
+import type { AppOptions, EndedRun } from "../../../adapters/app/mod.ts";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { Agent, MemorySaver, type SubmittedRun, workflow } from "../../../src/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
@@ -27,7 +28,7 @@ async function startApp(options: Partial<AppOptions<object>> = {}, store = new M
     throw new Error("broken");
   });
   const ended: EndedRun[] = [];
-  const app = createApp({
+  const app = createReplica({
     name: `app-${appCount++}`,
     store: new MemorySaver({ store, region: "eu-west-1" }),
     region: "eu-west-1",

@@ -1,8 +1,8 @@
 /** `ctx.patched`, its lists, and the refusals of changes that it does not guard. */
+
 import { tool as sdkTool, ToolLoopAgent } from "ai";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
-import { createApp } from "../../../adapters/app/mod.ts";
 import {
   Agent,
   Annotation,
@@ -21,6 +21,7 @@ import { durable, toolContext } from "../../../src/sdk/ai-sdk/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { checkCrashes, scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { invalidField } from "../../support/error-matchers.ts";
+import { createReplica } from "../../support/replica.ts";
 import { hourMs, Site } from "../../support/site.ts";
 import { until } from "../../support/wait.ts";
 
@@ -244,8 +245,7 @@ describe("a run that meets code without its branch", () => {
     const [store, effects] = [new MemoryStore(), [] as string[]];
     const start = async (release: keyof typeof lists) => {
       const graphs = define(effects, release);
-      const app = createApp({
-        name: crypto.randomUUID(),
+      const app = createReplica({
         graphs,
         store: new MemorySaver({ store }),
         takeoverMs: 1_000,

@@ -1,4 +1,5 @@
 /** Tasks and tools return and throw what real libraries do. The library's own value is the oracle. */
+
 import { mkdtempSync, readdirSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -13,12 +14,12 @@ import {
 } from "ai";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
-import { createApp } from "../../../adapters/app/mod.ts";
 import { createReactAgent, MemorySaver, workflow } from "../../../src/mod.ts";
 import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import * as turns from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
+import { createReplica } from "../../support/replica.ts";
 import { untilPause } from "../../support/until-pause.ts";
 import { type Clients, openClients, type Reply, secret, type Untyped } from "./real-clients.ts";
 
@@ -41,7 +42,7 @@ function openSqlite(): { url: string; hasSecret(): boolean } {
 }
 
 async function startApp<Graphs extends object>(graphs: Graphs, store: string) {
-  const app = createApp({ name: crypto.randomUUID(), graphs, store, logger: { log() {} } });
+  const app = createReplica({ graphs, store, logger: { log() {} } });
   onTestFinished(() => app.close({ drainMs: 0 }));
   await app.start();
   return app;

@@ -1,5 +1,5 @@
 /** Tests coordinators that live for one request and leave their runs to the next one, in virtual time. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { collectEvents, logs, stepsGraph, TestCluster } from "./test-cluster.ts";
 
 function setUp(stepMs: number): { cluster: TestCluster; ran: string[] } {
@@ -75,4 +75,24 @@ test("a long-lived coordinator adopts an unassigned run only if its workers serv
   await cluster.settle(cluster.addCoordinator().coordinator.connect());
   expect(await cluster.until(() => ran.length > 0, 2_000)).toBe(false);
   expect(await cluster.until(() => ran.length === 3, 3_000)).toBe(true);
+});
+
+test("a preview's coordinator adopts only the runs that a preview accepted", async () => {
+  const { cluster, ran } = setUp(10);
+  await cluster.addWorker("a");
+  const accept = (id: string) =>
+    cluster.settle(
+      cluster
+        .addCoordinator({ requestScoped: true })
+        .coordinator.accept({ ...cluster.request(), runId: id, threadId: id }),
+    );
+  await accept("copied");
+  vi.stubEnv("VERCEL_ENV", "preview");
+  await accept("own");
+  const { coordinator } = cluster.addCoordinator();
+  vi.unstubAllEnvs();
+  await cluster.settle(coordinator.connect());
+  expect(await cluster.until(() => ran.length > 3, 30_000)).toBe(false);
+  const runs = await cluster.settle(coordinator.saver.listRuns({ limit: 10 }));
+  expect(runs.map(({ spec, state }) => `${spec.runId} ${state.status}`)).toEqual(["copied queued", "own succeeded"]);
 });

@@ -54,6 +54,7 @@ export interface WebhooksOptions extends WebhookSettings {
   readonly documents: DocumentStore;
   readonly runs: Pick<RunsApi, "get" | "wait">;
   /** Looks up a run's residency rule. */
+  readonly scope?: { includesRun(runId: string): Promise<boolean> };
   readonly enforcer: Pick<ResidencyEnforcer, "isInside" | "ruleOf">;
   readonly ports: Ports;
 }
@@ -181,7 +182,7 @@ export class Webhooks implements BackgroundJob {
     const { runId, tries, replaced } = entry.value;
     const residency = await enforcer.ruleOf(runId);
     // This process may not read the result, so a coordinator in an allowed region delivers it.
-    if (!enforcer.isInside(residency)) return;
+    if (!enforcer.isInside(residency) || (await this.#options.scope?.includesRun(runId)) === false) return;
     const route: WebhookRoute = (await this.#options.route?.(entry.value)) ?? { url: entry.value.url };
     if (route === "drop") await this.#collection.remove(entry);
     if (typeof route === "string") return;

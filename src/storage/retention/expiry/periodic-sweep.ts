@@ -1,6 +1,7 @@
 import { invalid } from "../../../errors.ts";
 import { type Ports, systemPorts } from "../../../ports.ts";
 import { jobIntervalsMs } from "../../../run/background-job.ts";
+import type { Retention } from "../../../run/store/graph-version-catalog.ts";
 import { noProgress, type SweepProgress } from "../../../run/store/sweep-progress.ts";
 import { Poller } from "../../../util/poller.ts";
 
@@ -13,6 +14,8 @@ export interface SweepOptions {
   readonly ports?: Ports;
   /** @internal Continues another process's sweep. An instance that has this is for one sweep only. */
   readonly progress?: SweepProgress;
+  /** @internal The retention of the graphs that only other processes serve, by name. It applies where it keeps more. */
+  readonly otherGraphs?: ReadonlyMap<string, Retention>;
 }
 
 export type SweepSubject = "threads" | "runs";
@@ -25,15 +28,21 @@ export abstract class PeriodicSweep {
   protected readonly ttlMs: number;
   /** @internal */
   protected readonly progress: SweepProgress;
+  /** @internal */
+  protected readonly otherGraphs: ReadonlyMap<string, Retention>;
   readonly #subject: SweepSubject;
   readonly #intervalMs: number;
   #poller: Poller | undefined;
 
   /** @throws `InvalidArgument` if a duration is not positive. */
-  constructor(subject: SweepSubject, { ttlMs, everyMs, ports = systemPorts, progress = noProgress }: SweepOptions) {
+  constructor(
+    subject: SweepSubject,
+    { ttlMs, everyMs, ports = systemPorts, progress = noProgress, otherGraphs = new Map() }: SweepOptions,
+  ) {
     this.ports = ports;
     this.ttlMs = checkDurationMs("ttlMs", ttlMs);
     this.progress = progress;
+    this.otherGraphs = otherGraphs;
     this.#subject = subject;
     this.#intervalMs = checkDurationMs("everyMs", everyMs ?? defaultSweepIntervalMs(subject, ttlMs));
   }
@@ -50,6 +59,12 @@ export abstract class PeriodicSweep {
       poll: () => sweepAndLog(this, this.#subject, this.ports),
     });
     this.#poller.start(this.#intervalMs);
+  }
+
+  /** @internal Returns how many milliseconds longer than `ttlMs` a graph's data is kept. */
+  protected extraMsOf(graphName: string, ttl: "threadTtlMs" | "runTtlMs"): number {
+    const retention = this.otherGraphs.get(graphName);
+    return retention ? Math.max(0, (retention[ttl] ?? Number.POSITIVE_INFINITY) - this.ttlMs) : 0;
   }
 
   /** Cancels future sweeps. A sweep in progress finishes. */

@@ -51,6 +51,7 @@ export class ThreadExpiry extends PeriodicSweep {
     await releaseIdleClaims(this.#saver, Math.min(beforeMs, nowMs - defaultReleaseAfterMs));
     await refreshCompanions(this.#saver, beforeMs, nowMs);
     await this.#keepInterruptedThreads(beforeMs, nowMs);
+    await this.#keepOtherGraphsThreads(beforeMs);
     const pendingThreads = await findThreadsWithPendingWork(this.#saver, nowMs);
     for (const threadId of pendingThreads) await touchThread(this.#saver, threadId, nowMs);
     await finishThreadDeletions(this.#saver, nowMs);
@@ -74,6 +75,30 @@ export class ThreadExpiry extends PeriodicSweep {
     }
   }
 
+  /** Moves their last use only to `beforeMs`, so that they survive this sweep and still expire by their own TTL. */
+  async #keepOtherGraphsThreads(beforeMs: number): Promise<void> {
+    if (![...this.otherGraphs.keys()].some((name) => this.extraMsOf(name, "threadTtlMs") > 0)) return;
+    const kept = new Set<string>();
+    for await (const { spec } of eachRun(this.#saver, { limit: maxRunsPerQuery, omitInput: true })) {
+      const { threadId, runId, createdAtMs } = spec;
+      const ownBeforeMs = beforeMs - this.extraMsOf(spec.graph.name, "threadTtlMs");
+      if (ownBeforeMs === beforeMs || createdAtMs >= beforeMs || kept.has(threadId)) continue;
+      if (createdAtMs < ownBeforeMs && (await this.#lastCheckpointMs(threadId, runId)) < ownBeforeMs) continue;
+      kept.add(threadId);
+      await touchThread(this.#saver, threadId, Math.ceil(beforeMs));
+    }
+  }
+
+  /** An unreadable checkpoint counts as recent. */
+  async #lastCheckpointMs(threadId: string, runId: string): Promise<number> {
+    try {
+      return (await this.#saver.list({ threadId, runId, limit: 1 }))[0]?.checkpoint.atMs ?? 0;
+    } catch (thrown) {
+      if (isUnreadable(thrown)) return Number.POSITIVE_INFINITY;
+      throw thrown;
+    }
+  }
+
   async #keepInterruptedThreads(beforeMs: number, nowMs: number): Promise<void> {
     const checked = new Set<string>();
     for await (const { spec } of eachRun(this.#saver, {
@@ -84,18 +109,20 @@ export class ThreadExpiry extends PeriodicSweep {
       const { threadId, createdAtMs } = spec;
       if (createdAtMs >= beforeMs || checked.has(threadId)) continue;
       checked.add(threadId);
-      if (!(await this.#mayAwaitResume(threadId))) continue;
+      if (!(await this.#mayAwaitResume(threadId, spec.graph.name))) continue;
       await touchThread(this.#saver, threadId, nowMs);
     }
   }
 
   /** A thread that cannot be decoded or decrypted is treated as interrupted, and must not stop the sweep. */
-  async #mayAwaitResume(threadId: string): Promise<boolean> {
+  async #mayAwaitResume(threadId: string, graphName: string): Promise<boolean> {
+    const other = this.otherGraphs.get(graphName);
+    const expireInterrupted = this.#expireInterrupted && (!other || other.expireInterrupted === true);
     try {
-      if (this.#expireInterrupted) return await awaitsTimer(this.#saver, threadId);
+      if (expireInterrupted) return await awaitsTimer(this.#saver, threadId);
       return await awaitsResume(this.#saver, threadId, await loadThreadRuns(this.#saver, threadId));
     } catch (thrown) {
-      if (AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition")) return !this.#expireInterrupted;
+      if (AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition")) return !expireInterrupted;
       throw thrown;
     }
   }

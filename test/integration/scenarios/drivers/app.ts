@@ -1,8 +1,10 @@
 /** `createApp`, with its own worker and with separate ones. */
+
 import { onTestFinished } from "vitest";
-import { type App, type AppOptions, createApp } from "../../../../adapters/app/mod.ts";
+import type { App, AppOptions } from "../../../../adapters/app/mod.ts";
 import { ClusterConfig } from "../../../../adapters/cluster/mod.ts";
 import { AgentmaticError } from "../../../../src/mod.ts";
+import { createReplica } from "../../../support/replica.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { actingFor, type Deployment, region } from "../deployment.ts";
 import type { Client, Driver } from "./driver.ts";
@@ -37,7 +39,7 @@ export const appOnWorkers: Driver = {
 async function startApp({ work, saver }: Deployment, options: Partial<AppOptions> = {}): Promise<App<Wire>> {
   const [main, clerk] = work.workerGraphs();
   const name = crypto.randomUUID();
-  const started = createApp({ graphs: { main, clerk }, store: saver, name, region, takeoverMs: 300, ...options });
+  const started = createReplica({ graphs: { main, clerk }, store: saver, name, region, takeoverMs: 300, ...options });
   onTestFinished(() => started.close({ drainMs: 0 }));
   await started.start();
   return started;

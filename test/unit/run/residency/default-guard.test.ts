@@ -1,4 +1,5 @@
 // @isolate the guard replaces the global fetch
+
 import { get } from "node:http";
 import { ToolLoopAgent } from "ai";
 import { expect, test, vi } from "vitest";
@@ -9,9 +10,10 @@ import { durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { startRecordingServer } from "../../../support/recording-server.ts";
+import { until } from "../../../support/wait.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 
-expectWarnings("the request was not sent");
+expectWarnings("the request was not sent", "Blocked a request", "Run failed");
 
 const region = "eu-west-1";
 const clients = {
@@ -49,6 +51,23 @@ test.each(["fetch", "http"] as const)(
     vi.unstubAllEnvs();
   },
 );
+
+test("the guard leaves onRunEnd alone, also for a run that a node started", async () => {
+  await using billing = await startRecordingServer();
+  const child = workflow("child", async (_: number, ctx) => void (await ctx.sleep(1)));
+  const parent = workflow("parent", async (_: number, ctx) => {
+    await ctx.runChild(child, 1);
+    await ctx.task("start", () => startAnother());
+  });
+  const reported = new Set<string>();
+  const onRunEnd = ({ runId }: { runId: string }) => clients.fetch(billing.url).then(() => void reported.add(runId));
+  const store = new MemorySaver({ region });
+  await using app = createApp({ graphs: { parent, child }, region, residency: "eu", store, onRunEnd });
+  const startAnother = async (): Promise<void> => void (await app.runs.submit({ graph: "child", input: 1 }));
+  await app.start();
+  await app.graphs.parent.invoke(1, { threadId: "t" });
+  await until(() => reported.size >= 3, { what: "the reports of all three runs", timeoutMs: 10_000 });
+});
 
 test("a model's region covers its own requests to an unlisted host, but not a tool's", async () => {
   await using server = await startRecordingServer();

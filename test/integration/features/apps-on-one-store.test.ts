@@ -1,0 +1,146 @@
+import { readFileSync } from "node:fs";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
+import { MemorySaver, workflow } from "../../../src/mod.ts";
+import { type Ports, silentLogger, systemPorts } from "../../../src/ports.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
+import { createReplica } from "../../support/replica.ts";
+
+const minuteMs = 60_000;
+
+/** A store in virtual time. Its apps see ordinary timers, so that they run all their periodic jobs. */
+function createSite() {
+  const clock = virtualPorts();
+  const ports: Ports = {
+    ...systemPorts,
+    clock: clock.clock,
+    logger: silentLogger,
+    timers: { after: (delayMs, run) => clock.timers.after(delayMs, run) },
+  };
+  const store = new MemorySaver();
+  const sent: string[] = [];
+  const notify = (sender: string, options: object = {}) =>
+    workflow({ name: "notify", ...options }, async (to: string, ctx) => {
+      await ctx.sleep(10_000);
+      await ctx.task("send", () => void sent.push(`${sender} to ${to}`));
+    });
+  async function start<Graphs extends object>(options: AppOptions<Graphs>) {
+    const app = (options.name ? createApp : createReplica)({ store, ports, slots: 8, ...options });
+    const stop = () => clock.settle(app.close({ drainMs: 0 }));
+    onTestFinished(stop);
+    await clock.settle(app.start());
+    return { ...app, stop };
+  }
+  const submit = (app: Awaited<ReturnType<typeof start>>, input: string, options: object = {}) =>
+    clock.settle(app.runs.submit({ graph: "notify", input, runId: input, ...options }));
+  return { clock, store, sent, notify, start, submit };
+}
+
+test("an app leaves another's runs alone, also while that one restarts", async () => {
+  const { clock, sent, notify, start, submit } = createSite();
+  const blog = await start({ name: "blog", graphs: { notify: notify("blog") } });
+  const shop = await start({ name: "shop", graphs: { notify: notify("shop") } });
+  await submit(blog, "reader");
+  await submit(shop, "sleeping");
+  await clock.advance(1_000);
+  await submit(shop, "released");
+  await shop.stop();
+  await clock.advance(2 * minuteMs);
+  expect(sent).toEqual(["blog to reader"]);
+  await start({ name: "shop", graphs: { notify: notify("shop") } });
+  await clock.advance(minuteMs);
+  expect(sent.slice(1).sort()).toEqual(["shop to released", "shop to sleeping"]);
+});
+
+test("refuses a different graph only while the other app is live, and a renamed app gets its runs", async () => {
+  const { clock, sent, notify, start, submit } = createSite();
+  const shop = await start({ name: "shop", graphs: { notify: notify("shop", { version: "1" }) } });
+  await clock.advance(2 * minuteMs);
+  const graphs = { notify: notify("store", { version: "2" }) };
+  await expect(start({ name: "blog", graphs })).rejects.toThrow(
+    errorWith("FailedPrecondition", { app: "shop" }, "notify"),
+  );
+  await (await start({ graphs })).stop();
+  await submit(shop, "ada");
+  await shop.stop();
+  await start({ name: "market", graphs }).then(({ stop }) => stop());
+  await start({ name: "store", graphs: { notify: notify("store", { version: "1" }) } });
+  await clock.advance(7 * minuteMs);
+  expect(sent).toEqual(["store to ada"]);
+});
+
+test("one definition in two apps of a process makes them replicas", async () => {
+  const { clock, sent, notify, start, submit } = createSite();
+  const graphs = { notify: notify("shop") };
+  const first = await start({ name: "first", graphs });
+  await start({ name: "second", graphs });
+  await submit(first, "ada");
+  await first.stop();
+  await clock.advance(minuteMs / 2);
+  expect(sent).toEqual(["shop to ada"]);
+});
+
+test("a stored record of a live app refuses its graph's name", async () => {
+  const { clock, store, notify, start } = createSite();
+  const { key, version, value } = JSON.parse(
+    readFileSync(new URL("../../fixtures/documents/app.json", import.meta.url), "utf8"),
+  );
+  value.value.renewedAtMs = clock.clock.wallMs();
+  await store.putDocument({ key, version, expected: null, value: new TextEncoder().encode(JSON.stringify(value)) });
+  const graphs = { notify: notify("blog") };
+  await expect(start({ name: "blog", graphs })).rejects.toThrow(errorWith("FailedPrecondition", { app: "shop" }));
+  await clock.advance(minuteMs + 1);
+  await start({ name: "crashed shop", graphs });
+});
+
+test("a graph that an app does not list expires by the TTLs it was last served with", async () => {
+  const { clock, store, start } = createSite();
+  const ttls = {
+    forever: {},
+    long: { threadTtlMs: 3 * minuteMs, runTtlMs: 3 * minuteMs },
+    own: { threadTtlMs: minuteMs, runTtlMs: 10_000 },
+  };
+  for (const [name, options] of Object.entries(ttls)) {
+    const app = await start({ graphs: { echo: workflow(name, (value: number) => value) }, ...options });
+    for (const input of [1, 2]) await clock.settle(app.graphs.echo.invoke(input, { threadId: name }));
+    if (name !== "own") await app.stop();
+  }
+  const threadsOfRuns = async () => (await store.listRuns({ limit: 10 })).map(({ spec }) => spec.threadId).sort();
+  await clock.advance(minuteMs / 2);
+  expect(await threadsOfRuns()).toEqual(["forever", "forever", "long", "long", "own"]);
+  await clock.advance(2 * minuteMs);
+  expect(await store.threads({ limit: 10 })).toEqual(["forever", "long"]);
+  await clock.advance(minuteMs);
+  expect(await threadsOfRuns()).toEqual(["forever", "forever"]);
+});
+
+test.each([
+  [{ VERCEL_ENV: "preview" }, true],
+  [{ CONTEXT: "deploy-preview" }, true],
+  [{ IS_PULL_REQUEST: "true" }, true],
+  [{ HEROKU_PR_NUMBER: "7" }, true],
+  [{ VERCEL_ENV: "production" }, false],
+  [{ VERCEL_ENV: "preview", AGENTMATIC_BACKGROUND: "true" }, false],
+])("with %j, an app finishes its own runs and leaves the copied ones: %s", async (env, isPreview) => {
+  const { clock, sent, notify, start, submit } = createSite();
+  const graphs = { notify: notify("app") };
+  const production = await start({ graphs });
+  await submit(production, "sleeping");
+  await clock.advance(1_000);
+  const run = { graph: "notify", input: "scheduled" };
+  await clock.settle(production.runs.putSchedule({ scheduleId: "s", atMs: clock.clock.wallMs() + 5_000, run }));
+  await submit(production, "delayed", { delayMs: 5_000 });
+  await submit(production, "released");
+  await production.stop();
+
+  for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const preview = await start({ graphs });
+  await submit(preview, "tester");
+  await preview.stop();
+  await start({ graphs });
+  await clock.advance(minuteMs);
+  const copied = isPreview ? [] : ["delayed", "released", "scheduled", "sleeping"];
+  expect(sent.sort()).toEqual([...copied, "tester"].map((to) => `app to ${to}`));
+});
