@@ -5,7 +5,6 @@ import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
 import type { CompiledGraph, OpenThread } from "../state-graph/compiled-graph.ts";
 import type { ChatConfig } from "./chat-agent.ts";
 import { ChatLoadMarker } from "./chat-load-marker.ts";
-import type { ChatCall } from "./chat-request.ts";
 import { ChatRunCanceller } from "./chat-run-canceller.ts";
 import { ChatRunFeed } from "./chat-run-feed.ts";
 import { ChatRunStarter } from "./chat-run-starter.ts";
@@ -33,7 +32,7 @@ export class ChatThread {
     threadId: string,
     config: ChatConfig,
     settings: ConversationSettings,
-    { ownerOnly, action }: ChatCall,
+    { ownerOnly, action }: { readonly ownerOnly?: boolean; readonly action: string },
   ): Promise<ChatThread> {
     const thread = await graph.openThread(threadId);
     if (!thread.runner.join || !thread.runner.cancel)
