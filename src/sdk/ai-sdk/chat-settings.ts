@@ -9,7 +9,6 @@ export interface ChatSettings extends Visibility {
   readonly keepStoppedText: boolean;
   readonly steering: boolean;
   readonly keepStaffApprovals: boolean;
-  readonly finishApprovedCalls: boolean;
 }
 
 const defaultMaxWaitMs = 5_000;
@@ -25,9 +24,8 @@ const visibilityNames = [
 /** Applies the defaults, and drops every other option. Throws `InvalidArgument`. */
 export function readChatSettings(options: Partial<ChatSettings>): ChatSettings {
   const { maxWaitMs = defaultMaxWaitMs, keepStoppedText = true, steering = false, keepStaffApprovals = true } = options;
-  const { finishApprovedCalls = false } = options;
   checkCount("maxWaitMs", maxWaitMs, 0, longestMaxWaitMs);
-  const flags = { keepStoppedText, steering, keepStaffApprovals, finishApprovedCalls };
+  const flags = { keepStoppedText, steering, keepStaffApprovals };
   for (const [name, value] of Object.entries(flags))
     if (typeof value !== "boolean") throw invalid(name, "must be true or false");
   checkOneOf("toolOutput", options.toolOutput, ["model", "result"]);

@@ -10,8 +10,6 @@ export const chat = chatHandler(app.graphs.support, {
     return { threadId: `${user}/${chatId}`, user };
   },
   reauthorize: true,
-  // A message that is sent during an approved refund waits for it, instead of cancelling it.
-  finishApprovedCalls: true,
   // The page gets what each tool returned, and not what the model was shown of it.
   toolOutput: "result",
   // Another site can point its own domain at 127.0.0.1. Behind a proxy, set APP_HOST to accept other names.

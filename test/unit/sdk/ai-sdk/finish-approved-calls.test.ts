@@ -38,7 +38,7 @@ const agents = {
 
 describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
   /** Leaves the agent in its tool until `finish` is called. */
-  async function startCall(text: string, finishApprovedCalls: boolean | undefined, work?: Work) {
+  async function startCall(text: string, work?: Work) {
     const started = Promise.withResolvers<AbortSignal>();
     const finished = Promise.withResolvers<string>();
     const agent = agents[kind]((context) => {
@@ -47,11 +47,7 @@ describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
       return work ? work(context) : finished.promise;
     });
     finished.promise.catch(() => undefined);
-    const handler = chatHandler(agent, {
-      authorize: () => true,
-      maxWaitMs: 0,
-      ...(finishApprovedCalls && { finishApprovedCalls }),
-    });
+    const handler = chatHandler(agent, { authorize: () => true, maxWaitMs: 0 });
     const post = (path: string, body: object) => {
       const headers = { "content-type": "application/json" };
       return handler(new Request(api + path, { method: "POST", headers, body: JSON.stringify(body) }));
@@ -74,7 +70,7 @@ describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
   const bothTurns = ["Refund", "tool-refund: refunded | Done.", "Thanks!", "Welcome."];
 
   it("finishes an approved call, and then answers the message", async () => {
-    const call = await startCall("Refund", true);
+    const call = await startCall("Refund");
     const response = await call.thank();
     expect(call.signal.aborted).toBe(false);
     call.finish();
@@ -83,7 +79,7 @@ describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
   });
 
   it("keeps the durable wait of an approved call", async () => {
-    const call = await startCall("Refund", true, (context) => context.waitForSignal("paid"));
+    const call = await startCall("Refund", (context) => context.waitForSignal("paid"));
     await expect.poll(() => call.chat.status).toBe("ready");
     await (await call.thank()).text();
     await call.agent.graph.signal("c1", "paid", "refunded");
@@ -91,16 +87,13 @@ describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
   });
 
   it("stops an approved call at Stop", async () => {
-    const call = await startCall("Refund", true);
+    const call = await startCall("Refund");
     await call.stop();
     expect(call.signal.aborted).toBe(true);
   });
 
-  it.each([
-    ["a call that needed no approval", "Look", true],
-    ["an approved call by default", "Refund", undefined],
-  ])("cancels %s", async (_, text, finishApprovedCalls) => {
-    const call = await startCall(text, finishApprovedCalls);
+  it("cancels a call that needed no approval", async () => {
+    const call = await startCall("Look");
     expect(await (await call.thank()).text()).toContain("Welcome.");
     expect(call.signal.aborted).toBe(true);
   });
