@@ -14,7 +14,7 @@ Environment variables, also read from ./.env:
   AGENTMATIC_OIDC_ISSUER, …        defaults for the --oidc flags
   AGENTMATIC_REGION                default for --region
   AGENTMATIC_RESIDENCY             default for --residency
-  AGENTMATIC_MEMORY_SCOPE          "user" gives each user private memories and assistants
+  AGENTMATIC_MEMORY_SCOPE          "tenant" shares memories between users; "user" also keeps assistants private
   AGENTMATIC_TOKEN                 bearer token sent to a cluster's workers
   AGENTMATIC_TOKEN_FILE            a file with that token instead; reloaded on change
   AGENTMATIC_TLS_CERT, _KEY, _CA   TLS files for connections to those workers

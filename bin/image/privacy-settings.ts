@@ -7,7 +7,7 @@ import { parseEnvFile } from "../settings/parse-env-file.ts";
 /** Only such values are copied, so no secret or Dockerfile syntax can be. */
 const copiedValues: Readonly<Record<string, RegExp>> = {
   AGENTMATIC_OUTBOUND_GUARD: /^(pinned|enforce|report)$/,
-  AGENTMATIC_MEMORY_SCOPE: /^user$/,
+  AGENTMATIC_MEMORY_SCOPE: /^(tenant|user)$/,
   AGENTMATIC_RESIDENCY: /^[\w.,-]+$/,
 };
 

@@ -1,12 +1,11 @@
 /** `init` never edits a project's own `.env`, so the template's privacy settings do not apply there. */
-import { existsSync } from "node:fs";
-import { join } from "node:path";
 import { readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { parseEnvFile } from "../settings/parse-env-file.ts";
+import { existsSync } from "node:fs";
+import { join } from "node:path";
 
 const pinningSettings = ["AGENTMATIC_REGION", "AGENTMATIC_RESIDENCY"];
-const privacySettings = [...pinningSettings, "AGENTMATIC_MEMORY_SCOPE"];
 
 /**
  * Warns about the privacy settings of `template` that an existing `envFile` lacks.
@@ -23,9 +22,8 @@ export function checkKeptSettings(
   if (!existsSync(path)) return;
   const own = parseEnvFile(readTextFile(path)).variables;
   const wanted = parseEnvFile(template).variables;
-  const isMissing = (name: string) =>
-    region !== undefined && pinningSettings.includes(name) ? own[name] !== wanted[name] : !own[name];
-  const missing = privacySettings
+  const isMissing = (name: string) => (region !== undefined ? own[name] !== wanted[name] : !own[name]);
+  const missing = pinningSettings
     .filter((name) => wanted[name] && isMissing(name))
     .map((name) => `\n  ${name}=${wanted[name]}`);
   if (region !== undefined && ["off", "report"].includes(own.AGENTMATIC_OUTBOUND_GUARD ?? ""))

@@ -8,11 +8,14 @@ export type MemoryScope = NonNullable<Owner["memoryScope"]>;
 export interface ScopedRun extends Owned {
   /** What the executing graph declares, or else the nearest graph that encloses it. */
   readonly graphMemoryScope?: MemoryScope | undefined;
-  /** Whether a write without a user is refused where memories are private. By default, it is shared. */
+  /** Whether a write without a user is refused where memories are declared private. By default, it is shared. */
   readonly needsUserForMemory?: boolean;
 }
 
-/** The graph's declaration comes first, so that no caller can forget it. The call's option overrides the variable. */
+/**
+ * Returns the declared scope, if any. The graph's declaration comes first, so that no caller can forget it. The call's option
+ * overrides the variable.
+ */
 export function resolveMemoryScope({ graphMemoryScope, memoryScope }: ScopedRun): MemoryScope | undefined {
   return graphMemoryScope ?? memoryScope ?? memoryScopeFromEnvironment();
 }
@@ -22,7 +25,7 @@ export function scopedOwnerOf(run: ScopedRun): Owner {
   return ownerOf(run.user ? { ...ownerOf(run), memoryScope: resolveMemoryScope(run) } : run);
 }
 
-/** Throws `InvalidArgument` for an unknown value, which must not be taken for `tenant`. */
+/** Throws `InvalidArgument` for an unknown value, which must not be taken for either scope. */
 export function memoryScopeFromEnvironment(): MemoryScope | undefined {
   const scope = readEnvironmentVariable("AGENTMATIC_MEMORY_SCOPE");
   if (scope === undefined || scope === "tenant" || scope === "user") return scope;

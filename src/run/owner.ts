@@ -11,8 +11,8 @@ export interface Owner {
   readonly tenant?: string;
   /**
    * With `user`, a run's `ctx.store` writes items that only this user can read, and its cached results are the user's too.
-   * The tenant's shared items stay readable. A graph's own `memoryScope` overrides this. Default: `AGENTMATIC_MEMORY_SCOPE`,
-   * or else `tenant`.
+   * The tenant's shared items stay readable. With `tenant`, its users share both. A graph's own `memoryScope` overrides this.
+   * Default: `AGENTMATIC_MEMORY_SCOPE`, or else `user`, but without the right to hide another writer's shared item.
    */
   readonly memoryScope?: "tenant" | "user";
 }
@@ -48,7 +48,7 @@ export function isSameOwner(a: Owned, b: Owned): boolean {
 
 /** Returns the user whose private memories and cached results a run uses, if it does not share its tenant's. */
 export function memoryUserOf({ user, memoryScope }: Owned): string | undefined {
-  return memoryScope === "user" ? user : undefined;
+  return memoryScope === "tenant" ? undefined : user;
 }
 
 /** Prepares the result of `contextOf` to be spread over a request's context. If it names anyone, it also decides the tenant. */

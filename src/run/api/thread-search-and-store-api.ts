@@ -138,6 +138,8 @@ export interface ItemScope extends DataRequest {
   readonly accepts?: ((item: StoreItem, origin: ItemOrigin) => boolean) | undefined;
   /** @internal Rejects a shared item by its summary, like `accepts` but without loading it. A service may ignore this. */
   readonly mayAccept?: ((summary: { readonly terms: string }) => boolean) | undefined;
+  /** @internal Refuses a private item that would hide another writer's shared one. Set where no `memoryScope` is declared. */
+  readonly protectsShared?: boolean | undefined;
   /** Restarts the TTL of the items that a read returns. Not for remote clients. Default: false. */
   readonly refreshTtl?: boolean | undefined;
   /** Required with several residency zones. Default: the store's zone. */

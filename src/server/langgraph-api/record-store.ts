@@ -6,7 +6,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { ItemScope, ItemsApi, PutItemRequest } from "../../run/api/thread-search-and-store-api.ts";
 import { rethrowAsServiceError } from "../../run/errors/transient-store-errors.ts";
-import { memoryUserOf, ownerInTenant } from "../../run/owner.ts";
+import { ownerInTenant } from "../../run/owner.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import type { CallerContext } from "../../run/request/normalize-run-context.ts";
 import { retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
@@ -129,7 +129,8 @@ export class RecordStore {
 
   /** Crons and streamed messages follow their thread, which users may share. */
   #scopeOf(collection: Collection): ItemScope {
-    return collection === "assistants" ? { ...this.#scope, user: memoryUserOf(this.#context) } : this.#scope;
+    const { user, memoryScope } = this.#context;
+    return collection === "assistants" && memoryScope === "user" ? { ...this.#scope, user } : this.#scope;
   }
 
   #scan(collection: Collection): AsyncGenerator<object, void> {

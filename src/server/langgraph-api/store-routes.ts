@@ -102,7 +102,8 @@ async function authorizeStore(
       "The item's value does not match the authorization handler's filter.",
     );
   const mayAccept = accepts && createSummaryCheck(filter, access, identity);
-  const items = withMiddleware(data, { request: (call) => ({ ...call.request, context, accepts, mayAccept }) });
+  const scope = { context, accepts, mayAccept, protectsShared: context.memoryScope === undefined };
+  const items = withMiddleware(data, { request: (call) => ({ ...call.request, ...scope }) });
   // The index may be a class instance, so it is not spread.
   const index = storeIndex && {
     embed: storeIndex.embed.bind(storeIndex),

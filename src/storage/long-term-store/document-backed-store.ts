@@ -95,6 +95,7 @@ export class DocumentBackedStore implements ItemsApi {
       const document = await this.#loadOrReject(partition, request);
       const own = this.#visibility.open(partition, document);
       const previous = own ?? (await this.#findShared(partition, { namespace, key }));
+      if (request.protectsShared && previous && !own && !isSoleWriter(partition, previous)) throw hidesSharedItem();
       if (ifUpdatedAtMs !== undefined && ifUpdatedAtMs !== (previous?.item.updatedAtMs ?? 0)) return false;
       if ((keepEmbedding || reembed) && previous !== own) {
         const text = "The item is shared, and a private copy cannot keep its embedding. Edit it without a user.";
@@ -173,10 +174,9 @@ export class DocumentBackedStore implements ItemsApi {
   async deleteItem(request: ItemRequest): Promise<void> {
     const partition = await findPartition(this.#saver, request);
     const shared = await this.#findShared(partition, request);
-    const writers = new Set(shared && peopleWhoWrote(shared, partition.tenant));
-    if (writers.size === 1 && writers.has(partition.user!)) await this.#delete(sharedPartition(partition), request);
+    if (shared && isSoleWriter(partition, shared)) await this.#delete(sharedPartition(partition), request);
     else if (shared && !(await hasItem(partition, request))) {
-      const text = "The item is shared with other users. Delete it without per-user memory.";
+      const text = 'The item is shared with other users. To delete it, declare memoryScope: "tenant".';
       throw new AgentmaticError("PermissionDenied", text);
     }
     await this.#delete(partition, request);
@@ -233,6 +233,18 @@ export class DocumentBackedStore implements ItemsApi {
     if (await this.#visibility.isExcluded(partition, key)) throw itemNotFound();
     return await partition.saver.getDocument(key);
   }
+}
+
+function isSoleWriter({ tenant, user }: Partition, shared: ItemRecord): boolean {
+  const writers = peopleWhoWrote(shared, tenant);
+  return writers.length > 0 && writers.every((writer) => writer === user);
+}
+
+/** A counter or a team's notes would silently split into one copy for each user. */
+function hidesSharedItem(): AgentmaticError {
+  const text =
+    'memoryScope: this write would hide a shared item behind a copy that only this user reads. Declare memoryScope: "tenant" to update the shared item, or "user" to keep private copies.';
+  return new AgentmaticError("FailedPrecondition", text, { details: { field: "memoryScope" } });
 }
 
 /** Whether an item belongs in semantic search. Before release 0.4, records did not say if an index had their vectors. */

@@ -17,11 +17,12 @@ type OwnedRun = ScopedRun & { readonly threadId: string };
  * it is as private as in their own runs.
  */
 export async function findWriter(saver: Saver, run: OwnedRun, tenant: string | undefined): Promise<Owner> {
-  if (run.user || resolveMemoryScope(run) !== "user") return scopedOwnerOf(run);
+  const memoryScope = resolveMemoryScope(run);
+  if (run.user || memoryScope === "tenant") return scopedOwnerOf(run);
   const runs = await saver.listRuns({ threadId: run.threadId, limit: sampledRuns, strict: false });
   const personal = runs.map(({ spec }) => spec).filter((spec) => spec.user && tenantOf(spec) === tenant);
   const isOnePerson = new Set(personal.map(({ user }) => user)).size === 1;
-  return isOnePerson ? { ...ownerOf(personal[0]!), memoryScope: "user" } : ownerOf(run);
+  return isOnePerson ? { ...ownerOf(personal[0]!), ...(memoryScope && { memoryScope }) } : ownerOf(run);
 }
 
 /**

@@ -38,7 +38,7 @@ export function storeForRun(
   // An item that a run reads can end up in its state, so its own rule must be at least as strict as the item's.
   const allows = (rule: ResidencyRule) => residency?.regions.every((region) => allowsRegion(rule, region)) ?? false;
   let writer: Owner;
-  let owner: Pick<ItemScope, "tenant" | "user"> | undefined;
+  let owner: Pick<ItemScope, "tenant" | "user" | "protectsShared"> | undefined;
   const use = async <T>(access: "read" | "write", call: (store: ItemsApi) => Promise<T>): Promise<T> => {
     if (!saver) {
       const text =
@@ -49,7 +49,7 @@ export function storeForRun(
       if (!owner) {
         const tenant = await findTenant(saver, run);
         writer = await findWriter(saver, run, tenant);
-        owner = { tenant, user: memoryUserOf(writer) };
+        owner = { tenant, user: memoryUserOf(writer), protectsShared: writer.memoryScope === undefined };
       }
       if (access === "write" && !owner.user) checkSharedWrite(run);
       return await call(

@@ -31,7 +31,7 @@ const recall = tool({
   description: "Lists the latest facts that were saved about the customer",
   inputSchema: z.object({}),
   async execute(_input, options) {
-    // With `memoryScope: "user"`, the store has only this customer's facts.
+    // The store has only this customer's facts.
     const facts = (await toolContext(options).store.search(["facts"])).map(({ value }) => value.fact);
     return facts.length > 0 ? `You told me: ${facts.join("; ")}` : "I know nothing about you yet.";
   },
@@ -47,6 +47,5 @@ const agent = new ToolLoopAgent({
 /** This is only a definition. Call `app.graphs.support`, which stores every step. */
 export const support = durable(agent, {
   name: "support",
-  memoryScope: "user",
   llmRegion: modelRegion,
 });

@@ -32,7 +32,7 @@ const recall = tool({
   description: "Lists the latest facts that were saved about the customer",
   input: z.object({}),
   async execute(_input, { store }) {
-    // With `memoryScope("user")`, the store has only this customer's facts.
+    // The store has only this customer's facts.
     const facts = (await store.search(["facts"])).map(({ value }) => value.fact);
     return facts.length > 0 ? `You told me: ${facts.join("; ")}` : "I know nothing about you yet.";
   },
@@ -43,5 +43,4 @@ export const support = Agent.builder("support")
   .llm(model, { region: modelRegion })
   .system("You help the customers of a shop. Be brief.")
   .tools([refund, remember, recall])
-  .memoryScope("user")
   .build();

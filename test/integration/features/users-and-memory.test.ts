@@ -1,20 +1,10 @@
 /** Whose long-term memory a run uses, for each way of naming its owner. */
 
-import { afterEach, describe, expect, test, vi } from "vitest";
-import {
-  Agent,
-  Annotation,
-  Command,
-  entrypoint,
-  type InvokeConfig,
-  MemorySaver,
-  type NodeRunContext,
-  START,
-  StateGraph,
-} from "../../../src/mod.ts";
-import { encrypted, erase, KeyRing, longTermStore } from "../../../src/storage/savers.ts";
+import { Agent, Annotation, Command, MemorySaver, START, StateGraph, entrypoint, type InvokeConfig, type NodeRunContext } from "../../../src/mod.ts";
+import { KeyRing, encrypted, erase, longTermStore } from "../../../src/storage/savers.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { inApp } from "../../support/in-app.ts";
+import { afterEach, describe, expect, test, vi } from "vitest";
 
 const notes = ["notes"];
 const ada = { caller: "acme", user: "ada", memoryScope: "user" } as const;
@@ -114,7 +104,7 @@ describe("the scope of a run that names only its user", () => {
   const remember = async (_: unknown, { store }: NodeRunContext) => void (await store.put(notes, "note", {}));
   const isShared = async (saver: MemorySaver) => (await longTermStore(saver).search([])).length > 0;
 
-  test("is the graph's, or else the call's, or else the variable's", async () => {
+  test("is the graph's, or else the call's, or else the variable's, or else the user", async () => {
     for (const [graph, call, variable] of scopes.flatMap((a) => scopes.flatMap((b) => scopes.map((c) => [a, b, c])))) {
       vi.stubEnv("AGENTMATIC_MEMORY_SCOPE", variable);
       const saver = new MemorySaver();
@@ -123,7 +113,7 @@ describe("the scope of a run that names only its user", () => {
         {},
         { threadId: "t", user: "ada", ...(call && { memoryScope: call }) },
       );
-      expect(await isShared(saver), `${[graph, call, variable]}`).toBe((graph ?? call ?? variable) !== "user");
+      expect(await isShared(saver), `${[graph, call, variable]}`).toBe((graph ?? call ?? variable) === "tenant");
       expect(await longTermStore(saver, { user: "ada" }).search([])).toHaveLength(1);
     }
   });
@@ -137,20 +127,46 @@ describe("the scope of a run that names only its user", () => {
     });
     const outer = entrypoint("outer", (_: unknown, ctx) => ctx.invoke(middle, {}));
     const app = await inApp({ outer, inner }, saver);
-    await app.graphs.outer.invoke({}, { threadId: "t", user: "ada" });
+    await app.graphs.outer.invoke({}, { threadId: "t", user: "ada", memoryScope: "tenant" });
     expect(await isShared(saver)).toBe(false);
     expect(await longTermStore(saver, { user: "ada" }).search([])).toHaveLength(1);
   });
 
-  test("also covers an operator's run on that user's thread, but not on another", async () => {
-    const saver = new MemorySaver();
-    const graph = entrypoint({ name: "notes", checkpointer: saver, memoryScope: "user" }, remember);
-    await graph.invoke({}, { threadId: "t", user: "ada" });
-    await graph.invoke({}, { threadId: "t" });
-    expect(await isShared(saver)).toBe(false);
-    await graph.invoke({}, { threadId: "seed" });
-    expect(await isShared(saver)).toBe(true);
+  test.each([
+    ["another user", [{ user: "bob" }], true],
+    ["this user and another", [{ user: "bob" }, { user: "ada" }], true],
+    ["the application", [{}], true],
+    ["only this user", [{ user: "ada" }], false],
+  ])("unless declared, protects a shared item that %s wrote", async (_who, writers, isRefused) => {
+    const graph = entrypoint({ name: "notes", checkpointer: new MemorySaver() }, remember);
+    const run = (options: object) => graph.invoke({}, { threadId: crypto.randomUUID(), ...options });
+    for (const writer of writers) await run({ ...writer, memoryScope: "tenant" });
+    const refusal = await run({ user: "ada" }).catch((thrown: Error) => thrown.message);
+    expect(String(refusal).includes('Declare memoryScope: "tenant"')).toBe(isRefused);
+    await run({ user: "ada", memoryScope: "user" });
+    await run({ user: "ada" });
   });
+
+  test("keeps cached results apart", async () => {
+    const graph = new StateGraph({ name: Annotation<string | undefined>() })
+      .addNode("greet", (_state, { user }) => ({ name: user }), { cachePolicy: {} })
+      .addEdge(START, "greet")
+      .compile({ checkpointer: new MemorySaver() });
+    for (const user of ["ada", "bob"]) expect(await graph.invoke({}, { user, threadId: user })).toEqual({ name: user });
+  });
+
+  test.each([{}, { memoryScope: "user" }] as const)(
+    "with %j, covers an operator's run on that user's thread only",
+    async (scope) => {
+      const saver = new MemorySaver();
+      const graph = entrypoint({ name: "notes", checkpointer: saver, ...scope }, remember);
+      await graph.invoke({}, { threadId: "t", user: "ada" });
+      await graph.invoke({}, { threadId: "t" });
+      expect(await isShared(saver)).toBe(false);
+      await graph.invoke({}, { threadId: "seed" });
+      expect(await isShared(saver)).toBe(true);
+    },
+  );
 
   test("can be declared by an agent", () => {
     const agent = Agent.builder("a").llm(scriptedModel([])).memoryScope("user").build();

@@ -1,21 +1,21 @@
-import { readFileSync } from "node:fs";
-import { expect, test } from "vitest";
 import { planImage } from "../../../bin/image/plan-image.ts";
 import { renderDockerfile } from "../../../bin/image/render-dockerfile.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { createProject } from "../../support/project.ts";
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
 
 const template = readFileSync(new URL("../../../templates/common/_env.example", import.meta.url), "utf8");
-const defaults = ["AGENTMATIC_MEMORY_SCOPE=user"];
 
 test.each<[string, Record<string, string>, string[]]>([
-  ["a new project", { ".env": `${template}\nAGENTMATIC_TOKEN=secret` }, defaults],
-  ["a fresh checkout", { ".env.example": template }, defaults],
+  ["a new project", { ".env": `${template}\nAGENTMATIC_TOKEN=secret` }, []],
+  ["a fresh checkout", { ".env.example": template }, []],
   [
     "a changed .env",
     { ".env.example": template, ".env": "AGENTMATIC_RESIDENCY=eu, ch" },
     ["AGENTMATIC_RESIDENCY=eu,ch"],
   ],
+  ["shared memory", { ".env": "AGENTMATIC_MEMORY_SCOPE=tenant" }, ["AGENTMATIC_MEMORY_SCOPE=tenant"]],
   ["a project without settings", {}, []],
 ])("the image of %s keeps its privacy settings and no other variable", (_, files, expected) => {
   const folder = createProject({ "package.json": "{}", "graph.js": "", ...files });
