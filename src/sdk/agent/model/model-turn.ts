@@ -74,6 +74,7 @@ export async function runModelTurn(
   let stepDetails: StepDetails | undefined;
   const send = async (first: ModelRequestOptions, request: ModelRequest, stream: AssistantMessageStream) => {
     await usage.checkBudget(first.price);
+    usage.checkRunBudget(first.price);
     const others = fallbacks.map((fallback) => switchModel(first, fallback));
     const response = await requestWithFallbacks([first, ...others], request, stream, context);
     usage.record(stream.id, response.usage, response.result.usage);
