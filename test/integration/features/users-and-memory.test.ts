@@ -68,7 +68,7 @@ test("a private item hides the shared one from its user only, and is erased with
 
 test("a user deletes a shared item only if nobody else wrote it", async () => {
   const { saver, run } = setUp();
-  await run({ user: "ada" }, "from before");
+  await run({ user: "ada", memoryScope: "tenant" }, "from before");
   await expect(longTermStore(saver, { user: "bob" }).delete(notes, "note")).rejects.toMatchObject({
     code: "PermissionDenied",
   });

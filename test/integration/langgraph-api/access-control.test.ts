@@ -145,7 +145,7 @@ describe("LangGraph Auth", () => {
 
   it("confines users to their namespaces if only a catch-all handler guards the store", async () => {
     const catchAll = new Auth().authenticate(() => "bob").on("*", ({ user }) => ({ owner: user.identity }));
-    const { store } = cluster.replica({ auth: catchAll }).client();
+    const { store } = cluster.replica({ auth: catchAll, memoryScope: "tenant" }).client();
     expect(await store.searchItems(["notes", "bob"])).toEqual({ items: [] });
     for (const prefix of [[], ["ada"]]) await expect(store.searchItems(prefix)).rejects.toMatchObject({ status: 403 });
   });

@@ -53,6 +53,7 @@ afterEach(async () => {
 it.each([[["cases", "ada"]], [["cases"]]])("applies a store filter to each item under %j", async (namespace) => {
   const api = cluster.replica({
     auth: signIn().on("store", ({ user }) => user.identity === "staff" || { owner: user.identity }),
+    memoryScope: "tenant",
   });
   const [ada, staff] = [as(api, "ada").store, as(api, "staff").store];
   await ada.putItem(namespace, "claim", { owner: "ada" });

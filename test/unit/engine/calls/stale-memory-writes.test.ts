@@ -52,7 +52,7 @@ async function startStalledWrite(saver: Saver, stalledWrite: "first" | "value") 
     await put(write);
     stored = text;
   });
-  const graph = entrypoint({ name: "remember", checkpointer: saver }, (_: unknown, { store }) =>
+  const graph = entrypoint({ name: "remember", checkpointer: saver, memoryScope: "tenant" }, (_: unknown, { store }) =>
     store.put(...address, { likes: "tea" }).finally(ended.resolve),
   );
   const run = graph.invoke({}, { threadId: "t", user: "mia" }).catch(() => {});
@@ -142,7 +142,7 @@ test("60 users can write one shared item at once, although each must reserve it"
     await roundTrip;
     return await put(write);
   });
-  const graph = entrypoint({ name: "remember", checkpointer: saver }, (_: unknown, { store }) =>
+  const graph = entrypoint({ name: "remember", checkpointer: saver, memoryScope: "tenant" }, (_: unknown, { store }) =>
     store.put(...address, { likes: "tea" }),
   );
   const runs = Array.from({ length: 60 }, (_, at) => graph.invoke({}, { threadId: `t${at}`, user: `u${at}` }));

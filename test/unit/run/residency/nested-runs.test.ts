@@ -74,7 +74,7 @@ test.each([
   const { caller, user, tenant, residency } = (await checkpointer.getRun("child"))!.spec;
   expect({ caller, user, tenant }).toEqual(expected);
   expect(residency?.regions).toContain("eu");
-  expect(await longTermStore(checkpointer, { region, tenant }).search(["notes"])).toHaveLength(1);
+  expect(await longTermStore(checkpointer, { region, tenant, user }).search(["notes"])).toHaveLength(1);
 });
 
 test("a nested graph without a checkpointer caches results per tenant", async () => {
