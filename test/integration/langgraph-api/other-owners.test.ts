@@ -24,7 +24,7 @@ function startReplica(saver: Saver, user: string, auth = memberAuth) {
   const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [refusingAddress] });
   onTestFinished(() => cluster.close());
   const coordinator = cluster.coordinator(saver);
-  const handler = langGraphFetch(coordinator, { graphs: [graph], basePath: "/api", auth });
+  const handler = langGraphFetch(coordinator, { graphs: [graph], basePath: "/api", auth, memoryScope: "tenant" });
   return connect("http://localhost/api", (url, init) => handler(new Request(url, init))).client({ "x-user": user });
 }
 
