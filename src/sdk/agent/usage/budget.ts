@@ -45,7 +45,12 @@ export function remainingBudget(...budgets: (readonly [Budget | undefined, Usage
  * @throws `BudgetExceeded` if the budget is exhausted, or a prompt as long as the previous one would exceed it.
  * @throws `FailedPrecondition` if there is a cost limit but no price.
  */
-export function checkBudget(budget: Budget, used: Omit<Usage, "runId">, price: Price | undefined, field = "budget"): void {
+export function checkBudget(
+  budget: Budget,
+  used: Omit<Usage, "runId">,
+  price: Price | undefined,
+  field = "budget",
+): void {
   const { tokens, cost } = budget;
   if (tokens !== undefined) {
     checkRemaining(field, "tokens", tokens, used.inputTokens + used.outputTokens, used.lastInputTokens);

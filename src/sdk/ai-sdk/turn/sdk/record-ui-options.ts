@@ -1,11 +1,11 @@
 /** Makes the options of a UI message stream durable: its messages, its message ID, and the callbacks that save it. */
 import type { Fields } from "../../durable/fields.ts";
+import { endCallbacks, saveWithRetries } from "../execution/recovery-retries.ts";
 import { currentTurn, type Turn } from "../execution/turn.ts";
 import { messagesPrefix } from "../execution/turn-values.ts";
 
 type Callback = (event: Fields) => unknown;
 
-const endCallbacks = ["onEnd", "onFinish"];
 const endTask = "onEnd";
 
 /** Version 6 passes the options of `createAgentUIStream` on to the result's method. */
@@ -49,7 +49,7 @@ function recordEnd(turn: Turn, key: string, callback: Callback): Callback {
     let hasStarted = false;
     const save = async () => {
       hasStarted = true;
-      await callback(event);
+      await saveWithRetries(turn.context, () => callback(event));
     };
     try {
       // A retry of a failed run has a new answer to save.

@@ -21,7 +21,10 @@ describe.each(["agent", "durableCall"] as const)("a workflow with one %s after a
         if (step === "sleep") await context.sleep(1);
         else if (step === "ask") await context.interrupt("Continue?");
         else if (kind === "agent") await context.invoke(agent, { messages: [{ role: "user", content: "Go" }] });
-        else await durableCall(context, { id: `${index}`, price }, (wrap) => generateText(wrap({ model: llm, prompt: "Go" })));
+        else
+          await durableCall(context, { id: `${index}`, price }, (wrap) =>
+            generateText(wrap({ model: llm, prompt: "Go" })),
+          );
       }
     });
     return { flow, llm };
@@ -29,7 +32,12 @@ describe.each(["agent", "durableCall"] as const)("a workflow with one %s after a
 
   async function start(steps: readonly Step[]) {
     const { flow, llm } = define(steps);
-    const app = createApp({ name: crypto.randomUUID(), graphs: { flow }, store: new MemorySaver(), logger: { log() {} } });
+    const app = createApp({
+      name: crypto.randomUUID(),
+      graphs: { flow },
+      store: new MemorySaver(),
+      logger: { log() {} },
+    });
     onTestFinished(() => app.close({ drainMs: 0 }));
     await app.start();
     return { flow: app.graphs.flow, llm };
@@ -38,7 +46,10 @@ describe.each(["agent", "durableCall"] as const)("a workflow with one %s after a
   test.each([{ budget: { tokens: 15 } }, { budget: { cost: 15 } }, { chainLimits: { budget: { tokens: 15 } } }])(
     "stops at %j, also across sleeps",
     async (limits) => {
-      for (const steps of [["call", "call", "call"], ["call", "sleep", "call", "sleep", "call"]] as const) {
+      for (const steps of [
+        ["call", "call", "call"],
+        ["call", "sleep", "call", "sleep", "call"],
+      ] as const) {
         const { flow, llm } = await start(steps);
         await expect(flow.invoke(1, { threadId: "t", ...limits })).rejects.toEqual(exceeded);
         expect(llm.calls).toHaveLength(2);
