@@ -61,8 +61,10 @@ export function createProject(
   if (framework) checkFramework(folder, runtime, framework);
   const envFile = envFileOf(templates[template]);
   const files = renderTemplates(folder, runtime, template);
-  if (region !== undefined) pinProject(files, region, envFile);
-  checkKeptSettings(folder, files.get(envFile)!, region, envFile);
+  if (region !== undefined) {
+    pinProject(files, region, envFile);
+    checkKeptSettings(folder, files.get(envFile)!, envFile);
+  }
   const names = [...files.keys(), ...(framework ? [] : ["Dockerfile"])];
   const existing = names.filter((name) => existsSync(join(folder, name)));
   const conflicts = existing.filter((name) => ![...optionalFiles, ...ignoreFiles].includes(name));

@@ -1,10 +1,20 @@
 /** Whose long-term memory a run uses, for each way of naming its owner. */
 
-import { Agent, Annotation, Command, MemorySaver, START, StateGraph, entrypoint, type InvokeConfig, type NodeRunContext } from "../../../src/mod.ts";
-import { KeyRing, encrypted, erase, longTermStore } from "../../../src/storage/savers.ts";
+import { afterEach, describe, expect, test, vi } from "vitest";
+import {
+  Agent,
+  Annotation,
+  Command,
+  entrypoint,
+  type InvokeConfig,
+  MemorySaver,
+  type NodeRunContext,
+  START,
+  StateGraph,
+} from "../../../src/mod.ts";
+import { encrypted, erase, KeyRing, longTermStore } from "../../../src/storage/savers.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { inApp } from "../../support/in-app.ts";
-import { afterEach, describe, expect, test, vi } from "vitest";
 
 const notes = ["notes"];
 const ada = { caller: "acme", user: "ada", memoryScope: "user" } as const;

@@ -1,9 +1,9 @@
+import { readFileSync } from "node:fs";
+import { expect, test } from "vitest";
 import { planImage } from "../../../bin/image/plan-image.ts";
 import { renderDockerfile } from "../../../bin/image/render-dockerfile.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { createProject } from "../../support/project.ts";
-import { readFileSync } from "node:fs";
-import { expect, test } from "vitest";
 
 const template = readFileSync(new URL("../../../templates/common/_env.example", import.meta.url), "utf8");
 
