@@ -8,7 +8,7 @@ import { type Ports, systemPorts } from "../../src/ports.ts";
 import { checkBooleanOptions, isObject } from "../../src/run/request/field-validators.ts";
 import type { ZoneTable } from "../../src/run/residency/zones.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
-import type { OnRunEnd } from "../../src/server/runs-service/run-end-reporter.ts";
+import type { OnRunEnd } from "../../src/server/runs-service/run-end/read-ended-runs.ts";
 import {
   checkHosts,
   checkRegions,

@@ -68,7 +68,8 @@ test.each(sampled(stores, 3))("%s holds exactly the strings that should remain a
   // Run expiry leaves this for a chain that goes on.
   const value = new TextEncoder().encode('{ "format": 1 }');
   for (const { spec } of await saver.listRuns({ threadId: `${people[0]!.tenant}/${people[0]!.tag}-asleep`, limit: 1 }))
-    await saver.putDocument({ key: `usage/${spec.runId}`, value, version: "1", expected: null });
+    for (const name of ["usage", "report"])
+      await saver.putDocument({ key: `${name}/${spec.runId}`, value, version: "1", expected: null });
   // Only a run whose record lacks its webhook, as those of release 0.2 do, gets a held one.
   for (const { tenant, tag } of people) {
     const { runId, createdAtMs, webhook: url } = (await saver.getRun(`${tenant}/${tag}-2`))!.spec;

@@ -641,10 +641,15 @@ test.each([
 describe("in virtual time", () => {
   const hour = 3_600_000;
   const sleeper = entrypoint("sleeper", (ms: number, ctx) => ctx.sleep(ms).then(() => ms));
-  async function run(body: (ctx: NodeRunContext) => unknown, config: InvokeConfig = {}) {
-    const ports = virtualPorts();
-    const { graphs } = await inApp({ parent: parentOf(body) }, undefined, ports);
-    return await ports.settle(graphs.parent.invoke(0, { threadId: "t", ...config }));
+  async function start(body: (ctx: NodeRunContext) => unknown, others: object = {}) {
+    const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+    const children = { sleeper, listener, middle, double, echo, asker, ...others };
+    const { graphs } = await inApp({ ...children, parent: parentOf(body) }, checkpointer, ports);
+    return { graph: graphs.parent, ports, checkpointer };
+  }
+  async function run(body: (ctx: NodeRunContext) => unknown, config: InvokeConfig = {}, others?: object) {
+    const { graph, ports } = await start(body, others);
+    return await ports.settle(graph.invoke(0, { threadId: "t", ...config }));
   }
 
   test("deadlines end paused children", async () => {
@@ -666,7 +671,7 @@ describe("in virtual time", () => {
           ctx.runChild(sleeper, 2 * hour),
         ]),
       );
-      const graph = (await inApp({ parent }, checkpointer, ports)).graphs.parent;
+      const graph = (await inApp({ parent, busy, sleeper }, checkpointer, ports)).graphs.parent;
       expect(await codeOf(ports.settle(graph.invoke(0, { threadId: "t", runId: "r", ...limit })))).toBe(
         "DeadlineExceeded",
       );
@@ -684,7 +689,9 @@ describe("in virtual time", () => {
     };
     expect(await codeOf(run(inTasks, limit))).toBe("DeadlineExceeded");
     const busy = entrypoint("busy", (_: unknown, ctx) => sleep(ctx.ports.timers, 2 * hour, ctx.signal));
-    expect(await codeOf(run((ctx) => ctx.runChild(busy, 0).catch(() => "caught"), limit))).toBe("DeadlineExceeded");
+    expect(await codeOf(run((ctx) => ctx.runChild(busy, 0).catch(() => "caught"), limit, { busy }))).toBe(
+      "DeadlineExceeded",
+    );
     const race = (ctx: NodeRunContext) => Promise.race([ctx.runChild(sleeper, 0.6 * hour), ctx.runChild(listener, 0)]);
     expect(await run((ctx) => Promise.all([ctx.runChild(sleeper, 0.55 * hour), race(ctx)]), limit)).toHaveLength(2);
     expect(
@@ -711,11 +718,13 @@ describe("in virtual time", () => {
 
   describe("with a day between a question and its answer", () => {
     const relay = entrypoint("relay", (name: string, ctx) => ctx.runChild(name, "?"));
-    async function answerLate(body: (ctx: NodeRunContext) => unknown, config: InvokeConfig, answers = [7]) {
-      const ports = virtualPorts();
-      const graph = entrypoint({ name: "parent", checkpointer: new MemorySaver(), ports }, (_: unknown, ctx) =>
-        body(ctx),
-      );
+    async function answerLate(
+      body: (ctx: NodeRunContext) => unknown,
+      config: InvokeConfig,
+      answers = [7],
+      others = {},
+    ) {
+      const { graph, ports } = await start(body, { relay, ...others });
       await ports.settle(graph.invoke(0, { threadId: "t", ...config }));
       await ports.advance(24 * hour);
       for (const resume of answers) await ports.settle(graph.invoke(new Command({ resume }), { threadId: "t" }));
@@ -732,21 +741,24 @@ describe("in virtual time", () => {
       const patient = entrypoint("patient", (_: unknown, ctx) =>
         ctx.interrupt("?", { timeoutMs: 2 * hour, onTimeout: 1 }),
       );
-      expect(await answerLate((ctx) => ctx.runChild(relay, patient.plan.name), { timeout: hour }, [])).toBe(1);
+      expect(
+        await answerLate((ctx) => ctx.runChild(relay, patient.plan.name), { timeout: hour }, [], { patient }),
+      ).toBe(1);
     });
 
     test("the parent's timeout starts again at the answer", async () => {
       const stuck = entrypoint("stuck", (_: unknown, ctx) => ctx.interrupt("?") && ctx.waitForSignal("never"));
-      expect(await codeOf(answerLate((ctx) => ctx.runChild(stuck, 0), { timeout: hour }))).toBe("DeadlineExceeded");
+      expect(await codeOf(answerLate((ctx) => ctx.runChild(stuck, 0), { timeout: hour }, [7], { stuck }))).toBe(
+        "DeadlineExceeded",
+      );
     });
 
     test("the parent's timeout starts again at a default answer", async () => {
-      const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
       const stuck = entrypoint(
         "stuck",
         (_: unknown, ctx) => ctx.interrupt("?", { timeoutMs: hour, onTimeout: 1 }) && ctx.waitForSignal("never"),
       );
-      const graph = entrypoint({ name: "parent", checkpointer, ports }, (_: unknown, ctx) => ctx.runChild(stuck, 0));
+      const { graph, ports, checkpointer } = await start((ctx) => ctx.runChild(stuck, 0), { stuck });
       await ports.settle(graph.invoke(0, { threadId: "t", timeout: hour }));
       await ports.advance(24 * hour);
       expect(await checkpointer.listRuns({ threadId: "t", statuses: ["failed"], limit: 9 })).toMatchObject([
@@ -769,9 +781,9 @@ describe("in virtual time", () => {
       );
       const within = (hours: number) => (ctx: NodeRunContext) =>
         codeOf(ctx.runChild(slow, 0, { timeout: hours * hour }));
-      expect(await answerLate(within(1), {}, [])).toBe("DeadlineExceeded");
-      expect(await answerLate(within(30), {})).toBe("DeadlineExceeded");
-      expect(await answerLate(within(32), {})).toBe("ok");
+      expect(await answerLate(within(1), {}, [], { slow })).toBe("DeadlineExceeded");
+      expect(await answerLate(within(30), {}, [7], { slow })).toBe("DeadlineExceeded");
+      expect(await answerLate(within(32), {}, [7], { slow })).toBe("ok");
     });
   });
 

@@ -1,10 +1,10 @@
-import { describe, expect, it, onTestFinished } from "vitest";
+import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import type { AppOptions, EndedRun } from "../../../adapters/app/mod.ts";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { Agent, MemorySaver, type SubmittedRun, workflow } from "../../../src/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
-import { scriptedModel } from "../../../src/testing/mod.ts";
+import { scriptedModel, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
@@ -59,7 +59,8 @@ describe("onRunEnd", () => {
     await app.close();
     const graph = { name: "job", version: expect.any(String) };
     const owner = { user: "ann", tenant: "acme" };
-    expect(ended).toEqual([{ runId: run.id, threadId: run.id, status: "succeeded", graph, owner, usage }]);
+    const ids = { reportId: expect.any(String), runId: run.id, threadId: run.id };
+    expect(ended).toEqual([{ ...ids, status: "succeeded", graph, owner, usage }]);
   });
 
   it("fires again after a retry, without counting usage twice", async () => {
@@ -119,6 +120,46 @@ describe("onRunEnd", () => {
     const closing = app.close().then(() => logged.filter((line) => line.includes("onRunEnd")));
     setTimeout(release.resolve, 20);
     expect(await closing).toEqual([expect.not.stringContaining("secret")]);
+  });
+
+  it.each([
+    ["throws", () => Promise.reject(new Error("billing is down"))],
+    ["is cut short by its process's end", () => new Promise(() => {})],
+  ])("is repeated by another process, with the same ID and usage, if it %s", async (_how, fail) => {
+    const [store, ports] = [new MemoryStore(), virtualPorts()];
+    const attempts: EndedRun[] = [];
+    const first = await startApp({ ports, onRunEnd: (run) => attempts.push(run) && fail() }, store);
+    await ports.settle(first.job.invoke("plain"));
+    await ports.advance(1_000);
+    await ports.settle(first.app.close({ drainMs: 0 }));
+    const { ended } = await startApp({ ports }, store);
+    await ports.advance(600_000);
+    expect(attempts).toMatchObject([{ reportId: expect.any(String), usage }]);
+    expect(ended).toEqual(attempts);
+    expect([...store.documents.keys()].filter((key) => key.includes("report/"))).toEqual([]);
+  });
+
+  it("is called for a run whose process died before it saw the end", async () => {
+    const [store, ports] = [new MemoryStore(), virtualPorts()];
+    const first = await startApp({ ports }, store);
+    // The report cannot begin without this read.
+    const { getDocument } = MemorySaver.prototype;
+    const spy = vi.spyOn(MemorySaver.prototype, "getDocument").mockImplementation(function (this: MemorySaver, key) {
+      return key.startsWith("report/") ? Promise.reject(new Error("killed")) : getDocument.call(this, key);
+    });
+    await ports.settle(first.job.invoke("plain"));
+    await ports.settle(first.app.close({ drainMs: 0 }));
+    spy.mockRestore();
+    const { ended } = await startApp({ ports }, store);
+    await ports.advance(60_000);
+    expect([first.ended, ended]).toMatchObject([[], [{ status: "succeeded", usage }]]);
+  });
+
+  it("stores nothing in an app without it", async () => {
+    const store = new MemoryStore();
+    const { job } = await startApp({ onRunEnd: undefined }, store);
+    await question(await job.submit("ask"));
+    expect([...store.documents.keys()].filter((key) => key.includes("report/"))).toEqual([]);
   });
 
   it("must be a function, and needs a coordinator in this process", () => {

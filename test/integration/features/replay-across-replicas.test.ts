@@ -17,16 +17,11 @@ interface Shop {
 }
 
 async function checkOut(ctx: NodeRunContext, shop: Shop) {
-  try {
-    shop.charge();
-  } catch (error) {
-    await ctx.task("mail", shop.send, "Sorry, Ada");
-    throw error;
-  }
+  await ctx.task("pay", shop.charge);
   return await ctx.task("mail", shop.send, "Thanks, Ada");
 }
 
-test("a call gets its own result, and erasure leaves no record of it", async () => {
+test("a retry keeps the finished call, and erasure leaves no record of it", async () => {
   const store = new MemoryStore();
   const open = () =>
     encrypted(new MemorySaver({ store, region }), { keys: KeyRing.parse(`k:${btoa("k".repeat(32))}`) });
@@ -57,11 +52,11 @@ test("a call gets its own result, and erasure leaves no record of it", async () 
     return { ...(await runs.wait(runId)), sent };
   }
 
-  expect(await runOnNewReplica(false)).toMatchObject({ run: { status: "failed" }, sent: ["Hello, Ada", "Sorry, Ada"] });
+  expect(await runOnNewReplica(false)).toMatchObject({ run: { status: "failed" }, sent: ["Hello, Ada"] });
   const readWrites = async (saver: Saver) =>
     (await saver.get(threadId, ""))!.writes.map(({ data }) => new TextDecoder().decode(data)).join();
-  expect(await readWrites(open())).toContain("Sorry, Ada");
-  expect(await readWrites(new MemorySaver({ store, region }))).not.toMatch(/Sorry, Ada|"mail"/);
+  expect(await readWrites(open())).toContain("Hello, Ada");
+  expect(await readWrites(new MemorySaver({ store, region }))).not.toMatch(/Hello, Ada|"confirm"/);
 
   const retried = await runOnNewReplica(true);
   expect(retried).toMatchObject({ run: { status: "succeeded" }, output: "Thanks, Ada", sent: ["Thanks, Ada"] });

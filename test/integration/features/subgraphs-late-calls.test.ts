@@ -186,11 +186,10 @@ it("pays each customer once, as the run's user, through a shared limiter and a p
   expect(paid).toEqual(["first t eve", "a t eve", "b t eve"]);
 });
 
-it("wakes a suspended parent for its call", async () => {
+it("makes the call of a suspended parent once, when it has woken", async () => {
   const ports = virtualPorts();
   const delay = (ms: number) => new Promise<void>((resolve) => ports.timers.after(ms, resolve));
   const paid: string[] = [];
-  let executions = 0;
   const pay = entrypoint("pay", (_: number, ctx) => paid.push(ctx.threadId));
   const started = Promise.withResolvers<void>();
   const child = entrypoint("child", (_: number) => {
@@ -198,7 +197,6 @@ it("wakes a suspended parent for its call", async () => {
     return delay(60_000);
   });
   const parent = entrypoint("parent", async (_: number, ctx) => {
-    executions++;
     await pay.invoke(0);
     await Promise.allSettled([ctx.runChild(child, 1), delay(20_000).then(() => pay.invoke(1))]);
   });
@@ -206,8 +204,6 @@ it("wakes a suspended parent for its call", async () => {
   const result = graphs.parent.invoke(1, { threadId: "t" });
   await ports.settle(started.promise);
   await ports.clock.advance(50_000);
-  expect({ paid, executions }).toEqual({ paid: ["t", "t"], executions: 2 });
-  await ports.clock.advance(60_000);
-  await result;
+  await ports.settle(result);
   expect(paid).toEqual(["t", "t"]);
 });

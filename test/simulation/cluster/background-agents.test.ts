@@ -22,16 +22,20 @@ import { Simulator } from "./simulated-cluster.ts";
 
 const thread = { threadId: "chat" };
 const input = z.object({});
-const nap = tool({ name: "nap", description: "Sleeps.", input, execute: (_, ctx) => ctx.sleep(10_000) });
 const pay = tool({ name: "pay", description: "Pays.", input, approval: true, execute: () => "paid" });
 const hang = tool({ name: "hang", description: "Hangs.", input, execute: () => new Promise(() => {}) });
-const researcher = Agent.builder("researcher")
-  .llm(scriptedModel(({ turn }) => (turn === 0 ? toolCall("nap", {}) : "facts")))
-  .tools([nap])
-  .build();
+const napMs = 600_000;
+
+function createResearcher(ms: number) {
+  const nap = tool({ name: "nap", description: "Sleeps.", input, execute: (_, ctx) => ctx.sleep(ms) });
+  return Agent.builder("researcher")
+    .llm(scriptedModel(({ turn }) => (turn === 0 ? toolCall("nap", {}) : "facts")))
+    .tools([nap])
+    .build();
+}
 
 /** The message "call A B" calls those tools, and "fail" fails once. */
-function createLead() {
+function createLead(researcher: ReturnType<typeof createResearcher>) {
   let failures = 0;
   const llm = scriptedModel(({ prompt }) => {
     const [verb, ...names] = textOf(prompt.at(-1) as AgentMessage).split(" ");
@@ -47,7 +51,8 @@ const say = (content: string) => ({ messages: [{ role: "user" as const, content 
 
 async function setUp() {
   const [saver, ports] = [new MemorySaver(), virtualPorts()];
-  const { lead } = (await inApp({ lead: createLead() }, saver, ports)).graphs;
+  const researcher = createResearcher(napMs);
+  const { lead } = (await inApp({ lead: createLead(researcher), researcher }, saver, ports)).graphs;
   const invoke = (...[input, config]: Parameters<typeof lead.invoke>) =>
     ports.settle(lead.invoke(input, { ...thread, ...config }).catch((thrown: unknown) => thrown));
   const repliesAfter = async (delayMs: number) => {
@@ -68,9 +73,9 @@ test.each(unfinishedTurns)("a result waits behind %s", async (_name, text, confi
   const { invoke, repliesAfter } = await setUp();
   await invoke(say("call researcher"));
   await invoke(say(text), config);
-  expect(await repliesAfter(30_000)).toBe("OK.");
+  expect(await repliesAfter(2 * napMs)).toBe("OK.");
   await invoke(resume);
-  expect(await repliesAfter(30_000)).toBe("OK. OK. News.");
+  expect(await repliesAfter(2 * napMs)).toBe("OK. OK. News.");
 });
 
 test.each([
@@ -82,12 +87,12 @@ test.each([
   await invoke(say("fail"));
   expect(await repliesAfter(29 * 3_600_000)).toBe("OK.");
   await invoke(input);
-  expect(await repliesAfter(30_000)).toBe(replies);
+  expect(await repliesAfter(2 * napMs)).toBe(replies);
 });
 
 test("a follow-up with data waits a day for the retry of a failed run, and then runs once", async () => {
   const [checkpointer, ports] = [new MemorySaver(), virtualPorts()];
-  const child = entrypoint("child", (_: unknown, ctx) => ctx.sleep(10_000));
+  const child = entrypoint("child", (_: unknown, ctx) => ctx.sleep(napMs));
   const inputs: string[] = [];
   const definition = entrypoint("parent", async (text: string, ctx) => {
     inputs.push(text);
@@ -115,9 +120,9 @@ test("a follow-up that another turn overtakes leaves that turn paused, and is re
     return await admit(admission);
   };
   await invoke(say("call researcher"));
-  expect(await repliesAfter(30_000)).toBe("OK.");
+  expect(await repliesAfter(2 * napMs)).toBe("OK.");
   await invoke(null);
-  expect(await repliesAfter(30_000)).toBe("OK. News.");
+  expect(await repliesAfter(2 * napMs)).toBe("OK. News.");
   const followUps = (await saver.listRuns({ ...thread, limit: 9 })).filter(({ spec }) => isFollowUpRun(spec.runId));
   expect(followUps.map(({ state }) => state.status).sort()).toEqual(["cancelled", "succeeded"]);
 });
@@ -133,10 +138,10 @@ test("a stop before the tool's result is stored cancels the task, and continuing
     await new Promise<void>((resolve) => ports.timers.after(2_000, resolve));
   };
   expect(await invoke(say("call researcher"), { signal: stop.signal })).toMatchObject({ code: "Cancelled" });
-  expect(await repliesAfter(30_000)).toBe("");
+  expect(await repliesAfter(2 * napMs)).toBe("");
   expect(await saver.listRuns({ statuses: ["succeeded"], limit: 9 })).toEqual([]);
   await invoke(null);
-  expect(await repliesAfter(30_000)).toBe("OK. News.");
+  expect(await repliesAfter(2 * napMs)).toBe("OK. News.");
 });
 
 test("a stop after the tool's result is stored leaves the task running", async () => {
@@ -145,7 +150,7 @@ test("a stop after the tool's result is stored leaves the task running", async (
   ports.timers.after(1_000, () => stop.abort());
   await invoke(say("call researcher hang"), { signal: stop.signal });
   await invoke(say("hello"));
-  expect(await repliesAfter(30_000)).toBe("OK. News.");
+  expect(await repliesAfter(2 * napMs)).toBe("OK. News.");
 });
 
 const replayed = givenSeed();
@@ -153,7 +158,8 @@ const seeds = replayed === undefined ? Array.from({ length: isLong ? 40 : 4 }, (
 
 test.each(seeds)("each result enters the conversation once, whatever crashes (seed %i)", async (seed) => {
   const sim = new Simulator(generator(seed));
-  const cluster = new ChaoticCluster(sim, { graphs: [createLead().plan, researcher.graph.plan], slots: 1 });
+  const researcher = createResearcher(10_000);
+  const cluster = new ChaoticCluster(sim, { graphs: [createLead(researcher).plan, researcher.graph.plan], slots: 1 });
   const saver = cluster.world.open();
   const chaos = cluster.runChaos();
   let isQuiet = false;

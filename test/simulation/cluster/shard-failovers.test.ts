@@ -122,8 +122,7 @@ async function runWithFailover(plan: Plan, shard: string, lagsAfterMs: number, l
     await sim.run(() => false, 5_000);
     const { status, outcome } = (await readLatestRun(saver, (await saver.getRun("parent"))!)).state;
     if (status === "succeeded") return threadState((await saver.get("parent", ""))!, false).values;
-    if (outcome?.error)
-      return /failover|Nondeterministic replay/.test(outcome.error.message) ? "explained" : outcome.error;
+    if (outcome?.error) return /failover|in another order/.test(outcome.error.message) ? "explained" : outcome.error;
     if (sim.nowMs > 150_000) return status;
   }
 }
@@ -133,11 +132,15 @@ test("a parent that has stored that it sent a lost signal fails", async () => {
 });
 
 test.each([
-  ["the same order keep their handles", [1, 200, 1, 200], true],
-  ["another order fail the parent", [1, 200, 200, 1], "explained"],
-])("lost children that start again in %s", async (_title, delaysMs, expected) => {
-  expect(await runWithFailover(createHandlePasser([...delaysMs]).plan, "children and documents", 1_500)).toBe(expected);
-});
+  ["the same order", [1, 200, 1, 200]],
+  ["another order", [1, 200, 200, 1]],
+])(
+  "a parent that has stored the handles of lost children fails if they start again in %s",
+  async (_title, delaysMs) => {
+    const { plan } = createHandlePasser([...delaysMs]);
+    expect(await runWithFailover(plan, "children and documents", 1_500)).toBe("explained");
+  },
+);
 
 test.each(["its removal", "the signal"])("a signal counts once if the inbox loses %s", async (lost) => {
   const sim = new Simulator(generator(1));

@@ -10,7 +10,6 @@ import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";
 import { collect } from "../../support/collect.ts";
-import { inApp } from "../../support/in-app.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
 const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(5_000).then(() => text));
@@ -90,21 +89,6 @@ test("the scan pages through many paused runs", async () => {
   serve();
 
   expect(await cluster.until(() => succeeded().length === 60)).toBe(true);
-});
-
-test("an app without workers repairs a sleep that has lost its timer", async () => {
-  const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
-  const nap = entrypoint("nap", (_: unknown, ctx) => ctx.sleep(5_000));
-  const first = await inApp({ nap }, checkpointer, ports);
-  await ports.settle(first.graphs.nap.invoke({}, { threadId: "t", runId: "r", onWait: "return" }));
-  await ports.settle(first.close({ drainMs: 0 }));
-  for (const { key, version } of await checkpointer.listDocuments({ prefix: "timer/", limit: 10 }))
-    await checkpointer.deleteDocument(key, version);
-
-  await inApp({ nap }, checkpointer, ports);
-  await ports.advance(30_000);
-
-  expect((await checkpointer.getRun("r~wake1"))?.state.status).toBe("succeeded");
 });
 
 test("a stream whose steps were lost ends with an error, and a new one gets the repeated steps", async () => {

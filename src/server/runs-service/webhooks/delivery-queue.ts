@@ -1,4 +1,5 @@
 /** Queues webhook deliveries per receiver, so that an unresponsive receiver does not delay the others. */
+import type { BackoffPolicy } from "../../../util/backoff.ts";
 
 const maxConcurrentPerReceiver = 4;
 /** Limits on active receivers and on total deliveries. The next poll picks up any excess. */
@@ -10,6 +11,10 @@ interface ReceiverQueue {
   /** Waiting deliveries in arrival order. */
   readonly ids: Set<string>;
 }
+
+/** The delays double from 5 seconds to 4 hours, and add up to about 26 hours. */
+export const maxDeliveryAttempts = 18;
+export const deliveryBackoff: BackoffPolicy = { initialMs: 5_000, maxMs: 4 * 60 * 60 * 1_000, jitter: [0.75, 1.25] };
 
 export class DeliveryQueue {
   readonly #deliver: (id: string) => Promise<void>;

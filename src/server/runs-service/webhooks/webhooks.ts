@@ -22,10 +22,10 @@ import { type Webhook, webhookPrefix } from "../../../run/store/webhook-document
 import { toBase64 } from "../../../storage/checkpoint/codec/base64.ts";
 import { DueDocuments } from "../../../storage/retention/collections/due-documents.ts";
 import { IndexRepair } from "../../../storage/retention/collections/index-repair.ts";
-import { type BackoffPolicy, backoffDelayMs } from "../../../util/backoff.ts";
+import { backoffDelayMs } from "../../../util/backoff.ts";
 import { raceAbort } from "../../../util/race-abort.ts";
 import { DocumentCollection, type DocumentEntry } from "../document-collection.ts";
-import { DeliveryQueue } from "./delivery-queue.ts";
+import { DeliveryQueue, deliveryBackoff, maxDeliveryAttempts } from "./delivery-queue.ts";
 import { checkHosts, checkRegions, decodeWebhookSecret, type WebhookSettings } from "./webhook-settings.ts";
 
 export interface WebhookRequest {
@@ -59,9 +59,6 @@ export interface WebhooksOptions extends WebhookSettings {
   readonly ports: Ports;
 }
 
-/** The delays double from 5 seconds to 4 hours, and add up to about 26 hours. */
-const maxAttempts = 18;
-const deliveryBackoff: BackoffPolicy = { initialMs: 5_000, maxMs: 4 * 60 * 60 * 1_000, jitter: [0.75, 1.25] };
 const responseTimeoutMs = 15_000;
 const maxBodyBytes = 1_048_576;
 const encoder = new TextEncoder();
@@ -208,7 +205,7 @@ export class Webhooks implements BackgroundJob {
     if (this.#closing.signal.aborted && problem !== undefined) return;
     const current = await this.#collection.get(runId);
     if (!current || current.value.tries !== tried.tries) return;
-    const isFinalAttempt = tried.tries >= maxAttempts;
+    const isFinalAttempt = tried.tries >= maxDeliveryAttempts;
     if (problem === undefined || isFinalAttempt) await this.#collection.remove(current);
     else await this.#collection.put(runId, { ...tried, problem }, current);
     if (problem === undefined) return;

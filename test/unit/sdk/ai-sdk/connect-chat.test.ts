@@ -190,7 +190,8 @@ describe("a sub-agent's progress", () => {
     const ports = virtualPorts();
     const finished = Promise.withResolvers<void>();
     const ticking = ports.settle(finished.promise);
-    const { lead } = (await inApp({ lead: team.createLead({ runAs }) }, undefined, ports)).graphs;
+    const { lead } = (await inApp({ lead: team.createLead({ runAs }), researcher: team.researcher }, undefined, ports))
+      .graphs;
     onTestFinished(() => Promise.all([finished.resolve(), ticking]).then(() => {}));
     return { ...team, handler: chatHandler(lead, { authorize: () => true, sendSubagents }) };
   };

@@ -69,24 +69,3 @@ it("leaves the failed step of a thread without a chat to its caller, whose retry
   expect(await saver.listDocuments({ prefix: "timer/", limit: 1 })).toEqual([]);
   expect((await graph.invoke(null, config)).__interrupt__).toEqual(interrupts);
 });
-
-it("takes over a reminder whose process died without a cluster", async () => {
-  const { graph, saver, send, fireTimers } = await setUp(false);
-  await send("Refund", true);
-  await send("News?", true);
-  const admit = saver.admit.bind(saver);
-  const admitting = vi.spyOn(saver, "admit").mockImplementationOnce(async (admission) => {
-    // The store keeps the claim, but nothing executes the run.
-    await admit(admission);
-    throw new Error("killed");
-  });
-  await fireTimers();
-  await until(() => admitting.mock.calls.length > 0, { what: "the reminder's admission" });
-  const { clock } = systemPorts;
-  const monotonicMs = clock.monotonicMs.bind(clock);
-  const fastClock = vi.spyOn(clock, "monotonicMs").mockImplementation(() => 20 * monotonicMs());
-  onTestFinished(() => fastClock.mockRestore());
-  await fireTimers();
-  const isPaused = async () => (await readCurrentRun(saver, config.threadId))?.state.status === "interrupted";
-  await until(isPaused, { what: "the reminder" });
-});

@@ -98,7 +98,8 @@ describe("new input to an agent", () => {
         who === "a child run" ? { graph: clerk, description: "A clerk.", runAs: "child" as const } : clerk,
       ];
       const graph = who === "another user" ? clerk : createSupervisor({ name: "desk", llm, agents });
-      const { agent } = (await inApp({ agent: new Agent(graph as typeof clerk) })).graphs;
+      const { agent } = (await inApp({ agent: new Agent(graph as typeof clerk), ...(graph !== clerk && { clerk }) }))
+        .graphs;
       const { approvals } = await agent.invoke("Refund", thread);
       const later = agent.invoke("News?", { ...thread, ...(who === "another user" && { user: "bob" }) });
       await expect(later).rejects.toEqual(errorWith("ThreadBusy"));

@@ -38,7 +38,7 @@ async function createThread(nextMs = Number.MAX_SAFE_INTEGER): Promise<Saver> {
   await graph.signal("t", "unread");
   await seedRun(saver, { runId: "lg/r", threadId: "lg/t", atMs: Date.now() });
   await new DocumentCollection(saver, systemPorts, "schedule").put("s", { nextMs, run: { threadId: "t" } }, null);
-  for (const name of ["webhook", "heldwebhook"] as const)
+  for (const name of ["webhook", "heldwebhook", "report"] as const)
     await new DocumentCollection(saver, systemPorts, name).put("r", {}, null);
   return saver;
 }

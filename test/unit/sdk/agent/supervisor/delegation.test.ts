@@ -24,7 +24,7 @@ const thread = { threadId: "c1" };
 async function setUp(delegation: AgentToolOptions) {
   const team = createResearchTeam();
   const saver = new MemorySaver();
-  const { lead } = (await inApp({ lead: team.createLead(delegation) }, saver)).graphs;
+  const { lead } = (await inApp({ lead: team.createLead(delegation), researcher: team.researcher }, saver)).graphs;
   const state = async () => (await lead.getState(thread))!;
   const results = async () => (await state()).values.messages.filter(({ backgroundResult }) => backgroundResult);
   const runs = () => saver.listRuns({ limit: 100 });
@@ -226,7 +226,7 @@ describe("a sub-agent in the background", () => {
   it.each([undefined, "subgraph", "child"] as const)(
     "is awaited by an agent without later turns: %s",
     async (runAs) => {
-      const { createLead, finishSearches } = createResearchTeam();
+      const { createLead, researcher, finishSearches } = createResearchTeam();
       finishSearches();
       const lead = createLead({ runAs: "background" });
       const llm = scriptedModel([toolCall("lead", { task: "research tea" }), "Done."]);
@@ -236,7 +236,7 @@ describe("a sub-agent in the background", () => {
           .llm(llm)
           .tools([lead.asTool({ runAs })])
           .build();
-      const app = outer && (await inApp({ outer }));
+      const app = outer && (await inApp({ outer, lead, researcher }));
       const { messages } = await (app ? app.graphs.outer.invoke("Go.", thread) : lead.invoke("research tea"));
       expect(JSON.stringify(messages)).toContain("Re: facts on tea");
     },
@@ -245,8 +245,9 @@ describe("a sub-agent in the background", () => {
   it("limits the tasks that follow one user message", async () => {
     const calls = (length: number) => Array.from({ length }, () => toolCall("researcher", { task: "tea" }));
     const options = { llm: scriptedModel([calls(50), calls(1), "Done."]) };
-    const lead = createResearchTeam().createLead({ runAs: "background", child: { concurrency: 1 } }, options);
-    const { messages } = await (await inApp({ lead })).graphs.lead.invoke("Go.", thread);
+    const { createLead, researcher } = createResearchTeam();
+    const lead = createLead({ runAs: "background", child: { concurrency: 1 } }, options);
+    const { messages } = await (await inApp({ lead, researcher })).graphs.lead.invoke("Go.", thread);
     expect(messages.filter(({ backgroundTask }) => backgroundTask)).toHaveLength(50);
     expect(messages.at(-2)?.content).toMatchObject([{ output: { type: "error-text" } }]);
   });
@@ -267,7 +268,7 @@ describe("a supervisor", () => {
       runAs: "child",
       child: { priority: "low" },
     });
-    const { team } = (await inApp({ team: supervisor })).graphs;
+    const { team } = (await inApp({ team: supervisor, researcher })).graphs;
     await team.invoke({ messages: [{ role: "user", content: "research tea" }] }, thread);
     await until(async () => textOf((await team.getState(thread))!.values.messages.at(-1)) === answer, { what: answer });
     expect(searches.map(({ threadId }) => threadId === thread.threadId)).toEqual([isSameThread]);
