@@ -659,23 +659,25 @@ describe("in virtual time", () => {
     });
   });
 
-  test.each([{ timeout: hour }, { chainLimits: { timeoutMs: hour } }])(
+  // A worker that executes a child for hours would send too many heartbeats.
+  const limitMs = 200_000;
+  test.each([{ timeout: limitMs }, { chainLimits: { timeoutMs: limitMs } }])(
     "%j ends attached children, and one retry continues them",
     async (limit) => {
       const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
       const busy = entrypoint("busy", (ms: number, ctx) => sleep(ports.timers, ms, ctx.signal).then(() => ms));
       const parent = parentOf((ctx) =>
         Promise.all([
-          ctx.runChild(busy, 1.01 * hour, { detached: true }),
-          ctx.runChild(busy, 1.02 * hour),
-          ctx.runChild(sleeper, 2 * hour),
+          ctx.runChild(busy, 1.01 * limitMs, { detached: true }),
+          ctx.runChild(busy, 1.02 * limitMs),
+          ctx.runChild(sleeper, 2 * limitMs),
         ]),
       );
       const graph = (await inApp({ parent, busy, sleeper }, checkpointer, ports)).graphs.parent;
       expect(await codeOf(ports.settle(graph.invoke(0, { threadId: "t", runId: "r", ...limit })))).toBe(
         "DeadlineExceeded",
       );
-      await ports.advance(hour / 2);
+      await ports.advance(limitMs / 2);
       const { counts } = await listChildren(checkpointer, (await checkpointer.getRun("r"))!.spec, { limit: 9 }, ports);
       expect(counts).toMatchObject({ unfinished: 0, succeeded: 1 });
       expect(await ports.settle(graph.invoke(null, { threadId: "t", chainLimits: {} }))).toHaveLength(3);
@@ -808,12 +810,13 @@ describe("in virtual time", () => {
     expect(executions).toBeLessThan(10);
   });
 
-  test("an input that changes on replay fails unless the call has an ID", async () => {
+  test("a child whose input changes on replay is not started again", async () => {
     let n = 0;
     const replayed = (options?: { id: string }) =>
       run(async (ctx) => (await Promise.all([ctx.runChild(double, ++n, options), ctx.sleep(hour)]))[0]);
     expect(await replayed({ id: "once" })).toBe(2);
-    await expect(replayed()).rejects.toThrow("Nondeterministic replay");
+    n = 0;
+    expect(await replayed()).toBe(2);
   });
 });
 

@@ -129,7 +129,7 @@ describe("onRunEnd", () => {
     const [store, ports] = [new MemoryStore(), virtualPorts()];
     const attempts: EndedRun[] = [];
     const first = await startApp({ ports, onRunEnd: (run) => attempts.push(run) && fail() }, store);
-    await ports.settle(first.job.invoke("plain"));
+    await ports.settle(first.job.invoke("plain", { threadId: "t" }));
     await ports.advance(1_000);
     await ports.settle(first.app.close({ drainMs: 0 }));
     const { ended } = await startApp({ ports }, store);
@@ -147,7 +147,7 @@ describe("onRunEnd", () => {
     const spy = vi.spyOn(MemorySaver.prototype, "getDocument").mockImplementation(function (this: MemorySaver, key) {
       return key.startsWith("report/") ? Promise.reject(new Error("killed")) : getDocument.call(this, key);
     });
-    await ports.settle(first.job.invoke("plain"));
+    await ports.settle(first.job.invoke("plain", { threadId: "t" }));
     await ports.settle(first.app.close({ drainMs: 0 }));
     spy.mockRestore();
     const { ended } = await startApp({ ports }, store);

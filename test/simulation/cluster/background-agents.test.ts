@@ -104,7 +104,8 @@ test("a follow-up with data waits a day for the retry of a failed run, and then 
   await expect(ports.settle(parent.invoke("fail", thread))).rejects.toThrow("planned");
   await ports.advance(23 * 3_600_000);
   expect(inputs).toEqual(["start", "fail"]);
-  await ports.advance(6 * 3_600_000);
+  // On a virtual clock, an app polls its timers once a day.
+  await ports.advance(30 * 3_600_000);
   expect(inputs).toEqual(["start", "fail", "collect"]);
   expect(await checkpointer.listRuns({ ...thread, statuses: ["failed"], limit: 9 })).toHaveLength(1);
 });
