@@ -128,10 +128,9 @@ describe("docs/guides/langgraph/migrate.md", () => {
 
   it("lists no agentmatic export as renamed or unavailable", () => {
     const known = ourNames();
-    // The stored form of a checkpoint has the same name.
     expect(
       [...documentedNames.other, ...documentedNames.absent].filter((name) => isIdentifier(name) && known.has(name)),
-    ).toEqual(["Checkpoint"]);
+    ).toEqual([]);
     expect(documentedMembers("compiled", "absent").filter((name) => name in CompiledGraph.prototype)).toEqual([]);
   });
 

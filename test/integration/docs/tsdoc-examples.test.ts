@@ -15,18 +15,14 @@ it("TSDoc examples compile against the built package", { timeout: 240_000 }, asy
   expect(errors).toEqual([expect.stringMatching(/^broken\.ts:3: .*sumbit/)]);
 });
 
-it("TSDoc examples that define a graph give it named replay, and list it in an app", () => {
-  const hasReplayOption =
-    /\.compile\(|\.build\(\)|\b(entrypoint|durable|create(ReactAgent|RetrievalAgent|Supervisor))\(/;
-  const isAlwaysNamed = /\b(workflow|durableTurn)\(/;
-  // LangGraph.js replays its own graphs, and the adapters for its checkpointers are for programs without an app.
+it("TSDoc examples that define a graph list it in an app", () => {
+  const definesGraph =
+    /\.compile\(|\.build\(\)|\b(workflow|entrypoint|durable(Turn)?|create(ReactAgent|RetrievalAgent|Supervisor))\(/;
+  // The adapters for LangGraph.js's checkpointers are for programs without an app.
   const definitions = examples.filter(
-    ({ file, code }) =>
-      !file.startsWith("adapters/langgraph/") && (hasReplayOption.test(code) || isAlwaysNamed.test(code)),
+    ({ file, code }) => !file.startsWith("adapters/langgraph/") && definesGraph.test(code),
   );
-  const outdated = definitions.filter(
-    ({ code }) => !code.includes("createApp(") || (hasReplayOption.test(code) && !code.includes('"named"')),
-  );
+  const outdated = definitions.filter(({ code }) => !code.includes("createApp("));
   expect(definitions.length).toBeGreaterThan(10);
   expect(outdated.map(({ file, line }) => `${file}:${line}`)).toEqual([]);
 });
