@@ -14,6 +14,8 @@ import { findConfigFile, findDefaultModule, flagError, loadGraphs } from "../loa
 /** The value of --store, or a store that the command has chosen itself. */
 interface StoreChoice {
   readonly store?: Saver | string | undefined;
+  /** Set by a command that checks the store's identity itself. */
+  readonly skipsProbe?: boolean;
 }
 
 /** Calls `work` with the store, encrypted and compressed as it is for workers, and closes the store afterwards. `bare` lacks those wrappers. */
@@ -22,7 +24,7 @@ export async function withConfiguredStore<T>(
   work: (store: Saver, bare: Saver) => Promise<T>,
 ): Promise<T> {
   const setting = await storeSetting(flags, environment(), process.cwd());
-  return await withStore(setting, storeSettingName(flags, setting), work);
+  return await withStore(setting, storeSettingName(flags, setting), work, flags.skipsProbe);
 }
 
 /** Like `withConfiguredStore`, for a store that has been chosen. Errors about its URL name `field`. */
@@ -30,13 +32,14 @@ export async function withStore<T>(
   setting: Saver | string,
   field: string,
   work: (store: Saver, bare: Saver) => Promise<T>,
+  skipsProbe = false,
 ): Promise<T> {
   const wrap = await loadSaverWrapper(environment());
   const bare = typeof setting === "string" ? await openStore(setting, { field }) : setting;
   const store = wrap(bare);
   try {
     // Fails early if the store is unreachable or not set up.
-    await store.identity();
+    if (!skipsProbe) await store.identity();
     return await work(store, bare);
   } finally {
     await store.close();

@@ -48,6 +48,8 @@ server:
 check:
   enabled: false
   allow: [] # intended causes, for example ['new task "track"']
+  # Argo CD runs the check at the first sync too, before the store is set up. Set this for that sync only: it also passes a mistyped store.
+  allowNewStore: false
   command: [agentmatic, check]
   extraArgs: [] # for example ["--strict"]
 

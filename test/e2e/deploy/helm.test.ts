@@ -76,7 +76,12 @@ it("renders valid manifests with secrets, extra arguments and environment variab
 
 it("runs the deploy check from the new image before an upgrade, if it is enabled", async () => {
   expect(byKind(template()).Job).toBeUndefined();
-  const check = { enabled: true, allow: ['new task "a, b"', "moved sleep"], extraArgs: ["--strict"] };
+  const check = {
+    enabled: true,
+    allowNewStore: true,
+    allow: ['new task "a, b"', "moved sleep"],
+    extraArgs: ["--strict"],
+  };
   const egress = { enabled: true, hosts: ["10.0.0.1:5432"] };
   const manifests = templateWithValues({ check, egress, region: "eu-west-1", image: { tag: "7" } });
   const { Job } = byKind(manifests);
@@ -85,7 +90,7 @@ it("runs the deploy check from the new image before an upgrade, if it is enabled
   expect(podOf(manifests, "Job", "agentmatic-check").containers[0]).toMatchObject({
     image: "agentmatic-worker:7",
     command: ["agentmatic", "check"],
-    args: ["--strict", '--allow=new task "a, b"', "--allow=moved sleep"],
+    args: ["--strict", '--allow=new task "a, b"', "--allow=moved sleep", "--allow=new store"],
     env: expect.arrayContaining([{ name: "AGENTMATIC_REGION", value: "eu-west-1" }]),
   });
   const policy = manifests.find(({ metadata }) => metadata.name === "agentmatic-egress");

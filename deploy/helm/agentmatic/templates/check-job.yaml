@@ -28,6 +28,9 @@ spec:
           {{- range $check.allow }}
           {{- $args = append $args (printf "--allow=%s" .) }}
           {{- end }}
+          {{- if $check.allowNewStore }}
+          {{- $args = append $args "--allow=new store" }}
+          {{- end }}
           args: {{ toJson $args }}
           {{- with .Values.envFrom }}
           envFrom: {{ toJson . }}

@@ -3,7 +3,9 @@
  * flight has none, and its idempotency key, interrupt ID, namespace and child all derive from its position. So the step keeps its old
  * slots until it ends, and this folder reads them.
  */
+import { isDone } from "../../../storage/checkpoint/commit-types.ts";
 import { readInterrupts, readLeadingCalls } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import type { TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { startsWithNamedSlot } from "../../records/calls/slot.ts";
 import type { TaskAttempt } from "../../scope/task-attempt.ts";
 import { isOldTaskSlot } from "./old-slots.ts";
@@ -11,10 +13,12 @@ import { isOldTaskSlot } from "./old-slots.ts";
 const oldStepByNode: WeakMap<TaskAttempt, boolean> = new WeakMap();
 
 export function isOldStep({ root }: TaskAttempt): boolean {
-  const { scope, location } = root.options;
+  const { scope, location, calls } = root.options;
   if (location.fresh || !scope.journal.persists) return isWithinOldStep(root);
-  if (!oldStepByNode.has(root))
-    oldStepByNode.set(root, hasOldRecords(root) ?? (location.isPositional === true || isWithinOldStep(root)));
+  if (!oldStepByNode.has(root)) {
+    const isOld = hasOldRecords(root.taskId, calls.failureTracker.pendingWrites, calls.storedInside(root.taskId));
+    oldStepByNode.set(root, isOld ?? (location.isPositional === true || isWithinOldStep(root)));
+  }
   return oldStepByNode.get(root)!;
 }
 
@@ -39,11 +43,17 @@ export function findKeyOwner(contextOwner: TaskAttempt): TaskAttempt {
 }
 
 /** Returns undefined if the node has no records. They take precedence, since a deploy to 0.6 may have changed the mode. */
-function hasOldRecords({ taskId, options: { calls } }: TaskAttempt): boolean | undefined {
-  const write = calls.failureTracker.pendingWrites.find((each) => each.kind === "interrupt" && each.taskId === taskId);
+export function hasOldRecords(
+  taskId: string,
+  writes: readonly TaskWrites[],
+  callIds: readonly string[] = writes.flatMap((write) =>
+    isDone(write) && write.taskId.startsWith(`${taskId}/`) ? write.taskId : [],
+  ),
+): boolean | undefined {
+  const write = writes.find((each) => each.kind === "interrupt" && each.taskId === taskId);
   const signatures = (write ? readInterrupts(write) : []).map(({ signature }) => signature ?? {});
   const paused = signatures.flatMap((signature) => Object.keys(readLeadingCalls(signature)[taskId] ?? {}));
-  const finished = calls.storedInside(taskId).map((id) => id.slice(taskId.length + 1));
+  const finished = callIds.map((id) => id.slice(taskId.length + 1));
   if ([...paused, ...finished].some(startsWithNamedSlot)) return false;
   // Every interrupt has a signature, even an approval. Only positional replay has put a turn into it.
   const isOld = paused.length > 0 || signatures.some((each) => "turn" in each) || finished.some(isOldTaskSlot);

@@ -34,7 +34,7 @@ export const subgraphSequence = "subgraphs-0";
 export const startedSuffix = "~started";
 
 /** The lists of tasks that several functions shared through a cache, that a refused deploy had made, and of race trials. */
-const unreadableList = /^(?:part-)?(?:shared|refused|trials)-/;
+export const unreadableList: RegExp = /^(?:part-)?(?:shared|refused|trials)-/;
 
 export class OldRecords {
   /** The positions of the tasks and subgraphs that have a `key`. */

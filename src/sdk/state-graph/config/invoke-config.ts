@@ -1,5 +1,6 @@
 /** The options of one `invoke` or `stream` call. LangGraph.js option names are accepted as aliases. */
 
+import type { AcceptedInput } from "../../../engine/state/accepted-input.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import type { RunControl } from "../../../run/lifecycle/graceful-stop-control.ts";
 import type { ChainLimits } from "../../../run/request/chain-limits.ts";
@@ -117,7 +118,10 @@ export const callerSubject: unique symbol = Symbol("callerSubject");
 export const submission: unique symbol = Symbol("submission");
 
 export interface SubmittedConfig extends InvokeConfig {
-  readonly [submission]?: { readonly start: StartTime | undefined; readonly transaction: Transaction | undefined };
+  readonly [submission]?: {
+    readonly settings: { readonly start?: StartTime } & AcceptedInput;
+    readonly transaction: Transaction | undefined;
+  };
 }
 
 export interface WithSubject {

@@ -3,6 +3,7 @@
 import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import type { ChannelSpec, StateOf } from "../../../engine/graph/state/channels.ts";
 import { loadSnapshot } from "../../../engine/records/checkpoints/load-snapshot.ts";
+import { hasOldRecords } from "../../../engine/replay/old-steps/is-old-step.ts";
 import { formatTaskResult } from "../../../engine/scope/stream-events.ts";
 import { planTasks, type Task } from "../../../engine/state/plan-superstep-tasks.ts";
 import { visibleOutput } from "../../../engine/state/select-graph-output.ts";
@@ -89,8 +90,12 @@ async function readTaskSnapshot(
     step: checkpoint.step + 1,
     fresh: false,
   };
-  const ns = subgraphNamespace(location, task);
-  const inner = ns !== undefined && saver ? await saver.get(threadId, ns) : undefined;
+  const isOld = task.node.subgraph?.called && (hasOldRecords(task.id, writes) ?? !decodeBody(checkpoint).replay);
+  const read = async (ns: string | undefined) => (ns === undefined ? undefined : await saver?.get(threadId, ns));
+  const ns = subgraphNamespace(location, task, isOld);
+  // A subgraph with `checkpointer: true` keeps its old namespace in later steps too.
+  const keepsState = task.node.subgraph?.state === "thread";
+  const inner = (await read(ns)) ?? (keepsState ? await read(subgraphNamespace(location, task, true)) : undefined);
   const state = inner
     ? await readStateSnapshot(task.node.subgraph!.plan, inner, saver)
     : ns && checkpointConfig(threadId, ns);

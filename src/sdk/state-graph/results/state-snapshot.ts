@@ -67,10 +67,12 @@ export function hasAllNodes(plan: Plan, next: readonly string[]): boolean {
 export function subgraphNamespace(
   location: Parameters<typeof callNamespace>[0] & { readonly plan: Plan },
   { node, index }: Task,
+  isOldStep = false,
 ): string | undefined {
   if (!node.subgraph || node.subgraph.state === "none") return undefined;
   const { called, plan, state } = node.subgraph;
-  const slot = called ? firstSubgraphSlot(plan.name) : "0";
+  // Positional replay numbered the calls of a node.
+  const slot = called && !isOldStep ? firstSubgraphSlot(plan.name) : "0";
   return state === "thread"
     ? threadNamespace(location, node.name, slot)
     : callNamespace(location, node.name, index, slot);
