@@ -58,7 +58,11 @@ test("checks the exported app on its default store, and never passes a store tha
   const cwd = createProject({ "agentmatic.config.mjs": config });
   const check = (env: Record<string, string | undefined>, ...flags: string[]) =>
     command("node", cwd, ["check", ...flags], env);
-  expect(await check({})).toMatchObject({ code: 1, output: expect.stringContaining("agentmatic.db") });
+  expect(await check({})).toMatchObject({
+    code: 1,
+    output: expect.stringMatching(/agentmatic\.db.*--allow 'new store'/s),
+  });
+  expect(await check({}, "--allow=new store")).toMatchObject({ code: 0, output: expect.stringContaining("PASSED") });
   expect(existsSync(join(cwd, "agentmatic.db"))).toBe(false);
 
   const newKeys = () => `k:${randomBytes(32).toString("base64")}`;

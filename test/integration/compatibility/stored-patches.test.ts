@@ -14,8 +14,7 @@ test("stored patch records, sleep marks and needs keep their meaning", async () 
   const check = async (release: Release) =>
     Object.fromEntries((await open(release).checkDeploy()).groups.map(({ cause, examples }) => [cause, examples]));
   expect(await check({})).toEqual({
-    'replay-patch-unknown "p"': ["late"],
-    queued: ["parked"],
+    'replay-patch-unknown "p"': ["parked", "late"],
     "same wait": ["retired"],
   });
   expect(await check({ patches: ["p"], skipsFirstSleep: true })).toHaveProperty("moved sleep");

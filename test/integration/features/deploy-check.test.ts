@@ -23,7 +23,7 @@ type Body = (ctx: NodeRunContext, input: string) => unknown;
 const flow = (body: Body, options: object = {}) => ({
   flow: workflow({ name: "flow", ...options }, (input: string, ctx) => body(ctx, input)),
 });
-const oneNode = (name: string, body: Body, options: object = { replay: "named" }) =>
+const oneNode = (name: string, body: Body, options: object = {}) =>
   new StateGraph({ out: Annotation<unknown>() })
     .addNode(name, async (_, ctx) => ({ out: await body(ctx, "") }))
     .addEdge(START, name)
@@ -92,7 +92,7 @@ describe("app.checkDeploy", () => {
       ]),
     });
     expect(site.effects).toEqual([]);
-    expect([...methods].filter((name) => !/^(get|head|list|identity)/.test(name))).toEqual([]);
+    expect([...methods].filter((name) => !/^(get|head|list|identity|namespaces)/.test(name))).toEqual([]);
   });
 
   const steps =
@@ -135,8 +135,8 @@ describe("app.checkDeploy", () => {
     expect(await site.findings(define(4), { allow })).toContain("unchecked 1: needs an allowed call's result");
   });
 
-  test("replays named nodes and subgraphs, and checks graph, node, migration and mode", async () => {
-    const nested = (inner: object, options: object = { replay: "named" }) => ({
+  test("replays nodes with stored calls, also in subgraphs, and checks graph, node and migration", async () => {
+    const nested = (inner: object, options: object = {}) => ({
       flow: new StateGraph({ out: Annotation<unknown>() })
         .addNode("outer", inner as never)
         .addEdge(START, "outer")
@@ -148,8 +148,7 @@ describe("app.checkDeploy", () => {
       [nested(oneNode("ask", steps("a pay?"))), "continues 1: same wait"],
       [nested(oneNode("ask", steps("b pay?"))), 'new-call 1: new task "b"'],
       [nested(oneNode("other", steps("a pay?"))), 'gone 1: no node "ask"'],
-      [nested(oneNode("ask", steps("a pay?"), {})), "refused 1: replay-mode-changed"],
-      [nested(oneNode("ask", steps("a pay?")), { replay: "named", version: "2", migrate }), "refused 1: migrate fails"],
+      [nested(oneNode("ask", steps("a pay?")), { version: "2", migrate }), "refused 1: migrate fails"],
       [{ flow: oneNode("other", wait) }, 'gone 1: no node "outer"'],
       [{ other: workflow("other", () => 1) }, 'gone 1: no graph "flow"'],
     ] as const)
@@ -165,9 +164,9 @@ describe("app.checkDeploy", () => {
   });
 
   test.each([
-    ["a positional node", {}, {}, 'unchecked 1: positional node "ask"'],
-    ["a breakpoint", { replay: "named", interruptBefore: ["ask"] }, {}, "continues 1: same wait"],
-    ["a delayed start", { replay: "named" }, { delayMs: hourMs }, "continues 1: same wait"],
+    ["a wait that follows no stored call", {}, {}, 'unchecked 1: no stored call in "ask"'],
+    ["a breakpoint", { interruptBefore: ["ask"] }, {}, "continues 1: same wait"],
+    ["a delayed start", {}, { delayMs: hourMs }, "continues 1: same wait"],
   ])("runs no node at %s", async (_, compileOptions, runOptions, finding) => {
     const site = await siteWith({ flow: oneNode("ask", wait, compileOptions) }, {}, runOptions);
     const graphs = { flow: oneNode("ask", () => site.effects.push("body"), compileOptions) };
@@ -220,7 +219,7 @@ describe("app.checkDeploy", () => {
         approval: true,
         execute: () => site.effects.push(name),
       });
-      return { flow: Agent.builder("flow").llm(llm).replay("named").tools([refund]).build() };
+      return { flow: Agent.builder("flow").llm(llm).tools([refund]).build() };
     };
     await site.deploy(define("refund"));
     await site.act((site.app.graphs.flow as Agent).invoke("Refund it.", { threadId: "t" }));
@@ -229,7 +228,7 @@ describe("app.checkDeploy", () => {
     expect([site.effects, llm.calls.length]).toEqual([[], 1]);
   });
 
-  test("reads no checkpoint outside a run's residency, and fails for that if it is strict", async () => {
+  test("reads no checkpoint outside a run's residency, and fails for that unless it is allowed", async () => {
     const store = new MemorySaver({ region: "eu-west-1" });
     const site = new Site({ store, region: "eu-west-1" });
     await site.deploy(flow(wait));
@@ -238,20 +237,113 @@ describe("app.checkDeploy", () => {
     expect(await site.findings(flow(wait))).toEqual(["continues 1: same wait"]);
     store.get = store.getRun = () => expect.unreachable();
     const abroad = async (options: object) => await site.check(flow(wait), options, { region: "us-east-1" });
-    expect(await abroad({})).toMatchObject({ ok: true, unchecked: 1, groups: [{ cause: "other region" }] });
-    expect((await abroad({ strict: true })).ok).toBe(false);
+    expect(await abroad({})).toMatchObject({ ok: false, unchecked: 1, groups: [{ cause: "other region" }] });
     expect((await abroad({ strict: true, allow: ["other region"] })).ok).toBe(true);
   });
 
-  test("counts queued and running runs as unchecked, which strict accepts", async () => {
+  test("counts a running run as unchecked, which strict accepts", async () => {
     const site = new Site({ slots: 1 });
     const graphs = flow((ctx) =>
       ctx.task("work", () => new Promise<void>((resolve) => ctx.ports.timers.after(20_000, resolve))),
     );
     await site.deploy(graphs);
     for (const id of ["a", "b"]) await site.submit(id);
-    expect(await site.findings(graphs)).toEqual(["unchecked 1: queued", "unchecked 1: running"]);
-    expect(await site.check(graphs, { strict: true })).toMatchObject({ ok: true, runs: 2, unchecked: 2 });
+    expect(await site.findings(graphs)).toEqual(["continues 1: not started", "unchecked 1: running"]);
+    expect(await site.check(graphs, { strict: true })).toMatchObject({ ok: true, runs: 2, unchecked: 1 });
+  });
+
+  test("fails for the runs that it skips after too many slow ones", async () => {
+    const site = new Site();
+    await site.deploy(flow(steps("a go")));
+    for (let index = 0; index < 30; index++) await site.submit(`r${index}`);
+    const { ok, groups } = await site.check(flow(steps("hang")), { allow: ["too slow"] });
+    expect([ok, groups[0]!.cause]).toEqual([false, "after too many slow runs"]);
+  });
+
+  const work = (ctx: NodeRunContext, ms: number) =>
+    ctx.task("work", () => new Promise<void>((resolve) => ctx.ports.timers.after(ms, resolve)));
+
+  test("replays a run that has woken and is queued behind a limit", async () => {
+    const body = (name: string) => async (ctx: NodeRunContext) => {
+      await ctx.task(name, () => 1);
+      await ctx.sleep(60_000, { id: "grace" });
+      await work(ctx, hourMs);
+    };
+    const site = await siteWith(flow(body("charge"), { concurrency: 1 }));
+    await site.submit("behind");
+    await site.ports.advance(120_000);
+    expect(await site.findings(flow(body("charge")))).toEqual(["continues 1: same wait", "unchecked 1: running"]);
+    expect(await site.findings(flow(body("bill")))).toContain('new-call 1: new task "bill"');
+  });
+
+  test("replays a run that was drained in the middle of a step, whose next task is not a new one", async () => {
+    const define = (name: string) => flow((ctx) => ctx.task(name, () => 1).then(() => work(ctx, hourMs)));
+    const site = await siteWith(define("charge"));
+    await site.stop();
+    expect(await site.findings(define("charge"))).toEqual(["continues 1: same wait"]);
+    expect(await site.findings(define("bill"))).toEqual(['new-call 1: new task "bill"']);
+  });
+
+  test("lists a failed workflow that a retry would continue wrongly, and passes", async () => {
+    const define = (name: string) =>
+      flow((ctx) => ctx.task(name, () => 1).then(() => ctx.task("ship", () => Promise.reject(new Error("down")))));
+    const site = await siteWith(define("charge"));
+    expect(await site.check(define("charge"))).toMatchObject({ ok: true, groups: [] });
+    expect(await site.check(define("bill"), { strict: true })).toMatchObject({
+      ok: true,
+      runs: 0,
+      groups: [{ verdict: "bad-retry", cause: 'retry: new task "bill"', examples: ["r"] }],
+    });
+  });
+
+  test("never replays a failed node", async () => {
+    const site = await siteWith({ flow: oneNode("ask", steps("a throw")) });
+    const findings = await site.findings({ flow: oneNode("ask", () => site.effects.push("body")) });
+    expect([findings, site.effects]).toEqual([[], []]);
+  });
+
+  const team = z.object({ team: z.string() });
+  test.each([
+    ["a delayed run", { delayMs: hourMs }],
+    ["a waiting run", {}],
+  ])("compares the stored input of %s with the new schema's output", async (_, options) => {
+    const input = team.extend({ id: z.string().default(() => crypto.randomUUID()) }).transform((value) => [value]);
+    const site = await siteWith(flow(wait, { input }), { team: "a" }, options);
+    expect(await site.findings(flow(wait, { input }))).toEqual(["continues 1: same wait"]);
+    for (const field of [z.string().default("en"), z.string()]) {
+      const changed = team.extend({ locale: field }).transform((value) => [value]);
+      expect(await site.findings(flow(wait, { input: changed }))).toEqual(["refused 1: input schema changed"]);
+    }
+  });
+
+  test("parses the input of a queued run with the new schema and key", async () => {
+    const define = (options: object) => flow((ctx) => work(ctx, hourMs), { input: team, concurrency: 1, ...options });
+    const site = await siteWith(define({}), { team: "a" });
+    await site.submit("queued", { team: "b" });
+    const findingOf = async (options: object) => (await site.findings(define(options)))[0];
+    expect(await findingOf({ input: team.extend({ locale: z.string().default("en") }) })).toBe(
+      "continues 1: not started",
+    );
+    expect(await findingOf({ input: team.extend({ locale: z.string() }) })).toBe("refused 1: input rejected");
+    expect(await findingOf({ concurrency: { limit: 1, key: () => undefined } })).toBe(
+      "refused 1: concurrency key fails",
+    );
+  });
+
+  test("finds a concurrency key that fails for a waiting run, which then halts without its cleanup", async () => {
+    const site = new Site();
+    const define = (key?: (input: { account?: string }) => string | undefined) =>
+      flow(wait, { cleanup: () => void site.effects.push("refund"), ...(key && { concurrency: { limit: 1, key } }) });
+    await site.deploy(define());
+    await site.submit("r", {});
+    const strict = define(({ account }) => account);
+    expect(await site.findings(strict)).toEqual(["refused 1: concurrency key fails"]);
+    await site.deploy(strict);
+    await site.signal("r", "go");
+    expect((await site.get("r")).error).toMatchObject({ details: { reason: "concurrency-key-failed" } });
+    await site.deploy(define(({ account = "" }) => account));
+    await site.act(site.run("r").retry());
+    expect([(await site.get("r")).status, site.effects]).toEqual(["succeeded", []]);
   });
 
   test("rejects invalid options, and a memory store that it would have to create", async () => {
@@ -296,6 +388,13 @@ describe("in a unit test", () => {
       code: "FailedPrecondition",
       details: { field: "from" },
     });
+  });
+
+  test("a stub that matches no task is an error", async () => {
+    const misspelt = { ...scenario, stubs: { ...scenario.stubs, mial: "sent" } };
+    const graph = define("mail");
+    await expect(checkCrashes({ graph, ...misspelt })).rejects.toEqual(invalidField("stubs.mial"));
+    await expect(checkDeploy({ from: graph, to: graph, ...misspelt })).rejects.toEqual(invalidField("stubs.mial"));
   });
 
   test("checkCrashes uses stubs, also in children", async () => {

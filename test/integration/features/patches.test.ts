@@ -335,7 +335,9 @@ describe("a change without a patch", () => {
     }),
     "error handler": (body, act) => ({
       flow: new StateGraph({ out: Annotation<unknown>() })
-        .addNode("bill", async (_, ctx) => ({ out: await body(ctx) }), { errorHandler: act })
+        .addNode("bill", async (_, ctx) => ({ out: await ctx.task("load", () => 1).then(() => body(ctx)) }), {
+          errorHandler: act,
+        })
         .addEdge(START, "bill")
         .compile({ name: "flow", replay: "named" }),
     }),
