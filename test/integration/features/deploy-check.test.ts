@@ -263,14 +263,15 @@ describe("app.checkDeploy", () => {
   const work = (ctx: NodeRunContext, ms: number) =>
     ctx.task("work", () => new Promise<void>((resolve) => ctx.ports.timers.after(ms, resolve)));
 
-  test("replays a run that has woken and is queued behind a limit", async () => {
+  test("replays a run that has woken and is queued for a slot", async () => {
     const body = (name: string) => async (ctx: NodeRunContext) => {
       await ctx.task(name, () => 1);
       await ctx.sleep(60_000, { id: "grace" });
       await work(ctx, hourMs);
     };
-    const site = await siteWith(flow(body("charge"), { concurrency: 1 }));
-    await site.submit("behind");
+    const site = new Site({ slots: 1 });
+    await site.deploy(flow(body("charge")));
+    for (const id of ["first", "behind"]) await site.submit(id);
     await site.ports.advance(120_000);
     expect(await site.findings(flow(body("charge")))).toEqual(["continues 1: same wait", "unchecked 1: running"]);
     expect(await site.findings(flow(body("bill")))).toContain('new-call 1: new task "bill"');
