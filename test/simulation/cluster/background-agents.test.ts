@@ -102,11 +102,15 @@ test("a follow-up with data waits a day for the retry of a failed run, and then 
   const { parent } = (await inApp({ parent: definition, child }, checkpointer, ports)).graphs;
   await ports.settle(parent.invoke("start", thread));
   await expect(ports.settle(parent.invoke("fail", thread))).rejects.toThrow("planned");
-  await ports.advance(23 * 3_600_000);
-  expect(inputs).toEqual(["start", "fail"]);
-  // On a virtual clock, an app polls its timers once a day.
-  await ports.advance(30 * 3_600_000);
-  expect(inputs).toEqual(["start", "fail", "collect"]);
+  // On a virtual clock, an app polls for timers only when it starts.
+  const inputsAfter = async (hours: number) => {
+    await ports.advance(hours * 3_600_000);
+    await inApp({ parent: definition, child }, checkpointer, ports);
+    await ports.advance(1_000);
+    return inputs;
+  };
+  expect(await inputsAfter(23)).toEqual(["start", "fail"]);
+  expect(await inputsAfter(6)).toEqual(["start", "fail", "collect"]);
   expect(await checkpointer.listRuns({ ...thread, statuses: ["failed"], limit: 9 })).toHaveLength(1);
 });
 
