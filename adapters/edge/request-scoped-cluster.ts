@@ -152,8 +152,8 @@ export class RequestScopedCluster {
       ([, value]) => value !== undefined,
     );
     const parts = { saver: this.saver, ports, metrics: aggregateActiveRuns(shared), spans: otelSpans(), zones };
-    this.#worker =
-      graphs && new TimeLimitedWorker({ ...Object.fromEntries(workerOptions), ...parts, graphs: collectPlans(graphs) });
+    const plans = graphs ? collectPlans(graphs) : [];
+    this.#worker = graphs && new TimeLimitedWorker({ ...Object.fromEntries(workerOptions), ...parts, graphs: plans });
     this.#coordinator = new RequestCoordinator(
       {
         ...parts,
@@ -172,6 +172,7 @@ export class RequestScopedCluster {
       },
     );
     const coordinator = this.#coordinator;
+    coordinator.loadedPlans = plans;
     coordinator.onEnded(({ status }, { parent }) => {
       this.#mayContinue ||= status === "interrupted" || parent !== undefined;
     });

@@ -20,6 +20,7 @@ import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts"
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
+import { checkDeclaredInput } from "./operations/check-declared-schemas.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
 import { storeReplacementTimer } from "./webhooks/replacement-timer.ts";
@@ -89,6 +90,9 @@ export class RunStarter {
       ...pickRunOptions(options),
       ...(settings && Object.keys(settings).length > 0 ? { settings: encodeValue(settings, "settings") } : {}),
     };
+    // A schedule's tick has no sender to tell, so it becomes a failed run instead.
+    if (request.kind === "input" && !options.encoded && !request.deletionMarkers)
+      await checkDeclaredInput(this.#coordinator, request);
     // A graph that encodes its own requests has checked its submissions, and also sends the wake runs of held input.
     if (request.kind === "input" && !options.encoded && request.fromCheckpointId === undefined)
       await this.#refuseWaitingThread(request);

@@ -12,6 +12,7 @@ import {
   workflow,
 } from "../../../src/mod.ts";
 import { connectGraph, createRunStore, type RunStore, runHandler } from "../../../src/sdk/agent/remote/mod.ts";
+import { sendSignal } from "../../../src/storage/waits/send-signal.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -31,10 +32,11 @@ const order = workflow(
 
 describe("a workflow's schemas", () => {
   it("refuse bad values at the sender, and transform good ones once", async () => {
-    const { start, ports } = createDeployment();
+    const { start, ports, openStore } = createDeployment();
     const { graphs, runs } = await start({ order });
     const path = errorWith("InvalidArgument", { path: "input.euros" });
     await expect(graphs.order.submit({ euros: "5" as never })).rejects.toEqual(path);
+    await expect(runs.submit({ graph: "order", input: { euros: "5" } })).rejects.toEqual(path);
     expect((await runs.list()).runs).toEqual([]);
     await expect(ports.settle(graphs.order.invoke({} as never, { threadId: "t" }))).rejects.toEqual(path);
     const run = await graphs.order.submit({ euros: 5 });
@@ -43,12 +45,25 @@ describe("a workflow's schemas", () => {
     // @ts-expect-error The payload has another type.
     await expect(run.signal("paid", 5)).rejects.toEqual(invalidField("payload"));
     await expect(graphs.order.signal(run.id, "toString")).rejects.toEqual(invalidField("name"));
-    // The runs API has no schemas, so the wait discards this one.
-    await runs.signal({ threadId: run.id, name: "paid", payload: 5 });
+    await expect(runs.signal({ threadId: run.id, name: "paid", payload: 5 })).rejects.toEqual(invalidField("payload"));
+    await expect(runs.signal({ threadId: run.id, name: "payed" })).rejects.toEqual(invalidField("name"));
+    // A process without the workflow's code has no schemas, so the wait discards this one.
+    await sendSignal(openStore(), { threadId: run.id, name: "paid", payload: 5, options: {} }, ports);
     await run.signal("paid", "card");
     await run.signal("shipped");
     expect(await ports.settle(run.result())).toEqual({ cents: 500, paid: "card!", shipped: null });
     expect((await run.get()).progress).toEqual({ done: 1 });
+  });
+
+  it("check the runs API's signal for a run that has not started, and transform its values once", async () => {
+    const { start, ports } = createDeployment();
+    const { graphs, runs } = await start({ order });
+    const { runId, threadId } = await runs.submit({ graph: "order", input: { euros: 5 }, delayMs: 60_000 });
+    await expect(runs.signal({ threadId, name: "paid", payload: 5 })).rejects.toEqual(invalidField("payload"));
+    await runs.signal({ threadId, name: "paid", payload: "card" });
+    await runs.signal({ threadId, name: "shipped" });
+    expect(await ports.settle(graphs.order.run(runId).result())).toEqual({ cents: 500, paid: "card!", shipped: null });
+    expect(await runs.signal({ threadId: "no run yet", name: "any" })).toEqual({ duplicate: false });
   });
 
   it("parse the input of each round", async () => {
