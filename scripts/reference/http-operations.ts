@@ -119,6 +119,11 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
     body: "MoveOptions",
     response: "RunView",
   },
+  releasePermit: {
+    route: "POST /runs/{id}/release-permit",
+    summary: "Free the concurrency permit of a paused or halted run",
+    response: "RunView",
+  },
   createThread: {
     route: "POST /threads",
     summary: "Create a thread",

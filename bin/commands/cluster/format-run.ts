@@ -26,6 +26,7 @@ export function formatPresent(
   const lines = [
     labelRun(run, Date.now()) + (task === undefined ? "" : ` in the task "${task}"`),
     waiting && waiting.reason !== "answer" && `reason  ${waiting.reason}: ${waiting.message}`,
+    ...(waiting?.blockedBy ?? []).map(({ runId, reason }) => `behind  ${runId} (${reason})`),
     run.rejection && `the last answer was rejected: ${run.rejection.message}`,
     ...questions.map(({ id, value }) => `asks ${id}: ${previewJson(value, maxQuestionChars)}`),
     questions.length > 0 && suggest("answer", "resume", threadId, answer),

@@ -15,6 +15,7 @@ import { type ContextFlags, parseContextFlags } from "./context-flags.ts";
 import { formatFrame, formatQuestions, formatRunRow } from "./format-run.ts";
 import { parseJson, parseMetadata } from "./json-arguments.ts";
 import { addMoveAndCancel } from "./move-and-cancel-runs.ts";
+import { addReleasePermit } from "./release-permit.ts";
 import { addRetry } from "./retry-runs.ts";
 import { addRunSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
@@ -99,6 +100,7 @@ export function addRuns(program: Command): void {
 
   addRunSearch(runs);
   addMoveAndCancel(runs);
+  addReleasePermit(runs);
   addRetry(runs);
 
   addStoreFlags(runs.command("signal <thread> <name> [payload]"))

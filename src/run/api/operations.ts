@@ -153,6 +153,10 @@ export const operations: OperationTable = {
     rpc: "Move", route: "POST /runs/:id/move", parameters: ["runId", "request", "signal"], returns: "run",
     permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
   },
+  releasePermit: {
+    rpc: "ReleasePermit", route: "POST /runs/:id/release-permit", parameters: ["runId", "signal"], returns: "run",
+    permission: "run", ids: ["runId"], content: "none", tenancy: "denied", residency: "run", retry: "safe",
+  },
   getState: {
     rpc: "GetState", route: "GET /threads/:id/state", parameters: ["request", "signal"], returns: "state",
     permission: "read", ids: ["threadId"], content: "none", tenancy: "ids", residency: "thread", retry: "safe",

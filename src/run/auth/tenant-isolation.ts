@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import { type Call, type CallRequest, mapRunViews, type ResultMappers, withMiddleware } from "../api/middleware.ts";
 import { withRetryKey } from "../api/retry-keys.ts";
-import type { RunsApi, RunView, ScheduleView, ThreadState } from "../api/runs-api.ts";
+import type { RunsApi, RunView, RunWait, ScheduleView, ThreadState } from "../api/runs-api.ts";
 import type { ThreadView } from "../api/thread-search-and-store-api.ts";
 import { isChildThread } from "../child-ids.ts";
 import { annotateForkError, mapErrorRunId } from "../errors/idempotent-retry-advice.ts";
@@ -154,7 +154,15 @@ export class TenantNamespace {
     runId: this.toTenantId(view.runId),
     ...(view.parentRunId === undefined ? {} : { parentRunId: this.toTenantId(view.parentRunId) }),
     threadId: this.toTenantId(view.threadId),
+    ...(view.waiting?.blockedBy && { waiting: this.#withOwnBlockers(view.waiting) }),
   });
+
+  /** A workflow's `concurrency` is shared with other tenants. */
+  #withOwnBlockers({ blockedBy = [], ...waiting }: RunWait): RunWait {
+    const own = blockedBy.filter(({ runId }) => this.has(runId));
+    const renamed = own.map((run) => ({ ...run, runId: this.toTenantId(run.runId) }));
+    return own.length > 0 ? { ...waiting, blockedBy: renamed } : waiting;
+  }
 
   readonly thread = ({ lastRunId, ...view }: ThreadView): ThreadView => ({
     ...view,

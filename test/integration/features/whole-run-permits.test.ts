@@ -4,8 +4,10 @@ import { describe, expect, it, vi } from "vitest";
 import { z } from "zod";
 import { type JobOptions, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import { writeDocument } from "../../../src/run/store/collections.ts";
 import { workflowQuotaKey } from "../../../src/run/store/workflow-quota.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
 interface Job {
@@ -136,6 +138,29 @@ describe("a permit", () => {
     expect(await ports.settle((await a.graphs.job.submit({ id: "1" })).result(), { limitMs: 1_000 })).toBe("1");
   });
 
+  it("has a holder that every replica names, but not to another tenant", async () => {
+    const { a, b, ports } = await deploy();
+    await a.graphs.job.submit({ id: "1", wait: "signal" }, { tenant: "x", runId: "x/1" });
+    for (const tenant of ["x", "y"]) await a.graphs.job.submit({ id: "2" }, { tenant, runId: `${tenant}/2` });
+    await ports.advance(1_000);
+    const as = (tenant: string) => scopeRunsToTenant(b.runs, tenant, ports.ids);
+    expect((await as("x").get("2")).waiting?.blockedBy).toEqual([{ runId: "1", reason: "signal" }]);
+    expect((await as("y").get("2")).waiting).toEqual({ reason: "limit", message: expect.not.stringContaining("x/") });
+    await expect(as("x").releasePermit!("1")).rejects.toEqual(errorWith("PermissionDenied"));
+  });
+
+  it("is taken again by a run that has lost it, and cannot be released while that executes", async () => {
+    const { a, ports, seen } = await deploy();
+    const first = await a.graphs.job.submit({ id: "1", wait: "sleep" });
+    const second = await a.graphs.job.submit({ id: "2", workMs: 100_000 });
+    await ports.advance(1_000);
+    await a.runs.releasePermit(first.id);
+    await ports.advance(5_000);
+    await expect(a.runs.releasePermit(second.id)).rejects.toEqual(errorWith("FailedPrecondition"));
+    await ports.settle(first.result());
+    expect(seen()).toBe("+1 +2 -2 -1");
+  });
+
   it("is reclaimed without reading its holder's input", async () => {
     const { start, graphs, ports, openStore, a } = await deploy();
     const holder = await a.graphs.job.submit({ id: "1", workMs: hourMs });
@@ -165,7 +190,7 @@ describe("a run with unfinished work", () => {
         async (waits: boolean, ctx) => {
           if (isNew && change === "patch") ctx.patched("p");
           await ctx.task(isNew || change === "patch" ? "charge" : { name: "charge", id: "card" }, () => 1);
-          if (waits) await ctx.sleep(hourMs);
+          if (waits) await ctx.sleep(60_000);
           return "shipped";
         },
       );
@@ -174,7 +199,7 @@ describe("a run with unfinished work", () => {
     await ports.advance(1_000);
     await ports.settle(released.close());
     const app = await start({ order: define(false) });
-    await ports.advance(2 * hourMs);
+    await ports.advance(120_000);
     const next = await app.graphs.order.submit(false);
     await ports.advance(10_000);
     return { app, ports, stuck: app.graphs.order.run(stuck.id), next };
@@ -188,6 +213,20 @@ describe("a run with unfinished work", () => {
     ]);
     await ports.settle(stuck.cancel());
     expect(await ports.settle(next.result(), { limitMs: 10_000 })).toBe("shipped");
+  });
+
+  it.each([
+    ["patch", "no-worker"],
+    ["order", "halted"],
+  ] as const)("is named after a changed %s, and an operator frees its permit", async (change, reason) => {
+    const { app, ports, stuck, next } = await rollBack(false, change);
+    const { status } = await stuck.get();
+    expect((await app.runs.get(next.id)).waiting?.blockedBy).toEqual([{ runId: stuck.id, reason }]);
+    await app.runs.releasePermit(stuck.id);
+    expect([await ports.settle(next.result(), { limitMs: 10_000 }), (await stuck.get()).status]).toEqual([
+      "shipped",
+      status,
+    ]);
   });
 
   it.each(["patch", "order"] as const)("holds none after a changed %s under releaseWhileWaiting", async (change) => {

@@ -158,9 +158,10 @@ describe("a workflow's key", () => {
     const broken = await start({ sync: define(true) });
     await broken.graphs.sync.submit("new");
     await ports.advance(2 * hourMs);
-    await broken.graphs.sync.submit("newer");
+    const newer = await broken.graphs.sync.submit("newer");
     await ports.advance(1_000);
     expect([(await broken.graphs.sync.run(id).get()).status, written]).toEqual(["failed", []]);
+    expect((await broken.runs.get(newer.id)).waiting?.blockedBy).toEqual([{ runId: id, reason: "halted" }]);
     await ports.settle(broken.close());
     await ports.settle((await start({ sync: define(false) })).graphs.sync.run(id).retry());
     await ports.advance(5_000);

@@ -62,6 +62,7 @@ const samples: Record<keyof Runs, Sample> = {
   retryFrom: [(runs) => runs.retry("t", { from }), "POST /runs/t/retry-from", { from }],
   previewRetry: [(runs) => runs.previewRetry("t"), "POST /runs/t/retry-preview", {}],
   move: [(runs) => runs.move("t"), "POST /runs/t/move", {}],
+  releasePermit: [(runs) => runs.releasePermit("t"), "POST /runs/t/release-permit", {}],
   fork: [(runs) => runs.fork({ threadId }), "POST /threads/t/fork", {}],
   updateState: [(runs) => runs.updateState({ threadId, values }), "POST /threads/t/state", { values }],
   resume: [(runs) => runs.resume({ threadId: "none" }), "POST /threads/none/resume", {}],

@@ -85,7 +85,8 @@ export function addRunRoutes(
     const afterCleanup = readProperty(body, "afterCleanup") as boolean | undefined;
     return c.json(await runs.retry(c.req.param("id"), afterCleanup === undefined ? undefined : { afterCleanup }), 201);
   });
-  const { retryFrom, previewRetry } = withMiddleware(runs, {});
+  const { releasePermit, retryFrom, previewRetry } = withMiddleware(runs, {});
+  app.post("/runs/:id/release-permit", async (c) => c.json(await releasePermit(c.req.param("id"))));
   app.post("/runs/:id/retry-from", async (c) => {
     const options = await readBody<RetryFromOptions>(c.req.raw, ["from", "siblings", "confirm"]);
     return c.json(await retryFrom(c.req.param("id"), options as RetryFromOptions), 201);

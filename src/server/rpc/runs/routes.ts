@@ -65,7 +65,7 @@ export interface RunRoutesOptions {
 export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router: ConnectRouter) => void {
   const runs = rejectIdentityKeys(api);
   const data = dataApiOf(runs);
-  const { retryFrom, previewRetry } = withMiddleware(runs, {});
+  const { releasePermit, retryFrom, previewRetry } = withMiddleware(runs, {});
   const { timers = systemPorts.timers } = options;
   const mapError = createErrorMapper(options.onError);
   const unary = createUnaryWrapper(mapError, options.contextOf);
@@ -170,6 +170,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       return { runs: page.runs.map(runToWire), next: page.next ?? "" };
     }),
     cancel: unary(async ({ runId }) => ({ run: runToWire(await runs.cancel(runId)) })),
+    releasePermit: unary(async ({ runId }) => ({ run: runToWire(await releasePermit(runId)) })),
     move: unary(async ({ runId, version }) => ({
       run: runToWire(await moveRun(runs, runId, optionalString("version", version))),
     })),

@@ -51,7 +51,7 @@ export function runToWire(run: RunView): wire.Run {
     workerId: run.workerId ?? "",
     checkpointId: run.checkpointId ?? "",
     error: run.error && errorToWire(run.error),
-    waiting: run.waiting,
+    waiting: run.waiting && { ...run.waiting, blockedBy: [...(run.waiting.blockedBy ?? [])] },
     rejection: run.rejection && errorToWire(run.rejection),
     after: run.after ?? "",
     superseded: run.superseded ?? "",
@@ -167,12 +167,14 @@ export function scopeFromWire({ followOnlyWaits, oneRecord }: WireScope): Pick<W
   return followOnlyWaits ? { records: "waits" } : oneRecord ? { records: "one" } : undefined;
 }
 
-function waitFromWire({ reason, message, untilMs, signal }: wire.RunWait): RunWait {
+function waitFromWire({ reason, message, untilMs, signal, blockedBy }: wire.RunWait): RunWait {
+  const blockers = blockedBy.map((run) => ({ runId: run.runId, reason: run.reason as WaitReason }));
   return {
     reason: reason as WaitReason,
     message,
     ...(untilMs === undefined ? {} : { untilMs }),
     ...(signal && { signal }),
+    ...(blockers.length > 0 && { blockedBy: blockers }),
   };
 }
 
