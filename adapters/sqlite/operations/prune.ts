@@ -73,7 +73,7 @@ function remove(session: SqliteSession, thread: ThreadRow, rows: readonly Histor
   const remains = [...plan.valuesOnly].map(([seq, needs]) => loadRetainedValues(session, thread, seq, needs));
   const bySeq = new Map(rows.map((row) => [row.seq, row]));
   for (const { seq, changed } of remains)
-    session.sql(replaceRetainedValues).run(changed, thread.id, seq, thread.id, seq);
+    session.sql(replaceRetainedValues).run(changed, thread.id, seq, changed, thread.id, seq);
   for (const seq of plan.removed) session.sql(deleteRetainedValues).run(thread.id, seq);
   for (const seq of [...plan.removed, ...plan.valuesOnly.keys()]) {
     const { ns, checkpointId, hollow } = bySeq.get(seq)!;

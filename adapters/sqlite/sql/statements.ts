@@ -250,7 +250,7 @@ export const replaceRetainedValues: string = `
   SELECT thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, ${atMs}, ?
   FROM agentmatic_checkpoints c WHERE thread = ? AND seq = ?
   UNION ALL
-  SELECT thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, at_ms, ?1
+  SELECT thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, at_ms, ?
   FROM agentmatic_remains WHERE thread = ? AND seq = ?`;
 
 export const deleteCheckpoint: string = `
