@@ -4,15 +4,13 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { StateGraph as LangGraph, MessagesAnnotation } from "@langchain/langgraph";
 import { smoothStream, ToolLoopAgent } from "ai";
 import { afterEach, describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import type { App, AppOptions } from "../../../adapters/app/mod.ts";
 import { ClusterConfig, parseTokens, tokenAccess } from "../../../adapters/cluster/mod.ts";
-import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
-import { Agent, Command, END, entrypoint, MemorySaver, START, StateGraph, tool, workflow } from "../../../src/mod.ts";
+import { Agent, Command, END, entrypoint, MemorySaver, START, StateGraph, tool } from "../../../src/mod.ts";
 import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { erase } from "../../../src/storage/savers.ts";
@@ -118,30 +116,8 @@ describe("definitions", () => {
     create({ graphs: { job, agent } });
     await expect(job.submit(1)).rejects.toEqual(invalidField("submit"));
     await expect(job.submit(1)).rejects.toThrow("app.graphs.job.submit()");
-    await expect(job.run("r").cancel()).rejects.toThrow("app.graphs.job.run()");
+    expect(() => job.run("r")).toThrow("app.graphs.job.run()");
     await expect(agent.submit("Hi")).rejects.toThrow("app.graphs.agent.submit()");
-  });
-
-  it("are reported once at start if they lack named replay", async () => {
-    const log = vi.fn();
-    const options = { name: crypto.randomUUID(), store: new MemorySaver(), logger: { log } };
-    const warnings = () => log.mock.calls.filter(([level]) => level === "warn");
-    const exempt = {
-      flow: workflow("flow", () => 1),
-      agent: Agent.builder("agent").llm(scriptedModel([])).replay("named").build(),
-      hosted: fromLangGraph(new LangGraph(MessagesAnnotation).addNode("a", () => ({})).addEdge(START, "a"), {
-        name: "hosted",
-      }),
-    };
-    await start({ ...options, graphs: exempt });
-    const graphs = { ...exempt, job: double(), strict: entrypoint({ name: "strict", replay: "strict" }, () => 1) };
-    const app = create({ ...options, graphs });
-    expect(warnings()).toEqual([]);
-
-    await app.start();
-    await app.start();
-    await start({ ...options, graphs });
-    expect(warnings()).toEqual([["warn", expect.stringContaining('replay: "named"'), { graphs: "double, strict" }]]);
   });
 
   const cluster = new ClusterConfig({

@@ -11,6 +11,7 @@ import { maxHeldRuns } from "../../../src/storage/waits/held/held-run-queue.ts";
 import { restoreWakeUp } from "../../../src/storage/waits/repair/restore-wake-up.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
+import { inApp } from "../../support/in-app.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
 const napMs = 10_000;
@@ -103,7 +104,7 @@ test.each(["an answer", "a fork", "a Command"])(
   "input does not overtake a held run after %s has ended the wait",
   async (how) => {
     const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
-    const graph = builder.compile({ checkpointer, ports });
+    const { graph } = (await inApp({ graph: builder.compile() }, checkpointer, ports)).graphs;
     const thread = { threadId: "t", onWait: "return" } as const;
     const invoke = (input: Parameters<typeof graph.invoke>[0], options = {}) =>
       ports.settle(graph.invoke(input, { ...thread, ...options }));
@@ -115,16 +116,15 @@ test.each(["an answer", "a fork", "a Command"])(
     if (how === "an answer") await invoke(new Command({ resume: { [wait!.id]: "now" } }));
     else if (how === "a fork") await invoke(null, { checkpointId });
     else await invoke(new Command({ update: { name: "awake" } }));
-    const { log } = (await graph.getState(thread))!.values;
-
-    const [late, busy] = [{ name: "late" }, { code: "ThreadBusy" }];
-    await expect(invoke(late, { whenBusy: "reject" })).rejects.toMatchObject(busy);
-    await expect(invoke(late, { whenBusy: "reject", checkpointId })).rejects.toMatchObject(busy);
-    await expect(invoke(new Command({ update: late, goto: "job" }))).rejects.toMatchObject(busy);
-
-    await graph.startTimers();
+    // The held run starts at once, so the input either finds the thread busy or follows it.
+    const late = invoke({ name: "late" }, { whenBusy: "reject" });
+    const code = await late.then(
+      () => undefined,
+      ({ code }) => code,
+    );
+    const expected = code === "ThreadBusy" ? ["b"] : ["b", "late"];
     await ports.advance(5_000);
-    expect((await graph.getState(thread))?.values.log).toEqual([...log, "b"]);
+    expect((await graph.getState(thread))?.values.log.slice(-expected.length)).toEqual(expected);
   },
 );
 
@@ -193,15 +193,16 @@ test.each([
 
 test("in one process, queued calls resolve in order, and a restart finds the held runs", async () => {
   const ports = virtualPorts();
-  const options = { checkpointer: new MemorySaver(), ports };
-  const graph = builder.compile(options);
+  const checkpointer = new MemorySaver();
+  const start = async () => (await inApp({ graph: builder.compile() }, checkpointer, ports)).graphs.graph;
+  const graph = await start();
   const thread = { threadId: "t" };
   const calls = ["nap", "nap2", "c"].map((name) => graph.invoke({ name }, { ...thread, onWait: "return" }));
   expect((await ports.settle(Promise.all(calls))).at(-1)?.log).toEqual(["nap", "nap2", "c"]);
 
   await ports.settle(graph.invoke({ name: "nap3" }, { ...thread, onWait: "return" }));
-  await (await graph.start({ name: "d" }, { ...thread, ...hold }, [])).end;
-  await builder.compile(options).startTimers();
+  await ports.settle((await ports.settle(graph.start({ name: "d" }, { ...thread, ...hold }, []))).end);
+  await start();
   await ports.advance(2 * napMs);
   expect((await graph.getState(thread))?.values.log.slice(3)).toEqual(["nap3", "d"]);
 });

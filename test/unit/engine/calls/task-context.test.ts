@@ -200,6 +200,6 @@ test("the tasks of a tool that staff approves later have the context of the turn
   const agent = new Agent(createReactAgent({ name: "desk", llm, tools: [refund], checkpointer: new MemorySaver() }));
   await agent.invoke("Refund it", { threadId: "t", context: { order: 8 } });
   const { approvals } = await agent.invoke("Any news?", { threadId: "t", context: { order: 9 } });
-  await agent.invoke(new Command({ resume: { [approvals[0]!.id]: true } }), { threadId: "t" });
+  await agent.invoke(new Command({ resume: { [approvals![0]!.id]: true } }), { threadId: "t" });
   expect(orders).toEqual([8, 8]);
 });
