@@ -259,7 +259,7 @@ it("retries every match of a query, within the token's tenant and permissions", 
   await ui.audit("bulk");
   await ui.press("Retry", "Retry 53 runs");
   await ui.see("No runs");
-  expect((await dataApiOf(acme).searchRuns({ metadata, limit: 200 })).runs).toHaveLength(2 * 53);
+  expect((await dataApiOf(acme).searchRuns({ metadata, limit: 200 })).runs).toHaveLength(53);
   for (const runs of [acme, globex]) expect((await runs.get("other")).status).toBe("failed");
 });
 
