@@ -113,7 +113,7 @@ test.each(changes)("a wait and a schedule of %s continue under a coordinator of 
   await cluster.startWorker(from, cluster.addresses[0]!);
   const before = await cluster.startCoordinator(from, from);
   await before.runs.submit({ ...order, graph: "reminder" });
-  await before.runs.wait("r");
+  await until(async () => (await before.runs.get("r")).status === "interrupted", { what: "the wait to begin" });
   await before.runs.putSchedule({ scheduleId: "s", atMs: Date.now() + 2_000, run: { graph: "order", input: {} } });
   await before.process.kill();
 
