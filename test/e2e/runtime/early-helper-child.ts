@@ -80,12 +80,8 @@ if (scenario === "bug") void Promise.reject(new Error("an unrelated bug"));
 if (scenario === "refused run")
   void refused.invoke(1, { threadId: "other" }).finally(() => console.log("an unrelated bug"));
 if (scenario === "failed run") {
-  const wrapPause = async (ctx: NodeRunContext) => {
-    const [{ reason }] = (await Promise.allSettled([(async () => ctx.interrupt("Approve?"))()])) as [
-      PromiseRejectedResult,
-    ];
-    await setImmediate();
-    throw new Error("an unrelated bug", { cause: reason });
-  };
-  void compile(wrapPause).invoke(1, config);
+  // A run that catches its own pause still pauses, so another run fails with it as the cause.
+  let cause: unknown;
+  await compile((ctx) => (async () => ctx.interrupt("Approve?"))().catch((pause) => (cause = pause))).invoke(1, config);
+  void compile(() => Promise.reject(new Error("an unrelated bug", { cause }))).invoke(1, config);
 }
