@@ -16,6 +16,8 @@ import { PostgresFixture } from "./postgres/fixture.ts";
 const steps = 500;
 /** The limit on stored bytes per payload byte. */
 const maxRatio = 2;
+/** The limits on what each step's release marker takes, which keeps a process of release 0.6 away from the run. */
+const markerBytes = { postgres: 500, s3: 150 };
 
 /** Returns the total payload size and each commit's size, in bytes. */
 async function runConversation(saver: Saver): Promise<{ payload: number; perStep: readonly number[] }> {
@@ -75,7 +77,7 @@ test("SQLite stores at most twice the payload", async () => {
   }
 });
 
-test("Postgres stores at most twice the payload, including indexes", async () => {
+test("Postgres stores at most twice the payload and its markers, including indexes", async () => {
   // Needs a dedicated server: another test's open transaction, in any database, would keep dead head rows alive.
   const server = await startPostgres();
   onTestFinished(server.stop);
@@ -89,21 +91,22 @@ test("Postgres stores at most twice the payload, including indexes", async () =>
   };
   const before = await size();
   const { payload, perStep } = await runConversation(saver);
-  expect(((await size()) - before) / payload).toBeLessThan(maxRatio);
+  expect(((await size()) - before - steps * markerBytes.postgres) / payload).toBeLessThan(maxRatio);
   // The only document is the record of the graph's version, which does not grow with its threads.
   const documents = await fixture.admin`SELECT key FROM ${fixture.admin(fixture.schema)}.documents`;
   expect([...documents]).toEqual([{ key: expect.stringMatching(/^graph\//) }]);
   expectFlat(perStep);
 });
 
-test("S3 stores at most twice the payload, in few objects", async () => {
+test("S3 stores at most twice the payload and its markers, in few objects", async () => {
   const { bucket, options } = await createBucket();
   const { client } = options();
   await using saver = new S3Saver({ bucket, client });
   await saver.setup();
   const { payload, perStep } = await runConversation(saver);
   const { Contents = [] } = await client.send(new ListObjectsV2Command({ Bucket: bucket }));
-  expect(Contents.reduce((sum, { Size = 0 }) => sum + Size, 0) / payload).toBeLessThan(maxRatio);
+  const storedBytes = Contents.reduce((sum, { Size = 0 }) => sum + Size, 0);
+  expect((storedBytes - steps * markerBytes.s3) / payload).toBeLessThan(maxRatio);
   expect(Contents.length).toBeLessThan(40);
   expectFlat(perStep);
 }, 120_000);

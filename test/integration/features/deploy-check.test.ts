@@ -39,6 +39,13 @@ async function siteWith(graphs: Record<string, object>, input: unknown = {}, opt
 }
 
 describe("app.checkDeploy", () => {
+  test("passes a new task that addedTasks lists", async () => {
+    const site = await siteWith(flow(wait));
+    const audited: Body = (ctx) => ctx.task("audit", () => {}).then(() => wait(ctx, ""));
+    expect(await site.check(flow(audited))).toMatchObject({ ok: false });
+    expect(await site.check(flow(audited, { addedTasks: ["audit"] }))).toMatchObject({ ok: true });
+  });
+
   test("groups runs by cause, leaves out ended ones, executes no task and writes nothing", async () => {
     const site = new Site();
     const define = (charge: string) =>

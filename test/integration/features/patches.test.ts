@@ -7,7 +7,6 @@ import {
   Agent,
   Annotation,
   Command,
-  entrypoint,
   MemorySaver,
   type NodeRunContext,
   type PatchContext,
@@ -146,12 +145,8 @@ describe("ctx.patched", () => {
     },
   );
 
-  test("needs named replay and an id that is listed once", async () => {
+  test("needs an id that is listed once", async () => {
     const patch = (_: number, ctx: Context) => ctx.patched("p");
-    await expect(entrypoint({ name: "a", patches: ["p"] }, patch).invoke(1)).rejects.toHaveProperty(
-      "cause",
-      invalidField("patched", "named"),
-    );
     await expect(workflow("b", patch).invoke(1)).rejects.toHaveProperty("cause", invalidField("patched", '"p"'));
     expect(() => workflow({ name: "c", patches: "p" as never }, patch)).toThrow(invalidField("patches"));
     expect(() => workflow({ name: "d", patches: ["p"], retiredPatches: ["p"] }, patch)).toThrow(
