@@ -74,7 +74,7 @@ describe("a workflow's concurrency", () => {
         const [failed, signalled, asking] = paused;
         await signalled!.signal("go");
         await asking!.answer((await asking!.get()).interrupts[0]!.id, true);
-        await b.runs.retry(failed!.id);
+        await b.runs.retry(failed!.id, { afterCleanup: true });
         await ports.advance(60_000);
         expect([log.length, peaks, await quotas()]).toEqual([12 * 3 + 4 + 2 + 3, { x: 2, y: 2 }, []]);
       }),
@@ -183,8 +183,7 @@ describe("a workflow's concurrency", () => {
       await expect(ports.settle(graphs.job.invoke(id, { threadId: id }))).rejects.toEqual(
         invalidField("concurrency.key"),
       );
-    const { runId } = await runs.submit({ graph: "job", input: 5 });
-    expect((await ports.settle(runs.wait(runId))).run.error).toMatchObject({ code: "InvalidArgument" });
+    await expect(runs.submit({ graph: "job", input: 5 })).rejects.toEqual(errorWith("InvalidArgument"));
   });
 
   it("stores no key, and frees an erased user's permit", async () => {
