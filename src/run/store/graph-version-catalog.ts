@@ -72,7 +72,7 @@ export interface CatalogEntry {
   readonly current?: true;
   /** Set if the graph has a cleanup handler. */
   readonly cleanup?: true;
-  /** Set if the graph or one of its subgraph nodes uses named replay. */
+  /** Absent only if a release before 0.7 has registered a graph with positional replay. */
   readonly namedReplay?: true;
   /** Set for a workflow with a `key`, which only a process with its code can compute. */
   readonly hasKey?: true;

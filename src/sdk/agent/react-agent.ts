@@ -75,7 +75,7 @@ const names: OptionNames<ReactAgentOptions> = {
  * @throws `InvalidArgument` if an option is invalid.
  * @example
  * ```ts
- * const assistant = createReactAgent({ name: "assistant", llm: model, tools: [weather], replay: "named" });
+ * const assistant = createReactAgent({ name: "assistant", llm: model, tools: [weather] });
  * const app = createApp({ graphs: { assistant } });
  * await app.start();
  * const question = { role: "user", content: "Is it raining in Oslo?" } as const;

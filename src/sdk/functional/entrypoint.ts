@@ -137,7 +137,7 @@ export type WorkflowOf<Input, Output, Signals, Progress, Key = never> = (IsUntyp
   : TypedWorkflow<Input, Output, Signals, Progress>) &
   ([Key] extends [never] ? unknown : KeyedWorkflow);
 
-/** The type of the `entrypoint` function. With `replay: "named"`, it takes the options of a job too. */
+/** The type of the `entrypoint` function. It takes the options of a job too. */
 export interface Entrypoint {
   // The type parameters must equal those of `workflow`, or a program could not call `(named ? workflow : entrypoint)(…)`.
   <
@@ -182,7 +182,7 @@ function createEntrypoint(nameOrOptions: string | EntrypointOptions, run: Entryp
  * @throws `InvalidArgument` if an option is invalid.
  * @example
  * ```ts
- * const double = entrypoint({ name: "double", replay: "named" }, (n: number, ctx) => ctx.task("multiply", () => n * 2));
+ * const double = entrypoint({ name: "double" }, (n: number, ctx) => ctx.task("multiply", () => n * 2));
  * const app = createApp({ graphs: { double } });
  * await app.start();
  * await app.graphs.double.invoke(21, { threadId: "t1" }); // 42

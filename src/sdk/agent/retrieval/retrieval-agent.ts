@@ -108,7 +108,7 @@ const rerankCandidateFactor = 4;
  * @example
  * ```ts
  * const retriever = keywordRetriever([{ id: "refunds", text: "Refunds take five days." }]);
- * const faq = createRetrievalAgent({ name: "faq", llm: model, retriever, replay: "named" });
+ * const faq = createRetrievalAgent({ name: "faq", llm: model, retriever });
  * const app = createApp({ graphs: { faq } });
  * await app.start();
  * const question = { role: "user", content: "How long do refunds take?" } as const;

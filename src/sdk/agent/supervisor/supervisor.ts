@@ -86,7 +86,6 @@ const maxAllowedRounds = 10_000;
  *   name: "editor",
  *   llm: model,
  *   agents: [{ graph: researcher, description: "Finds facts." }, writer],
- *   replay: "named",
  * });
  * const app = createApp({ graphs: { team } });
  * ```

@@ -71,7 +71,7 @@ const stepRecords = Annotation<readonly StepRecord[]>({ reducer: (current, added
  * @throws `InvalidArgument` for an invalid option, and `Unsupported` with the name of a setting that cannot be durable.
  * @example
  * ```ts
- * export const support = durable(new ToolLoopAgent({ model, tools }), { name: "support", replay: "named" });
+ * export const support = durable(new ToolLoopAgent({ model, tools }), { name: "support" });
  * export const app = createApp({ graphs: { support } });
  * await app.start();
  * const { text } = await app.graphs.support.generate({ prompt: "Where is my order?", threadId: "chat-1" });
