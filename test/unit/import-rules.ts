@@ -68,6 +68,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/engine": {
     folders: [
+      "src/storage/model-calls",
       "src/storage/long-term-store",
       "src/storage/waits",
       "src/run/residency",
@@ -206,7 +207,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/run",
       ...base,
     ],
-    packages: ["@noble/hashes", "ai"],
+    packages: ["@ai-sdk/provider", "@noble/hashes", "ai"],
   },
   // A server executes these calls without the package `ai`.
   "src/sdk/ai-sdk/turn/caller": {

@@ -1,24 +1,13 @@
 /** Holds all model calls of a run to its budget, whichever agents make them. An agent's own state has only that agent's usage. */
 import type { TaskContext } from "../../../engine/calls/task-context.ts";
 import type { Budget, NodeContext } from "../../../engine/graph/nodes/node-context.ts";
-import { asInfrastructureCall } from "../../../engine/journal/infrastructure-error.ts";
-import { retryStoreCall } from "../../../engine/journal/store-retry.ts";
-import type { RunScope } from "../../../engine/scope/run-scope.ts";
-import { wakeSeriesId } from "../../../run/chain-links.ts";
-import { readUsage, sumUsage, type Usage } from "../../../storage/model-calls/read-usage.ts";
-import { readChain } from "../../../storage/waits/chain/read-chain.ts";
+import type { EarlierUsage, RunScope } from "../../../engine/scope/run-scope.ts";
 import { checkBudget, effectiveBudget } from "./budget.ts";
 import type { Price } from "./token-usage.ts";
 
-/** What earlier attempts have stored. */
-interface EarlierUsage {
-  /** Since the last input, answer or retry, which is what `budget` limits. */
-  readonly run: Usage;
-  /** Since the submission, which is what `chainLimits.budget` limits. */
-  readonly chain: Usage;
-}
+type Usage = EarlierUsage["run"];
 
-const nothing: Usage = sumUsage([]);
+const nothing: Usage = { calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
 const budgetsByAttempt: WeakMap<object, RunBudget> = new WeakMap();
 
 /** Returns undefined if neither the run nor `defaults` sets a limit. Only the first call that finds one applies `defaults`. */
@@ -38,7 +27,7 @@ export class RunBudget {
   readonly #scope: RunScope;
   readonly #limits: Budget | undefined;
   readonly #chainLimits: Budget | undefined;
-  #reading: Promise<EarlierUsage> | undefined;
+  #reading: Promise<EarlierUsage | undefined> | undefined;
   #earlier: EarlierUsage = { run: nothing, chain: nothing };
   #children: Usage = nothing;
   #spent: Usage = nothing;
@@ -52,8 +41,8 @@ export class RunBudget {
   /** Must precede each `check`. The first call reads the earlier usage, before this attempt has stored any of its own. */
   async refresh(): Promise<void> {
     const scope = this.#scope;
-    this.#reading ??= asInfrastructureCall(retryStoreCall(scope.ports, () => readEarlierUsage(scope)));
-    this.#earlier = await this.#reading;
+    this.#reading ??= scope.readEarlierUsage?.();
+    this.#earlier = (await this.#reading) ?? this.#earlier;
     this.#children = (await scope.childRuns?.readUncountedUsage())?.usage ?? nothing;
   }
 
@@ -69,12 +58,7 @@ export class RunBudget {
   }
 }
 
-async function readEarlierUsage({ saver, runId, submittedRunId = runId, attempt }: RunScope): Promise<EarlierUsage> {
-  const isContinued = submittedRunId !== runId;
-  const current = saver && (isContinued || attempt > 1) ? await saver.getRun(runId) : undefined;
-  if (!saver || !current) return { run: nothing, chain: nothing };
-  const earlier = isContinued ? (await readChain(saver, current)).filter(({ ticket }) => ticket < current.ticket) : [];
-  const series = earlier.filter(({ spec }) => wakeSeriesId(spec.runId) === wakeSeriesId(runId));
-  const run = await readUsage(saver, [...series, current]);
-  return { run, chain: series.length === earlier.length ? run : await readUsage(saver, [...earlier, current]) };
+function sumUsage(parts: readonly Usage[]): Usage {
+  const sum = (field: keyof Usage) => parts.reduce((total, part) => total + part[field], 0);
+  return { calls: sum("calls"), inputTokens: sum("inputTokens"), outputTokens: sum("outputTokens"), cost: sum("cost") };
 }

@@ -22,7 +22,10 @@ describe("simultaneous turns on a busy thread", () => {
     onTestFinished(() => gate.resolve());
     const executed: string[] = [];
     const { answer, app } = await startApp(async ({ text }: Wire, context) => {
-      await context.task("work", () => executed.push(text) && gate.promise);
+      await context.task("work", () => {
+        executed.push(text);
+        return gate.promise;
+      });
       return text;
     });
     const ask = (input: object, user = "ada") => answer(input, { threadId: "chat", user });
