@@ -1,6 +1,6 @@
 // @tier quick
 /** A child is never lost between its parent's cancellation and retry, or because it cannot start. */
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { MemorySaver, type NodeRunContext, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
@@ -56,5 +56,56 @@ describe("a retry while the cancelled child is still cleaning up", () => {
     await ports.settle(run.cancel());
     await ports.advance(200_000);
     expect(events).toEqual(["refunded", "refunded", "voided"]);
+  });
+});
+
+describe("a started child that cannot be admitted", () => {
+  const receipt = workflow("receipt", (order: string) => `receipt for ${order}`);
+
+  test.each([
+    ["object", receipt],
+    ["name", "receipt"],
+  ])("leaves a failed run that can be retried after a deploy, if called by %s", async (_how, child) => {
+    const [ports, saver, onRunEnd] = [virtualPorts(), new MemorySaver(), vi.fn()];
+    const checkout = workflow("checkout", (order: string, ctx) => ctx.startChild(child as string, order, { detached: true }));
+    const before = await inApp({ checkout }, saver, ports, { onRunEnd });
+    const { runId } = await ports.settle(before.graphs.checkout.invoke("7", { threadId: "t" }));
+    await ports.advance(1_000);
+    const error = { code: "FailedPrecondition", message: expect.stringContaining('no worker serves "receipt"') };
+    expect(await before.runs.get(runId)).toMatchObject({ status: "failed", error });
+    expect(onRunEnd).toHaveBeenCalledWith(expect.objectContaining({ runId, status: "failed" }));
+    await ports.settle(before.close());
+
+    const after = await inApp({ checkout, receipt }, saver, ports);
+    await ports.settle(after.runs.retry(runId));
+    expect(await ports.settle(after.runs.wait(runId))).toMatchObject({ output: "receipt for 7" });
+  });
+
+  test("fails the call that waits for it, until the parent is retried after a deploy", async () => {
+    const [ports, saver] = [virtualPorts(), new MemorySaver()];
+    const checkout = workflow("checkout", async (order: string, ctx) =>
+      ctx.waitForChild(await ctx.startChild(receipt, order)),
+    );
+    const before = await inApp({ checkout }, saver, ports);
+    const run = await ports.settle(before.graphs.checkout.submit("7"));
+    await expect(ports.settle(run.result())).rejects.toThrow('no worker serves "receipt"');
+    await ports.settle(run.retry());
+    await expect(ports.settle(run.result())).rejects.toThrow('no worker serves "receipt"');
+    await ports.settle(before.close());
+
+    const after = await inApp({ checkout, receipt }, saver, ports);
+    await ports.settle(after.runs.retry(run.id));
+    expect(await ports.settle(after.runs.wait(run.id))).toMatchObject({ output: "receipt for 7" });
+  });
+
+  test("is logged if it must not have a run", async () => {
+    const [ports, log] = [virtualPorts(), vi.fn()];
+    const sync = workflow({ name: "sync", key: (account: string) => account }, (account: string) => account);
+    const checkout = workflow("checkout", (order: string, ctx) => ctx.startChild("sync", order, { detached: true }));
+    const app = await inApp({ checkout, sync }, new MemorySaver(), { ...ports, logger: { log } });
+    const { runId } = await ports.settle(app.graphs.checkout.invoke("7", { threadId: "t" }));
+    await ports.advance(1_000);
+    const fields = expect.objectContaining({ runId, graph: "sync", code: "InvalidArgument" });
+    expect(log).toHaveBeenCalledWith("error", expect.stringContaining("A started child could not run"), fields);
   });
 });
