@@ -39,7 +39,7 @@ function createSite() {
 
 test("an app leaves another's runs alone, also while that one restarts", async () => {
   const { clock, sent, notify, start, submit } = createSite();
-  const blog = await start({ name: "blog", graphs: { notify: notify("blog") } });
+  const blog = await start({ name: "blog", graphs: { notify: notify("blog"), post: workflow("post", () => 1) } });
   const shop = await start({ name: "shop", graphs: { notify: notify("shop") } });
   await submit(blog, "reader");
   await submit(shop, "sleeping");
@@ -67,6 +67,18 @@ test("refuses a different graph only while the other app is live, and a renamed 
   await start({ name: "market", graphs }).then(({ stop }) => stop());
   await start({ name: "store", graphs: { notify: notify("store", { version: "1" }) } });
   await clock.advance(7 * minuteMs);
+  expect(sent).toEqual(["store to ada"]);
+});
+
+test("a renamed app with the same graphs gets its runs within a minute", async () => {
+  const { clock, sent, notify, start, submit } = createSite();
+  const shop = await start({ name: "shop", graphs: { notify: notify("shop") } });
+  await submit(shop, "ada");
+  await shop.stop();
+  await start({ name: "store", graphs: { notify: notify("store") } });
+  await clock.advance(20_000);
+  expect(sent).toEqual([]);
+  await clock.advance(40_000);
   expect(sent).toEqual(["store to ada"]);
 });
 
