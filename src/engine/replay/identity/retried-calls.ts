@@ -1,6 +1,6 @@
 /** Compares a call with the one that another attempt of its function has stored. */
 import type { AgentmaticError } from "../../../errors.ts";
-import type { CallFields } from "../../records/calls/stored-call.ts";
+import { type CallFields, hashArguments } from "../../records/calls/stored-call.ts";
 import type { CallRecord } from "./call-log.ts";
 import type { CallRequest } from "./call-request.ts";
 import { describeCall, exampleWithId, refusal } from "./problems.ts";
@@ -14,6 +14,15 @@ export function compareAttempts(a: RetryCounts = [], b: RetryCounts = []): numbe
     if (difference !== 0) return difference;
   }
   return 0;
+}
+
+/** Returns the fields that `checkRetriedInput` compares. */
+export function buildInputFields({ context }: CallRequest, argumentHash: string, retryCounts: RetryCounts): CallFields {
+  return {
+    ...(argumentHash && { argumentHash }),
+    ...(context !== undefined && { contextHash: hashArguments([context]) }),
+    ...(retryCounts && { retryCounts }),
+  };
 }
 
 /** Returns an error if a retry gives a finished subgraph or child other input. Only an `id` can say whether it should run again. */

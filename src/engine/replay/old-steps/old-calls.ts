@@ -3,13 +3,22 @@
 import type { AgentmaticError } from "../../../errors.ts";
 import type { Child, ChildLogState } from "../../../storage/waits/children/child-log-state.ts";
 import type { Slot } from "../../records/calls/slot.ts";
-import { hashArguments } from "../../records/calls/stored-call.ts";
+import { type CallFields, hashArguments } from "../../records/calls/stored-call.ts";
 import type { TaskAttempt } from "../../scope/task-attempt.ts";
+import type { CallLog } from "../identity/call-log.ts";
 import type { Claim } from "../identity/call-names.ts";
 import type { CallKind, CallRequest, Outcome } from "../identity/call-request.ts";
 import { locateInterrupt, resolveInterruptId } from "../identity/interrupt-ids.ts";
 import { describeCall, patchOrRollBack, refusal } from "../identity/problems.ts";
-import { OldRecords, hasTaskWithoutTurn, startedSuffix, subgraphSequence, type LateCall, type OldRecord } from "./old-records.ts";
+import { buildInputFields, checkRetriedInput } from "../identity/retried-calls.ts";
+import {
+  hasTaskWithoutTurn,
+  type LateCall,
+  type OldRecord,
+  OldRecords,
+  startedSuffix,
+  subgraphSequence,
+} from "./old-records.ts";
 import { childKeyOf, contentOf, labelOf, replacementKeyOf } from "./old-slots.ts";
 
 /** The name of the task that stores the result of a tool's approval function. */
@@ -17,6 +26,7 @@ const approvalTask = "approval";
 
 export class OldCalls {
   readonly #attempt: TaskAttempt;
+  readonly #log: CallLog;
   readonly #records: OldRecords;
   readonly #storeBeforeEnd: (write: Promise<unknown>) => void;
   readonly #unclaimedLateCalls: Set<LateCall>;
@@ -28,8 +38,9 @@ export class OldCalls {
   /** Whether another outcome was ready when the function got its latest one. */
   #hadRivals = false;
 
-  constructor(attempt: TaskAttempt, storeBeforeEnd: (write: Promise<unknown>) => void) {
+  constructor(attempt: TaskAttempt, log: CallLog, storeBeforeEnd: (write: Promise<unknown>) => void) {
     this.#attempt = attempt;
+    this.#log = log;
     this.#records = new OldRecords(attempt);
     this.#storeBeforeEnd = storeBeforeEnd;
     this.#unclaimedLateCalls = new Set(this.#records.lateCalls);
@@ -53,11 +64,13 @@ export class OldCalls {
       this.#findConflict(request, slot, record) ??
       (typeof oldSlot === "number" ? this.#findDoubt(request, oldSlot, record, key) : undefined);
     if (doubt) return unidentifiedCall(request, doubt);
+    const fields = this.#checkInput(request, slot);
+    if (fields instanceof Error) return fields;
     this.#claimed.add(slot);
     if (key && !record && typeof oldSlot === "number") this.#saveKey(signatureSlot, request.name, key);
     // The order omits outcomes that had no rival. They follow it, in the order of their calls.
     const seq = this.#findSeq(request, oldSlot) ?? (outcome && -1 / this.#claimed.size);
-    return { slot, fields: {}, old: { slot: request.kind === "task" ? slot : oldSlot, seq } };
+    return { slot, fields, old: { slot: request.kind === "task" ? slot : oldSlot, seq } };
   }
 
   /** Call this when the function gets an outcome. */
@@ -131,6 +144,14 @@ export class OldCalls {
     let slot = String(position);
     while (!this.#hasFailedCall && isOtherCall(this.#records.find(slot))) slot += "+";
     return slot;
+  }
+
+  /** Returns the fields to store, or an error if a retry gives a finished subgraph other input. A child's key covers its input. */
+  #checkInput(request: CallRequest, slot: string): CallFields | AgentmaticError {
+    if (request.kind !== "subgraph" || request.id !== undefined) return {};
+    const fields = buildInputFields(request, hashArguments(request.args), this.#attempt.retryCounts);
+    const stored = fields.argumentHash ? this.#log.find(slot) : undefined;
+    return (stored && checkRetriedInput(request, fields, stored)) ?? fields;
   }
 
   #findConflict({ kind, name }: CallRequest, slot: string, record: OldRecord | undefined): string | undefined {
