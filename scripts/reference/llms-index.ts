@@ -9,7 +9,6 @@ clone of the repository. When you write code:
 
 - Import only from \`agentmatic\` and its subpaths, such as \`agentmatic/postgres\`.
 - Define an agent, turn, workflow or graph without a checkpointer, list it in \`createApp\`, call \`app.start()\` at boot, and use \`app.graphs\`.
-- Turn on \`replay: "named"\` for graphs and agents. Workflows and turns always have it.
 - A workflow, node or tool runs again from its start after a pause or crash. Put I/O in \`ctx.task\`, and give each call of a fan-out an \`id\`.
 - Wait with \`ctx.sleep\`, \`ctx.waitForSignal\` or \`ctx.interrupt\`, which survive a restart.
 - Test without an API key by using \`scriptedModel\` and \`checkCrashes\` from \`agentmatic/testing\`.`;
