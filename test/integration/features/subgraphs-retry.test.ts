@@ -91,6 +91,21 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
     expect(steps).toEqual(["cloud connects", "local connects"]);
   });
 
+  it("refuses a retry that falls back to another subgraph without a name", async () => {
+    const unnamed = (answer: string) =>
+      newBuilder()
+        .addNode(answer, () => ({ answer }))
+        .addEdge(START, answer)
+        .compile();
+    const graph = newBuilder()
+      .addNode("call", (_state, ctx) => invokeAndParse(unnamed(ctx.retryAttempt === 1 ? "poor" : "1"), ctx), {
+        retryPolicy,
+      })
+      .addEdge(START, "call")
+      .compile(compileOptions());
+    await expect(graph.invoke({}, thread)).rejects.toThrow("another graph of that name");
+  });
+
   it("passes untracked values to a resumed subgraph", async () => {
     let calls = 0;
     const channels = { key: untracked<string>(), answer: Annotation<string>() };

@@ -1,5 +1,7 @@
 /** Compares a call with the one that another attempt of its function has stored. */
+
 import type { AgentmaticError } from "../../../errors.ts";
+import { defaultGraphName } from "../../graph/execution-plan.ts";
 import { type CallFields, hashArguments } from "../../records/calls/stored-call.ts";
 import type { CallRecord } from "./call-log.ts";
 import type { CallRequest } from "./call-request.ts";
@@ -17,10 +19,13 @@ export function compareAttempts(a: RetryCounts = [], b: RetryCounts = []): numbe
 }
 
 /** Returns the fields that `checkRetriedInput` compares. */
-export function buildInputFields({ context }: CallRequest, argumentHash: string, retryCounts: RetryCounts): CallFields {
+export function buildInputFields(request: CallRequest, argumentHash: string, retryCounts: RetryCounts): CallFields {
+  const { context, plan } = request;
+  // Graphs without a name share one, so only their structure tells a fallback from the first choice.
+  const settings = plan?.name === defaultGraphName ? [context, plan.version] : context === undefined ? [] : [context];
   return {
     ...(argumentHash && { argumentHash }),
-    ...(context !== undefined && { contextHash: hashArguments([context]) }),
+    ...(settings.length > 0 && { contextHash: hashArguments(settings) }),
     ...(retryCounts && { retryCounts }),
   };
 }
@@ -37,6 +42,6 @@ export function checkRetriedInput(
   const hasSameArguments = !stored.argumentHash || stored.argumentHash === given.argumentHash;
   if (hasSameArguments && stored.contextHash === given.contextHash) return undefined;
   const [reuse, repeat] = ['"once"', "String(ctx.retryAttempt)"].map((id) => exampleWithId(request, id));
-  const text = `${describeCall(request)} has finished in an earlier attempt, and this retry gives it other input. To keep the first output, write ${reuse}. To run it in each attempt, write ${repeat}.`;
+  const text = `${describeCall(request)} has finished in an earlier attempt, and this retry gives it other input, or calls another graph of that name. To keep the first output, write ${reuse}. To run it in each attempt, write ${repeat}.`;
   return refusal("replay-input-changed", text);
 }

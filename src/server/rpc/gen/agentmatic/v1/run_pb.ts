@@ -165,7 +165,7 @@ export type GraphRef = Message<"agentmatic.v1.GraphRef"> & {
   hasCleanup: boolean;
 
   /**
-   * In a worker's graph list, whether the graph or one of its subgraph nodes uses named replay.
+   * In a worker's graph list, whether the graph has named replay. Only a worker of release 0.6 can lack it.
    *
    * @generated from field: bool named_replay = 7;
    */

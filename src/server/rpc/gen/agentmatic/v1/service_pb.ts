@@ -1563,7 +1563,7 @@ export type DiscardedCall = Message<"agentmatic.v1.DiscardedCall"> & {
   id?: string | undefined;
 
   /**
-   * "finished", "failed", "paused", "stopped" or "answered".
+   * "finished", "failed", "paused", "stopped", "answered" or "cancelled".
    *
    * @generated from field: string status = 3;
    */
