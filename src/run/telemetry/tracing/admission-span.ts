@@ -1,5 +1,6 @@
 /** The admission span, which connects the caller's trace to all attempts of a run. */
 import { AgentmaticError } from "../../../errors.ts";
+import { submittedRunId } from "../../chain-links.ts";
 import type { Admitted } from "../../store/run-store-interface.ts";
 import { isRestricted, toIdAttributes } from "./run-id-attributes.ts";
 import type { AdmissionSpanRequest, Admit, Spans } from "./tracing-interface.ts";
@@ -14,7 +15,8 @@ export async function admitTraced(
   try {
     const admitted = await admit(span.trace ?? trace);
     const { spec } = admitted.record;
-    span.set(toIdAttributes(spec, isRestricted(spec.residency, spans.content?.forResidency(spec.residency))));
+    const ids = { ...spec, runId: submittedRunId(spec) };
+    span.set(toIdAttributes(ids, isRestricted(spec.residency, spans.content?.forResidency(spec.residency))));
     return admitted;
   } catch (thrown) {
     // Admission failed, so the residency rule is unknown. Record the thread ID only if no rule can apply.
