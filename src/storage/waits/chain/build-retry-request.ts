@@ -40,7 +40,7 @@ export async function buildRetryRequest(
   const isReplaced =
     current && (current.ticket > record.ticket || (spec.chain && submittedRunId(current.spec) !== spec.chain.id));
   if (isReplaced && isTerminal(current.state.status))
-    throw refuseRetry("thread-advanced", `run ${current.spec.runId} has continued its thread since`);
+    throw refuseRetry("thread-advanced", `run ${submittedRunId(current.spec)} has continued its thread since`);
   if (resumesHead) await beforeReadingState?.();
   // An answer that was sent twice would also reach the next question.
   const isApplied = last !== undefined || (resumesHead && hasDelivered(await saver.get(threadId, ""), runId));
