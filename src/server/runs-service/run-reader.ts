@@ -15,6 +15,7 @@ import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
 import type { RunChain } from "../../storage/waits/chain/run-chain.ts";
 import {
   isFailureReplaced,
+  isWaitReplaced,
   type RunStanding,
   readFirstRecord,
   readRunStanding,
@@ -46,7 +47,7 @@ export class RunReader {
   /** `reader` is the `standingReader` that has read the standing. */
   async viewStanding(first: RunRecord, standing: RunStanding, reader: Saver): Promise<RunView> {
     const { latest, status, error, rejection } = standing;
-    const isReplaced = await isFailureReplaced(reader, latest).catch(() => false);
+    const isReplaced = isWaitReplaced(standing) || (await isFailureReplaced(reader, latest).catch(() => false));
     return await this.#redact(latest, {
       ...asSubmitted(await this.#describe(latest, status !== "cancelled"), first),
       status,

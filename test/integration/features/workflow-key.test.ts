@@ -208,6 +208,17 @@ describe("a debounce", () => {
     expect([seen(), ends]).toEqual(["+3 -3", ["1 cancelled", "2 cancelled", "3 succeeded"]]);
   });
 
+  it("marks a replaced run, and refuses its retry as that of a replaced one", async () => {
+    const { ports, a, submit } = await deploy({ debounceMs: 1_000 });
+    const replaced = await submit({ id: "1" });
+    await submit({ id: "2" });
+    await ports.advance(5_000);
+    expect(await ports.settle(a.runs.get("1"))).toMatchObject({ status: "cancelled", superseded: "replaced" });
+    const refusal = errorWith("FailedPrecondition", { reason: "retry-thread-advanced" });
+    for (const retry of [() => replaced.retry(), () => replaced.previewRetry(), () => a.runs.retry("1")])
+      await expect(ports.settle<unknown>(retry())).rejects.toEqual(refusal);
+  });
+
   it.each([{ workMs: 60_000 }, { wait: "sleep" }] as const)(
     "spares a run that has begun (%j), and follows it with one",
     async (work) => {
