@@ -75,7 +75,9 @@ export class JsonSchemas {
       ...nonHttpMembers,
       ...(checker.getPropertyOfType(type, "mergeTokens") ? deliveryMembers : []),
     ];
-    const members = checker.getPropertiesOfType(type).filter(({ name }) => !hidden.includes(name));
+    const members = checker
+      .getPropertiesOfType(type)
+      .filter((member) => !hidden.includes(member.name) && this.#types.tag(member, "internal") === undefined);
     const required = members.filter(({ flags }) => !(flags & SymbolFlags.Optional)).map(({ name }) => name);
     const properties = members.map((member) => {
       const description = this.#types.documentation(member) || undefined;
