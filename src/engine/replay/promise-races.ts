@@ -7,7 +7,13 @@ export function markPromiseRaces(raised: Interrupt[], paused: ReadonlyMap<Call, 
   const waits = [...paused.keys()].filter(({ request }) => request.kind === "wait");
   if (waits.length < 2) return raised;
   const raceById = new Map<string, string>();
-  for (const members of Map.groupBy(waits, (call) => call.promise.resolvers[0] ?? call).values()) {
+  const subscribers = Map.groupBy(
+    waits.flatMap(({ promise }) => promise.resolvers),
+    (resolver) => resolver,
+  );
+  // A loop may put one wait, such as a deadline, into each of its races. Only the latest of those is still undecided.
+  const raceOf = (call: Call) => call.promise.resolvers.findLast((each) => subscribers.get(each)!.length > 1) ?? call;
+  for (const members of Map.groupBy(waits, raceOf).values()) {
     const ids = members.flatMap((call) => paused.get(call)!.map(({ id }) => id));
     if (members.length > 1) for (const id of ids) raceById.set(id, ids[0]!);
   }

@@ -55,3 +55,22 @@ test("the members of Promise.all end in one wake-up", async () => {
   await ports.settle(graph.invoke({}, thread));
   expect(executions).toBe(2);
 });
+
+test("a deadline that each race of a loop shares leaves a later signal unconsumed", async () => {
+  const [checkpointer, ports] = [new MemorySaver(), virtualPorts()];
+  const define = () =>
+    entrypoint({ name: "race", checkpointer, ports }, async (_: unknown, ctx) => {
+      const deadline = ctx.sleep(60_000).then(() => "timed out");
+      const seen: unknown[] = [];
+      while (seen.at(-1) !== "timed out") seen.push(await Promise.race([ctx.waitForSignal("go"), deadline]));
+      return [...seen, (await ctx.waitForSignal("go", { timeoutMs: 1_000 })) ?? "none"];
+    });
+  const stopped = define();
+  await ports.settle(stopped.signal("t", "go", "early"));
+  await ports.settle(untilPause(stopped, {}, thread));
+  await ports.advance(10_000);
+  await abandonWaits(stopped);
+  await ports.advance(90_000);
+  await ports.settle(stopped.signal("t", "go", "late"));
+  expect(await ports.settle(define().invoke(null, thread))).toEqual(["early", "timed out", "late"]);
+});
