@@ -156,3 +156,50 @@ test.each([
   const copied = isPreview ? [] : ["delayed", "released", "scheduled", "sleeping"];
   expect(sent.sort()).toEqual([...copied, "tester"].map((to) => `app to ${to}`));
 });
+
+test("a run that an app starts for another's graph belongs to that one", async () => {
+  const { clock, sent, notify, start, submit } = createSite();
+  const blog = await start({ name: "blog", graphs: { publish: workflow("publish", () => 1) } });
+  await start({ name: "shop", graphs: { notify: notify("shop") } });
+  await submit(blog, "submitted");
+  const run = { graph: "notify", input: "scheduled" };
+  await clock.settle(blog.runs.putSchedule({ scheduleId: "s", atMs: clock.clock.wallMs() + 5_000, run }));
+  await clock.advance(2 * minuteMs);
+  expect(sent.sort()).toEqual(["shop to scheduled", "shop to submitted"]);
+});
+
+test("an app leaves another's schedules alone", async () => {
+  const { clock, sent, notify, start } = createSite();
+  await start({ name: "blog", graphs: { notify: notify("blog"), publish: workflow("publish", () => 1) } });
+  const shop = await start({ name: "shop", graphs: { notify: notify("shop") } });
+  const run = { graph: "notify", input: "scheduled" };
+  await clock.settle(shop.runs.putSchedule({ scheduleId: "s", atMs: clock.clock.wallMs() + 30_000, run }));
+  await shop.stop();
+  await clock.advance(minuteMs);
+  await start({ name: "shop", graphs: { notify: notify("shop") } });
+  await clock.advance(minuteMs);
+  expect(sent).toEqual(["shop to scheduled"]);
+});
+
+test.each([
+  ["another app", "blog", "production"],
+  ["a preview", "shop", "preview"],
+])("%s leaves an app's pending report for onRunEnd alone", async (_who, name, environment) => {
+  const { clock, notify, start, submit } = createSite();
+  const reported: string[] = [];
+  const startAs = (name: string, onRunEnd: () => unknown) =>
+    start({ name, graphs: { notify: notify(name), own: workflow(name, () => 1) }, onRunEnd });
+  const failing = await startAs("shop", () => Promise.reject(new Error("billing is down")));
+  await submit(failing, "ada");
+  await clock.advance(15_000);
+  await failing.stop();
+  vi.stubEnv("VERCEL_ENV", environment);
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const other = await startAs(name, () => reported.push("other"));
+  await clock.advance(2 * minuteMs);
+  await other.stop();
+  vi.unstubAllEnvs();
+  await startAs("shop", () => reported.push("shop"));
+  await clock.advance(minuteMs);
+  expect(reported).toEqual(["shop"]);
+});

@@ -111,13 +111,14 @@ export class RunEndReporter {
     runId: string,
     owner: string | undefined,
   ): Promise<{ entry: DocumentEntry<PendingReport>; reports: EndedRun[] } | undefined> {
-    const { saver, enforcer, ports } = this.#coordinator;
+    const { saver, enforcer, ports, scope } = this.#coordinator;
     const [run, stored] = await Promise.all([saver.getRun(runId), this.#reports.get(runId)]);
     const { tries = 0, nextMs = 0, usage } = stored?.value ?? {};
     const nowMs = ports.clock.wallMs();
     if (!run) return void (stored && (tries > 0 || nextMs + orphanMs <= nowMs) && (await this.#reports.remove(stored)));
     // A command-line tool admits a record without a document, so its coordinator reports it anyway.
     const isDue = isOwnedBy(run, owner) && tries === 0 ? true : stored !== undefined && nextMs <= nowMs;
+    if (!isOwnedBy(run, owner) && !scope.includes(run.spec)) return undefined;
     if (!isDue || !terminalStatuses.has(run.state.status) || !(await enforcer.mayReadRun(run.spec))) return undefined;
     if (tries >= maxDeliveryAttempts) this.#log("error", "onRunEnd failed on the final attempt; giving up", runId);
     const reports = tries < maxDeliveryAttempts ? await readEndedRuns(saver, run) : [];
