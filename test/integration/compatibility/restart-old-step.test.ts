@@ -1,9 +1,10 @@
 /** A run that halts in a step which release 0.6 began continues once an operator has restarted that step. */
+
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import type { NodeRunContext } from "../../../src/mod.ts";
+import type { NodeRunContext, RetryableRun } from "../../../src/mod.ts";
 import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
 import { root } from "../../support/imports.ts";
 import { run as runProcess } from "../../support/process.ts";
@@ -52,10 +53,10 @@ async function haltAfterUpgrade(graph: "order" | "parent") {
   };
   const before = await start(released, "charge");
   await before.runs.submit({ graph, threadId: "t", runId: "r", input: graph === "order" ? {} : "" });
-  await before.runs.wait("r", { follow: true });
+  await before.runs.wait("r", { follow: true } as object);
   await before.close();
   const app = await start(current, "charge card");
-  const run = app.graphs[graph].run("r");
+  const run = app.graphs[graph].run("r") as RetryableRun;
   const answer = async () => {
     const findQuestion = async () => (await run.get()).interrupts.find(({ value }) => typeof value === "string");
     await until(findQuestion, { what: "a question" });

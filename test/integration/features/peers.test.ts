@@ -8,7 +8,7 @@ import { createMembershipAdminClient } from "../../../adapters/cluster/peers/mem
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { minTunedSlots } from "../../../src/cluster/worker/slot-tuner.ts";
-import { Agent, Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { Agent, Annotation, Command, START, StateGraph } from "../../../src/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
@@ -64,7 +64,10 @@ afterAll(async () => {
 });
 
 test("preserves non-JSON values in input, state, events, interrupts and resume values", async () => {
-  const local = buildGraph({ checkpointer: new MemorySaver() });
+  // The IDs of interrupts depend on whether the store can be shared.
+  await using localSaver = new SqliteSaver({ path: join(folder, "local.db") });
+  await localSaver.setup();
+  const local = buildGraph({ checkpointer: localSaver });
   const remote = buildGraph({ checkpointer: saver, cluster: config });
   const at = new Date(1_700_000_000_000);
   const answer = new Command({ resume: new Map([[at, /x/u]]) });

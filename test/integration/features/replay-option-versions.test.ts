@@ -1,10 +1,12 @@
 // @tier both
 /** Versions that differ only in `replay: "named"` are one, so deleting the option changes nothing for unfinished runs. */
+
 import { describe, expect, test, vi } from "vitest";
 import { z } from "zod";
 import type { CompileOptions } from "../../../src/engine/graph/compiler/graph-draft.ts";
 import { isVersionOf } from "../../../src/engine/graph/compiler/graph-version.ts";
 import { graphStructure } from "../../../src/engine/graph/graph-structure.ts";
+import type { StateGraphCompileOptions } from "../../../src/mod.ts";
 import {
   Agent,
   Annotation,
@@ -31,7 +33,7 @@ function oneNode(body: (ctx: NodeRunContext) => unknown, options: CompileOptions
     .compile({ name: "flow", ...options });
 }
 
-function parentOf(subgraphs: readonly ReturnType<typeof oneNode>[], options: CompileOptions = {}) {
+function parentOf(subgraphs: readonly ReturnType<typeof oneNode>[], options: StateGraphCompileOptions = {}) {
   const graph = new StateGraph(state);
   for (const [index, subgraph] of subgraphs.entries())
     graph.addNode(`sub${index}`, subgraph).addEdge(index === 0 ? START : `sub${index - 1}`, `sub${index}`);

@@ -296,6 +296,8 @@ describe("without a migration", () => {
   test("added channels have their defaults, removed ones are left out, and nothing else changes", async () => {
     const checkpointer = saverOf();
     await build(checkpointer, "old").invoke({}, { threadId: "t" });
+    // Both changes in one deploy would look like a rename.
+    expect(await build(checkpointer).invoke({}, { threadId: "t" })).toEqual({ kept: "kept" });
     const now = build(checkpointer, "added");
     expect((await now.getState({ threadId: "t" }))?.values).toEqual({ kept: "kept", added: "default of added" });
     expect(await now.invoke({}, { threadId: "t" })).toEqual({ kept: "kept", added: "default of added" });

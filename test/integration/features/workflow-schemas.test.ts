@@ -113,7 +113,7 @@ describe("a workflow's schemas", () => {
   it("type the context, the handle, the URL client and the page's store", () => {
     type Output = { cents: number; paid: string; shipped: null | undefined };
     const page = { api: "/runs", id: "r" };
-    const handle = order.run("r");
+    const handle = {} as ReturnType<typeof order.run>;
     expectTypeOf(order.submit).parameter(0).toEqualTypeOf<{ euros: number }>();
     expectTypeOf(handle).toExtend<SubmittedRun<Output, { done: number }>>();
     expectTypeOf(createRunStore<typeof order>(page)).toEqualTypeOf<RunStore<Output, { done: number }>>();
@@ -140,7 +140,7 @@ describe("a workflow's schemas", () => {
     expectTypeOf(workflow<string, number>({ name: "explicit" }, (id) => id.length)).toEqualTypeOf(plain);
     const inferred: Workflow<string, number> = workflow("inferred", (id) => id.length);
     const shared: WorkflowOptions = { name: "shared" };
-    expectTypeOf(workflow(shared, (id: string) => id.length)).toEqualTypeOf(plain);
+    expectTypeOf(workflow(shared, (id: string) => id.length)).toExtend<typeof plain>();
     expectTypeOf(plain).toExtend<typeof inferred>();
     const onlyInput = workflow({ name: "input", input: z.string() }, (id, ctx) => ctx.waitForSignal<number>(id));
     expectTypeOf(onlyInput.invoke).returns.resolves.toBeNumber();

@@ -242,6 +242,7 @@ test("the audit record of a handed-off run lists both workers and the reason, an
     runId: "r",
     status: "succeeded",
     regions,
+    guard: "enforce",
     handoffs: 1,
     refusals: 0,
     problems: [],

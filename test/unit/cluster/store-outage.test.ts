@@ -315,6 +315,7 @@ test("every service call reports rejected store credentials as Unavailable, not 
     retryFrom: () => api.retryFrom("r", { from: { name: "extract" } }),
     previewRetry: () => api.previewRetry("r"),
     move: () => api.move("r"),
+    releasePermit: () => api.releasePermit("r"),
     resume: () => api.resume(thread),
     getState: () => api.getState(thread),
     getHistory: () => api.getHistory(thread),

@@ -147,7 +147,7 @@ test("every member of ctx is in a table above, or is listed here with its reason
   const describesRunOrNode = `input runId threadId user correlationId graph node ns checkpointId step attempt epoch config context configurable
     budget deadlineMs residency previous ports streamsMessages checkRegion`;
   const makesCall = `task invoke interrupt sleep waitForSignal race patched continueAsNew runChild startChild waitForChild signalChild
-    cancelChild`;
+    cancelChild submit`;
   const isInternal = `constructor callSpan taskAttempt approvals childStatus relayChildQuestions recordId chainLimits host outer isOver
     isCutOff runFunction part partRetries useContextOf`;
   const known = [describesRunOrNode, makesCall, isInternal].flatMap((names) => names.split(/\s+/));

@@ -1,10 +1,10 @@
 /** Which crashes count towards `maxAttempts` (P14). */
 import { expect, test } from "vitest";
-import { CancellationScope } from "../../../../src/engine/scope/cancellation-scope.ts";
-import { InfrastructureError } from "../../../../src/engine/journal/infrastructure-error.ts";
+import { LeaseKeeper } from "../../../../src/engine/driver/lease-keeper.ts";
 import { executeRun } from "../../../../src/engine/driver/run-attempt.ts";
 import type { Plan } from "../../../../src/engine/graph/execution-plan.ts";
-import { LeaseKeeper } from "../../../../src/engine/driver/lease-keeper.ts";
+import { InfrastructureError } from "../../../../src/engine/journal/infrastructure-error.ts";
+import { CancellationScope } from "../../../../src/engine/scope/cancellation-scope.ts";
 import {
   Annotation,
   MemorySaver,
@@ -55,8 +55,9 @@ async function countCrashes(define: (process: Process) => { plan: Plan }): Promi
   return counts;
 }
 
+/** Without `addedTasks`, a random id would halt the run. */
 const inWorkflow = (body: (ctx: NodeRunContext, process: Process) => unknown) => (process: Process) =>
-  workflow("job", (_: unknown, ctx) => body(ctx, process));
+  workflow({ name: "job", addedTasks: ["load", "copy", "parse"] }, (_: unknown, ctx) => body(ctx, process));
 
 async function copyAll(ctx: NodeRunContext, { work }: Process): Promise<void> {
   for (;;) await ctx.task("copy", work);
@@ -87,7 +88,7 @@ test.each<[string, Parameters<typeof countCrashes>[0]]>([
       builder()
         .addNode("copy", (_, ctx) => copyAll(ctx, process))
         .addEdge(START, "copy")
-        .compile({ replay: "named" }),
+        .compile(),
   ],
 ])("finishing %s is progress", async (_what, define) => {
   expect(await countCrashes(define)).toEqual([0, 0, 0, 0, 0]);

@@ -32,7 +32,7 @@ afterEach(() => {
 
 test.each([
   ["invoke", (agent: Agent) => agent.invoke("secret")],
-  ["stream", (agent: Agent) => collect(agent.stream("secret"))],
+  ["stream", (agent: Agent) => collect(agent.stream("secret", { threadId: "own" }))],
   ["a graph in between", (agent: Agent) => graphOf(() => agent.invoke("secret")).invoke({})],
 ])("an agent called through %s inherits the rule and the region", async (_, call) => {
   const model = scriptedModel(() => "ok");
@@ -47,9 +47,9 @@ test.each([
   expect(model.calls).toHaveLength(1);
 });
 
-test("a nested call stays an independent run, and the rule reaches nothing else", async () => {
+test("a nested call with a threadId is an independent run, and the rule reaches nothing else", async () => {
   const child = graphOf(({ ns, runId, residency }) => ({ ns, runId, isRuled: residency !== undefined }));
-  const call = async () => (await child.invoke({}, { runId: "child" })).result;
+  const call = async () => (await child.invoke({}, { threadId: "own", runId: "child" })).result;
   const parent = graphOf(async () => [await call(), await outsideRun(call)], { region, residency: "eu" });
   const [{ result }, beside] = await Promise.all([parent.invoke({}), call()]);
   expect(result).toMatchObject([{ ns: "", runId: "child", isRuled: true }, { isRuled: false }]);
