@@ -111,7 +111,9 @@ export class FeedReader {
   #wants({ event, position }: BufferedEvent): boolean {
     const { kind, stamp } = event;
     // What precedes the reader's cursor was delivered, or reported missing, on an earlier connection.
-    if (position ? !isAfter(position, this.#start) : stamp && !isLater(stamp, this.#last)) this.#missed = false;
+    const precedesCursor = position ? !isAfter(position, this.#start) : stamp && !isLater(stamp, this.#last);
+    // A commit that was stored before the feed began says nothing about the tokens that followed it.
+    if (precedesCursor && !(position && position.seq <= this.#buffer.floorSeq)) this.#missed = false;
     if (stamp && this.#hasPassed(stamp)) return false;
     const early = readEarlyUpdate(event);
     if (early) return this.#wantsEarly(event, early);

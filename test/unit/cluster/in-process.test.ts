@@ -252,9 +252,9 @@ test("the audit record of a handed-off run lists both workers and the reason, an
   const rows = entries.map(({ event, worker, attempt, reason, region }) => [event, worker, attempt, reason, region]);
   expect(rows[0]).toEqual(["admitted", "", 1, "", "eu-west-1"]);
   expect(rows).toContainEqual(["dispatched", first, 1, "", regions[0]]);
-  expect(rows).toContainEqual(["claimed", first, 1, "", regions[0]]);
+  expect(rows).toContainEqual(["claimed", first, 1, "guard enforce", regions[0]]);
   expect(rows).toContainEqual(["handed-off", first, 1, "lost", regions[0]]);
-  expect(rows).toContainEqual(["claimed", second, 2, "", regions[1]]);
+  expect(rows).toContainEqual(["claimed", second, 2, "guard enforce", regions[1]]);
   expect(rows.at(-1)).toEqual(["ended", second, 2, "succeeded", regions[1]]);
   expect(JSON.stringify(entries)).not.toContain('"t"');
 });

@@ -56,11 +56,14 @@ test.each(["none", "links"] as const)("every coordinator continues exactly (faul
 function shownSteps(received: readonly JoinedEvent[]) {
   const steps = [];
   let shown = { text: "", isRetracted: false };
+  let startsWithGap = false;
   for (const event of received) {
+    if (event.kind === "gap" && shown.text === "") startsWithGap = true;
     if (event.kind === "messages") shown = { text: shown.text + labelOf(event), isRetracted: false };
     if (event.kind === "retract") shown = { text: "", isRetracted: true };
     if (event.kind !== "updates") continue;
-    steps.push({ node: event.node, ...shown });
+    steps.push({ node: event.node, ...shown, startsWithGap });
+    startsWithGap = false;
     shown = { text: "", isRetracted: false };
   }
   return steps;
@@ -78,7 +81,9 @@ test("a lost worker's tokens are retracted, and no token is missing or repeated 
     ).toEqual(["one", "two", "three"]);
     const hasGap = received.some(({ kind }) => kind === "gap");
     const allowed = hasGap ? ["", "a", "ab", "abc", "abcd"] : ["abcd"];
-    for (const { text, isRetracted } of steps) if (!isRetracted) expect(allowed, context).toContain(text);
+    // A step may lack its first tokens only if a gap stands in their place.
+    for (const { text, isRetracted, startsWithGap } of steps)
+      if (!isRetracted) expect(startsWithGap ? [...allowed, "bcd", "cd", "d"] : allowed, context).toContain(text);
     if (received.some(({ kind }) => kind === "retract")) retractions++;
   }
   expect(retractions).toBeGreaterThan(10);
