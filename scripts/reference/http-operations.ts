@@ -111,6 +111,7 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
     route: "POST /runs/{id}/retry-preview",
     summary: "Show what a retry would discard",
     body: "RetryOptions",
+    omit: ["afterCleanup"],
     response: "RetryPreview",
   },
   moveRun: {
