@@ -1,4 +1,5 @@
 import { AgentmaticError } from "../../../errors.ts";
+import { isTerminal } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
 import { defaultReleaseAfterMs, releaseIdleClaims } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
@@ -51,6 +52,7 @@ export class ThreadExpiry extends PeriodicSweep {
     await releaseIdleClaims(this.#saver, Math.min(beforeMs, nowMs - defaultReleaseAfterMs));
     await refreshCompanions(this.#saver, beforeMs, nowMs);
     await this.#keepInterruptedThreads(beforeMs, nowMs);
+    await this.#keepRecentlyAbortedThreads(beforeMs, nowMs);
     await this.#keepOtherGraphsThreads(beforeMs);
     const pendingThreads = await findThreadsWithPendingWork(this.#saver, nowMs);
     for (const threadId of pendingThreads) await touchThread(this.#saver, threadId, nowMs);
@@ -72,6 +74,19 @@ export class ThreadExpiry extends PeriodicSweep {
       if (threadId !== undefined) await deleteThread(this.#saver, threadId, { ports: this.ports });
     } catch (thrown) {
       if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
+    }
+  }
+
+  /**
+   * A store counts admissions and checkpoints as use, and a run that fails or is cancelled ends with neither. An unfinished run may
+   * end like that during this sweep.
+   */
+  async #keepRecentlyAbortedThreads(beforeMs: number, nowMs: number): Promise<void> {
+    const statuses = ["queued", "running", "failed", "cancelled", "dead"] as const;
+    for await (const { spec, state } of eachRun(this.#saver, { statuses, limit: maxRunsPerQuery, omitInput: true })) {
+      const usedAtMs = isTerminal(state.status) ? (state.outcome?.atMs ?? spec.createdAtMs) : nowMs;
+      if (spec.createdAtMs < beforeMs && usedAtMs >= beforeMs)
+        await touchThread(this.#saver, spec.threadId, Math.ceil(usedAtMs));
     }
   }
 
