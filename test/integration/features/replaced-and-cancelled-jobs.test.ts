@@ -1,0 +1,92 @@
+/** A job keeps its ID, its end and its cleanup when new input replaces it, or an answer races its cancellation. */
+
+import { expect, it } from "vitest";
+import { AgentmaticError, workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
+import { readRunStanding } from "../../../src/storage/waits/chain/run-standing.ts";
+import { createDeployment } from "./job-apps.ts";
+
+it("gives the cleanup of a replaced run that run's ID", async () => {
+  const { start, ports } = createDeployment();
+  const cleaned: string[] = [];
+  const job = workflow(
+    { name: "job", key: () => "k", whenBusy: "interrupt", cleanup: (_input, _info, ctx) => cleaned.push(ctx.runId) },
+    (_: 0, ctx) => ctx.interrupt("Go?"),
+  );
+  const { graphs } = await start({ job });
+  for (const runId of ["old", "new"]) {
+    await ports.settle(graphs.job.submit(0, { runId }));
+    await ports.advance(1_000);
+  }
+  expect(cleaned).toEqual(["old"]);
+});
+
+it("keeps a run cancelled while an answer that lost to the cancellation is queued", async () => {
+  const { start, ports, openStore } = createDeployment();
+  const [store, statuses] = [openStore(), [] as string[]];
+  const { runs } = await start({ job: workflow("job", (_: 0, ctx) => ctx.interrupt("Go?")) }, { store });
+  await runs.submit({ graph: "job", runId: "job", input: 0 });
+  await ports.advance(1_000);
+  const admit = store.admit.bind(store);
+  store.admit = async (admission) => {
+    store.admit = admit;
+    await runs.cancel("job");
+    const admitted = await admit(admission);
+    statuses.push((await readRunStanding(store, (await store.getRun("job"))!)).status);
+    return admitted;
+  };
+  await ports.settle(Promise.allSettled([runs.resume({ threadId: "job", answer: true })]));
+  await ports.advance(1_000);
+  expect([...statuses, (await runs.get("job")).status]).toEqual(["cancelled", "cancelled"]);
+});
+
+it("ends no run without its cleanup if a cancellation fails halfway while an answer is queued", async () => {
+  const { start, ports, openStore } = createDeployment();
+  const [store, cleaned] = [openStore(), [] as string[]];
+  const job = workflow({ name: "job", cleanup: () => cleaned.push("job") }, async (_: 0, ctx) => {
+    ctx.interrupt("Go?");
+    await ctx.waitForSignal("never");
+  });
+  const busy = workflow("busy", (_: 0, ctx) => ctx.task("work", () => sleep(ports.timers, 5_000)));
+  const { runs } = await start({ job, busy }, { store, slots: 1 });
+  for (const graph of ["job", "busy"]) {
+    await runs.submit({ graph, runId: graph, input: 0 });
+    await ports.advance(1_000);
+  }
+  await ports.settle(runs.resume({ threadId: "job", answer: true }));
+  const admit = store.admit.bind(store);
+  store.admit = () => Promise.reject(new AgentmaticError("Unavailable", "planned"));
+  await expect(ports.settle(runs.cancel("job"))).rejects.toThrow();
+  store.admit = admit;
+  await ports.advance(10_000);
+  expect([(await runs.get("job")).status, cleaned]).toEqual(["interrupted", []]);
+
+  await ports.settle(runs.cancel("job"));
+  await ports.advance(1_000);
+  expect([(await runs.get("job")).status, cleaned]).toEqual(["cancelled", ["job"]]);
+});
+
+it("spares the next run when the cancellation of a withdrawn answer arrives after it", async () => {
+  const { start, ports, openStore } = createDeployment();
+  const [store, cleaned] = [openStore(), [] as string[]];
+  const job = workflow(
+    { name: "job", key: () => "k", whenBusy: "interrupt", cleanup: (id: string) => cleaned.push(id) },
+    (_id: string, ctx) => ctx.interrupt("Go?"),
+  );
+  const busy = workflow("busy", (_: 0, ctx) => ctx.task("work", () => sleep(ports.timers, 5_000)));
+  const { runs } = await start({ job, busy }, { store, slots: 1 });
+  const { threadId } = await runs.submit({ graph: "job", runId: "old", input: "old" });
+  await ports.advance(1_000);
+  await runs.submit({ graph: "busy", input: 0 });
+  await ports.advance(1_000);
+  await ports.settle(runs.resume({ threadId, answer: true }));
+  const admit = store.admit.bind(store);
+  store.admit = async (admission) => {
+    store.admit = admit;
+    await runs.submit({ graph: "job", runId: "new", input: "new" });
+    return await admit(admission);
+  };
+  await ports.settle(runs.cancel("old"));
+  await ports.advance(10_000);
+  expect([cleaned, (await runs.get("new")).status]).toEqual([["old"], "interrupted"]);
+});
