@@ -1,5 +1,6 @@
 /** Two workers and two coordinators with the runs service, whose processes crash and freeze and whose store fails. */
 import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
+import type { CoordinatorOptions } from "../../../src/cluster/coordinator/options.ts";
 import { Worker, type WorkerOptions } from "../../../src/cluster/worker/worker.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { leaseMs, SimCluster, SimProcess, type Simulator } from "./simulated-cluster.ts";
@@ -7,15 +8,19 @@ import { leaseMs, SimCluster, SimProcess, type Simulator } from "./simulated-clu
 const addresses = ["w0", "w1"];
 const chaosMs = 30_000;
 const maxPauseMs = 6_000;
+const drainMs = 1_000;
+
+type Options = Pick<WorkerOptions, "graphs" | "slots"> & Pick<CoordinatorOptions, "queue" | "workflowKeys">;
 
 export class ChaoticCluster {
   readonly world: SimCluster;
-  readonly #options: Pick<WorkerOptions, "graphs" | "slots">;
+  #options: Options;
   readonly #sim: Simulator;
   readonly #processes = new Map<string, SimProcess>();
+  readonly #workers = new Map<string, Worker>();
   readonly #services = new Map<string, RunsService>();
 
-  constructor(sim: Simulator, options: Pick<WorkerOptions, "graphs" | "slots">) {
+  constructor(sim: Simulator, options: Options) {
     this.#options = options;
     this.#sim = sim;
     this.world = new SimCluster(sim);
@@ -27,7 +32,8 @@ export class ChaoticCluster {
     this.world.faultRate = 0.03;
     this.world.onCall = (proc) => {
       if (!proc.alive || !sim.chance(0.01)) return;
-      if (sim.chance(0.5)) return this.#restart(proc.name.split("#")[0]!);
+      const name = proc.name.split("#")[0]!;
+      if (sim.chance(0.5) && this.#processes.has(name)) return this.#restart(name);
       proc.pause();
       sim.after(sim.between(0, maxPauseMs), () => proc.resume());
     };
@@ -44,6 +50,16 @@ export class ChaoticCluster {
     for (const name of [...addresses, "c0", "c1"]) this.#restart(name);
   }
 
+  /** Drains one worker after the other, and replaces it with one that serves `graphs`. */
+  async deploy(graphs: Options["graphs"]): Promise<void> {
+    this.#options = { ...this.#options, graphs };
+    for (const name of addresses) {
+      // A worker that crashes while it drains never answers.
+      await Promise.race([this.#workers.get(name)?.shutDown(drainMs), this.#sim.sleep(3 * drainMs)]);
+      this.#restart(name);
+    }
+  }
+
   /** Repeats a call on random coordinators until one acknowledges it. */
   call(request: (api: RunsService["api"]) => Promise<unknown>): Promise<void> {
     return this.#retry(() => request(this.#sim.pick([...this.#services.values()]).api));
@@ -54,8 +70,10 @@ export class ChaoticCluster {
     const proc = new SimProcess(this.#sim, `${name}#${this.#sim.id()}`);
     this.#processes.set(name, proc);
     const shared = { saver: this.world.saver(proc), ports: proc.ports };
+    const { graphs, slots, ...coordinatorOptions } = this.#options;
     if (addresses.includes(name)) {
-      const worker = new Worker({ ...shared, ...this.#options, heartbeatMs: 500, leaseMs });
+      const worker = new Worker({ ...shared, graphs, ...(slots && { slots }), heartbeatMs: 500, leaseMs });
+      this.#workers.set(name, worker);
       void this.#retry(async () => {
         if (proc.alive) await worker.start();
         if (proc.alive) this.world.endpoints.set(name, { endpoint: worker.endpoint, proc });
@@ -65,6 +83,7 @@ export class ChaoticCluster {
     const dialer = this.world.dialer(proc);
     const coordinator = new CoordinatorCore({
       ...shared,
+      ...coordinatorOptions,
       dialer,
       workers: addresses,
       heartbeatTimeoutMs: 1_500,

@@ -192,6 +192,13 @@ export class SimProcess {
 export const leaseMs = 2_250;
 const uncheckedStartMs = (leaseMs * 2) / 3;
 
+interface ThreadClaim {
+  readonly epoch: number;
+  readonly atMs: number;
+  readonly runId: string;
+  readonly attempt: number;
+}
+
 /** Checks protocol invariants by observing store calls, independently of the engine and the saver. */
 export class InvariantChecker {
   readonly #sim: Simulator;
@@ -201,7 +208,7 @@ export class InvariantChecker {
   readonly #stored: Map<string, number> = new Map();
   readonly #claims: Map<string, number> = new Map();
   /** Each thread's latest epoch and when it was claimed. */
-  readonly #newest: Map<string, { readonly epoch: number; readonly atMs: number }> = new Map();
+  readonly #newest: Map<string, ThreadClaim> = new Map();
   readonly #ended: Map<string, RunStatus> = new Map();
   /** Each run's last observed state. */
   readonly #states: Map<string, Pick<RunState, "attempt" | "revision" | "status">> = new Map();
@@ -233,7 +240,7 @@ export class InvariantChecker {
       const claim = `${fence.threadId} ${fence.epoch}`;
       if (!this.#claims.has(claim)) {
         this.#claims.set(claim, this.#order);
-        this.#newest.set(fence.threadId, { epoch: fence.epoch, atMs: this.#sim.nowMs });
+        this.#newest.set(fence.threadId, { epoch: fence.epoch, atMs: this.#sim.nowMs, runId, attempt });
       }
     } else if (key === "putWrites") {
       (args[0] as Parameters<Saver["putWrites"]>[0]).forEach(({ fence, writes }, index) => {
@@ -300,6 +307,14 @@ export class InvariantChecker {
 
   #markStored(key: string): void {
     if (!this.#stored.has(key)) this.#stored.set(key, this.#order);
+  }
+
+  /** Whether the claim with this epoch is the thread's latest, and its run has been neither handed off nor ended. */
+  holdsClaim(threadId: string, epoch: number): boolean {
+    const newest = this.#newest.get(threadId);
+    if (newest?.epoch !== epoch) return false;
+    const state = this.#store.runs.get(newest.runId)?.state;
+    return state?.status === "running" && state.attempt === newest.attempt;
   }
 
   /** Checks that a starting task's result was not already stored when its worker claimed the thread. */

@@ -1,0 +1,14 @@
+/** Jobs with limits, keys, waits and children, under cancellation, expiry, erasure, a full queue, crashes and a deploy. */
+import { expect, test } from "vitest";
+import { givenSeed, isLong } from "../../../support/seed.ts";
+import { JobSimulation } from "./job-simulation.ts";
+
+const replayed = givenSeed();
+const seeds = replayed === undefined ? Array.from({ length: isLong ? 60 : 3 }, (_, index) => index + 1) : [replayed];
+
+test.each(seeds)("each submission is one run, within its limit and in its key's order (seed %i)", async (seed) => {
+  const simulation = new JobSimulation(seed);
+  expect(await simulation.run(36)).toEqual([]);
+  const statuses = [...simulation.model.runs.values()].map(({ endStatus }) => endStatus);
+  expect(statuses).toEqual(expect.arrayContaining(["succeeded", "cancelled"]));
+});
