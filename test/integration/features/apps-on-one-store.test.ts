@@ -168,6 +168,21 @@ test("a run that an app starts for another's graph belongs to that one", async (
   expect(sent.sort()).toEqual(["shop to scheduled", "shop to submitted"]);
 });
 
+test("a stored schedule is fired by the app that it names", async () => {
+  const { clock, store, sent, notify, start } = createSite();
+  const { key, version, value } = JSON.parse(
+    readFileSync(new URL("../../fixtures/documents/app-schedule.json", import.meta.url), "utf8"),
+  );
+  await (await start({ name: "shop", graphs: { notify: notify("shop") } })).stop();
+  await store.putDocument({ key, version, expected: null, value: new TextEncoder().encode(JSON.stringify(value)) });
+  await start({ name: "blog", graphs: { notify: notify("blog"), publish: workflow("publish", () => 1) } });
+  await clock.advance(minuteMs);
+  expect(sent).toEqual([]);
+  await start({ name: "shop", graphs: { notify: notify("shop") } });
+  await clock.advance(minuteMs);
+  expect(sent).toEqual(["shop to ada"]);
+});
+
 test("an app leaves another's schedules alone", async () => {
   const { clock, sent, notify, start } = createSite();
   await start({ name: "blog", graphs: { notify: notify("blog"), publish: workflow("publish", () => 1) } });
