@@ -9,13 +9,12 @@ import { createDeployment } from "./job-apps.ts";
 it("gives the cleanup of a replaced run that run's ID", async () => {
   const { start, ports } = createDeployment();
   const cleaned: string[] = [];
-  const job = workflow(
-    { name: "job", key: () => "k", whenBusy: "interrupt", cleanup: (_input, _info, ctx) => cleaned.push(ctx.runId) },
-    (_: 0, ctx) => ctx.interrupt("Go?"),
+  const job = workflow({ name: "job", cleanup: (_input, _info, ctx) => cleaned.push(ctx.runId) }, (_: 0, ctx) =>
+    ctx.interrupt("Go?"),
   );
   const { graphs } = await start({ job });
   for (const runId of ["old", "new"]) {
-    await ports.settle(graphs.job.submit(0, { runId }));
+    await ports.settle(graphs.job.submit(0, { runId, threadId: "t" }));
     await ports.advance(1_000);
   }
   expect(cleaned).toEqual(["old"]);
