@@ -9,10 +9,10 @@ import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-co
 import { invalid } from "../../../src/errors.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import type { RunsApi, RunWait } from "../../../src/run/api/runs-api.ts";
-import { explainPatchNeed, listPatchNeeds } from "../../../src/run/versions/patch-needs.ts";
 import { correctDeclaredRegion } from "../../../src/run/residency/platform-location.ts";
 import { Zones } from "../../../src/run/residency/zones.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
+import { explainPatchNeed, listPatchNeeds } from "../../../src/run/versions/patch-needs.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { findAppStore, withStore } from "../../settings/configured-store.ts";

@@ -27,7 +27,7 @@ it("the support desk remembers each user, asks staff and waits for a parcel", { 
   expect(await buildIfNeeded()).toMatchObject({ ok: true });
   const cwd = createDeskProject();
   const flags = ["--region", "eu-west-1", "--store", "sqlite:./desk.db?region=eu-west-1", "--listen", "127.0.0.1:0"];
-  const env = { AGENTMATIC_OUTBOUND_GUARD: "pinned", AGENTMATIC_HOST_REGIONS: "payments.example.eu=eu" };
+  const env = { AGENTMATIC_HOST_REGIONS: "payments.example.eu=eu" };
   await using server = await start(process.execPath, [command, "serve", "desk.ts", ...flags], { cwd, env });
   const { host } = new URL(await waitForLangGraphApi(server, { timeoutMs }));
   for (const file of ["backend.ts", "back-office.ts"]) {

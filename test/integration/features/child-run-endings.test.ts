@@ -67,7 +67,9 @@ describe("a started child that cannot be admitted", () => {
     ["name", "receipt"],
   ])("leaves a failed run that can be retried after a deploy, if called by %s", async (_how, child) => {
     const [ports, saver, onRunEnd] = [virtualPorts(), new MemorySaver(), vi.fn()];
-    const checkout = workflow("checkout", (order: string, ctx) => ctx.startChild(child as string, order, { detached: true }));
+    const checkout = workflow("checkout", (order: string, ctx) =>
+      ctx.startChild(child as string, order, { detached: true }),
+    );
     const before = await inApp({ checkout }, saver, ports, { onRunEnd });
     const { runId } = await ports.settle(before.graphs.checkout.invoke("7", { threadId: "t" }));
     await ports.advance(1_000);

@@ -6,12 +6,12 @@ import { AgentmaticSaver, fromLangGraph } from "../../../adapters/langgraph/mod.
 import { systemPorts } from "../../../src/ports.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { isTerminal, type RunRecord } from "../../../src/run/run-record.ts";
-import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
 import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
 import { decodeChannelValues } from "../../../src/storage/checkpoint/format/decode-channel-values.ts";
 import type { OpenInterrupt } from "../../../src/storage/checkpoint/format/decode-stored-interrupts.ts";
-import { loadRunResult } from "../../../src/storage/checkpoint/read/load-run-result.ts";
 import { MemorySaver as Store } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { loadRunResult } from "../../../src/storage/checkpoint/read/load-run-result.ts";
 import { sampled } from "../../support/seed.ts";
 import { executeAttempt } from "./execute-attempt.ts";
 import { type Fault, failingSaver } from "./failing-saver.ts";

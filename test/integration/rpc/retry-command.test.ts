@@ -34,9 +34,7 @@ test("retries the selected runs once, and skips and marks those that were recove
     const { output, code } = await cli("--json", "runs", "retry", ...flags);
     expect(code).toBe(0);
     const { results } = JSON.parse(output) as { results: { run: { runId: string }; [field: string]: unknown }[] };
-    return Object.fromEntries(
-      results.map(({ run, skipped }) => [run.runId, skipped ?? "selected"]),
-    );
+    return Object.fromEntries(results.map(({ run, skipped }) => [run.runId, skipped ?? "selected"]));
   };
 
   for (const runId of ["plain", "twice", "resumed", "old"]) await submit(runId);
@@ -54,8 +52,7 @@ test("retries the selected runs once, and skips and marks those that were recove
   const { output } = await cli("runs", "retry", ...filters);
   expect(output).toContain("retrying 1 of 2");
   expect(output).toContain("2 retried, 1 skipped");
-  for (const runId of ["plain", "twice"])
-    expect((await runs.wait(runId)).run.status).toBe("succeeded");
+  for (const runId of ["plain", "twice"]) expect((await runs.wait(runId)).run.status).toBe("succeeded");
   expect(await retry(...filters)).toEqual(skipped);
 
   const listed = (await cli("runs", "list", "--status", "failed")).output;

@@ -1,9 +1,9 @@
 /** P5 (docs/internals/protocol.md): the lease is checked before each task, not once per superstep. */
 import { expect, test } from "vitest";
-import { CancellationScope } from "../../../../src/engine/scope/cancellation-scope.ts";
+import type { HeldLease } from "../../../../src/engine/driver/lease-keeper.ts";
 import { executeRun } from "../../../../src/engine/driver/run-attempt.ts";
 import type { Plan } from "../../../../src/engine/graph/execution-plan.ts";
-import type { HeldLease } from "../../../../src/engine/driver/lease-keeper.ts";
+import { CancellationScope } from "../../../../src/engine/scope/cancellation-scope.ts";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";

@@ -80,7 +80,7 @@ test.each(["cancelled", "replaced"])("the next run does not take the signals of 
 });
 
 test("a stored signal keeps its recipient", async () => {
-  const value = readFileSync(new URL("../../../fixtures/documents/addressed-signal.json", import.meta.url));
+  const value = readFileSync(new URL("../../../fixtures/documents/addressed-signal.bin", import.meta.url));
   const saver = new MemorySaver();
   await saver.putDocument({ key: "signal/t", version: "1", expected: null, value: new Uint8Array(value) });
   const inbox = await new SignalInbox(saver, "t", virtualPorts()).read();

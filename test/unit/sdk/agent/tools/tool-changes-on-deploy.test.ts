@@ -17,8 +17,8 @@ import {
   tool,
 } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
-import { graphRefOf, servesVersion } from "../../../../../src/run/versions/graph-version.ts";
 import type { Runner } from "../../../../../src/run/runner-interface.ts";
+import { graphRefOf, servesVersion } from "../../../../../src/run/versions/graph-version.ts";
 import { createConversationChannel } from "../../../../../src/sdk/agent/messages.ts";
 import type { ToolOptions } from "../../../../../src/sdk/agent/tools/tool.ts";
 import { scripted, toolCallPart } from "../model-helpers.ts";
