@@ -89,3 +89,28 @@ it("spares the next run when the cancellation of a withdrawn answer arrives afte
   await ports.advance(10_000);
   expect([cleaned, (await runs.get("new")).status]).toEqual([["old"], "interrupted"]);
 });
+
+it("completes the cancellation of a run that paused at a question just before its process stopped", async () => {
+  const { start, ports, openStore } = createDeployment();
+  const [store, cleaned] = [openStore(), [] as string[]];
+  const job = workflow({ name: "job", cleanup: () => cleaned.push("job") }, (_: 0, ctx) => ctx.interrupt("Go?"));
+  const first = await start({ job }, { store });
+  const commit = store.commit.bind(store);
+  store.commit = async (commits) => {
+    if (commits.some(({ finish }) => finish)) {
+      store.admit = () => Promise.reject(new AgentmaticError("Unavailable", "planned"));
+      await first.runs.cancel("job");
+    }
+    return await commit(commits);
+  };
+  await first.runs.submit({ graph: "job", runId: "job", input: 0 });
+  await ports.advance(1_000);
+  expect(await first.runs.get("job")).toMatchObject({ status: "interrupted", cancelRequested: true });
+  await ports.settle(first.close());
+
+  // An app that knows its clock to be virtual does not scan for stranded runs.
+  const timers = { after: (delayMs: number, run: () => void) => ports.timers.after(delayMs, run) };
+  const { runs } = await start({ job }, { ports: { ...ports, timers } });
+  await ports.advance(30_000);
+  expect([(await runs.get("job")).status, cleaned]).toEqual(["cancelled", ["job"]]);
+});

@@ -11,6 +11,7 @@ import { putIfAbsent, readDocumentVersion } from "../../../run/store/document-sc
 import { encodeTimer, timerRankOf } from "../../../run/store/timer-documents.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readThreadRuns } from "../chain/read-chain.ts";
+import { readRunStanding } from "../chain/run-standing.ts";
 import { childCheckIntervalMs } from "../children/child-check-interval.ts";
 import { ChildLog } from "../children/child-log.ts";
 import { deleteUnusedTimer } from "../delete-unused-timer.ts";
@@ -29,11 +30,13 @@ export async function restoreWakeUp(saver: Saver, runId: string, ports: Ports): 
   let status = await readWaitStatus(saver, run, ports);
   if (status.kind === "none" && isHeldRun(run) && (await restoreHeldRun(saver, run, ports)))
     status = await readWaitStatus(saver, run, ports);
-  if (!("waits" in status)) return false;
   const { spec } = run;
-  const { kind, waits } = status;
   // Derived keys let repeated repairs share a timer.
   const derivedId = hashJson([spec.threadId, runId], 32);
+  if (status.kind === "none" && (await isCancellationPending(saver, run)))
+    return await storeTimer(saver, spec, spec.createdAtMs, derivedId, true);
+  if (!("waits" in status)) return false;
+  const { kind, waits } = status;
   if (kind === "due") return await storeTimer(saver, spec, spec.createdAtMs, derivedId);
 
   const parentRunIds = new Set(waits.flatMap(({ wait }) => wait.children ?? []).map(({ parentRunId }) => parentRunId));
@@ -60,10 +63,17 @@ export async function restoreChildTimer(saver: Saver, parent: ParentRef, ports: 
   return owner !== undefined && (await restoreWakeUp(saver, owner, ports));
 }
 
+/** A run can pause at a question just as it is cancelled. No timer ends that pause if its coordinator dies before it does. */
+async function isCancellationPending(saver: Saver, run: RunRecord): Promise<boolean> {
+  if (!run.state.cancelRequested) return false;
+  const { latest, status } = await readRunStanding(saver, run);
+  return status === "interrupted" && latest.ticket === run.ticket;
+}
+
 /** Returns false if the timer was stored already. */
-async function storeTimer(saver: Saver, spec: RunSpec, dueMs: number, id: string): Promise<boolean> {
+async function storeTimer(saver: Saver, spec: RunSpec, dueMs: number, id: string, cancel?: true): Promise<boolean> {
   const timer = encodeTimer(
-    { dueMs, runId: spec.runId, threadId: spec.threadId, ...timerRankOf(spec) },
+    { dueMs, runId: spec.runId, threadId: spec.threadId, ...timerRankOf(spec), ...(cancel && { cancel }) },
     { next: () => id },
   );
   return (await readDocumentVersion(saver, timer.key)) === undefined && (await putIfAbsent(saver, timer));
