@@ -81,6 +81,7 @@ test.each(["sqlite", "postgres"])(
       AGENTMATIC_TOKENS: join(folder, "tokens"),
       AGENTMATIC_ENCRYPTION_KEYS: `k1:${key.toString("base64")}`,
       AGENTMATIC_WEBHOOK_SECRET: `whsec_${signing.toString("base64")}`,
+      AGENTMATIC_WEBHOOK_HOSTS: refusingAddress,
       AGENTMATIC_TELEMETRY_CONTENT: "off",
       AGENTMATIC_LOG: "debug",
       AGENTMATIC_LOG_FORMAT: kind === "sqlite" ? "json" : "text",
