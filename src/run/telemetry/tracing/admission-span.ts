@@ -1,6 +1,5 @@
 /** The admission span, which connects the caller's trace to all attempts of a run. */
 import { AgentmaticError } from "../../../errors.ts";
-import { submittedRunId } from "../../chain-links.ts";
 import type { Admitted } from "../../store/run-store-interface.ts";
 import { isRestricted, toIdAttributes } from "./run-id-attributes.ts";
 import type { AdmissionSpanRequest, Admit, Spans } from "./tracing-interface.ts";
@@ -15,7 +14,7 @@ export async function admitTraced(
   try {
     const admitted = await admit(span.trace ?? trace);
     const { spec } = admitted.record;
-    const ids = { ...spec, runId: submittedRunId(spec) };
+    const ids = { ...spec, runId: spec.chain?.id ?? spec.runId };
     span.set(toIdAttributes(ids, isRestricted(spec.residency, spans.content?.forResidency(spec.residency))));
     return admitted;
   } catch (thrown) {
