@@ -47,8 +47,9 @@ export const app = createApp({
   background: env.ROLE !== "script",
 });
 
+// A pause adds a listener for `unhandledRejection`, which early-helper.test.ts covers.
 const countHandlers = () =>
-  ["SIGTERM", "SIGINT", "uncaughtException", "unhandledRejection"].map((name) => process.listenerCount(name)).join();
+  ["SIGTERM", "SIGINT", "uncaughtException"].map((name) => process.listenerCount(name)).join();
 const handlersBefore = countHandlers();
 const ids = (id: string) => ({ threadId: id, runId: id });
 
