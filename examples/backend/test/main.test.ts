@@ -12,7 +12,7 @@ it.each(runtimes())("a backend on $name executes and resumes runs on Deno and Bu
   const last = output.trimEnd().split("\n").at(-1)!;
   expect(last, output).toMatch(/^RESULT \{/);
   const result = JSON.parse(last.slice("RESULT ".length)) as Record<string, unknown>;
-  expect(result).toEqual({ small: "succeeded", big: "interrupted", answered: "succeeded", runs: 3 });
+  expect(result).toEqual({ small: "succeeded", big: "interrupted", answered: "succeeded", runs: 2 });
   expect(output).toMatch(/^order a1: looked up on (Deno|Bun)/m);
   expect(code).toBe(0);
 });

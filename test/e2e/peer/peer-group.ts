@@ -79,6 +79,8 @@ export class PeerGroup {
     const flags = [...extraFlags, "--peers", this.addresses.join(), "--id", address, "--consensus", consensus];
     flags.push("--takeover-ms", String(limits.takeoverMs));
     if (consensus === "raft") flags.push("--data-dir", dataDir);
+    // Isolated peers listen on public addresses, and the test's client has no store to sign with.
+    if (this.#options.isolated) flags.push("--allow-unauthenticated");
     if (this.etcd) flags.push("--etcd", this.etcd.endpoints.map((url) => this.#topology.urlForPeers(url)).join());
     const store = this.#topology.urlForPeers(this.cluster.url);
     const worker = await this.cluster.startWorker({ ...workerOptions, store, leaseMs: limits.leaseMs, flags });

@@ -119,7 +119,8 @@ describe("the hook on Error", () => {
   });
 
   const source = new URL("../../../../../src/engine/records/calls/", import.meta.url);
-  /** Runs a program in a process of its own, in which no error has been restored. */
+  const testOnNode = test.runIf(!process.versions.deno && !process.versions.bun);
+  /** Runs a program in a Node process of its own, in which no error has been restored. */
   function evaluate(program: string, ...flags: string[]): unknown {
     const start = `import { replaceByStoredForm, isPartialError } from "${source}stored-error.ts"; class Declined extends Error {}`;
     const text = `${start} const print = (...values) => console.log(JSON.stringify(values)); ${program}`;
@@ -127,7 +128,7 @@ describe("the hook on Error", () => {
     return JSON.parse(execFileSync(process.execPath, args, { encoding: "utf8" }));
   }
 
-  test("keeps a hook that exists, and that of another copy of the package", () => {
+  testOnNode("keeps a hook that exists, and that of another copy of the package", () => {
     const program = `
       const ordinary = Function.prototype[Symbol.hasInstance];
       Object.defineProperty(Error, Symbol.hasInstance, {
@@ -142,7 +143,7 @@ describe("the hook on Error", () => {
     expect(evaluate(program)).toEqual([true, true, true]);
   });
 
-  test("is left out under frozen intrinsics, where the error counts as changed", () => {
+  testOnNode("is left out under frozen intrinsics, where the error counts as changed", () => {
     const program = `
       const error = replaceByStoredForm(new Declined("no"));
       print(error.message, error instanceof Error, error instanceof Declined, isPartialError(error));`;
