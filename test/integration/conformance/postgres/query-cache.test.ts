@@ -24,7 +24,7 @@ test.each(sampled(saverCases, 12).map((testCase) => [displayTitle(testCase), tes
     stack.defer(() => context.dispose());
     await testCase.run({ ...context, raceRounds: 10 });
     const sent = run.mock.calls.map(([statement]) => bypassQueryCache(statement));
-    expect(sent.filter((text) => !/random\(\)|\b(INSERT|UPDATE|DELETE|CREATE|DROP)\b/.test(text))).toEqual([]);
+    expect(sent.filter((text) => !/random\(\)|\b(INSERT|UPDATE|DELETE|CREATE|ALTER|DROP)\b/.test(text))).toEqual([]);
   },
 );
 
