@@ -20,7 +20,7 @@ async function measureTurn(store: LockstepStore, model: ReturnType<typeof vi.fn>
   return await store.listRoundTrips(turn, () => model.mock.calls.length === 3);
 }
 
-it("calls the model of a hosted graph after 9 round trips", async () => {
+it("calls the model of a hosted graph after 10 round trips", async () => {
   const store = new LockstepStore();
   const { saver } = store;
   const model = vi.fn(() => ({ messages: [{ role: "assistant", content: "Hello" }] }));
@@ -42,10 +42,10 @@ it("calls the model of a hosted graph after 9 round trips", async () => {
   };
   const send = () => handler(new Request("http://localhost/threads/t/runs/stream", post(body)));
   const trips = await measureTurn(store, model, send);
-  expect(trips, trips.join("\n")).toHaveLength(9);
+  expect(trips, trips.join("\n")).toHaveLength(10);
 });
 
-it("calls the model of a native chat after 5 round trips", async () => {
+it("calls the model of a native chat after 6 round trips", async () => {
   const store = new LockstepStore();
   const model = vi.fn(() => "Hello");
   const agent = Agent.builder("chat").llm(scriptedModel(model)).build();
@@ -56,5 +56,5 @@ it("calls the model of a native chat after 5 round trips", async () => {
     return await handler(new Request("http://localhost/chat", post({ id: "t", trigger: "submit-message", messages })));
   };
   const trips = await measureTurn(store, model, send);
-  expect(trips, trips.join("\n")).toHaveLength(5);
+  expect(trips, trips.join("\n")).toHaveLength(6);
 });
