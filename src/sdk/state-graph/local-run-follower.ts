@@ -162,8 +162,10 @@ export class LocalRunFollower {
   }
 
   async #wake(run: RunRecord, status: WaitStatus): Promise<void> {
-    const { runner, graph } = this.#options;
+    const { runner, graph, saver } = this.#options;
     const { runId, threadId } = run.spec;
+    // Only an app can continue such a run. Here it would halt.
+    if (await waitsForChildren(saver, threadId)) return;
     const wakeRun = status.kind === "woken" ? status.wakeRun : undefined;
     const handle = await runner.start({ ...buildJoiningWakeRequest(run, wakeRun), graph });
     this.keepFollowing(threadId, handle);
@@ -178,4 +180,11 @@ export class LocalRunFollower {
   #warn(runId: string, { code }: { readonly code: string }): void {
     this.#options.ports.logger.log("warn", "A wake run did not succeed", { runId, code });
   }
+}
+
+/** Whether an app, or release 0.6, has left the thread waiting for children. */
+export async function waitsForChildren(saver: Saver, threadId: string): Promise<boolean> {
+  // The follower retries or reports a failing store.
+  const head = await readWaitingHead(saver, threadId).catch(() => undefined);
+  return pendingWaits(head).some(({ wait, owner }) => owner && wait.kind === "child");
 }
