@@ -32,6 +32,8 @@ export interface LocalRunFollowerOptions {
   readonly hasReader: (runId: string) => boolean;
   /** Throws `ResidencyViolation` if this process may not handle the thread. */
   readonly checkThread: (threadId: string) => Promise<unknown>;
+  /** Set if the runner also executes children, as that of a run without a store does. */
+  readonly hostsChildren?: true;
 }
 
 /** How long a due run is left to a chat's response, which starts the wake run itself in order to receive its events. */
@@ -162,10 +164,10 @@ export class LocalRunFollower {
   }
 
   async #wake(run: RunRecord, status: WaitStatus): Promise<void> {
-    const { runner, graph, saver } = this.#options;
+    const { runner, graph, saver, hostsChildren } = this.#options;
     const { runId, threadId } = run.spec;
-    // Only an app can continue such a run. Here it would halt.
-    if (await waitsForChildren(saver, threadId)) return;
+    // Such a run would halt here, so it is left to an app.
+    if (!hostsChildren && (await waitsForChildren(saver, threadId))) return;
     const wakeRun = status.kind === "woken" ? status.wakeRun : undefined;
     const handle = await runner.start({ ...buildJoiningWakeRequest(run, wakeRun), graph });
     this.keepFollowing(threadId, handle);
