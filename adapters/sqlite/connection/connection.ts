@@ -108,7 +108,7 @@ async function connect(db: Database, synchronous: Synchronous): Promise<SqliteCo
     },
     exec: (text) => db.exec(text),
     truncateWal() {
-      // If it cannot get the write lock, this checkpoint goes on without it. Waiting for the lock avoids that.
+      // If it cannot get the write lock, this checkpoint proceeds without it. Waiting for the lock avoids that.
       if (checkpoints) db.exec("PRAGMA busy_timeout = 500");
       try {
         return !sql<{ busy: number }>("PRAGMA wal_checkpoint(TRUNCATE)").get()?.busy;

@@ -97,7 +97,7 @@ export class LocalRunFollower {
     let hasTried = false;
     let mayBeEarly = !endedAsHeld(end);
     const act = async (outcome: FollowOutcome, hasWaited: boolean): Promise<"done" | "yield"> => {
-      // A start that has failed may still have stored the wake run, which nobody else would execute.
+      // A start that has failed may still have stored the wake run, which no other process would execute.
       if (leaves() || !(outcome.kind === "due" || (outcome.kind === "continued" && hasTried))) return "done";
       if (chain.isFollowed(runId) || (mayBeEarly && !hasWaited)) return "yield";
       hasTried = true;
