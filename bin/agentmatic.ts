@@ -22,16 +22,17 @@ const modules = {
 setProcessTitle("agentmatic");
 markCommandProcess();
 
-const program = makeProgram({ version: packageVersion, worker: { script: workerFile, args: [] }, modules });
-const isServer = () => ["serve", "dev"].includes(program.args[0] ?? "");
-// A command that follows a run would otherwise never end. Shells report death by SIGPIPE as 141.
-handleClosedPipes(() => {
-  if (!isServer()) process.exit(process.exitCode ?? 141);
-});
 // Bundlers merge shared modules into this one, and a chunk that imports them would deadlock on a top-level await.
 void main();
 
 async function main(): Promise<void> {
+  const options = { version: packageVersion, worker: { script: workerFile, args: [] }, modules };
+  const program = await makeProgram(options, process.argv.slice(2));
+  const isServer = () => ["serve", "dev"].includes(program.args[0] ?? "");
+  // A command that follows a run would otherwise never end. Shells report death by SIGPIPE as 141.
+  handleClosedPipes(() => {
+    if (!isServer()) process.exit(process.exitCode ?? 141);
+  });
   try {
     await program.parseAsync();
   } catch (thrown) {

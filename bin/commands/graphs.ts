@@ -26,9 +26,7 @@ interface StoreOptions {
 
 const storeOption = ["--store <url>", "store URL (default: the same as for agentmatic-worker)"] as const;
 
-export function addGraphs(program: Command): void {
-  const graphs = program.command("graphs").description("list, draw, register and retire graphs");
-
+export function defineGraphs(graphs: Command): void {
   graphs
     .command("list <module>")
     .description("list graph names and versions")

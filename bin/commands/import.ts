@@ -33,10 +33,8 @@ Examples:
   agentmatic import --from postgres://reader@db.internal/app --to postgres://owner@db.internal/agents --dry-run
   agentmatic import --from sqlite:./checkpoints.db --to sqlite:./agentmatic.db --thread user-42`;
 
-export function addImport(program: Command): void {
-  program
-    .command("import")
-    .description("import threads and their history from a LangGraph.js database")
+export function defineImport(importCommand: Command): void {
+  importCommand
     .requiredOption("--from <url>", "source LangGraph database: postgres://… or sqlite:FILE")
     .option("--to <url>", "destination store, such as sqlite:FILE or postgres://…")
     .option("--schema <name>", "Postgres schema of the source tables (default: public)")

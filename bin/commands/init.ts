@@ -13,10 +13,8 @@ interface Flags {
   readonly region?: string;
 }
 
-export function addInit(program: Command): void {
-  program
-    .command("init [dir]")
-    .description("create a project with an agent, a chat page, a test and a Compose file")
+export function defineInit(init: Command): void {
+  init
     .addOption(
       new Option(
         "--template <name>",

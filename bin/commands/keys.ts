@@ -22,9 +22,7 @@ interface Options {
   readonly store?: string;
 }
 
-export function addKeys(program: Command): void {
-  const keys = program.command("keys").description("retire a store's old encryption keys");
-
+export function defineKeys(keys: Command): void {
   keys
     .command("status")
     .description("count what each key protects; exits with 1 if a key is missing")

@@ -32,9 +32,7 @@ interface ForgetOptions extends Options {
   readonly rules?: boolean;
 }
 
-export function addResidency(program: Command): void {
-  const residency = program.command("residency").description("manage a store's region and residency audit records");
-
+export function defineResidency(residency: Command): void {
   residency
     .command("set-region <region>")
     .description("permanently set the region of a store that was set up without one")
@@ -89,10 +87,10 @@ export function addResidency(program: Command): void {
     });
 
   addAllowList(residency);
+}
 
-  program
-    .command("audit")
-    .description("verify all runs that have a residency rule; exits with 1 if there are problems")
+export function defineAudit(audit: Command): void {
+  audit
     .addOption(
       timeOption("--since <time>", "select runs accepted since this date or age, such as 7d").makeOptionMandatory(),
     )

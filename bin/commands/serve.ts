@@ -26,9 +26,8 @@ Examples:
   agentmatic serve ./graphs.ts --listen 0.0.0.0:9095 --tokens ./tokens
   agentmatic serve --store postgres://db.internal/agents --dns agentmatic-worker:9090`;
 
-export function addServe(program: Command, worker: WorkerCommand): void {
-  addServeFlags(program.command("serve [module]"))
-    .description("serve a module or langgraph.json in production, with local workers or in front of a cluster")
+export function defineServe(serve: Command, worker: WorkerCommand): void {
+  addServeFlags(serve)
     .addHelpText("after", examples)
     .action((module: string | undefined, flags: ServeFlags) => runServer(module, flags, worker));
 }

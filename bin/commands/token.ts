@@ -8,10 +8,8 @@ import { storeOption } from "./store-option.ts";
 
 const lifetimeMs = 3_600_000;
 
-export function addToken(program: Command): void {
-  program
-    .command("token")
-    .description("print a bearer token that the store's workers and peers accept for an hour")
+export function defineToken(command: Command): void {
+  command
     .option("--rotate", "first replace the cluster secret, which revokes all earlier tokens within a minute")
     .option(...storeOption)
     .action((options: { readonly store?: string; readonly rotate?: boolean }) =>

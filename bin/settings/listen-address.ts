@@ -4,9 +4,7 @@ import { tlsFrom } from "../../adapters/host/config/tls-options.ts";
 import { parseAddress } from "../../adapters/host/network/address.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Flags } from "../worker-cli/flags.ts";
-
-/** Where `serve` and `dev` listen, and where the other commands look for them. */
-export const defaultServer = "127.0.0.1:9095";
+import { defaultServer } from "./default-server.ts";
 
 /**
  * Returns the address for `PORT`, or undefined if it is not set. Hosting platforms expect all interfaces, but a stray

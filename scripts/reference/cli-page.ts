@@ -5,9 +5,10 @@ import { makeProgram, type ProgramOptions } from "../../bin/commands/program.ts"
 import { root } from "../command.ts";
 import { page } from "./markdown.ts";
 
+// The other options are used only when a command runs.
+const program = await makeProgram({ version: "0" } as ProgramOptions);
+
 export function cliPage(): string {
-  // The other options are used only when a command runs.
-  const program = makeProgram({ version: "0" } as ProgramOptions);
   return page(
     "Command-line reference",
     "The `--help` text of every command. For an introduction, see [The command line](../guides/integration/command-line.md).",

@@ -6,9 +6,7 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { formatTable, type Output, outputFor } from "../output.ts";
 import { credentials, serversOf } from "./server-connection.ts";
 
-export function addPeers(program: Command): void {
-  const peers = program.command("peers").description("manage the members of a Raft cluster");
-
+export function definePeers(peers: Command): void {
   peers
     .command("list")
     .description("list members with their role and load")

@@ -28,9 +28,7 @@ const exitCodes: Partial<Record<RunStatus, number>> = { failed: 3, cancelled: 3,
 /** The events that are printed. With `--wait`, the server buffers them until the command has joined the run. */
 const events = ["updates", "custom"] as const;
 
-export function addRuns(program: Command): void {
-  const runs = program.command("runs").description("submit, inspect and control runs");
-
+export function defineRuns(runs: Command): void {
   runs
     .command("submit <graph>")
     .description("start a run")

@@ -19,9 +19,7 @@ interface PutOptions extends ContextFlags {
   readonly input: string;
 }
 
-export function addSchedules(program: Command): void {
-  const schedules = program.command("schedules").description("manage scheduled runs");
-
+export function defineSchedules(schedules: Command): void {
   addStoreFlags(schedules.command("list"))
     .description("list schedules and their next run times")
     .action(async (_options: object, command: Command) => {

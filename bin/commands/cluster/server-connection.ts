@@ -9,7 +9,7 @@ import { tlsFrom } from "../../../adapters/host/config/tls-options.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
-import { defaultServer } from "../../settings/listen-address.ts";
+import { defaultServer } from "../../settings/default-server.ts";
 import { type Output, outputFor } from "../output.ts";
 import { explainTlsError } from "./explain-tls-error.ts";
 import { commandRegion, storeFlagOf, withStoreRuns } from "./store-connection.ts";

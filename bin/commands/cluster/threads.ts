@@ -8,9 +8,7 @@ import { parseMetadata } from "./json-arguments.ts";
 import { addThreadSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 
-export function addThreads(program: Command): void {
-  const threads = program.command("threads").description("find, inspect and manage threads");
-
+export function defineThreads(threads: Command): void {
   addThreadSearch(threads);
   addCrudCommands(threads);
 

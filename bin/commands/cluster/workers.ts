@@ -12,38 +12,33 @@ const runsShown = 15;
 /** Clears the terminal and moves the cursor to the top. */
 const clearScreen = "\u001b[2J\u001b[H";
 
-export function addWorkers(program: Command): void {
-  program
-    .command("workers")
-    .description("list the cluster's workers")
-    .action(async (_options: object, command: Command) => {
-      await withRunsClient(command, async (client, output) => {
-        const fleet = await client.workers();
-        output.print(fleet, () => formatFleet(fleet));
-      });
+export function defineWorkers(workers: Command): void {
+  workers.action(async (_options: object, command: Command) => {
+    await withRunsClient(command, async (client, output) => {
+      const fleet = await client.workers();
+      output.print(fleet, () => formatFleet(fleet));
     });
+  });
+}
 
-  program
-    .command("top")
-    .description("show a live view of workers and runs (Ctrl-C to quit)")
-    .option("--once", "print one snapshot and exit")
-    .action(async ({ once }: { once?: boolean }, command: Command) => {
-      await withRunsClient(command, async (client, output) => {
-        const read = async () => ({
-          fleet: await client.workers(),
-          live: await client.list({ statuses: ["running", "queued"], limit: runsShown }),
-        });
-        for (;;) {
-          const snapshot = await (once ? read() : tolerateOutage(read));
-          if (!once && process.stdout.isTTY && !command.optsWithGlobals().json) process.stdout.write(clearScreen);
-          output.print(snapshot, () =>
-            "problem" in snapshot ? snapshot.problem : formatTop(snapshot.fleet, snapshot.live),
-          );
-          if (once) return;
-          await sleep(refreshIntervalMs);
-        }
+export function defineTop(top: Command): void {
+  top.option("--once", "print one snapshot and exit").action(async ({ once }: { once?: boolean }, command: Command) => {
+    await withRunsClient(command, async (client, output) => {
+      const read = async () => ({
+        fleet: await client.workers(),
+        live: await client.list({ statuses: ["running", "queued"], limit: runsShown }),
       });
+      for (;;) {
+        const snapshot = await (once ? read() : tolerateOutage(read));
+        if (!once && process.stdout.isTTY && !command.optsWithGlobals().json) process.stdout.write(clearScreen);
+        output.print(snapshot, () =>
+          "problem" in snapshot ? snapshot.problem : formatTop(snapshot.fleet, snapshot.live),
+        );
+        if (once) return;
+        await sleep(refreshIntervalMs);
+      }
     });
+  });
 }
 
 /** Returns transient errors as values, so that a brief outage does not end the live view. */

@@ -14,10 +14,8 @@ const sampleIntervalMs = 1_000;
 const maxSeconds = 86_400;
 const maxCores = 4_096;
 
-export function addDoctor(program: Command): void {
-  program
-    .command("doctor [metrics]")
-    .description("check a setup end to end, or sample a worker's metrics and report whether a cluster would help")
+export function defineDoctor(doctor: Command): void {
+  doctor
     .option(
       "--setup",
       `check the store, workers, credentials, versions, regions and clocks (the default unless ${defaultMetrics} serves metrics)`,

@@ -15,10 +15,8 @@ interface Flags extends CompileFlags, ImageFlags {
   readonly executable?: string;
 }
 
-export function addBuild(program: Command, modules: WorkerModules): void {
-  program
-    .command("build [module]")
-    .description("package a worker with a module or langgraph.json; prints a Containerfile by default")
+export function defineBuild(build: Command, modules: WorkerModules): void {
+  build
     .option("--image <name>", "build a container image from the current directory")
     .option("--with <program>", "container build tool, such as podman or buildah", "docker")
     .option("--platform <list>", "image platforms, such as linux/amd64,linux/arm64")
@@ -41,6 +39,6 @@ export function addBuild(program: Command, modules: WorkerModules): void {
         throw invalid("module", `${module} is not a file; pass the module that exports the graphs`);
       if (flags.executable !== undefined) return await buildExecutable(path, flags.executable, flags, modules);
       const { buildImage } = await import("./build-image.ts");
-      await buildImage(path, { ...program.opts<Pick<ImageFlags, "envFile">>(), ...flags });
+      await buildImage(path, { ...build.parent!.opts<Pick<ImageFlags, "envFile">>(), ...flags });
     });
 }

@@ -42,7 +42,7 @@ async function agentmatic<T>(...args: string[]): Promise<T> {
     return true;
   });
   try {
-    const program = makeProgram({
+    const program = await makeProgram({
       version: "1",
       worker: { script: "none", args: [] },
       modules: { worker: "", liveness: "" },

@@ -184,7 +184,7 @@ test("the command line manages and finds threads and runs", async () => {
     vi.unstubAllEnvs();
   });
   const cli = async (line: string) => {
-    const program = makeProgram({ version: "0", worker: { script: "", args: [] }, modules: {} as never });
+    const program = await makeProgram({ version: "0", worker: { script: "", args: [] }, modules: {} as never });
     await program.parseAsync(["--server", formatAddress(server.address), ...line.split(" ")], { from: "user" });
     return write.mock.lastCall?.[0];
   };

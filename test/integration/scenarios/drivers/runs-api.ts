@@ -94,7 +94,7 @@ async function runCommand(args: readonly string[]): Promise<Wire> {
     (text: Wire, ...rest: Wire[]) => commandOutput.getStore()?.push(text) !== undefined || writeStdout(text, ...rest),
   );
   const lines: string[] = [];
-  const program = makeProgram({
+  const program = await makeProgram({
     version: "0",
     worker: { script: "", args: [] },
     modules: { worker: "", liveness: "" },

@@ -5,7 +5,8 @@ import { afterEach, expect, it, vi } from "vitest";
 import { storeUrlFromEnv } from "../../../../adapters/host/config/store-url-from-env.ts";
 import { applyProjectEnv, isSetByProject } from "../../../../bin/loader/env-files.ts";
 import { withConfiguredStore } from "../../../../bin/settings/configured-store.ts";
-import { chooseServerAddress, defaultServer } from "../../../../bin/settings/listen-address.ts";
+import { defaultServer } from "../../../../bin/settings/default-server.ts";
+import { chooseServerAddress } from "../../../../bin/settings/listen-address.ts";
 
 afterEach(() => vi.unstubAllEnvs());
 
