@@ -21,9 +21,8 @@ interface Options {
   readonly store?: string;
 }
 
-export function addErase(program: Command): void {
-  addSubjectOptions(program.command("erase"))
-    .description("delete all threads, runs, memories and other records of a tenant or person")
+export function defineErase(eraseCommand: Command): void {
+  addSubjectOptions(eraseCommand)
     .option("--dry-run", "report what would be deleted without deleting it")
     .option("--cancel", "cancel unfinished runs first")
     .action(async (options: Options & { dryRun?: boolean; cancel?: boolean }, command: Command) => {
@@ -36,9 +35,8 @@ export function addErase(program: Command): void {
     });
 }
 
-export function addExport(program: Command): void {
-  addSubjectOptions(program.command("export"))
-    .description("print all data of a tenant or person as a readable JSON array, or as JSON lines with --json")
+export function defineExport(exportCommand: Command): void {
+  addSubjectOptions(exportCommand)
     .option("--region <region>", "this machine's region, for data with a residency rule (default: AGENTMATIC_REGION)")
     .action(async (options: Options & { region?: string }, command: Command) => {
       const { region = environment().AGENTMATIC_REGION } = options;
