@@ -8,7 +8,7 @@ export const dailyReport = workflow(
     input: z.object({ to: z.email().default("staff@example.com") }),
     schedule: { cron: "0 7 * * *", timeZone: "UTC" },
     // A task that throws is tried again after a growing delay, also across a restart.
-    taskDefaults: { retryPolicy: { maxAttempts: 5, initialInterval: 200, pause: true } },
+    taskDefaults: { retryPolicy: { maxAttempts: 5, initialInterval: 200 } },
   },
   async ({ to }, ctx) => {
     // A task's result is stored, so this query is not repeated after a crash.

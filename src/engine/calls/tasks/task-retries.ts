@@ -55,6 +55,13 @@ export class TaskRetries implements StoredRetries {
     return parent.options.scope.waits !== undefined && !parent.outermost.options.location.plan.isTurn;
   }
 
+  /** A pause repeats every function around the task, and a graph's node may have effects outside its tasks. */
+  get pausesByDefault(): boolean {
+    for (let each: TaskAttempt | undefined = this.#options.parent; each; each = each.outer)
+      if (!each.options.location.plan.functional) return false;
+    return true;
+  }
+
   async backOff(attempt: number, thrown: unknown, { delayMs, pauses }: RetryDelay): Promise<void> {
     const { parent, name, reporter } = this.#options;
     // The caller's retry may be running the same task, and owns the record.

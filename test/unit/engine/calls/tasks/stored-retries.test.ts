@@ -112,9 +112,58 @@ describe("a retry with pause", () => {
   );
 });
 
-test("a long delay without pause gets one warning", async () => {
+describe("a retry that does not set pause", () => {
+  const minute = { initialInterval: 60_000, logWarning: false };
+
+  test.each([
+    ["pauses a workflow for a minute, whatever the jitter", minute, {}, 1],
+    ["pauses for a minute that the error requests", { logWarning: false }, { retryAfterMs: 60_000 }, 1],
+    ["stays in memory for less", { ...minute, initialInterval: 59_999 }, {}, 2],
+    ["differs from pause: false", { ...minute, pause: false }, {}, 2],
+  ])("%s", async (_, retryPolicy, fields, callCount) => {
+    const { thread, failing, count } = setup();
+    await thread.run((ctx) => ctx.task({ name: "send", retryPolicy }, failing("send", 1, fields)));
+    expect(count("send")).toBe(callCount);
+    expect(await thread.open()).toHaveLength(2 - callCount);
+  });
+
+  test("does not repeat the node of a graph, also inside a workflow", async () => {
+    const { failing, count, finish } = setup();
+    const graph = new StateGraph({ a: Annotation<number>() })
+      .addNode("n", async (_, ctx) => {
+        failing("node", 0)();
+        await ctx.task({ name: "send", retryPolicy: minute }, failing("send", 1));
+      })
+      .addEdge("__start__", "n")
+      .compile();
+    await finish(() => graph.invoke({}));
+    expect([count("node"), count("send")]).toEqual([1, 2]);
+  });
+
+  test("waits in memory without a store, and in a cleanup handler", async () => {
+    const { thread, failing, count, finish } = setup();
+    const send = workflow({ name: "send", ports: thread.ports }, (_: number, ctx) =>
+      ctx.task({ name: "send", retryPolicy: minute }, failing("send", 1)),
+    );
+    expect(await thread.ports.settle(send.invoke(0))).toBe("send");
+    const failed = finish(failing("body"), {
+      cleanup: async (_input, _end, ctx) =>
+        void (await ctx.task({ name: "undo", retryPolicy: minute }, failing("undo", 1))),
+    });
+    await expect(failed).rejects.toThrow("outage");
+    expect(count("undo")).toBe(2);
+  });
+});
+
+test("a long delay that holds its slot gets one warning", async () => {
   const { thread, failing, finish } = setup();
-  const retryPolicy = { initialInterval: 301_000, maxInterval: 301_000, jitter: false, logWarning: false };
+  const retryPolicy = {
+    initialInterval: 301_000,
+    maxInterval: 301_000,
+    jitter: false,
+    logWarning: false,
+    pause: false,
+  };
   await finish((ctx) => ctx.task({ name: "send", retryPolicy }, failing("send", 2)));
   expect(thread.warnings).toEqual(["retry-holds-slot"]);
 });
