@@ -205,6 +205,7 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
   deleteSchedule: { route: "DELETE /schedules/{id}", summary: "Delete a schedule", status: 204 },
   pauseSchedule: { route: "POST /schedules/{id}/pause", summary: "Pause a schedule", status: 204 },
   resumeSchedule: { route: "POST /schedules/{id}/resume", summary: "Resume a paused schedule", status: 204 },
+  runSchedule: { route: "POST /schedules/{id}/run", summary: "Start one run of a schedule now", response: "RunView" },
   getItem: { route: "GET /store/items", summary: "Get an item", response: "StoreItem" },
   putItem: {
     route: "PUT /store/items",

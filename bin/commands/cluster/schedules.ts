@@ -1,8 +1,8 @@
 /** `agentmatic schedules …`: manages scheduled runs. */
 
 import { type Command, Option } from "commander";
+import { withMiddleware } from "../../../src/run/api/middleware.ts";
 import type { ScheduleView } from "../../../src/run/api/runs-api.ts";
-import { setSchedulePaused } from "../../../src/run/api/set-schedule-paused.ts";
 import { requireTime } from "../../settings/parse-time.ts";
 import { formatTable } from "../output.ts";
 import { type ContextFlags, parseContextFlags } from "./context-flags.ts";
@@ -68,16 +68,25 @@ export function defineSchedules(schedules: Command): void {
       });
     });
 
+  addStoreFlags(schedules.command("run <id>"))
+    .description("start one run of a cron schedule now, even if it is paused")
+    .action(async (scheduleId: string, _options: object, command: Command) => {
+      await withRunsClient(command, async (client, output) => {
+        const run = await withMiddleware(client, {}).runSchedule(scheduleId);
+        output.print(run, () => run.runId);
+      });
+    });
+
   addStoreFlags(schedules.command("pause <id>"))
     .description("start no more runs until the schedule is resumed")
     .action(async (scheduleId: string, _options: object, command: Command) => {
-      await withRunsClient(command, (client) => setSchedulePaused(client, scheduleId, true));
+      await withRunsClient(command, (client) => withMiddleware(client, {}).pauseSchedule(scheduleId));
     });
 
   addStoreFlags(schedules.command("resume <id>"))
     .description("continue a paused schedule with its next tick")
     .action(async (scheduleId: string, _options: object, command: Command) => {
-      await withRunsClient(command, (client) => setSchedulePaused(client, scheduleId, false));
+      await withRunsClient(command, (client) => withMiddleware(client, {}).resumeSchedule(scheduleId));
     });
 
   addStoreFlags(schedules.command("delete <id>"))

@@ -193,6 +193,10 @@ export const operations: OperationTable = {
     rpc: "ResumeSchedule", route: "POST /schedules/:id/resume", parameters: ["scheduleId", "signal"], returns: "nothing",
     permission: "run", ids: ["scheduleId"], content: "none", tenancy: "ids", residency: "none", retry: "safe",
   },
+  runSchedule: {
+    rpc: "RunSchedule", route: "POST /schedules/:id/run", parameters: ["scheduleId", "signal"], returns: "run",
+    permission: "run", ids: ["scheduleId"], content: "none", tenancy: "ids", residency: "entries", retry: "never",
+  },
   schedules: {
     rpc: "ListSchedules", route: "GET /schedules", parameters: ["signal", "request"], returns: "schedules",
     permission: "read", ids: ["threadId", "scheduleId"], content: "none", tenancy: "partition", residency: "entries", retry: "safe",

@@ -38,7 +38,7 @@ describe("a declared schedule", () => {
     const [{ runs }] = [await start(graphs), await start(graphs)];
     expect(await ticksIn(2 * minuteMs)).toEqual(["digest", "digest"]);
     const [listed] = await runs.schedules();
-    expect(Object.keys(listed!).sort()).toEqual(["cron", "lastRunId", "nextMs", "run", "scheduleId"]);
+    expect(Object.keys(listed!).sort()).toEqual(["cron", "isDeclared", "lastRunId", "nextMs", "run", "scheduleId"]);
     expect([listed!.scheduleId, warnings]).toEqual(["workflow.digest", []]);
   });
 

@@ -77,6 +77,7 @@ const samples: Record<keyof Runs, Sample> = {
   putItem: [(runs) => runs.putItem({ ...item, value: {} }), "PUT /store/items", { ...item, value: {} }],
   pauseSchedule: [(runs) => runs.pauseSchedule("t"), "POST /schedules/t/pause"],
   resumeSchedule: [(runs) => runs.resumeSchedule("t"), "POST /schedules/t/resume"],
+  runSchedule: [(runs) => runs.runSchedule("t"), "POST /schedules/t/run"],
   deleteItem: [(runs) => runs.deleteItem(item), "DELETE /store/items?namespace=notes&key=k"],
   deleteSchedule: [(runs) => runs.deleteSchedule("t"), "DELETE /schedules/t"],
   deleteThread: [(runs) => runs.deleteThread({ threadId }), "DELETE /threads/t"],

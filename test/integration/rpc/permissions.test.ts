@@ -96,6 +96,7 @@ const rpcs: Record<Action, readonly string[]> = {
     "DeleteSchedule",
     "PauseSchedule",
     "ResumeSchedule",
+    "RunSchedule",
     "CreateThread",
     "PatchThread",
     "DeleteThread",

@@ -59,6 +59,24 @@ test("overlap and pauses survive HTTP and RPC", async () => {
   expect((await client.schedules())[0]).not.toHaveProperty("isPaused");
 });
 
+test("runSchedule starts one run of a paused schedule, and redacts it for a caller outside its rule", async () => {
+  const { put, connectFrom, executed, executions } = await startCluster();
+  await put({ cron: yearly, run: { ...run, metadata: { about: "private" }, context: { residency: "eu" } } });
+  const [inside, outside] = [await connectFrom(eu), await connectFrom("us-east-1")];
+  await inside.pauseSchedule("s");
+  const first = await inside.runSchedule("s");
+  expect(first.metadata).toEqual({ about: "private" });
+  expect((await inside.wait(first.runId)).output).toEqual(run.input);
+  const second = await outside.runSchedule("s");
+  expect(JSON.stringify(second)).not.toContain("private");
+  await executions(2);
+  expect(executed).toEqual([first.runId, second.runId]);
+  expect(await inside.schedules()).toMatchObject([{ isPaused: true, lastRunId: second.runId }]);
+  await put({ atMs: Date.now() + 3_600_000, run });
+  await expect(inside.runSchedule("s")).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await expect(inside.runSchedule("none")).rejects.toMatchObject({ code: "NotFound" });
+});
+
 test("runsFetch runs stored schedules without any request", async () => {
   const { coordinator, stored, executed, executions } = await startCluster();
   await stored.put("s", { scheduleId: "s", atMs: 0, nextMs: 0, run }, null);

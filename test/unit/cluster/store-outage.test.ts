@@ -325,6 +325,7 @@ test("every service call reports rejected store credentials as Unavailable, not 
     putSchedule: () => api.putSchedule({ scheduleId: "s", atMs: 5_000, run: { graph: "steps" } }),
     deleteSchedule: () => api.deleteSchedule("s"),
     pauseSchedule: () => api.pauseSchedule("s"),
+    runSchedule: () => api.runSchedule("s"),
     resumeSchedule: () => api.resumeSchedule("s"),
     schedules: () => api.schedules(),
   };

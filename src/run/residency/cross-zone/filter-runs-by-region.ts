@@ -56,6 +56,9 @@ export function filterRunsByRegion(runs: RunsApi, region: string, rules: RuleLoo
       for (const run of page.runs) views.push((await isRunVisible(run.runId)) ? run : redactRun(run, {}));
       return { ...page, runs: views };
     },
+    // A schedule's run is unknown before the call. Every other call that returns a run has been checked by then.
+    run: async (run, { scheduleId }) =>
+      scheduleId === undefined || (await isRunVisible(run.runId)) ? run : redactRun(run, {}),
     schedule: async (schedule) => (await redactSchedules([schedule], rules, allowsCaller))[0]!,
     schedules: (schedules) => redactSchedules(schedules, rules, allowsCaller),
   };

@@ -1,12 +1,13 @@
 /** The HTTP routes that manage schedules. */
 import type { Hono } from "hono";
 import { invalid } from "../../../errors.ts";
+import { withMiddleware } from "../../../run/api/middleware.ts";
 import type { RunsApi, ScheduleRequest } from "../../../run/api/runs-api.ts";
-import { setSchedulePaused } from "../../../run/api/set-schedule-paused.ts";
 import { checkOptions, type RunsEnv, submitFields } from "../parse-run-options.ts";
 import { checkNestedObject, readBody } from "../request-body.ts";
 
 export function addScheduleRoutes(app: Hono<RunsEnv>, runs: RunsApi): void {
+  const { pauseSchedule, resumeSchedule, runSchedule } = withMiddleware(runs, {});
   app.get("/schedules", async (c) => c.json({ schedules: await runs.schedules() }));
   app.put("/schedules/:id", async (c) => {
     const body = await readBody<ScheduleRequest>(c.req.raw, ["cron", "timeZone", "atMs", "overlap", "run"]);
@@ -17,13 +18,14 @@ export function addScheduleRoutes(app: Hono<RunsEnv>, runs: RunsApi): void {
     return c.json(await runs.putSchedule({ ...body, run, scheduleId: c.req.param("id") }));
   });
   app.post("/schedules/:id/pause", async (c) => {
-    await setSchedulePaused(runs, c.req.param("id"), true);
+    await pauseSchedule(c.req.param("id"));
     return c.body(null, 204);
   });
   app.post("/schedules/:id/resume", async (c) => {
-    await setSchedulePaused(runs, c.req.param("id"), false);
+    await resumeSchedule(c.req.param("id"));
     return c.body(null, 204);
   });
+  app.post("/schedules/:id/run", async (c) => c.json(await runSchedule(c.req.param("id"))));
   app.delete("/schedules/:id", async (c) => {
     await runs.deleteSchedule(c.req.param("id"));
     return c.body(null, 204);

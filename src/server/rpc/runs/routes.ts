@@ -9,7 +9,6 @@ import { withMiddleware } from "../../../run/api/middleware.ts";
 import { moveRun } from "../../../run/api/move-run-to-version.ts";
 import type { RetryFromOptions } from "../../../run/api/retry-api.ts";
 import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../../run/api/runs-api.ts";
-import { setSchedulePaused } from "../../../run/api/set-schedule-paused.ts";
 import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
 import { rejectIdentityKeys } from "../../../run/request/reject-identity-keys.ts";
 import { withHeartbeats } from "../../../util/stream-keepalive.ts";
@@ -65,7 +64,10 @@ export interface RunRoutesOptions {
 export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router: ConnectRouter) => void {
   const runs = rejectIdentityKeys(api);
   const data = dataApiOf(runs);
-  const { releasePermit, retryFrom, previewRetry } = withMiddleware(runs, {});
+  const { pauseSchedule, resumeSchedule, runSchedule, releasePermit, retryFrom, previewRetry } = withMiddleware(
+    runs,
+    {},
+  );
   const { timers = systemPorts.timers } = options;
   const mapError = createErrorMapper(options.onError);
   const unary = createUnaryWrapper(mapError, options.contextOf);
@@ -239,13 +241,14 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       return {};
     }),
     pauseSchedule: unary(async ({ scheduleId }) => {
-      await setSchedulePaused(runs, scheduleId, true);
+      await pauseSchedule(scheduleId);
       return {};
     }),
     resumeSchedule: unary(async ({ scheduleId }) => {
-      await setSchedulePaused(runs, scheduleId, false);
+      await resumeSchedule(scheduleId);
       return {};
     }),
+    runSchedule: unary(async ({ scheduleId }) => ({ run: runToWire(await runSchedule(scheduleId)) })),
     listSchedules: unary(async () => ({ schedules: (await runs.schedules()).map(listedScheduleToWire) })),
     workers: unary(async () => fleetToWire(await runs.workers())),
   };

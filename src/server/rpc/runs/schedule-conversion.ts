@@ -20,6 +20,7 @@ export function scheduleToWire(schedule: ScheduleRequest & Partial<Omit<Schedule
     problem,
     overlap: schedule.overlap ?? "",
     paused: schedule.isPaused ?? false,
+    declared: schedule.isDeclared ?? false,
     ...(schedule.skippedMs === undefined ? {} : { skipped: timestampFromMs(schedule.skippedMs) }),
     ...(atMs === undefined ? {} : { at: timestampFromMs(atMs) }),
     ...(nextMs === undefined || nextMs === Number.MAX_SAFE_INTEGER ? {} : { next: timestampFromMs(nextMs) }),
@@ -64,5 +65,6 @@ export function scheduleFromWire(path: string, message: wire.Schedule | undefine
     ...(overlap ? { overlap: overlap as NonNullable<ScheduleView["overlap"]> } : {}),
     ...(skipped ? { skippedMs: timestampMs(skipped) } : {}),
     ...(paused ? { isPaused: true } : {}),
+    ...(message?.declared ? { isDeclared: true } : {}),
   };
 }
