@@ -9,36 +9,69 @@ import { createDeployment } from "./job-apps.ts";
 
 const hourMs = 3_600_000;
 
+const queues = [{ max: 5 }, { perKey: { waiting: 5 } }, { scope: "cluster", perKey: { waiting: 5 } }] as const;
+
 describe("a full queue", () => {
-  it.each([{ max: 5 }, { perKey: { waiting: 5 } }, { scope: "cluster", perKey: { waiting: 5 } }] as const)(
-    "admits wake-ups, answers, cancellations and a holder's children, under %j",
-    async (queue) => {
-      const { start, ports, openStore } = createDeployment();
-      const step = workflow("step", (n: number) => n);
-      const wait = workflow("wait", (_: 0, ctx) => ctx.sleep(hourMs));
-      const job = workflow({ name: "job", concurrency: 1 }, async (n: number, ctx) => {
-        await ctx.sleep(5_000);
-        await ctx.waitForSignal("go");
-        ctx.interrupt("Go?");
-        return await ctx.runChild(step, n);
-      });
-      const { graphs } = await start(
-        { job, step, wait },
-        { queue, store: Object.defineProperty(openStore(), "shared", { value: true }) },
-      );
-      const submit = (n: number) => ports.settle(graphs.job.submit(n, { tenant: "t" }));
-      const [holder, unwanted] = [await submit(0), await ports.settle(graphs.wait.submit(0, { tenant: "t" }))];
-      for (let n = 1; n <= 5; n++) await ports.advance(200).then(() => submit(n));
-      await ports.advance(1_000);
-      await expect(submit(6)).rejects.toEqual(errorWith("ResourceExhausted"));
-      await ports.settle(unwanted.cancel());
-      await holder.signal("go");
-      await ports.advance(10_000);
-      await ports.settle(holder.answer((await holder.get()).interrupts[0]!.id, true));
-      expect(await ports.settle(holder.result(), { limitMs: 10_000 })).toBe(0);
-      expect((await unwanted.get()).status).toBe("cancelled");
-    },
-  );
+  it.each(queues)("admits repeated requests and the first answer to each question, under %j", async (queue) => {
+    const { start, ports, openStore } = createDeployment();
+    const block = workflow({ name: "block", concurrency: 1 }, (_: 0, ctx) => ctx.sleep(hourMs));
+    const ask = workflow("ask", (_: 0, ctx) =>
+      Promise.all(
+        ["a", "b"].map((name) =>
+          ctx.task(name, async () => {
+            const answer = ctx.interrupt(name);
+            await sleep(ports.timers, 5_000);
+            return answer;
+          }),
+        ),
+      ),
+    );
+    const store = Object.defineProperty(openStore(), "shared", { value: true });
+    const { graphs, runs } = await start({ block, ask }, { queue, store });
+    const submit = (runId: string) => ports.settle(graphs.ask.submit(0, { tenant: "t", runId }));
+    const run = await submit("first");
+    for (let n = 0; n <= 5; n++)
+      await ports.advance(200).then(() => ports.settle(graphs.block.submit(0, { tenant: "t" })));
+    await ports.advance(1_000);
+    await expect(submit("second")).rejects.toEqual(errorWith("ResourceExhausted"));
+    expect((await submit("first")).id).toBe("first");
+
+    const [{ threadId }, { interrupts }] = [await runs.get(run.id), await run.get()];
+    const answer = (runId: string, index: number) =>
+      ports.settle(runs.resume({ threadId, runId, answer: { [interrupts[index]!.id]: runId }, whenBusy: "enqueue" }));
+    await answer("a", 0);
+    await answer("b", 1);
+    await expect(answer("again", 1)).rejects.toEqual(errorWith("ResourceExhausted"));
+    expect(await ports.settle(run.result())).toEqual(["a", "b"]);
+    await answer("a", 0);
+  });
+
+  it.each(queues)("admits wake-ups, answers, cancellations and a holder's children, under %j", async (queue) => {
+    const { start, ports, openStore } = createDeployment();
+    const step = workflow("step", (n: number) => n);
+    const wait = workflow("wait", (_: 0, ctx) => ctx.sleep(hourMs));
+    const job = workflow({ name: "job", concurrency: 1 }, async (n: number, ctx) => {
+      await ctx.sleep(5_000);
+      await ctx.waitForSignal("go");
+      ctx.interrupt("Go?");
+      return await ctx.runChild(step, n);
+    });
+    const { graphs } = await start(
+      { job, step, wait },
+      { queue, store: Object.defineProperty(openStore(), "shared", { value: true }) },
+    );
+    const submit = (n: number) => ports.settle(graphs.job.submit(n, { tenant: "t" }));
+    const [holder, unwanted] = [await submit(0), await ports.settle(graphs.wait.submit(0, { tenant: "t" }))];
+    for (let n = 1; n <= 5; n++) await ports.advance(200).then(() => submit(n));
+    await ports.advance(1_000);
+    await expect(submit(6)).rejects.toEqual(errorWith("ResourceExhausted"));
+    await ports.settle(unwanted.cancel());
+    await holder.signal("go");
+    await ports.advance(10_000);
+    await ports.settle(holder.answer((await holder.get()).interrupts[0]!.id, true));
+    expect(await ports.settle(holder.result(), { limitMs: 10_000 })).toBe(0);
+    expect((await unwanted.get()).status).toBe("cancelled");
+  });
 });
 
 it("a key refuses its 501st waiting run, even before it holds the others", async () => {

@@ -97,12 +97,16 @@ export class JobSimulation {
     await this.cluster.call(async (api) => {
       if (!this.model.runs.has(job.id)) return;
       attempts++;
+      const wasStored = this.cluster.world.store.runs.has(job.id);
       try {
         view = await api.submit(request);
         this.model.accept(job, view.runId);
       } catch (thrown) {
+        const isRefused = AgentmaticError.is(thrown, "ResourceExhausted");
+        if (isRefused && wasStored && this.cluster.world.store.runs.has(job.id))
+          this.sim.reportProblem(`${job.id} was accepted, but its repetition is refused: ${thrown}`);
         // After an earlier attempt without an answer, the run may exist.
-        if (attempts > 1 || !AgentmaticError.is(thrown, "ResourceExhausted") || this.sim.chance(0.7)) throw thrown;
+        if (attempts > 1 || !isRefused || this.sim.chance(0.7)) throw thrown;
         this.sim.note(`${job.id} is refused`);
         this.model.runs.delete(job.id);
       }
@@ -172,10 +176,7 @@ export class JobSimulation {
     const request = { threadId, runId, answer: { [question.id]: true }, maxAttempts: 100 };
     void this.#continueRun(run, async (api) => {
       if (run.endStatus) return;
-      await api.resume(request).catch(async (thrown: unknown) => {
-        // A full queue may refuse the repetition of an answer that it has accepted.
-        if (!(await this.#store.getRun(runId))) throw thrown;
-      });
+      await api.resume(request);
     });
   }
 
