@@ -2,7 +2,8 @@ import { Code } from "@connectrpc/connect";
 import { Brain, CalendarClock, FlaskConical, Inbox, ListChecks, LogOut, MessagesSquare, Server } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { hasCode, hasToken, setToken } from "./api/client.ts";
-import { useGraphs } from "./api/queries.ts";
+import { useGraphs, usePermissions } from "./api/queries.ts";
+import { DialogHost } from "./components/action-dialog.tsx";
 import { ErrorBoundary } from "./components/error-boundary.tsx";
 import { InboxCount } from "./components/inbox-count.tsx";
 import { Page } from "./components/page.tsx";
@@ -34,6 +35,10 @@ const sections = [
 export function App(): ReactNode {
   const { page, params } = useRoute();
   const { error } = useGraphs();
+  const { mayWrite, isTenant } = usePermissions();
+  const menu = sections.filter((section) =>
+    section.page === "cluster" ? !isTenant : section.page !== "playground" || mayWrite,
+  );
   // Kept in state, because a refetch clears the query's error and would empty the form.
   const [signInError, setSignInError] = useState<Error | null>(null);
   if (!signInError && hasCode(error, Code.Unauthenticated)) setSignInError(error);
@@ -47,7 +52,7 @@ export function App(): ReactNode {
           <img src={logo} alt="" />
           agentmatic
         </div>
-        {sections.map((section) => (
+        {menu.map((section) => (
           <a key={section.page} href={href(section.page)} aria-current={section === current ? "page" : undefined}>
             <section.Icon />
             {section.label}
@@ -64,7 +69,7 @@ export function App(): ReactNode {
         )}
       </nav>
       <ErrorBoundary key={`${page} ${params.id}`}>
-        {Detail && params.id ? <Detail id={params.id} /> : <Main />}
+        <DialogHost>{Detail && params.id ? <Detail id={params.id} /> : <Main />}</DialogHost>
       </ErrorBoundary>
     </div>
   );

@@ -104,14 +104,22 @@ export function defineRuns(runs: Command): void {
   addStoreFlags(runs.command("signal <thread> <name> [payload]"))
     .description("send a signal to a thread, with an optional JSON payload")
     .option("--idempotency-key <key>", "ignore the signal if one with this name and key was already sent")
+    .option("--run <id>", "send it only to this run, and fail if the run has ended")
     .action(
-      async (threadId: string, name: string, json: string | undefined, options: SignalOptions, command: Command) => {
+      async (
+        threadId: string,
+        name: string,
+        json: string | undefined,
+        options: SignalOptions & { run?: string },
+        command: Command,
+      ) => {
         await withRunsClient(command, async (client, output) => {
           const payload = json === undefined ? null : parseJson("payload", json);
           const receipt = await dataApiOf(client).signal({
             threadId,
             name,
             payload,
+            runId: options.run,
             idempotencyKey: options.idempotencyKey,
           });
           output.print(receipt, () => (receipt.duplicate ? "already received" : "sent"));

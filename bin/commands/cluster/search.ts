@@ -3,6 +3,7 @@
 import { type Command, Option } from "commander";
 import { invalid } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
+import { waitReasons } from "../../../src/run/api/run-response-types.ts";
 import type { RunView } from "../../../src/run/api/runs-api.ts";
 import {
   type SearchRequest,
@@ -32,6 +33,7 @@ const unitMs: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600
 export function addRunSearch(runs: Command): void {
   addStoreFlags(searchCommand(runs, runStatuses))
     .option("--thread <id>", "filter by thread")
+    .addOption(new Option("--waiting-for <reason...>", "filter by what the runs wait for").choices(waitReasons))
     .action(async (flags: SearchFlags<RunStatus>, command: Command) => {
       await withRunsClient(command, async (client, output) => {
         const page = await dataApiOf(client).searchRuns(toRequest(flags));

@@ -45,6 +45,10 @@ export function isDisconnected(error: unknown): boolean {
   return hasCode(error, Code.Unavailable) || (error instanceof ConnectError && error.cause instanceof TypeError);
 }
 
+export function isOutcomeUnknown(error: unknown): boolean {
+  return isDisconnected(error) || hasCode(error, Code.DeadlineExceeded);
+}
+
 export function messageOf(error: unknown): string {
   return ConnectError.from(error).rawMessage;
 }

@@ -74,6 +74,18 @@ export function useGraphs() {
   });
 }
 
+/** What the token allows. Controls that change something stay hidden until the server has said so. */
+export function usePermissions(): { readonly mayWrite: boolean; readonly isTenant: boolean } {
+  const { data, isError } = useQuery({
+    queryKey: ["permissions"],
+    queryFn: () => client.getPermissions({}),
+    staleTime: "static",
+    retryOnMount: false,
+  });
+  // A server of an earlier release cannot tell, and refuses each call instead.
+  return { mayWrite: data ? !data.isReadOnly : isError, isTenant: data?.tenant !== undefined };
+}
+
 export function useRun(runId: string) {
   return useQuery({
     queryKey: ["run", runId],

@@ -1,8 +1,8 @@
-import { type PropsWithChildren, type ReactNode, useId, useState } from "react";
+import { createContext, type PropsWithChildren, type ReactNode, use, useId, useState } from "react";
 import type { Progress } from "../api/bulk-actions.ts";
-import { useLongAction } from "../api/queries.ts";
+import { useLongAction, usePermissions } from "../api/queries.ts";
 import { type Fields, withFields } from "./form.tsx";
-import { ErrorNotice } from "./notice.tsx";
+import { ActionError } from "./notice.tsx";
 
 interface Props extends PropsWithChildren {
   readonly label: string;
@@ -14,17 +14,30 @@ interface Props extends PropsWithChildren {
   readonly action: (fields: Fields, progress: Progress) => Promise<unknown>;
 }
 
-/** A button that asks before it acts. `children` explain the action, and may contain form fields. */
+const OpenContext = createContext<(dialog: Props) => void>(() => {});
+
+/**
+ * A button that asks before it acts, for a token that may write. `children` explain the action, and may contain form fields. If
+ * the action throws, the dialog stays open with its fields and shows the error.
+ */
 export function ActionDialog(props: Props): ReactNode {
-  // The props are frozen when the dialog opens, so a refresh cannot change what the user confirms.
+  const open = use(OpenContext);
+  if (!usePermissions().mayWrite) return null;
+  return (
+    <button type="button" className={props.tone} disabled={props.disabled} onClick={() => open(props)}>
+      {props.label}
+    </button>
+  );
+}
+
+/** Holds a page's open dialog with the props that it had then, so a refresh can neither close it nor change what the user confirms. */
+export function DialogHost({ children }: PropsWithChildren): ReactNode {
   const [opened, setOpened] = useState<Props>();
   return (
-    <>
-      <button type="button" className={props.tone} disabled={props.disabled} onClick={() => setOpened(props)}>
-        {props.label}
-      </button>
+    <OpenContext value={setOpened}>
+      {children}
       {opened && <OpenDialog {...opened} onClose={() => setOpened(undefined)} />}
-    </>
+    </OpenContext>
   );
 }
 
@@ -46,7 +59,7 @@ function OpenDialog({
       >
         <h2 id={titleId}>{title}</h2>
         {children}
-        <ErrorNotice error={error} />
+        <ActionError error={error} />
         <div className="row end">
           {total > 1 && (
             <span className="grow muted">

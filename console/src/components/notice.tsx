@@ -1,7 +1,7 @@
 import { Code } from "@connectrpc/connect";
 import { CircleAlert, CircleCheck, Info, TriangleAlert } from "lucide-react";
 import type { PropsWithChildren, ReactNode } from "react";
-import { hasCode, isDisconnected, messageOf } from "../api/client.ts";
+import { hasCode, isDisconnected, isOutcomeUnknown, messageOf } from "../api/client.ts";
 
 const icons = { good: CircleCheck, info: Info, warn: TriangleAlert, bad: CircleAlert };
 
@@ -27,6 +27,16 @@ export function ErrorNotice({ error }: { error: unknown }): ReactNode {
   return (
     <Notice tone={isDisconnected(error) ? "warn" : "bad"} title={titleOf(error)}>
       {messageOf(error)}
+    </Notice>
+  );
+}
+
+/** The error of a call that changes something. Without a response, that may still have happened. */
+export function ActionError({ error }: { error: unknown }): ReactNode {
+  if (!isOutcomeUnknown(error)) return <ErrorNotice error={error} />;
+  return (
+    <Notice tone="warn" title="Not confirmed">
+      This may or may not have taken effect. Check before you try again. ({messageOf(error)})
     </Notice>
   );
 }

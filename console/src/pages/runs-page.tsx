@@ -2,7 +2,7 @@ import { type ReactNode, useState } from "react";
 import { findAllRuns, maxSelectedRuns } from "../api/bulk-actions.ts";
 import { client } from "../api/client.ts";
 import { type Run, RunStatus, runStatusName, statusName, toMs } from "../api/messages.ts";
-import { useLongAction, useSearch } from "../api/queries.ts";
+import { useLongAction, usePermissions, useSearch } from "../api/queries.ts";
 import { withFields } from "../components/form.tsx";
 import { IdLink, StatusBadge } from "../components/labels.tsx";
 import { ErrorNotice, Notice } from "../components/notice.tsx";
@@ -51,6 +51,7 @@ export function RunsPage(): ReactNode {
 
 function RunList({ params }: { params: Params }): ReactNode {
   const [selected, select] = useState<readonly Run[]>([]);
+  const { mayWrite } = usePermissions();
   const query = useSearch(
     ["runs", params],
     () => client.searchRuns(toRunSearch(params)),
@@ -78,7 +79,7 @@ function RunList({ params }: { params: Params }): ReactNode {
   return (
     <Card
       title={selected.length > 0 ? `${selected.length.toLocaleString()} selected` : "Newest first"}
-      note={selectMatching}
+      note={mayWrite && selectMatching}
       actions={<RunActions runs={selected} onDone={() => select([])} />}
     >
       <ErrorNotice error={search.error} />
@@ -93,7 +94,7 @@ function RunList({ params }: { params: Params }): ReactNode {
             <Empty title="No runs">Change the filters, or start a run in the playground.</Empty>
           ) : (
             <Table
-              first={selectAll}
+              first={mayWrite && selectAll}
               columns={["Status", "Run and thread", "Graph", "User", "Created", "Duration", "Cost", "Details"]}
             >
               {runs.map((run) => (
@@ -114,13 +115,16 @@ function RunList({ params }: { params: Params }): ReactNode {
 }
 
 function RunRow({ run, isSelected, onToggle }: { run: Run; isSelected: boolean; onToggle: () => void }): ReactNode {
+  const { mayWrite } = usePermissions();
   const [ref, isSeen] = useSeen();
   const { durationMs, cost, isPartial, message } = useRunSummary(run, isSeen);
   return (
     <tr ref={ref} className="run-row">
-      <td>
-        <input type="checkbox" aria-label={`Select ${run.runId}`} checked={isSelected} onChange={onToggle} />
-      </td>
+      {mayWrite && (
+        <td>
+          <input type="checkbox" aria-label={`Select ${run.runId}`} checked={isSelected} onChange={onToggle} />
+        </td>
+      )}
       <td>
         <StatusBadge status={runStatusName(run)} />
       </td>

@@ -20,7 +20,7 @@ import type {
   ThreadState,
 } from "./runs-api.ts";
 import type { StoreItem, ThreadsPage, ThreadView } from "./thread-search-and-store-api.ts";
-import type { GraphDescription, Timeline } from "./timeline-and-graph-api.ts";
+import type { CallerPermissions, GraphDescription, Timeline } from "./timeline-and-graph-api.ts";
 
 export type OperationName = keyof RunsApi;
 
@@ -48,6 +48,7 @@ export interface Results {
   tasks: TasksPage;
   retryPreview: RetryPreview;
   graphs: readonly GraphDescription[];
+  permissions: CallerPermissions;
   fleet: FleetStatus;
   receipt: SignalReceipt;
   // biome-ignore lint/suspicious/noConfusingVoidType: it is compared with the result of `Promise<void>`.
@@ -119,7 +120,7 @@ export const operations: OperationTable = {
   },
   signal: {
     rpc: "Signal", route: "POST /threads/:id/signals", parameters: ["request", "signal"], returns: "receipt",
-    permission: "run", ids: ["threadId"], content: "record", tenancy: "ids", residency: "thread", retry: "idempotencyKey",
+    permission: "run", ids: ["threadId", "runId"], content: "record", tenancy: "ids", residency: "thread", retry: "idempotencyKey",
   },
   get: {
     rpc: "Get", route: "GET /runs/:id", parameters: ["runId", "signalOrOptions"], returns: "run",
@@ -263,6 +264,10 @@ export const operations: OperationTable = {
   },
   listGraphs: {
     rpc: "ListGraphs", route: null, parameters: ["request", "signal"], returns: "graphs",
+    permission: "read", ids: [], content: "none", tenancy: "shared", residency: "service", retry: "safe",
+  },
+  getPermissions: {
+    rpc: "GetPermissions", route: null, parameters: ["request", "signal"], returns: "permissions",
     permission: "read", ids: [], content: "none", tenancy: "shared", residency: "service", retry: "safe",
   },
 };

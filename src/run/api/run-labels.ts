@@ -71,6 +71,7 @@ export function labelWait(
   const awaited = kind === "question" ? "an answer" : signal === undefined ? "a signal" : `the signal ${signal}`;
   if (isOpen) return `Waiting for ${awaited}${until}`;
   if (status === "ended") return `Received ${awaited}`;
+  if (status === "invalid") return `Discarded ${awaited}, which did not match its schema`;
   return `${status === "timed-out" ? "Timed out" : "Stopped"} waiting for ${awaited}`;
 }
 

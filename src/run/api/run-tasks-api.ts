@@ -1,6 +1,7 @@
 /** The part of the runs API that lists a run's `ctx.task` calls and waits. */
 
 import type { Json } from "../request/json-types.ts";
+import type { RunAnswer } from "../run-record.ts";
 import type { RetryFrom } from "./retry-api.ts";
 
 export const maxTasksPerPage = 200;
@@ -70,8 +71,15 @@ export interface TaskAttemptView extends Pick<TimelineTask, "status" | "startMs"
 /** A sleep, signal wait or question at which the run has paused. */
 export interface RunWaitView {
   readonly kind: "sleep" | "signal" | "question" | "start" | "retry" | "child";
-  /** A wait is `stopped` if the run was cancelled or replaced, or went on without it. */
-  readonly status: "waiting" | "ended" | "timed-out" | "stopped";
+  /**
+   * A wait is `stopped` if the run was cancelled or replaced, or went on without it. It is `invalid` if its signal failed the
+   * schema, after which the run waited for another.
+   */
+  readonly status: "waiting" | "ended" | "timed-out" | "stopped" | "invalid";
+  /** The ID of its interrupt. */
+  readonly interruptId: string;
+  /** Who ended the wait with an answer, and when. */
+  readonly answer?: RunAnswer | undefined;
   /** The name of the awaited signal. */
   readonly signal?: string | undefined;
   /** The question's first 120 characters. Absent if it timed out, and in answers that were stored before release 0.6. */

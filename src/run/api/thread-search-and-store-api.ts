@@ -4,7 +4,7 @@ import type { JsonObject } from "../request/json-types.ts";
 import type { CallerContext } from "../request/normalize-run-context.ts";
 import type { SignalReceipt, SignalRequest } from "../request/signal-request.ts";
 import type { RunStatus } from "../run-record.ts";
-import type { RunsPage } from "./run-response-types.ts";
+import type { RunsPage, WaitReason } from "./run-response-types.ts";
 import type { InspectionApi } from "./timeline-and-graph-api.ts";
 
 export interface DataRequest {
@@ -84,6 +84,8 @@ export interface SearchRunsRequest extends SearchRequest<RunStatus> {
   readonly excludeChildren?: boolean | undefined;
   /** Only the runs that act for this person. It has no index, so combine it with other filters in a large store. */
   readonly user?: string | undefined;
+  /** Only the runs whose `waiting.reason` is one of these. An empty list matches all. */
+  readonly waitingFor?: readonly WaitReason[] | undefined;
   /** @internal Finds records instead of runs, for the LangGraph API. */
   readonly records?: "one" | undefined;
 }
@@ -91,7 +93,7 @@ export interface SearchRunsRequest extends SearchRequest<RunStatus> {
 /** Filters and paging for a thread search. */
 export interface SearchThreadsRequest extends SearchRequest<ThreadStatus> {
   /**
-   * Lists interrupted threads, except parents that only wait for children, and children whose parent raises their interrupts.
+   * Lists the threads that wait for a person, at a question or a breakpoint, except children whose parent asks their questions.
    * Default: false.
    */
   readonly inbox?: boolean | undefined;
@@ -249,7 +251,8 @@ export interface DataApi extends ItemsApi, InspectionApi {
   /**
    * Sends a signal to a thread, and resolves once it is stored. It is kept until `ctx.waitForSignal` consumes it.
    *
-   * @throws `ResourceExhausted` if the thread would have over 100 unconsumed signals, or over 48 KiB of them.
+   * @throws `ResourceExhausted` if the thread would have over 100 unconsumed signals, or over 48 KiB of them;
+   * `InvalidArgument` if the workflow's `signals` do not allow it; `FailedPrecondition` if the run with `runId` has ended.
    */
   signal(request: SignalRequest, signal?: AbortSignal): Promise<SignalReceipt>;
 }

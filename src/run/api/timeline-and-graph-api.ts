@@ -179,4 +179,14 @@ export interface InspectionApi {
   listChildren?(request: ListChildrenRequest, signal?: AbortSignal): Promise<ChildrenPage>;
   /** Lists the graph versions that workers have recorded. A tenant gets nodes and edges only for graphs that it has run. */
   listGraphs(request: object, signal?: AbortSignal): Promise<readonly GraphDescription[]>;
+  /** Tells a client what its credentials allow, so that it can hide the rest. Optional only for custom implementations. */
+  getPermissions?(request: object, signal?: AbortSignal): Promise<CallerPermissions>;
+}
+
+/** How the caller's credentials restrict the runs API. */
+export interface CallerPermissions {
+  /** True without the `run` permission. */
+  readonly isReadOnly: boolean;
+  /** The tenant that the credentials are confined to. */
+  readonly tenant?: string | undefined;
 }

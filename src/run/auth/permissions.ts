@@ -43,6 +43,7 @@ const readOnly: Middleware = {
     if (request.onDisconnect === "cancel") throw permissionDenied('onDisconnect: "cancel"', "run");
     return operation.returns === "frame" ? { ...request, awaited: false } : request;
   },
+  results: { permissions: (granted) => ({ ...granted, isReadOnly: true }) },
 };
 
 /** Lets the caller start and control runs, and closes every path by which those calls could return state. */
@@ -77,6 +78,7 @@ const writeOnly: Middleware = {
 const contentFreeFields: ReadonlySet<string> = new Set([
   ...["runId", "threadId", "after", "checkpointId", "correlationId", "workerId", "graph"],
   ...["status", "attempt", "active", "cancelRequested", "createdAtMs", "caller", "history", "waiting", "superseded"],
+  "isAnswerPending",
 ]);
 
 /** Cancelling a finished run returns its record, whose metadata and error message may quote state. */

@@ -36,7 +36,11 @@ export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): Runs
       const after = request.after ? namespace.toStoredId(request.after) : await startCursor(runs, tenant, call.signal);
       return { ...request, tenant, caller: tenant, after };
     },
-    results: { ...tenantResults(namespace), graphs: (graphs) => hideUnusedGraphs(runs, tenant, graphs) },
+    results: {
+      ...tenantResults(namespace),
+      graphs: (graphs) => hideUnusedGraphs(runs, tenant, graphs),
+      permissions: (granted) => ({ ...granted, tenant }),
+    },
     error(thrown, { request: { newThreadId } }) {
       const advised = newThreadId ? annotateForkError(thrown, namespace.toTenantId(newThreadId)) : thrown;
       return mapErrorRunId(advised, namespace.toTenantId);
@@ -76,7 +80,13 @@ async function startCursor(runs: RunsApi, tenant: string, signal: AbortSignal | 
   return zoned(zoneOf(first), `${tenant}${separator}`);
 }
 
-function tenantResults({ has, toTenantId, run, thread, schedule }: TenantNamespace): Omit<ResultMappers, "graphs"> {
+function tenantResults({
+  has,
+  toTenantId,
+  run,
+  thread,
+  schedule,
+}: TenantNamespace): Omit<ResultMappers, "graphs" | "permissions"> {
   const ownRuns = (runs: readonly RunView[]) => runs.filter(({ runId }) => has(runId)).map(run);
   const state = (stored: ThreadState): ThreadState => ({
     ...stored,

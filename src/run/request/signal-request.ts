@@ -13,6 +13,8 @@ export interface SignalOptions extends Owned {
 
 export interface SignalRequest extends Pick<SignalOptions, "idempotencyKey"> {
   readonly threadId: string;
+  /** The only run of the thread that may take the signal. Default: any run, including a later one. */
+  readonly runId?: string | undefined;
   readonly name: string;
   /** Default: null. */
   readonly payload?: Json | undefined;

@@ -76,6 +76,8 @@ export interface CatalogEntry {
   readonly namedReplay?: true;
   /** Set for a workflow with a `key`, which only a process with its code can compute. */
   readonly hasKey?: true;
+  /** The names in a workflow's `signals`. Absent if it takes any signal, and before release 0.7. */
+  readonly signals?: readonly string[];
   /** That of the worker or app that served the version last. */
   readonly retention?: Retention;
   /** Set for a `durableTurn`, which end users must not call. */

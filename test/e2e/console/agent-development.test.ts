@@ -249,10 +249,8 @@ it("retries every match of a query, within the token's tenant and permissions", 
   isBankDown = false;
   const route = "runs?status=failed&metadata=batch%3Dmarch";
   await reader.open(route);
-  await reader.press("Select all matching", "Retry", "Retry 54 runs");
-  await reader.see("Not permitted", "dialog");
-  expect(reader.requests.filter((url) => url.endsWith("/Retry")).length).toBeLessThan(5);
-  await reader.press("Back");
+  await reader.see("order", "tbody");
+  expect(await reader.count(".card header button, [type=checkbox]")).toBe(0);
   await ui.open(route);
   await ui.press("Select all matching");
   await ui.see("53 selected");
@@ -301,9 +299,8 @@ it("browses and edits memory, within the tenant, user and region", async () => {
   await abroad.see("days: 30");
   expect(await abroad.page.innerText("main")).not.toMatch(/diet|merger/);
   await reader.open("memory?tenant=globex");
-  await reader.press("Delete", "Delete item");
-  await reader.see("Not permitted", "dialog");
-  await reader.press("Back");
+  await reader.see("Updated");
+  expect(await reader.count("main header button")).toBe(0);
   await ui.press("Delete", "Delete item");
   await ui.see("No items");
   expect(await store.getItem(diet)).toBeNull();

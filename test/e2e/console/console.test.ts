@@ -267,8 +267,8 @@ it("gives a tenant only its own runs and its token's permissions", async () => {
   await tenant.open("cluster");
   await tenant.see("Not permitted", "[role=alert]");
   await tenant.open("threads?id=of-acme");
-  await tenant.press("Delete", "Delete thread");
-  await tenant.see("Not permitted", "dialog");
+  await tenant.see("Checkpoints");
+  expect(await tenant.count("h1 ~ .row button, .sidebar a:is([href*=cluster], [href*=playground])")).toBe(0);
 });
 
 it("works under a base path, and says when it is disconnected", async () => {

@@ -46,6 +46,7 @@ const samples: Record<keyof Runs, Sample> = {
   listTasks: [(runs) => runs.listTasks({ runId: "t" })],
   listChildren: [(runs) => runs.listChildren({ runId: "t" }), "GET /runs/t/children"],
   listGraphs: [(runs) => runs.listGraphs({})],
+  getPermissions: [(runs) => runs.getPermissions({})],
   workers: [(runs) => runs.workers(), "GET /workers"],
   threads: [(runs) => runs.threads(), "GET /threads"],
   searchThreads: [(runs) => runs.searchThreads({}), "POST /threads/search", {}],

@@ -76,6 +76,7 @@ const rpcs: Record<Action, readonly string[]> = {
     "PreviewRetry",
     "ListChildren",
     "ListGraphs",
+    "GetPermissions",
     "GetItem",
     "SearchItems",
     "ListNamespaces",

@@ -5,7 +5,7 @@ import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { readResumeValues } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import type { InterruptOptions } from "../../graph/nodes/node-context.ts";
-import { isThenable } from "../../graph/standard-schema.ts";
+import { isThenable, type StandardIssue } from "../../graph/standard-schema.ts";
 
 /** Thrown when a resume value fails its schema. The run fails and the interrupt becomes pending again. */
 export class InvalidResumeValue extends Error {
@@ -43,9 +43,13 @@ export function validateResumeValue<Answer>(
     );
   }
   if (!result.issues) return result.value;
-  const [first] = result.issues;
+  throw invalidResumeValue(id, result.issues);
+}
+
+/** Names the field of the first issue. */
+export function invalidResumeValue(id: string, [first]: readonly StandardIssue[]): InvalidResumeValue {
   const path = (first?.path ?? []).map((part) => String(typeof part === "object" ? part.key : part)).join(".");
-  throw new InvalidResumeValue(
+  return new InvalidResumeValue(
     id,
     `${path === "" ? "" : `${path}: `}${first?.message ?? "does not match the interrupt's schema"}`,
   );

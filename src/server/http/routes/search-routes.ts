@@ -20,7 +20,9 @@ const searchFields = [
 export function addSearchRoutes(app: Hono<RunsEnv>, data: Required<DataApi>): void {
   app.post("/runs/search", async (c) => {
     return c.json(
-      await data.searchRuns(await readBody<SearchRunsRequest>(c.req.raw, [...searchFields, "excludeChildren", "user"])),
+      await data.searchRuns(
+        await readBody<SearchRunsRequest>(c.req.raw, [...searchFields, "excludeChildren", "user", "waitingFor"]),
+      ),
     );
   });
   app.get("/runs/:id/children", async (c) => {

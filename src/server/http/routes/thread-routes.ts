@@ -28,7 +28,7 @@ export function addThreadRoutes(app: Hono<RunsEnv>, runs: RunsApi, data: DataApi
     return c.body(null, 204);
   });
   app.post("/threads/:id/signals", async (c) => {
-    const body = await readBody<SignalRequest>(c.req.raw, ["name", "payload", "idempotencyKey", "context"]);
+    const body = await readBody<SignalRequest>(c.req.raw, ["name", "payload", "idempotencyKey", "context", "runId"]);
     const request = { name: "", ...body, threadId: c.req.param("id"), context: resolveContext(c, body.context) };
     return c.json(await data.signal(request), 202);
   });

@@ -8,7 +8,14 @@ import { dataApiOf } from "../../../run/api/data-api-of.ts";
 import { withMiddleware } from "../../../run/api/middleware.ts";
 import { moveRun } from "../../../run/api/move-run-to-version.ts";
 import type { RetryFromOptions } from "../../../run/api/retry-api.ts";
-import type { ContextOf, JoinFrame, JoinOptions, NewRunOptions, RunsApi } from "../../../run/api/runs-api.ts";
+import type {
+  ContextOf,
+  JoinFrame,
+  JoinOptions,
+  NewRunOptions,
+  RunsApi,
+  WaitReason,
+} from "../../../run/api/runs-api.ts";
 import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
 import { rejectIdentityKeys } from "../../../run/request/reject-identity-keys.ts";
 import { withHeartbeats } from "../../../util/stream-keepalive.ts";
@@ -100,13 +107,14 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
   const service: ServiceImpl<typeof RunService> = {
     ...threadHandlers(data, unary),
     ...longTermStoreHandlers(data, unary),
-    searchRuns: unary(async ({ excludeChildren, user, records, ...request }) => {
+    searchRuns: unary(async ({ excludeChildren, user, records, waitingFor, ...request }) => {
       const statuses = request.statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status));
       const { runs, next = "" } = await data.searchRuns({
         ...searchFromWire(request),
         statuses,
         ...(excludeChildren && { excludeChildren }),
         ...(user !== undefined && { user }),
+        ...(waitingFor.length > 0 && { waitingFor: waitingFor as WaitReason[] }),
         ...(records && { records: "one" }),
       });
       return { runs: runs.map(runToWire), next };
@@ -124,6 +132,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       childrenToWire(await data.listChildren({ runId, statuses: statuses as ChildOutcome[], after, limit })),
     ),
     listGraphs: unary(async () => ({ graphs: (await data.listGraphs({})).map(asMessageInit) })),
+    getPermissions: unary(() => data.getPermissions({})),
 
     submit: unary(submit),
     wait: unary(wait),

@@ -10,6 +10,7 @@ import type {
 } from "../../../run/api/run-tasks-api.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";
 import { callSelectorFromWire } from "./retry-conversion.ts";
+import { answerFromWire, answerToWire } from "./run-conversion.ts";
 
 export function tasksToWire(page: TasksPage): wire.ListTasksResponse {
   const { input, tasks, running, waits = [], discardedSubgraphs = [], next = "" } = page;
@@ -17,7 +18,11 @@ export function tasksToWire(page: TasksPage): wire.ListTasksResponse {
     inputJson: toJsonText(input),
     tasks: tasks.map(taskToWire),
     running: running.map(taskToWire),
-    waits: waits.map(({ result, ...wait }) => ({ ...wait, resultJson: toJsonText(result) })),
+    waits: waits.map(({ result, answer, ...wait }) => ({
+      ...wait,
+      answer: answer && answerToWire(answer),
+      resultJson: toJsonText(result),
+    })),
     discardedSubgraphs: [...discardedSubgraphs],
     next,
   });
@@ -56,8 +61,18 @@ function attemptFromWire({ $typeName: _name, $unknown: _unknown, ...attempt }: w
   return attempt as TaskAttemptView;
 }
 
-function waitFromWire({ $typeName: _name, $unknown: _unknown, resultJson, ...wait }: wire.TimelineWait): RunWaitView {
-  return { ...(wait as RunWaitView), ...(resultJson && { result: JSON.parse(resultJson) }) };
+function waitFromWire({
+  $typeName: _name,
+  $unknown: _unknown,
+  resultJson,
+  answer,
+  ...wait
+}: wire.TimelineWait): RunWaitView {
+  return {
+    ...(wait as RunWaitView),
+    ...(answer && { answer: answerFromWire(answer) }),
+    ...(resultJson && { result: JSON.parse(resultJson) }),
+  };
 }
 
 function taskToWire({ result, history = [], ...task }: RunTaskView): wire.RunTask {

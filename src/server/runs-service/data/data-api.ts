@@ -24,6 +24,7 @@ export function createDataApi(options: DataOptions): DataApi {
     listTasks: async (request) => (await records()).listTasks(request),
     listChildren: async (request) => (await records()).listChildren(request),
     listGraphs: async (request) => (await records()).listGraphs(request),
+    getPermissions: async (request) => (await records()).getPermissions(request),
     signal: (request) => options.waits.signal(request, options.callerRule),
     ...createItemsApi(options),
   };

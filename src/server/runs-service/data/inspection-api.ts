@@ -27,6 +27,8 @@ export function createInspectionApi(options: DataOptions): Required<InspectionAp
     listTasks: (request) => listTasks(options, request),
     listChildren: (request) => listChildren(options, request),
     listGraphs: () => listGraphs(options.saver),
+    // The middleware of each restriction narrows this.
+    getPermissions: () => Promise.resolve({ isReadOnly: false }),
   };
 }
 

@@ -23,15 +23,21 @@ export async function viewThread(
     loadThreadRecord(options.saver, id),
     lastRunId === undefined ? undefined : readIntactRun(options, lastRunId, { omitInput: true }),
   ]);
-  const last = lastRun?.spec;
+  const last =
+    (lastRun && isRefused(lastRun) ? await readCurrentRun(options.saver, id) : undefined)?.spec ?? lastRun?.spec;
   return {
     threadId: id,
     status: lastRun ? await correctStatus(options, indexed, lastRun) : indexed,
     metadata: record?.metadata ?? {},
     createdAtMs,
-    updatedAtMs: Math.max(createdAtMs, record?.updatedAtMs ?? 0, last?.createdAtMs ?? 0),
+    updatedAtMs: Math.max(createdAtMs, record?.updatedAtMs ?? 0, lastRun?.spec.createdAtMs ?? 0),
     ...(last && !isPlaceholderRun(last) ? { graph: last.graph.name, lastRunId: submittedRunId(last) } : {}),
   };
+}
+
+/** A refused answer, state update or fork has a record, but has left the thread to the run before it. */
+function isRefused(run: RunRecord): boolean {
+  return isRejectedAnswer(run) || (run.spec.kind === "update" && run.state.status === "failed");
 }
 
 /** The index derives a status from run records alone, which is wrong in two cases. */

@@ -3,11 +3,14 @@
  * pause that it ended: from the last run that stopped at the checkpoint, to the admission of the run that continued it.
  */
 
+import { discardOffset } from "../../../engine/calls/waits/wait-for-signal.ts";
 import type { RunWaitView } from "../../../run/api/run-tasks-api.ts";
+import { isResumedByCaller } from "../../../run/chain-links.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import {
   type OpenInterrupt,
+  openInterrupts,
   pendingInterrupts,
   readResumeValues,
   type StoredResumeValue,
@@ -16,6 +19,7 @@ import { isWithinDiscarded, readDiscarded } from "../../../storage/checkpoint/fo
 import { type TimelineTail, timelineTailTicket } from "../../../storage/checkpoint/format/stored-timing-spans.ts";
 import { summarizeInterrupt } from "../../../storage/checkpoint/format/summarize-interrupt.ts";
 import type { Saver, StoredCommit } from "../../../storage/checkpoint/saver.ts";
+import { readAnswer } from "../../../storage/waits/chain/approver-documents.ts";
 
 /** A wait before its result is converted. */
 export type FoundWait = Omit<RunWaitView, "result"> & { readonly result?: unknown };
@@ -46,21 +50,33 @@ export async function collectWaits(
     const pause = pauses.findLast(({ ticket }) => ticket < beforeTicket);
     return pause ? (decodeValue(pause.data) as TimelineTail).atMs : (checkpoint.atMs ?? latest.spec.createdAtMs);
   };
+  const answers = writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
+  const raisedIds = new Set([...answers, ...openInterrupts(writes)].map(({ id }) => id));
   const toEnded = async (answer: StoredResumeValue): Promise<FoundWait> => {
     // Retention may have deleted the run. The wait then has no length.
     const run = await saver.getRun(answer.runId, { omitInput: true });
     const endMs = run?.spec.createdAtMs ?? (isTimeout(answer) ? answer.wait?.untilMs : undefined) ?? pausedAtMs(0);
     const startMs = run ? Math.min(endMs, pausedAtMs(run.ticket)) : endMs;
     const isDiscarded = isWithinDiscarded(readDiscarded(writes), answer.id);
-    return { ...describeEnded(answer), startMs, durationMs: endMs - startMs, ...(isDiscarded && { discarded: true }) };
+    const isInvalid = raisedIds.has(answer.id.replace(/\d+$/, (index) => String(Number(index) + discardOffset)));
+    // A timer or a signal can end other waits in the run of an answer.
+    const sender = run && isResumedByCaller(run.spec) && !answer.wait && (await readAnswer(saver, run.spec));
+    return {
+      ...describeEnded(answer),
+      startMs,
+      durationMs: endMs - startMs,
+      ...(sender && { answer: sender }),
+      ...(isInvalid && { status: "invalid" }),
+      ...(isDiscarded && { discarded: true }),
+    };
   };
-  const answers = writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
   const isWaiting = latest.state.status === "interrupted" && checkpoint.checkpointId === headId;
   const toOpen = (interrupt: OpenInterrupt): FoundWait => {
     const startMs = pausedAtMs(Number.POSITIVE_INFINITY);
     const durationMs = Math.max(0, (isWaiting ? nowMs : latest.spec.createdAtMs) - startMs);
     const status = isWaiting ? "waiting" : "stopped";
-    return { ...summarizeInterrupt(interrupt), status, untilMs: interrupt.wait?.untilMs, startMs, durationMs };
+    const { id: interruptId, wait } = interrupt;
+    return { ...summarizeInterrupt(interrupt), interruptId, status, untilMs: wait?.untilMs, startMs, durationMs };
   };
   const { outcome, base } = latest.state;
   const hasStoppedHere = outcome && (outcome.checkpointId ?? base ?? headId) === checkpoint.checkpointId;
@@ -72,7 +88,7 @@ export async function collectWaits(
 
 function describeEnded(answer: StoredResumeValue): Omit<FoundWait, "startMs" | "durationMs"> {
   const { id, wait, value, asked = summarizeInterrupt({ id, wait }) } = answer;
-  const limit = { ...asked, untilMs: wait?.untilMs };
+  const limit = { ...asked, interruptId: id, untilMs: wait?.untilMs };
   if (asked.kind !== "signal" && asked.kind !== "question") return { ...limit, status: "ended" };
   return isTimeout(answer) ? { ...limit, status: "timed-out" } : { ...limit, status: "ended", result: value };
 }

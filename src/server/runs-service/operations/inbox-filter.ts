@@ -1,4 +1,4 @@
-/** A parent repeats the questions of the children that it waits for. An inbox lists each question once, at the top. */
+/** An inbox lists only what a person can answer. A parent repeats the questions of its children, so each is listed once, at the top. */
 
 import type { ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
 import { isChildQuestion, isChildThread } from "../../../run/child-ids.ts";
@@ -26,8 +26,8 @@ export class InboxFilter {
       const interrupts = head ? pendingInterrupts(head) : [];
       // A thread at a breakpoint has no interrupts.
       if (interrupts.length === 0) return true;
-      const answerable = interrupts.filter(({ wait }) => wait?.kind !== "child");
-      return answerable.length > 0 && !(answerable.every(needsAnswer) && (await this.#isRelayed(thread)));
+      const own = interrupts.filter(({ wait }) => wait?.kind !== "child");
+      return own.some(needsAnswer) && !(own.every(needsAnswer) && (await this.#isRelayed(thread)));
     } catch (thrown) {
       // A thread that cannot be decoded or decrypted must not fail a search.
       if (isUnreadable(thrown)) return true;

@@ -37,9 +37,10 @@ export function threadClient(client: Client<typeof RunService>): Pick<DataApi, T
     deleteThread: unaryMethod(async ({ threadId }, options) => {
       await client.deleteThread({ threadId }, options);
     }),
-    signal: unaryMethod(async ({ threadId, name, payload = null, idempotencyKey, context }, options) => {
+    signal: unaryMethod(async ({ threadId, name, payload = null, idempotencyKey, context, runId }, options) => {
       const message = {
         threadId,
+        runId,
         name,
         idempotencyKey,
         payload: jsonToWire("payload", payload),

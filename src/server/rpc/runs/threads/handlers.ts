@@ -37,9 +37,10 @@ export function threadHandlers(data: DataApi, unary: WrapUnary): Pick<ServiceImp
       await data.deleteThread({ threadId });
       return {};
     }),
-    signal: unary(({ threadId, name, payload, idempotencyKey, context }, { known }) =>
+    signal: unary(({ threadId, name, payload, idempotencyKey, context, runId }, { known }) =>
       data.signal({
         threadId,
+        runId,
         name,
         idempotencyKey,
         payload: payload && jsonFromWire("payload", payload),
