@@ -63,7 +63,10 @@ export const maxDocumentBytes = 65_536;
 export const itemPrefix = "item/";
 /** The collection of the long strings in turns. */
 export const turnFilePrefix = "turnfile/";
-const maxItemBytes = 6 * 1024 * 1024;
+/** The collection of the runs that are queued behind a wait. */
+export const heldPrefix = "held/";
+const largeCollections = [itemPrefix, turnFilePrefix, heldPrefix];
+export const maxLargeDocumentBytes: number = 6 * 1024 * 1024;
 /** The allowance for bytes that wrappers such as encryption add to a value. */
 const maxOverheadBytes = 1_024;
 
@@ -78,7 +81,7 @@ export function checkDocumentKey(key: string): void {
 export function checkDocument({ key, version, value }: DocumentPut): void {
   checkDocumentKey(key);
   checkId("version", version);
-  const maxBytes = key.startsWith(itemPrefix) || key.startsWith(turnFilePrefix) ? maxItemBytes : maxDocumentBytes;
+  const maxBytes = largeCollections.some((prefix) => key.startsWith(prefix)) ? maxLargeDocumentBytes : maxDocumentBytes;
   if (value.length > maxBytes + maxOverheadBytes) {
     throw invalid("value", `document ${key} is ${value.length} bytes, which exceeds the limit of ${maxBytes}`);
   }

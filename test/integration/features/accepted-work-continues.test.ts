@@ -92,6 +92,20 @@ it("a key refuses its 501st waiting run, even before it holds the others", async
   expect([(await submit(1)).id, (await last.get()).status]).toEqual(["r1", "queued"]);
 });
 
+it("holds every run that was queued behind a run before it paused", async () => {
+  const { start, ports } = createDeployment();
+  const job = workflow("job", async (n: number, ctx) => {
+    if (n > 0) return n;
+    await ctx.task("work", () => sleep(ports.timers, 1_000));
+    return await ctx.waitForSignal("go");
+  });
+  const { graphs, runs } = await start({ job });
+  const idOf = (n: number) => String(n).padStart(190, "0");
+  for (let n = 0; n < 320; n++) await graphs.job.submit(n, { threadId: "t", runId: idOf(n), whenBusy: "enqueue" });
+  await ports.advance(2_000);
+  expect((await runs.get(idOf(319))).status).toBe("queued");
+});
+
 describe("a batch of due timers", () => {
   it.each([
     ["another tenant", { tenant: "small" }],

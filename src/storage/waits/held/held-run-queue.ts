@@ -11,18 +11,19 @@ import { readVersionedDocument, retryOnConflict } from "../../../run/store/docum
 import {
   type DocumentStore,
   damagedDocument,
-  maxDocumentBytes,
+  heldPrefix,
+  maxLargeDocumentBytes,
   type StoredDocument,
 } from "../../../run/store/document-store-interface.ts";
 import type { RunStore } from "../../../run/store/run-store-interface.ts";
 
-export const heldPrefix = "held/";
-/** Leaves room in the document to mark every run as displaced. */
-export const maxHeldBytes: number = maxDocumentBytes - 10_000;
-/** Admission enforces this. The document has room for more, because concurrent admissions do not see each other. */
+/**
+ * Admission enforces this on a thread that is known to wait. The document has room for a coordinator's whole queue, because any number
+ * of runs can be accepted behind a run that pauses only later.
+ */
 export const maxHeldRuns = 500;
-/** An entry gains its ticket and timeout when its run is held. */
-const maxAdmittedBytes = maxHeldBytes - 8_000;
+/** Leaves room in the document to mark every run as displaced. */
+const maxHeldBytes = maxLargeDocumentBytes * 0.9;
 const format = 1;
 
 export interface HeldRun {
@@ -74,7 +75,7 @@ export class HeldRunQueue {
 
   /** Returns `ResourceExhausted` unless there is room for these runs too. */
   async findRefusal(arriving: readonly HeldRun[]): Promise<AgentmaticError | undefined> {
-    const hasRoom = (runs: readonly HeldRun[]) => runs.length <= maxHeldRuns && encode(runs).length <= maxAdmittedBytes;
+    const hasRoom = (runs: readonly HeldRun[]) => runs.length <= maxHeldRuns;
     const listed = decodeHeldRuns(await this.#store.getDocument(this.#key)).filter(
       (run) => !arriving.some(({ runId }) => runId === run.runId),
     );
