@@ -67,15 +67,19 @@ export function adaptSnapshot(plan: Plan, stored: Snapshot, body: CheckpointBody
 /**
  * Throws if the plan lacks a stored channel and has one that the writer lacked. Without `migrate`, a renamed channel would start
  * from its default. An additive change and its rollback each have only one of the two differences.
+ *
+ * A checkpoint of release 0.6 or earlier names neither its graph nor its unset channels. It is checked if its work is unfinished, which
+ * only its own graph continues, and every channel without a value then counts as new.
  */
 export function checkChannelsKept(plan: Plan, storedNames: readonly string[], body: CheckpointBody): void {
-  if (plan.migrate || body.version === plan.version || body.graph !== plan.name) return;
+  const isSameGraph = body.graph === undefined ? body.next.length + body.sends.length > 0 : body.graph === plan.name;
+  if (plan.migrate || body.version === plan.version || !isSameGraph) return;
   const removed = storedNames.find((name) => !plan.channels.has(name) && !body.preserved?.includes(name));
   if (removed === undefined) return;
   const known = new Set([...storedNames, ...(body.unset ?? [])]);
   const added = [...plan.channels].find(([name, { kind }]) => kind !== "untracked" && !known.has(name))?.[0];
   if (added === undefined) return;
-  const text = `graph "${plan.name}" has no channel "${removed}", which holds this thread's data, and its channel "${added}" is new. Compile with migrate to move or drop the value, or restore the channel. See docs/guides/graphs/versioning.md#migrating-state`;
+  const text = `graph "${plan.name}" has no channel "${removed}", which holds this thread's data, and its channel "${added}" may replace it. Compile with migrate to move or drop the value, or restore the channel. See docs/guides/graphs/versioning.md#migrating-state`;
   throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "channel-replaced" } });
 }
 

@@ -1,6 +1,8 @@
 /** A deploy that changes a graph's channels without `migrate`. */
+
 import { expect, test } from "vitest";
 import { Annotation, Command, MemorySaver, type Migrate, START, StateGraph } from "../../../src/mod.ts";
+import { decodeBody, encodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 
 const thread = { threadId: "t" };
@@ -15,7 +17,7 @@ function setUp() {
       .addNode("pay", (state, ctx) => void (ctx.interrupt("Pay?") && paid.push(state[channels[0]!])))
       .addEdge(START, "pay")
       .compile({ name: "shop", checkpointer, ...options });
-  return { deploy, paid };
+  return { deploy, paid, checkpointer };
 }
 
 test("a paused thread refuses a renamed channel, and continues with a migration", async () => {
@@ -25,6 +27,20 @@ test("a paused thread refuses a renamed channel, and continues with a migration"
   expect((await deploy(["cents", "note"]).getState(thread))?.next).toEqual(["pay"]);
   const migrate: Migrate = ({ values, next }) => ({ values: { cents: values.amount }, next });
   await deploy(["cents", "note"], { migrate }).invoke(approve, thread);
+  expect(paid).toEqual([7]);
+});
+
+test("a thread that release 0.6 paused refuses a renamed channel too", async () => {
+  const { deploy, paid, checkpointer } = setUp();
+  await deploy(["amount"]).invoke({ amount: 7 }, thread);
+  const get = checkpointer.get.bind(checkpointer);
+  checkpointer.get = async (...query) => {
+    const { checkpoint, ...stored } = (await get(...query))!;
+    const body = encodeBody({ ...decodeBody(checkpoint), graph: undefined, unset: undefined });
+    return { ...stored, checkpoint: { ...checkpoint, body } };
+  };
+  await expect(deploy(["cents"]).invoke(approve, thread)).rejects.toEqual(refusal);
+  await deploy(["amount", "note"]).invoke(approve, thread);
   expect(paid).toEqual([7]);
 });
 
