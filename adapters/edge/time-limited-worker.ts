@@ -1,6 +1,5 @@
 /** A worker that the platform will stop at a known time. It counts the attempts that this limit cuts off. */
 
-import { needsCleanup } from "../../src/cluster/coordinator/dispatch/needs-cleanup.ts";
 import type { ActiveRun } from "../../src/cluster/worker/run-execution-slots.ts";
 import { Worker, type WorkerOptions } from "../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../src/errors.ts";
@@ -9,6 +8,7 @@ import { anyone, logNames, type RunRecord } from "../../src/run/run-record.ts";
 import { storeTimerTask } from "../../src/run/store/timer-documents.ts";
 import { isDone } from "../../src/storage/checkpoint/commit-types.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
+import { needsCleanup } from "../../src/storage/waits/chain/needs-cleanup.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 
 /** The time for recording the cut-offs. Any run that is left after it gets an ordinary hand-off. */

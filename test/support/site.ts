@@ -7,14 +7,14 @@ import {
   type DeployCheckOptions,
   type DeployReport,
 } from "../../adapters/app/mod.ts";
-import { MemorySaver, type NodeRunContext, type RetryableWorkflow } from "../../src/mod.ts";
+import { MemorySaver, type NodeRunContext, type Workflow } from "../../src/mod.ts";
 import { type VirtualPorts, virtualPorts } from "../../src/testing/mod.ts";
 
 export const hourMs = 3_600_000;
 
 type Graphs = Readonly<Record<string, object>>;
 type Options = Partial<AppOptions<Graphs>>;
-type Handle = ReturnType<RetryableWorkflow<unknown, unknown>["run"]>;
+type Handle = ReturnType<Workflow<unknown, unknown>["run"]>;
 
 /** The graph under test is the one with the key `flow`. */
 export class Site {
@@ -84,7 +84,7 @@ export class Site {
     return groups.map(({ verdict, count, cause }) => `${verdict} ${count}: ${cause}`).sort();
   }
 
-  get #flow(): RetryableWorkflow<unknown, unknown> {
-    return this.app.graphs.flow as RetryableWorkflow<unknown, unknown>;
+  get #flow(): Workflow<unknown, unknown> {
+    return this.app.graphs.flow as Workflow<unknown, unknown>;
   }
 }

@@ -12,7 +12,7 @@ import type { EventKind } from "../../run/events/run-event.ts";
 import type { ZoneTable } from "../../run/residency/zones.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import type { RetryableRun, RunOwnerOptions, SubmittedRun } from "../run-handle/submitted-run.ts";
+import type { RunOwnerOptions, SubmittedRun } from "../run-handle/submitted-run.ts";
 import type { ClusterBinding } from "../state-graph/binding-types.ts";
 import { CompiledGraph } from "../state-graph/compiled-graph.ts";
 import type { HistoryOptions, InvokeConfig, SubmitOptions, ThreadConfig } from "../state-graph/config/invoke-config.ts";
@@ -93,20 +93,12 @@ export interface EntrypointGraph<Input, Output>
   updateState(config: ThreadConfig, value: EntrypointUpdate<Output>, asNode?: string): Promise<CheckpointConfig>;
 }
 
-/** Any result of `workflow` or `entrypoint` that has no `signals` or `progress` schemas, or a mock of one. */
+/** What `entrypoint` returns, and `workflow` without `signals` or `progress` schemas. */
 export interface Workflow<Input, Output> extends EntrypointGraph<Input, Output> {
   /** Starts a run in the background, and resolves with its handle once it is stored. See {@link CompiledGraph.submit}. */
   submit<Progress = unknown>(input: Input, options?: SubmitOptions): Promise<SubmittedRun<Output, Progress>>;
   /** Returns the handle of a run that any process has submitted. See {@link CompiledGraph.run}. */
   run<Progress = unknown>(id: string, options?: RunOwnerOptions): SubmittedRun<Output, Progress>;
-}
-
-/** What `workflow` and `entrypoint` return. It is separate, so that the handles of a mocked `Workflow` need no `retry`. */
-export interface RetryableWorkflow<Input, Output> extends Workflow<Input, Output> {
-  /** Starts a run in the background, and resolves with its handle once it is stored. See {@link CompiledGraph.submit}. */
-  submit<Progress = unknown>(input: Input, options?: SubmitOptions): Promise<RetryableRun<Output, Progress>>;
-  /** Returns the handle of a run that any process has submitted. See {@link CompiledGraph.run}. */
-  run<Progress = unknown>(id: string, options?: RunOwnerOptions): RetryableRun<Output, Progress>;
 }
 
 /** What `workflow` returns if it has `signals` or `progress` schemas. */
@@ -133,7 +125,7 @@ export interface KeyedWorkflow {
 
 /** `Key` is the result of the workflow's key function, or `never` without one. */
 export type WorkflowOf<Input, Output, Signals, Progress, Key = never> = (IsUntyped<Signals, Progress> extends true
-  ? RetryableWorkflow<Input, Output>
+  ? Workflow<Input, Output>
   : TypedWorkflow<Input, Output, Signals, Progress>) &
   ([Key] extends [never] ? unknown : KeyedWorkflow);
 

@@ -6,7 +6,7 @@
 import type { CallIdOptions } from "../../engine/graph/nodes/node-context.ts";
 import type { StandardSchema } from "../../engine/graph/standard-schema.ts";
 import type { SignalOptions, SignalReceipt } from "../../run/request/signal-request.ts";
-import type { RetryableRun } from "../run-handle/submitted-run.ts";
+import type { SubmittedRun } from "../run-handle/submitted-run.ts";
 import type { WorkflowContext } from "./entrypoint-plan.ts";
 
 export type SignalSchemas = Readonly<Record<string, StandardSchema>>;
@@ -54,11 +54,11 @@ interface DeclaredSignalWaits<Signals> {
 
 /** The handle of a run of a workflow with these `signals` and `progress` schemas. */
 export type TypedWorkflowRun<Output, Signals = SignalSchemas, Progress = StandardSchema> = string extends keyof Signals
-  ? RetryableRun<Output, SchemaOutput<Progress>>
+  ? SubmittedRun<Output, SchemaOutput<Progress>>
   : RunWithSignals<Output, Signals, SchemaOutput<Progress>>;
 
 /** A handle whose `signal` takes only the declared signals. */
-export interface RunWithSignals<Output, Signals, Progress> extends Omit<RetryableRun<Output, Progress>, "signal"> {
+export interface RunWithSignals<Output, Signals, Progress> extends Omit<SubmittedRun<Output, Progress>, "signal"> {
   /** See `SubmittedRun.signal`. It also throws `InvalidArgument` for an undeclared name or an invalid payload. */
   signal<Name extends keyof Signals & string>(
     name: Name,

@@ -10,7 +10,6 @@ import type { SignalReceipt } from "../../run/request/signal-request.ts";
 import {
   hasEnded,
   invokeOnlyOptions,
-  type RetryableRun,
   type RunOwnerOptions,
   type RunSnapshot,
   type SubmittedRun,
@@ -38,7 +37,7 @@ export function openRun<Output, Progress>(
   id: string,
   options: RunOwnerOptions,
   execute: (call: RunCall) => AsyncIterable<unknown>,
-): RetryableRun<Output, Progress> {
+): SubmittedRun<Output, Progress> {
   type Snapshot = RunSnapshot<Output, Progress>;
   checkId("runId", id);
   const config = { ...readOwner(options), runId: id };

@@ -11,7 +11,7 @@ import { inheritOwner } from "../../run/residency/inherit-owner.ts";
 import { exponentialDelayMs, withJitter } from "../../util/backoff.ts";
 import { heartbeatIntervalMs } from "../../util/stream-keepalive.ts";
 import { checkSubmission, openRun, type RunCall, toHandleOwner } from "../run-handle/open-run.ts";
-import type { RetryableRun, RunOwnerOptions } from "../run-handle/submitted-run.ts";
+import type { RunOwnerOptions, SubmittedRun } from "../run-handle/submitted-run.ts";
 import type { HistoryOptions, InvokeConfig, SubmitOptions, ThreadConfig } from "../state-graph/config/invoke-config.ts";
 import type { StreamConfig } from "../state-graph/results/stream-chunks.ts";
 import type { CallBody, CallName, PlainInput } from "./protocol.ts";
@@ -42,7 +42,7 @@ export class RemoteGraph {
     return this.#run("stream", input, config);
   }
 
-  async submit(input: unknown, options: SubmitOptions = {}): Promise<RetryableRun> {
+  async submit(input: unknown, options: SubmitOptions = {}): Promise<SubmittedRun> {
     checkSubmission(options, input === null || isCommand(input));
     if (options.transaction) {
       const text =
@@ -55,7 +55,7 @@ export class RemoteGraph {
     return this.run(runId, toHandleOwner(parent ? inheritOwner(parent, options, options.threadId ?? runId) : options));
   }
 
-  run(id: string, options: RunOwnerOptions = {}): RetryableRun {
+  run(id: string, options: RunOwnerOptions = {}): SubmittedRun {
     return openRun(id, options, (call) =>
       call.name === "watchRun" ? this.#watchRun(call) : this.#server.call(call.name, call.config, call.args),
     );

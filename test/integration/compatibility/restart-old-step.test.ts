@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
-import type { NodeRunContext, RetryableRun } from "../../../src/mod.ts";
+import type { NodeRunContext } from "../../../src/mod.ts";
 import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
 import { root } from "../../support/imports.ts";
 import { run as runProcess } from "../../support/process.ts";
@@ -56,7 +56,7 @@ async function haltAfterUpgrade(graph: "order" | "parent") {
   await before.runs.wait("r", { follow: true } as object);
   await before.close();
   const app = await start(current, "charge card");
-  const run = app.graphs[graph].run("r") as RetryableRun;
+  const run = app.graphs[graph].run("r");
   const answer = async () => {
     const findQuestion = async () => (await run.get()).interrupts.find(({ value }) => typeof value === "string");
     await until(findQuestion, { what: "a question" });

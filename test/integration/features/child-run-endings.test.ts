@@ -1,9 +1,11 @@
 // @tier quick
 /** A child is never lost between its parent's cancellation and retry, or because it cannot start. */
+
 import { describe, expect, test, vi } from "vitest";
 import { MemorySaver, type NodeRunContext, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
 
 describe("a retry while the cancelled child is still cleaning up", () => {
@@ -110,4 +112,26 @@ describe("a started child that cannot be admitted", () => {
     const fields = expect.objectContaining({ runId, graph: "sync", code: "InvalidArgument" });
     expect(log).toHaveBeenCalledWith("error", expect.stringContaining("A started child could not run"), fields);
   });
+});
+
+test.each(["fails", "is cancelled"])("a retry needs the flag if a grandchild with a cleanup %s", async (ending) => {
+  const ports = virtualPorts();
+  let isBroken = ending === "fails";
+  const hold = workflow({ name: "hold", cleanup: () => {} }, async (_: unknown, ctx) => {
+    if (isBroken) throw new Error("broken");
+    await ctx.sleep(100_000);
+    return "held";
+  });
+  const ship = workflow("ship", (_: unknown, ctx) => ctx.runChild(hold, 1));
+  const order = workflow("order", (_: unknown, ctx) => ctx.runChild(ship, 1));
+  const app = await inApp({ order, ship, hold }, new MemorySaver(), ports);
+  const run = await ports.settle(app.graphs.order.submit(1));
+  await ports.advance(10_000);
+  await ports.settle(run.cancel());
+  await ports.settle(run.result()).catch(() => undefined);
+  isBroken = false;
+  const refusal = errorWith("FailedPrecondition", { reason: "retry-cleaned-up" }, '"hold"', "afterCleanup");
+  await expect(ports.settle(run.retry())).rejects.toEqual(refusal);
+  await ports.settle(run.retry({ afterCleanup: true }));
+  expect(await ports.settle(run.result())).toBe("held");
 });

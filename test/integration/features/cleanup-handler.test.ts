@@ -11,6 +11,7 @@ import {
   StateGraph,
 } from "../../../src/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { untilPause } from "../../support/until-pause.ts";
 
 const hour = 3_600_000;
@@ -53,10 +54,14 @@ test.each([
   expect(cleaned).toHaveLength(1);
 });
 
-test("runs again if the retry fails too", async () => {
+test("refuses to resume work that it has cleaned up, and runs again if a retry fails too", async () => {
   const { graph, cleaned } = setup(fail);
-  await expect(graph.invoke({}, thread)).rejects.toThrow();
-  await expect(graph.invoke(null, thread)).rejects.toThrow();
+  await expect(graph.invoke({}, { ...thread, runId: "r" })).rejects.toThrow();
+  const refusal = errorWith("FailedPrecondition", { reason: "retry-cleaned-up" }, "afterCleanup", "run r.");
+  for (const input of [null, new Command({ goto: "pay" })])
+    await expect(graph.invoke(input, thread)).rejects.toEqual(refusal);
+  expect(cleaned).toEqual(["4A failed"]);
+  await expect(graph.invoke(null, { ...thread, afterCleanup: true })).rejects.toMatchObject({ code: "NodeFailed" });
   expect(cleaned).toEqual(["4A failed", "4A failed"]);
 });
 

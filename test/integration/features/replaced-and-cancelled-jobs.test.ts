@@ -90,7 +90,10 @@ it("spares the next run when the cancellation of a withdrawn answer arrives afte
   expect([cleaned, (await runs.get("new")).status]).toEqual([["old"], "interrupted"]);
 });
 
-it("completes the cancellation of a run that paused at a question just before its process stopped", async () => {
+it.each([
+  ["its timer", false],
+  ["the scan for stranded runs", true],
+])("completes by %s the cancellation of a run that paused just before its process stopped", async (_by, scans) => {
   const { start, ports, openStore } = createDeployment();
   const [store, cleaned] = [openStore(), [] as string[]];
   const job = workflow({ name: "job", cleanup: () => cleaned.push("job") }, (_: 0, ctx) => ctx.interrupt("Go?"));
@@ -110,7 +113,23 @@ it("completes the cancellation of a run that paused at a question just before it
 
   // An app that knows its clock to be virtual does not scan for stranded runs.
   const timers = { after: (delayMs: number, run: () => void) => ports.timers.after(delayMs, run) };
-  const { runs } = await start({ job }, { ports: { ...ports, timers } });
-  await ports.advance(30_000);
+  const { runs } = await start({ job }, scans ? { ports: { ...ports, timers } } : {});
+  await ports.advance(scans ? 20_000 : 40_000);
   expect([(await runs.get("job")).status, cleaned]).toEqual(["cancelled", ["job"]]);
+});
+
+it("names the run in a thread's state and history, after a wake-up and an answer", async () => {
+  const { start, ports } = createDeployment();
+  const job = workflow("job", async (_: 0, ctx) => {
+    await ctx.sleep(5_000);
+    ctx.interrupt("Go?");
+    await ctx.sleep(5_000);
+  });
+  const { runs, graphs } = await start({ job });
+  const run = await graphs.job.submit(0, { runId: "r" });
+  await ports.advance(10_000);
+  await ports.settle(run.answer((await run.get()).interrupts[0]!.id, true));
+  await ports.settle(run.result());
+  const states = [await runs.getState({ threadId: "r" }), ...(await runs.getHistory({ threadId: "r" }))];
+  expect(states.map(({ runId }) => runId)).toEqual(["r", "r", "r"]);
 });

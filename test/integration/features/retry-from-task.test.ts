@@ -4,10 +4,10 @@ import { createApp } from "../../../adapters/app/mod.ts";
 import {
   Annotation,
   MemorySaver,
-  type RetryableRun,
   type RetryOptions,
   START,
   StateGraph,
+  type SubmittedRun,
   type WorkflowContext,
   type WorkflowOptions,
   workflow,
@@ -80,11 +80,11 @@ async function fail(...args: Parameters<typeof submit>) {
   return submitted;
 }
 
-async function retryConfirmed(run: RetryableRun, options: RetryOptions): Promise<void> {
+async function retryConfirmed(run: SubmittedRun, options: RetryOptions): Promise<void> {
   await run.retry({ ...options, confirm: (await run.previewRetry(options)).confirm });
 }
 
-async function reach(run: RetryableRun, status: string): Promise<void> {
+async function reach(run: SubmittedRun, status: string): Promise<void> {
   await until(async () => (await run.get()).status === status, { what: status });
 }
 

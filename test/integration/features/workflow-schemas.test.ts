@@ -4,7 +4,6 @@ import { z } from "zod";
 import {
   entrypoint,
   type NodeRunContext,
-  type RetryableWorkflow,
   raceWaits,
   type SubmittedRun,
   type Workflow,
@@ -136,7 +135,7 @@ describe("a workflow's schemas", () => {
     expectTypeOf(parent.invoke).returns.resolves.toEqualTypeOf<Output>();
     // A program without schemas keeps its types.
     const plain = workflow({ name: "plain", concurrency: 1 }, (id: string, ctx) => ctx.waitForSignal<number>(id));
-    expectTypeOf(plain).toEqualTypeOf<RetryableWorkflow<string, number>>();
+    expectTypeOf(plain).toEqualTypeOf<Workflow<string, number>>();
     expectTypeOf(workflow<string, number>({ name: "explicit" }, (id) => id.length)).toEqualTypeOf(plain);
     const inferred: Workflow<string, number> = workflow("inferred", (id) => id.length);
     const shared: WorkflowOptions = { name: "shared" };

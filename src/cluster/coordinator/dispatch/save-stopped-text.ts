@@ -20,7 +20,7 @@ import {
 } from "../../../storage/checkpoint/langgraph/hosted-text-recorder.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
-import { readCatalogEntry } from "./needs-cleanup.ts";
+import { readCatalogEntry } from "../../../storage/waits/chain/needs-cleanup.ts";
 import type { TrackedRun } from "./tracked-run.ts";
 
 /** Claims the thread for the lost attempt, which fences out its worker. Returns the record after that claim. */

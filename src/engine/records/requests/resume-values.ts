@@ -16,6 +16,7 @@ export interface ResumeInput {
   readonly goto?: readonly unknown[];
   readonly wake?: WakeInput;
   readonly retryFrom?: RetryFromInput;
+  readonly afterCleanup?: boolean;
   /** Set if the answers come from an end user, who may not give staff approvals. */
   readonly isEndUser?: boolean;
 }

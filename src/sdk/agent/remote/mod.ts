@@ -3,7 +3,7 @@
 export { Command, Overwrite, Send } from "../../../engine/graph/command.ts";
 export { AgentmaticError } from "../../../errors.ts";
 export { type RunAccess, type RunHandlerOptions, runHandler } from "../../run-handle/run-handler.ts";
-export type { RetryableRun, RunSnapshot, SubmittedRun } from "../../run-handle/submitted-run.ts";
+export type { RunSnapshot, SubmittedRun } from "../../run-handle/submitted-run.ts";
 export { connectGraph, type RemoteGraphOf } from "../../url-client/connect-graph.ts";
 export {
   createRunStore,

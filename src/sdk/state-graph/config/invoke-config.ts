@@ -54,6 +54,8 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
   maxAttempts?: number;
   /** What to do if the thread already has an unfinished run. Defaults to `enqueue`. */
   whenBusy?: WhenBusy;
+  /** Lets `null` or a Command continue work whose `cleanup` handler has run, without what that has released. Default: false. */
+  afterCleanup?: boolean;
   /**
    * What the call does at `ctx.sleep` and `ctx.waitForSignal`: `follow` (the default) stays pending through the wait, and
    * `return` resolves with the wait in `__interrupt__`. The thread continues either way, so `return` needs an app or a cluster.
@@ -146,6 +148,7 @@ const optionNames: OptionNames<StreamOptions> = {
   recursionLimit: true,
   maxAttempts: true,
   whenBusy: true,
+  afterCleanup: true,
   onWait: true,
   priority: true,
   metadata: true,

@@ -54,6 +54,7 @@ const runOnlyOptions = [
   "runId",
   "maxAttempts",
   "whenBusy",
+  "afterCleanup",
   "onWait",
   "chainLimits",
   "priority",

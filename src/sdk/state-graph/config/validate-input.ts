@@ -4,17 +4,22 @@ import { type Command, isCommand, isSend, plainUpdate } from "../../../engine/gr
 import { END, type Plan, START } from "../../../engine/graph/execution-plan.ts";
 import { finalWrites } from "../../../engine/graph/nodes/entrypoint-result.ts";
 import { type ResumeInput, type ResumeValues, toResumeValues } from "../../../engine/records/requests/resume-values.ts";
+import { parseResumeRequest } from "../../../engine/records/requests/resume-writes.ts";
 import type { StateUpdateRequest } from "../../../engine/records/requests/state-update-request.ts";
 import { checkInputChannels } from "../../../engine/state/validate-updates.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
-import { isPlainObject } from "../../../run/request/field-validators.ts";
+import { checkBoolean, isPlainObject } from "../../../run/request/field-validators.ts";
 import { type EncodedRunInput, encodeRunInput } from "./encode-run-input.ts";
 import type { CheckpointSelector } from "./invoke-config.ts";
 
 /** Validates and encodes an input, a Command or `null`. Throws `InvalidArgument` with the invalid field. */
-export function encodeInput(plan: Plan, input: unknown, isInProcess = true): EncodedRunInput {
-  if (input === null) return encodeRunInput(plan, "resume", { kind: "none" } satisfies ResumeValues, isInProcess);
-  if (isCommand(input)) return encodeRunInput(plan, "resume", buildResumeRequest(plan, input), isInProcess);
+export function encodeInput(plan: Plan, input: unknown, isInProcess = true, afterCleanup = false): EncodedRunInput {
+  checkBoolean("afterCleanup", afterCleanup);
+  if (input === null || isCommand(input)) {
+    const request = input === null ? ({ kind: "none" } satisfies ResumeValues) : buildResumeRequest(plan, input);
+    const resume = afterCleanup ? { ...parseResumeRequest(request), afterCleanup } : request;
+    return encodeRunInput(plan, "resume", resume, isInProcess);
+  }
   checkInput(plan, input);
   return encodeRunInput(plan, "input", plan.functional ? input : toPlainUpdates(plan, input), isInProcess);
 }

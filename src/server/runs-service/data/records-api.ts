@@ -10,7 +10,7 @@ import { createThread, getThread, patchThread, removeThread } from "./thread-rec
 
 export { prepareFork } from "../operations/prepare-thread-fork.ts";
 // No run needs these either, so they are loaded on first use with this module.
-export { readThreadHistory, readThreadState } from "../operations/read-thread-state.ts";
+export { readThreadHistory, readThreadState, withRunIds } from "../operations/read-thread-state.ts";
 
 type RecordsApi = Required<InspectionApi> &
   Pick<DataApi, "searchRuns" | "searchThreads" | "createThread" | "getThread" | "patchThread" | "deleteThread">;

@@ -5,6 +5,8 @@
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../../run/api/runs-api.ts";
+import { baseRunId, submittedRunId } from "../../../run/chain-links.ts";
+import { zoneOf } from "../../../run/ids.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import {
@@ -17,7 +19,7 @@ import {
   readPublishedDetails,
 } from "../../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { encodeNamespace } from "../../../storage/checkpoint/langgraph/namespace-encoding.ts";
-import type { StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
+import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import { closesQuestions } from "../../../storage/waits/chain/answer-binding.ts";
 import { readCurrentRun } from "../../../storage/waits/chain/read-chain.ts";
 import {
@@ -47,6 +49,24 @@ export async function readThreadState(store: Store, request: StateRequest): Prom
     interrupts: [],
     ...(state.tasks && { tasks: state.tasks.map((task) => ({ ...task, interrupts: [] })) }),
   };
+}
+
+/** A checkpoint names the record that wrote it. This names its run, and keeps the ID of an answer for the LangGraph API. */
+export async function withRunIds(saver: Saver, states: readonly ThreadState[]): Promise<ThreadState[]> {
+  const runIds = new Map([["", ""]]);
+  const named: ThreadState[] = [];
+  for (const state of states) {
+    const requestId = baseRunId(state.runId);
+    if (!runIds.has(requestId)) {
+      // A copied checkpoint can name a run of another zone.
+      const isReadable = zoneOf(state.runId) === zoneOf(state.threadId);
+      const writer = isReadable ? await saver.getRun(state.runId, { omitInput: true }) : undefined;
+      runIds.set(requestId, writer?.spec.threadId === state.threadId ? submittedRunId(writer.spec) : requestId);
+    }
+    const runId = runIds.get(requestId)!;
+    named.push({ ...(runId !== requestId && { originalRunId: requestId }), ...state, runId });
+  }
+  return named;
 }
 
 async function readStoredState(

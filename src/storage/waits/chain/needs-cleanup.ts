@@ -5,7 +5,7 @@ import type { RunSummary } from "../../../run/run-summary.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { type CatalogEntry, indexOfVersion, readCatalog } from "../../../run/store/graph-version-catalog.ts";
-import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
 
 /** Whether any node may have executed for this run, or for the work that it resumes. */
 export function hasBegunWork({ spec, state }: RunSummary): boolean {
