@@ -62,6 +62,10 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
       ? await startLocalCluster(flags, { worker, module: project.path, logger })
       : await connectCluster(flags, logger);
   const { coordinator } = cluster;
+  await coordinator.declareSchedules(api?.graphs.map(({ plan }) => plan) ?? []).catch(async (thrown: unknown) => {
+    await cluster.close();
+    throw thrown;
+  });
 
   const langGraph =
     api && langGraphFetch(coordinator, { ...api, basePath: langGraphPath, selfCallKey: listeners.selfCallKey });

@@ -12,6 +12,10 @@ export function scheduledRunId(scheduleId: string, dueMs: number): string {
   return `${scheduleId}@${new Date(dueMs).toISOString()}`;
 }
 
+export function timeOfScheduledRun(runId: string): number {
+  return Date.parse(runId.slice(runId.lastIndexOf("@") + 1));
+}
+
 /** A caller may also choose such an ID. */
 export function mayBeScheduledRunId(runId: string): boolean {
   return /@[\d+-]+T[\d:.]+Z$/.test(runId);

@@ -27,6 +27,12 @@ export async function firstTickMs(times: Parameters<typeof nextTickMs>[0], after
   return nextMs;
 }
 
+type Times = { readonly cron?: string | undefined; readonly timeZone?: string | undefined };
+
+export function hasSameTimes(a: Times, b: Times): boolean {
+  return a.cron !== undefined && a.cron === b.cron && (a.timeZone ?? "UTC") === (b.timeZone ?? "UTC");
+}
+
 /** Croner treats a number as a UTC offset, and a huge offset makes it loop forever. */
 export function checkTimeZone(timeZone: unknown): void {
   if (timeZone !== undefined && typeof timeZone !== "string")

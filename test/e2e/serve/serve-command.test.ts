@@ -72,6 +72,24 @@ it("serves a native module with tokens and probes, and exits on SIGTERM despite 
   expect(await child.stop(60_000)).toMatchObject({ code: 0 });
 });
 
+it("fires a workflow's schedule, also for a workflow with a key, and refuses an invalid one", async () => {
+  const cwd = createProject({
+    "agentmatic.config.mjs": `import { workflow } from ${JSON.stringify(join(root, "src/mod.ts"))};
+      const schedule = { cron: process.env.CRON ?? "* * * * * *", input: { shop: "berlin" } };
+      export const sync = workflow({ name: "sync", key: ({ shop }) => shop, schedule }, ({ shop }) => shop);`,
+  });
+  const server = await startServer(cwd, ["serve", "--workers", "1"]);
+  await using child = server.child;
+  const get = async (path: string) => await (await fetch(new URL(path, server.apiUrl))).json();
+  const lastRunId = async () => (await get("/schedules")).schedules[0].lastRunId;
+  await expect.poll(lastRunId, { timeout: 60_000 }).toBeDefined();
+  expect(await get(`/runs/${await lastRunId()}/result`)).toMatchObject({ output: "berlin" });
+  await child.stop(60_000);
+  const args = [cli, "serve", "--workers", "1", "--listen", "127.0.0.1:0"];
+  const refused = await run(process.execPath, args, { cwd, env: { CRON: "daily" }, ...startupTimeout });
+  expect(refused.output).toContain('workflow "sync": schedule.cron');
+});
+
 it("rejects a public address without authentication before starting anything", async () => {
   const cwd = createProject({ "graphs.ts": "" });
   const result = await run(process.execPath, [cli, "serve", "graphs.ts", "--listen", "0.0.0.0:0"], { cwd });

@@ -8,7 +8,7 @@ import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
-import { Command, entrypoint } from "../../../src/mod.ts";
+import { Command, entrypoint, workflow } from "../../../src/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { until } from "../../support/wait.ts";
@@ -19,6 +19,7 @@ expectWarnings("Connected to worker", "use positional replay");
 const region = "eu-west-1";
 const define = (place: string) => ({
   where: entrypoint("where", () => place),
+  digest: workflow({ name: "digest", schedule: { cron: "* * * * * *" } }, () => place),
   ask: entrypoint("ask", (_: number, context) => context.interrupt("ok?")),
   nap: entrypoint("nap", (ms: number, context) => context.sleep(ms)),
   hang: entrypoint("hang", (_: number, { signal }) => once(signal, "abort")),
@@ -58,6 +59,13 @@ test("the peers execute an app's runs, which its runs API and handler show", asy
   expect((await app.runs.get("a")).status).toBe("succeeded");
   const response = await app.handler({ access: "open" })(new Request("http://localhost/runs/a"));
   expect(await response.json()).toMatchObject({ status: "succeeded" });
+});
+
+test("the peers fire a workflow's schedule", async () => {
+  const { runs } = await start();
+  const lastRunId = async () => (await runs.schedules()).find(({ isDeclared }) => isDeclared)?.lastRunId;
+  await until(lastRunId, { what: "a tick" });
+  expect((await runs.wait((await lastRunId())!)).output).toBe("peer");
 });
 
 test("the app's residency rule reaches the peers by every route", async () => {

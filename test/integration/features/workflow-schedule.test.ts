@@ -1,12 +1,9 @@
 /** The `schedule` option of a workflow. */
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
-import { warnAboutUnstartedSchedules } from "../../../adapters/host/workflow-schedules.ts";
+import { warnAboutUnstartedSchedules } from "../../../src/server/runs-service/workflow-schedules.ts";
 import { type JobOptions, MemorySaver, workflow } from "../../../src/mod.ts";
-import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
-import { Schedules } from "../../../src/server/runs-service/schedules.ts";
-import { virtualPorts } from "../../../src/testing/mod.ts";
-import { invalidField } from "../../support/error-matchers.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
 const minuteMs = 60_000;
@@ -75,24 +72,22 @@ describe("a declared schedule", () => {
     expect((await runs.schedules()).map(({ scheduleId }) => scheduleId)).toEqual(["workflow.kept"]);
   });
 
-  it("yields to a replica that starts later, and returns once that one is silent or the schedule is deleted", async () => {
-    const [documents, ports, inputs] = [new MemorySaver(), virtualPorts(), [] as unknown[]];
-    const runs = { submit: async ({ input }: { input?: unknown }) => inputs.push(input) as never };
-    const declare = async (input: string) => {
-      const schedules = new Schedules({ documents, ports, runs });
-      await schedules.declare([{ scheduleId: "workflow.job", ...everyMinute, run: { graph: "job", input } }]);
-      return schedules;
-    };
-    const [current, restarted] = [await declare("new"), await declare("old")];
-    await ports.advance(2 * minuteMs);
-    expect(new Set(inputs.splice(0))).toEqual(new Set(["old"]));
-    await restarted.close();
-    await ports.advance(2 * minuteMs);
-    expect(new Set(inputs)).toEqual(new Set(["new"]));
-    await current.remove("workflow.job");
-    await ports.advance(10_000);
-    expect(await new DocumentCollection(documents, ports, "schedule").get("workflow.job")).toBeDefined();
-    await current.close();
+  it("keeps its pause when it is deleted, whether or not its app is running", async () => {
+    const { start, job, ticksIn } = deploy();
+    const graphs = { digest: job("digest", everyMinute) };
+    const first = await start(graphs);
+    await first.runs.pauseSchedule("workflow.digest");
+    await first.runs.deleteSchedule("workflow.digest");
+    expect(await first.runs.schedules()).toEqual([]);
+    await expect(first.runs.resumeSchedule("workflow.digest")).rejects.toEqual(errorWith("NotFound"));
+    expect(await ticksIn(2 * minuteMs)).toEqual([]);
+    expect(await first.runs.schedules()).toMatchObject([{ isPaused: true, isDeclared: true }]);
+    await first.runs.deleteSchedule("workflow.digest");
+    await first.close();
+    const { runs } = await start(graphs);
+    expect(await ticksIn(2 * minuteMs)).toEqual([]);
+    await runs.resumeSchedule("workflow.digest");
+    expect(await ticksIn(minuteMs)).toEqual(["digest"]);
   });
 
   it("keeps its runs inside the app's residency rule", async () => {
@@ -122,6 +117,16 @@ describe("a declared schedule", () => {
     const { runs } = await start({ digest: job("digest", everyMinute) }, { store });
     expect(await ticksIn(minuteMs)).toEqual(["digest"]);
     expect((await runs.schedules())[0]!.scheduleId).toBe("eu::workflow.digest");
+  });
+
+  it("runs on demand, and applies overlap to that run in both directions", async () => {
+    const { start, ports } = deploy();
+    const schedule = { ...everyMinute, overlap: "skip" } as const;
+    const { runs } = await start({ sync: workflow({ name: "sync", schedule }, (_: unknown, ctx) => ctx.sleep(90_000)) });
+    const { runId } = await runs.runSchedule("workflow.sync");
+    await ports.advance(minuteMs);
+    await expect(runs.runSchedule("workflow.sync")).rejects.toEqual(errorWith("FailedPrecondition"));
+    expect(await runs.schedules()).toMatchObject([{ lastRunId: runId, skippedMs: expect.any(Number) }]);
   });
 
   it("is checked when it is defined, and when its app starts", async () => {
