@@ -1,7 +1,7 @@
 // Bundles the compiled modules into one file per package entry, plus shared chunks.
 import { existsSync, globSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { isBuiltin } from "node:module";
-import { dirname, join } from "node:path";
+import { dirname, isAbsolute, join } from "node:path";
 import { gzipSync } from "node:zlib";
 import { type OutputChunk, type Plugin, RolldownMagicString, rolldown } from "rolldown";
 import { esmExternalRequirePlugin } from "rolldown/plugins";
@@ -22,6 +22,17 @@ const loadedByName = ["adapters/host/liveness/liveness-thread.js", "bin/loader/e
  * imports: an edge worker does not start with the RPC client that `agentmatic/edge` also exports.
  */
 const separate = ["adapters/edge/edge-worker.js"];
+
+/** What pages and the command line load at startup. They must not need "core". */
+const lightFiles = [
+  "adapters/edge/fetch-rpc-clients.js",
+  "src/engine/graph/execution-plan.js",
+  "src/util/package-version.js",
+  "src/util/region-names.js",
+];
+
+/** What a backend loads to call a server by its URL. */
+const urlClientFiles = ["src/sdk/agent/remote/mod.js", "src/sdk/ai-sdk/chat-handler.js"];
 
 /** Matches a class that the bundler renamed to avoid a clash. Some classes are recognized by name at run time. */
 const renamed = /^(?:var|const|let) ([\w$]+)\$\d+ = class\b|^class ([\w$]+)\$\d+ /m;
@@ -46,17 +57,14 @@ export async function bundle(folder: string): Promise<void> {
   ].map((file) => file.replace(/^\.\/dist\//, ""));
   const input = Object.fromEntries(files.map((file) => [file.replace(/\.js$/, ""), join(folder, file)]));
   const main = join(folder, "src/mod.js");
-  const light = [
-    "adapters/edge/fetch-rpc-clients.js",
-    "src/engine/graph/execution-plan.js",
-    "src/util/region-names.js",
-  ].map((file) => join(folder, file));
+  const light = lightFiles.map((file) => join(folder, file));
   // Development dependencies are not installed for users, so they are bundled.
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
   const external = [/^node:/, ...packages.map((name) => new RegExp(`^${name}(/|$)`))];
   const build = await rolldown({
     input,
     platform: "neutral",
+    preserveEntrySignatures: "allow-extension",
     // Prefer the ES module builds of bundled packages, which can be tree-shaken.
     resolve: { mainFields: ["module", "main"], conditionNames: ["module", "import", "default"] },
     plugins: [
@@ -76,6 +84,8 @@ export async function bundle(folder: string): Promise<void> {
     sourcemap: true,
     postFooter: licences,
     format: "es",
+    // Editors read the declaration files, and Node would scan these comments at every start.
+    comments: { jsdoc: false },
     entryFileNames: "[name].js",
     // Modules that the main entry shares go in one "core" chunk. What the browser client reaches goes in "base": some
     // bundlers keep every dynamic import of a chunk that an application touches.
@@ -92,6 +102,7 @@ export async function bundle(folder: string): Promise<void> {
           debugName: "core",
           minShareCount: 2,
         },
+        { name: appChunks(folder, files), debugName: "app", priority: -1, includeDependenciesRecursively: false },
       ],
     },
     // Code that locates the package root relies on this depth.
@@ -108,6 +119,42 @@ export async function bundle(folder: string): Promise<void> {
     writeFileSync(join(folder, file.fileName), file.code);
     if (file.map) writeFileSync(join(folder, `${file.fileName}.map`), file.map.toString());
   }
+}
+
+/**
+ * Names the chunk of a module that `agentmatic/app` needs beyond "core". Left alone, these are spread over a hundred files.
+ * "runtime" has the portable ones, which edge workers share. "app" has the adapters that only Node, Deno and Bun use.
+ * What the command line, a page or a backend with a URL needs stays in small files.
+ */
+function appChunks(folder: string, entries: readonly string[]): (id: string, modules: Modules) => string | null {
+  const isInAdapters = (id: string) => id.startsWith(join(folder, "adapters"));
+  let names: Map<string, string> | undefined;
+  const assignNames = (modules: Modules) => {
+    const neededByAny = (files: readonly string[]) =>
+      new Set(files.flatMap((file) => [...neededBy(join(folder, file), modules)]));
+    const excluded = neededByAny([
+      "src/mod.js",
+      "bin/agentmatic.js",
+      "src/sdk/ai-sdk/chat-call-executor.js",
+      ...urlClientFiles,
+      ...lightFiles,
+    ]);
+    const portable = neededByAny(
+      entries.filter((file) => !/^(bin|adapters\/(app|cluster|node|deno|bun))\//.test(file)),
+    );
+    const assigned = new Map<string, string>();
+    for (const id of neededByAny(["adapters/app/mod.js"])) {
+      const needed = [...neededBy(id, modules)];
+      if (excluded.has(id)) continue;
+      if (isInAdapters(id) ? portable.has(id) : !needed.every(isAbsolute)) continue;
+      assigned.set(id, isInAdapters(id) ? "app" : "runtime");
+    }
+    return assigned;
+  };
+  return (id, modules) => {
+    names ??= assignNames(modules);
+    return names.get(id) ?? null;
+  };
 }
 
 /** Bundled packages import "http" and the like. Not every runtime and bundler resolves those without the `node:` prefix. */
@@ -130,9 +177,7 @@ function copyForUrlClient(folder: string, main: string, light: readonly string[]
     },
   };
   const reachedFrom = (roots: readonly string[]) => new Set(roots.flatMap((id) => [...neededBy(id, files)]));
-  const client = reachedFrom(
-    ["src/sdk/agent/remote/mod.js", "src/sdk/ai-sdk/chat-handler.js"].map((file) => join(folder, file)),
-  );
+  const client = reachedFrom(urlClientFiles.map((file) => join(folder, file)));
   const [inMain, inBase] = [reachedFrom([main]), reachedFrom(light)];
   const isCopied = (file: string) => client.has(file) && inMain.has(file) && !inBase.has(file);
   return {

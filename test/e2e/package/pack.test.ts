@@ -141,6 +141,15 @@ describe("the packed package", () => {
     expect(files.length, files.join("\n")).toBeLessThanOrEqual(3);
   });
 
+  it.each([
+    ["adapters/app/mod.js", 60],
+    ["bin/agentmatic.js", 18],
+  ])("loads few files and no OpenTelemetry for %s", (entry, maxFiles) => {
+    const files = listStaticImports(join(installed, "dist", entry));
+    expect(files.filter((file) => /opentelemetry|node:https?$/.test(file))).toEqual([]);
+    expect(files.filter((file) => file.startsWith(installed)).length, files.join("\n")).toBeLessThanOrEqual(maxFiles);
+  });
+
   it.each(Object.keys(programs) as Program[])("bundles %s within its budget, without Node built-ins", async (what) => {
     const { totalBytes, startupBytes, builtins } = await measureBundle(project, programs[what]);
     const budget = budgets[what];
