@@ -6,6 +6,7 @@ import { createApp } from "../../../adapters/app/mod.ts";
 import { Agent, entrypoint, tool } from "../../../src/mod.ts";
 import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 
 const charge = (id: string) => console.log(`${id} charged`);
 async function ship(id: string): Promise<string> {
@@ -35,7 +36,7 @@ export const app = createApp({
     sdk: durable(new ToolLoopAgent({ model: model("sdk"), tools: Object.fromEntries(sdkTools) }), { name: "sdk" }),
     parent: entrypoint("parent", (id: string, context) => context.runChild(job, id)),
     nap: entrypoint("nap", async (ms: number, context) => {
-      await context.sleep(ms);
+      await pauseBriefly(context, ms);
       console.log("nap woke");
     }),
     block: entrypoint("block", (ms: number) => {

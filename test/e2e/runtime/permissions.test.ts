@@ -78,10 +78,10 @@ test.each([
 
 test("a graph runs without permission to read the environment", async () => {
   const folder = createProject({
-    "main.ts": `import { entrypoint, MemorySaver } from ${JSON.stringify(join(root, "src/mod.ts"))};
+    "main.ts": `import { entrypoint, MemorySaver, raceWaits } from ${JSON.stringify(join(root, "src/mod.ts"))};
       const graph = entrypoint({ name: "double", checkpointer: new MemorySaver() }, async (n, ctx) => {
         await ctx.store.put(["numbers"], "last", { n });
-        await ctx.sleep(1);
+        await raceWaits(ctx, { nap: { sleep: 1 } });
         return 2 * n;
       });
       console.log("result", await graph.invoke(21, { threadId: "t" }));`,

@@ -790,16 +790,16 @@ describe("in virtual time", () => {
   });
 
   test("a race does not wait for its loser, and a child runs beside a sleep", async () => {
-    expect(await run((ctx) => Promise.race([ctx.runChild(listener, 0), ctx.runChild(sleeper, 5)]))).toBe(5);
+    expect(await run((ctx) => Promise.race([ctx.runChild(listener, 0), ctx.runChild(sleeper, 1_000)]))).toBe(1_000);
     expect(await run((ctx) => Promise.all([ctx.sleep(hour), ctx.runChild(double, 1)]))).toEqual([undefined, 2]);
   });
 
   test("a task can use the result of a task that waits for a child", async () => {
     const chained = (ctx: NodeRunContext) => {
-      const first = ctx.task("first", () => ctx.runChild(sleeper, 50));
+      const first = ctx.task("first", () => ctx.runChild(sleeper, 1_000));
       return ctx.task("second", async () => (await first) + 1);
     };
-    expect(await run(chained)).toBe(51);
+    expect(await run(chained)).toBe(1_001);
   });
 
   test("slow children cause few replays", async () => {

@@ -6,6 +6,7 @@ import { Agent, MemorySaver, type SubmittedRun, workflow } from "../../../src/mo
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { scriptedModel, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
@@ -22,7 +23,7 @@ async function startApp(options: Partial<AppOptions<object>> = {}, store = new M
   const job = workflow("job", async (mode: "plain" | "ask" | "fail", ctx) => {
     await ctx.invoke(writer.graph, { messages: [{ role: "user", content: "Hello" }] });
     if (mode === "ask") ctx.interrupt("go on?", { schema: z.boolean() });
-    await ctx.sleep(1);
+    await pauseBriefly(ctx);
     if (mode !== "fail" || hasFailed) return "done";
     hasFailed = true;
     throw new Error("broken");

@@ -13,6 +13,7 @@ import {
   workflow,
 } from "../../../src/mod.ts";
 import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
@@ -271,11 +272,12 @@ describe("the calls of a retried workflow", () => {
       await ctx.sleep(1);
       const text = await world.send(ctx, "extract", world.model);
       await ctx.sleep(1);
+      await pauseBriefly(ctx);
       const paid = await ctx.waitForSignal("paid", { timeoutMs: world.isBroken ? 1 : 60_000 }).catch(() => "late");
       return [check(text), paid];
     });
     const { discarded } = await run.previewRetry({ from });
-    expect(discarded.map(({ name }) => name).sort()).toEqual(["extract", "sleep", "waitForSignal"]);
+    expect(discarded.map(({ name }) => name).sort()).toEqual(["extract", "raceWaits", "sleep", "waitForSignal"]);
     world.isBroken = false;
     await retryConfirmed(run, { from });
     await until(async () => (await run.get()).interrupts[0]?.wait?.signal, { what: "the wait for the signal" });

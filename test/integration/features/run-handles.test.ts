@@ -24,6 +24,7 @@ import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memor
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
@@ -43,7 +44,7 @@ function define(binding: Pick<WorkflowOptions, "cluster" | "checkpointer" | "reg
     ctx.progress("asking");
     const first = ctx.interrupt(plan.staff ? forStaff("Ship?") : { ask: "first" }, { schema: z.boolean() });
     const second = ctx.interrupt<boolean>({ ask: "second", approver: "staff" });
-    await ctx.sleep(1);
+    await pauseBriefly(ctx);
     return { first, second, paid: await ctx.waitForSignal<number>("paid") };
   });
   const State = Annotation.Root({ text: Annotation<string>(), secret: Annotation<string>() });

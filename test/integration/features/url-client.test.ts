@@ -26,6 +26,7 @@ import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memor
 import { scriptedModel, toolCall } from "../../../src/testing/model/scripted-model.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 import { api, TestChat } from "../../unit/sdk/ai-sdk/test-chat.ts";
@@ -88,7 +89,7 @@ const briefed = durable(
 );
 
 const sleeper = entrypoint("sleeper", async (ms: number, context) => {
-  await context.sleep(ms);
+  await pauseBriefly(context, ms);
   return BigInt(ms);
 });
 

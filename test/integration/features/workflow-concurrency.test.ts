@@ -32,7 +32,7 @@ async function deploy(concurrency: NonNullable<JobOptions<Job>["concurrency"]>, 
   const cleanup = ({ id }: Job) => void log.push(`cleanup ${id}`);
   const job = workflow({ name: "job", concurrency, cleanup: cleanup as never }, async (input: Job, ctx) => {
     const { key = "", id = "", workMs = 100, first, next } = input;
-    if (first === "sleep") await ctx.sleep(500);
+    if (first === "sleep") await ctx.sleep(1_000);
     if (first === "signal") await ctx.waitForSignal("go");
     if (first === "ask") ctx.interrupt("Go?");
     if (first === "fail" && !failed.has(ctx.threadId) && failed.add(ctx.threadId)) throw new Error("once");
@@ -175,7 +175,7 @@ describe("a workflow's concurrency", () => {
       return id === "a!" ? id : id === "b!" ? (7 as never) : JSON.parse(id);
     };
     const input = z.string().transform((id) => `${id}!`);
-    const job = workflow({ name: "job", input, concurrency: { limit: 1, key } }, (_id, ctx) => ctx.sleep(10));
+    const job = workflow({ name: "job", input, concurrency: { limit: 1, key } }, (_id, ctx) => ctx.sleep(1_000));
     const { graphs, runs } = await start({ job });
     await ports.settle(graphs.job.invoke("a", { threadId: "a" }));
     expect(new Set(keys)).toEqual(new Set(["a!"]));

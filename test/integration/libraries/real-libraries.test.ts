@@ -19,6 +19,7 @@ import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import * as turns from "../../../src/sdk/ai-sdk/turn/mod.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { createReplica } from "../../support/replica.ts";
 import { untilPause } from "../../support/until-pause.ts";
 import { type Clients, openClients, type Reply, secret, type Untyped } from "./real-clients.ts";
@@ -260,7 +261,7 @@ describe("the error of a client", () => {
     const [store, seen] = [openSqlite(), [] as unknown[]];
     const flow = workflow("flow", async (_: number, ctx) => {
       seen.push(await ctx.task("call", () => clients.request(name, reply)).catch(read));
-      await ctx.sleep(1);
+      await pauseBriefly(ctx);
     });
     await (await startApp({ flow }, store.url)).graphs.flow.invoke(0, { threadId: "t" });
     expect(seen).toEqual([404, 404]);
@@ -354,7 +355,7 @@ describe("the error of a client", () => {
     const [store, seen] = [openSqlite(), [] as unknown[]];
     const flow = workflow("flow", async (_: number, ctx) => {
       seen.push(await ctx.task("call", async () => await call()).catch(read));
-      await ctx.sleep(1);
+      await pauseBriefly(ctx);
     });
     await (await startApp({ flow }, store.url)).graphs.flow.invoke(0, { threadId: "t" });
     expect(seen).toEqual([expected, expected]);
@@ -377,7 +378,7 @@ describe("the error of a client", () => {
     const [store, seen] = [openSqlite(), [] as unknown[]];
     const flow = workflow("flow", async (_: number, ctx) => {
       seen.push(await ctx.task("call", () => clients.request("axios", reply)).catch(read));
-      await ctx.sleep(1);
+      await pauseBriefly(ctx);
     });
     await (await startApp({ flow }, store.url)).graphs.flow.invoke(0, { threadId: "t" });
     expect(seen).toEqual(Array(2).fill(["No", "r1", "forbidden", undefined, undefined, undefined, "r1", false]));
@@ -388,7 +389,7 @@ describe("the error of a client", () => {
     const flow = workflow("flow", async (_: number, ctx) => {
       const call = () => ctx.task("inner", () => clients.request("axios", notFound));
       const error: Untyped = await ctx.task("outer", call).catch((thrown) => thrown);
-      await ctx.sleep(1);
+      await pauseBriefly(ctx);
       return { error, headers: error.response.headers, id: error.response.headers.get("x-request-id") };
     });
     const headers = { "x-request-id": "r1" };

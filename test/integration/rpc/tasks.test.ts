@@ -14,6 +14,7 @@ import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import type { Json } from "../../../src/run/request/json-types.ts";
 import { createCli } from "../../e2e/cluster/support/cli.ts";
 import { invalidField } from "../../support/error-matchers.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 
 vi.setConfig({ testTimeout: 60_000 });
 
@@ -48,7 +49,7 @@ function defineGraphs(mode: (typeof modes)[number]) {
 
 const order = workflow("order", async (_input, ctx) => {
   await ctx.task("reserve", () => 1);
-  await ctx.sleep(20, { id: "cool off" });
+  await pauseBriefly(ctx, 20);
   await ctx.waitForSignal("coupon", { timeoutMs: 20 });
   const payment = await ctx.waitForSignal("payment");
   await ctx.task("pack", () => 2);

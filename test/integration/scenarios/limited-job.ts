@@ -4,6 +4,7 @@ import { join } from "node:path";
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { workflow } from "../../../src/mod.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 
 export interface Job {
   readonly folder: string;
@@ -26,7 +27,7 @@ export const sync = workflow(
   async ({ folder, id, account, gate = "edges", napMs }: Job, ctx) => {
     const log = (isStart: boolean) =>
       appendFileSync(join(folder, "edges"), `${JSON.stringify({ id, account, isStart, pid: process.pid })}\n`);
-    if (napMs) await ctx.sleep(napMs);
+    if (napMs) await pauseBriefly(ctx, napMs);
     await ctx.task("work", async () => {
       log(true);
       do await sleep(20);

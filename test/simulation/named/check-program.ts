@@ -186,7 +186,8 @@ class Scenario {
       },
       wait: (step, given) => {
         if (step.type === "question") return ctx.interrupt({ label: step.label, input: given }, idOf(step));
-        if (step.type === "sleep") return ctx.sleep(20, idOf(step));
+        // Only the shorter sleep can stay in memory.
+        if (step.type === "sleep") return ctx.sleep(/[02468]$/.test(step.label) ? 20 : 1_000, idOf(step));
         // The scenario sends signals only to the parent's thread.
         return isInChild ? step.label : ctx.waitForSignal(step.label, idOf(step));
       },

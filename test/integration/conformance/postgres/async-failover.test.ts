@@ -9,6 +9,7 @@ import type { Logger } from "../../../../src/ports.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
+import { pauseBriefly } from "../../../support/pause-briefly.ts";
 import { until } from "../../../support/wait.ts";
 import { PostgresProxy, RestartableServer } from "./fixture.ts";
 
@@ -60,7 +61,7 @@ test("P32: after an asynchronous failover, a parent, a sleep and a finished run 
     await ctx.runChild(echo, "first"),
     await ctx.runChild(echo, ctx.interrupt("order?") as string),
   ]);
-  const nap = entrypoint("nap", (_: unknown, ctx) => ctx.sleep(1).then(() => "slept"));
+  const nap = entrypoint("nap", (_: unknown, ctx) => pauseBriefly(ctx).then(() => "slept"));
   const work = entrypoint("work", () => lagging.promise.then(() => "done"));
   const [workerStore, store] = [0, 1].map(() =>
     stack.adopt(new PostgresSaver({ url: proxy.url }), (saver) => saver.close()),

@@ -10,7 +10,7 @@ test("logs each line once through every kind of pause, under the ID of the run's
   const parent = workflow("talker", async (_: number, ctx) => {
     ctx.log.info("start", { order: 7, runId: "forged" });
     try {
-      await ctx.sleep(50);
+      await ctx.sleep(1_000);
     } finally {
       ctx.log.info("finally");
     }
@@ -23,7 +23,7 @@ test("logs each line once through every kind of pause, under the ID of the run's
     await ctx.runChild(child, 0);
     ctx.log.info("question");
     ctx.log.info(ctx.interrupt<string>("Go on?"));
-    await ctx.sleep(50, { id: "last" });
+    await ctx.sleep(1_000, { id: "last" });
     ctx.log.info("end");
   });
   const { talker } = (await inApp({ talker: parent, child }, undefined, ports)).graphs;

@@ -9,6 +9,7 @@ import { Agent, Annotation, MemorySaver, mcpTools, START, StateGraph, tool, work
 import { durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { pauseBriefly } from "../../../support/pause-briefly.ts";
 import { startRecordingServer } from "../../../support/recording-server.ts";
 import { until } from "../../../support/wait.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
@@ -54,7 +55,7 @@ test.each(["fetch", "http"] as const)(
 
 test("the guard leaves onRunEnd alone, also for a run that a node started", async () => {
   await using billing = await startRecordingServer();
-  const child = workflow("child", async (_: number, ctx) => void (await ctx.sleep(1)));
+  const child = workflow("child", async (_: number, ctx) => void (await pauseBriefly(ctx)));
   const parent = workflow("parent", async (_: number, ctx) => {
     await ctx.runChild(child, 1);
     await ctx.task("start", () => startAnother());

@@ -15,6 +15,7 @@ import { RunExpiry } from "../../../../src/storage/savers.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { pauseBriefly } from "../../../support/pause-briefly.ts";
 import { createProject } from "../../../support/project.ts";
 import { until } from "../../../support/wait.ts";
 import { TestThread } from "../../engine/replay/test-thread.ts";
@@ -73,7 +74,7 @@ test("chainLimits bounds the rounds", async () => {
 test("a mutated input reaches the next round after a pause", async () => {
   const ports = virtualPorts();
   const gather = workflow({ name: "gather", checkpointer: new MemorySaver(), ports }, async (seen: number[], ctx) => {
-    await ctx.sleep(10, { id: "pause" });
+    await ctx.sleep(1_000, { id: "pause" });
     seen.push(seen.length);
     return seen.length < 4 ? ctx.continueAsNew(seen) : seen;
   });
@@ -125,7 +126,7 @@ test.each([
     ctx.progress(round);
     if (round === 12) return await ctx.waitForSignal("stop");
     for (let question = 0; question < questionCount; question++) ctx.interrupt(question);
-    if (questionCount === 0) await ctx.sleep(1);
+    if (questionCount === 0) await pauseBriefly(ctx);
     return ctx.continueAsNew(hasInput ? round : undefined);
   });
   const { app, store } = await startApp({ loop });
@@ -161,7 +162,7 @@ test.each([
 
 test("following a loop does not list its earlier rounds", async () => {
   const loop: Workflow<number, string> = workflow("loop", async (left: number, ctx): Promise<string> => {
-    await ctx.sleep(1);
+    await pauseBriefly(ctx);
     await ctx.task("check", async () => (await app.graphs.loop.run("loop").get()).status);
     return left > 0 ? ctx.continueAsNew(left - 1) : "done";
   });
@@ -177,7 +178,7 @@ test("a loop that wakes while its handle is being read is not listed either", as
   const checked = Promise.withResolvers<string>();
   const loop = workflow("loop", async (_: number, ctx): Promise<void> => {
     const beforeSleep = await ctx.task("index", () => store.searchIndex.threads(query));
-    await ctx.sleep(1);
+    await pauseBriefly(ctx);
     await ctx.task("check", async () => {
       vi.spyOn(store.searchIndex, "threads").mockResolvedValueOnce(beforeSleep);
       checked.resolve((await app.graphs.loop.run("loop").get()).status);

@@ -5,6 +5,7 @@ import { Command, createReactAgent, MemorySaver, workflow } from "../../../../..
 import { durableCall } from "../../../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel } from "../../../../../src/testing/model/scripted-model.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
+import { pauseBriefly } from "../../../../support/pause-briefly.ts";
 
 type Step = "call" | "sleep" | "ask";
 
@@ -18,7 +19,7 @@ describe.each(["agent", "durableCall"] as const)("a workflow with one %s after a
     const agent = createReactAgent({ name: "helper", llm, tools: [], price });
     const flow = workflow("flow", async (_: number, context) => {
       for (const [index, step] of steps.entries()) {
-        if (step === "sleep") await context.sleep(1);
+        if (step === "sleep") await pauseBriefly(context);
         else if (step === "ask") await context.interrupt("Continue?");
         else if (kind === "agent") await context.invoke(agent, { messages: [{ role: "user", content: "Go" }] });
         else
