@@ -26,6 +26,7 @@ import type {
   ExpireRequest,
   NamespaceQuery,
   PruneRequest,
+  Releases,
   RenewRequest,
   RenewResult,
   Saver,
@@ -39,6 +40,7 @@ import type {
 } from "../../src/storage/checkpoint/saver.ts";
 import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
+import { ThreadNotifier } from "../../src/storage/checkpoint/thread-notifier.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptClient } from "./connection/script-client.ts";
 import type { Transport } from "./connection/transport-interface.ts";
@@ -63,6 +65,7 @@ export class LuaSaverBase implements Saver {
   readonly kind = "redis";
   readonly shared = true;
   readonly #store: StoreContext;
+  readonly #notifier: ThreadNotifier | undefined;
   /** Serializes each thread's commits, because each builds on the previous one and may be retried. */
   readonly #commitMutex: KeyedMutex = new KeyedMutex();
 
@@ -73,6 +76,8 @@ export class LuaSaverBase implements Saver {
     checkOptions({ prefix, zone, region, durability, timeoutMs });
     const { ports = systemPorts, unsafeWithoutFence: unfenced = false } = options;
     const client = new ScriptClient(open({ timeoutMs, ports }), ports);
+    const channel = client.transport.notificationChannel?.(`${prefix}:threads`);
+    this.#notifier = channel && new ThreadNotifier(channel, ports);
     this.#store = new StoreContext({ client, prefix, zone, region, durability, unfenced, ports });
   }
 
@@ -93,7 +98,12 @@ export class LuaSaverBase implements Saver {
     await this.#store.setRegion(parseRegion(region));
   }
 
+  get releases(): Releases | undefined {
+    return this.#notifier;
+  }
+
   close(): Promise<void> {
+    this.#notifier?.close();
     return this.#store.client.close();
   }
 

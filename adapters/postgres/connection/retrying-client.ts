@@ -4,6 +4,7 @@ import type { Options, Sql } from "postgres";
 import postgres from "postgres";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
+import type { NotificationChannel } from "../../../src/storage/checkpoint/thread-notifier.ts";
 import { backoffDelayMs } from "../../../src/util/backoff.ts";
 import { Semaphore } from "../../../src/util/semaphore.ts";
 import { environment } from "../../host/config/environment.ts";
@@ -12,7 +13,6 @@ import { bypassQueryCache, hyperdriveHost } from "./bypass-query-cache.ts";
 import type { DriverOptions } from "./driver-options.ts";
 import { executeQuery } from "./driver-workarounds.ts";
 import { connectionError, isConnectionError, isConnectTimeout, isContention, toSaverError } from "./errors.ts";
-import { NotificationListener } from "./notification-listener.ts";
 import type { SocketSettings } from "./open-socket.ts";
 import { Pool } from "./pool.ts";
 import { baseConnections, hasSpareConnectionsQuery } from "./pool-size.ts";
@@ -219,14 +219,18 @@ export class RetryingClient {
     return sleep(this.#options.ports.timers, ms, this.#closing.signal);
   }
 
-  /** Creates a listener for a NOTIFY channel. It connects when it gets its first subscriber. */
-  listener(channel: string): NotificationListener {
-    // The driver's `listen` silently gives up after a brief outage.
-    return new NotificationListener({
-      open: ({ onnotify, onclose }) => this.#pool.open({ ...listenSettings, onnotify }, onclose),
-      channel,
-      ports: this.#options.ports,
-    });
+  /** The driver's own `listen` silently gives up after a brief outage. */
+  notificationChannel(name: string): NotificationChannel {
+    return {
+      send: (message) => this.run("SELECT pg_notify($1, $2)", [name, message], { connectionRetries: 0 }),
+      subscribe: async (onMessage, onClose) => {
+        const onnotify = (_name: string, message: string) => onMessage(message);
+        const session = await this.#pool.open({ ...listenSettings, onnotify }, onClose);
+        await session.sql.unsafe(`LISTEN "${name}"`).catch(() => session.destroy());
+        session.setIdle(true);
+        return () => session.destroy();
+      },
+    };
   }
 
   /** Drops all current connections. Their in-flight statements are retried on new ones. */

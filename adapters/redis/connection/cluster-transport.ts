@@ -3,10 +3,12 @@
  * client, each node's connections are independent, so losing one node does not affect calls to the others.
  */
 
+import type { NotificationChannel } from "../../../src/storage/checkpoint/thread-notifier.ts";
 import { ClusterDiscovery } from "./cluster-discovery.ts";
 import { type ClusterNode, readSlots, redirectOf, sharesMostNodes, slotOf } from "./cluster-slots.ts";
 import type { RedisConnectionOptions } from "./connection.ts";
 import { closedError, connectionError } from "./errors.ts";
+import { notificationChannel } from "./notification-channel.ts";
 import { TcpTransport } from "./tcp-transport.ts";
 import {
   type IdentityCheck,
@@ -64,15 +66,20 @@ export class ClusterTransport implements Transport {
     throw connectionError(node ? "TOO_MANY_REDIRECTS" : "SLOT_NOT_SERVED");
   }
 
-  async command(args: readonly string[]): Promise<readonly Reply[]> {
+  async command(args: readonly string[], target?: "any"): Promise<readonly Reply[]> {
     const { masters } = this.#discovery.fresh ?? (await this.#discovery.refresh());
-    const answers = await Promise.allSettled(masters.map((node) => this.#serverOf(node).command(args)));
+    const nodes = target ? masters.slice(0, 1) : masters;
+    const answers = await Promise.allSettled(nodes.map((node) => this.#serverOf(node).command(args)));
     if (answers.every((answer) => answer.status === "rejected")) throw answers[0]!.reason;
     return answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : [null]));
   }
 
   setIdentityCheck(check: IdentityCheck): void {
     this.#discovery.identityCheck ??= check;
+  }
+
+  notificationChannel(name: string): NotificationChannel {
+    return notificationChannel(this, name, this.#options);
   }
 
   async close(): Promise<void> {

@@ -15,6 +15,7 @@ interface DriverClient {
   readonly isOpen: boolean;
   connect(): Promise<unknown>;
   sendCommand(args: readonly string[]): Promise<unknown>;
+  subscribe(channel: string, listener: (message: string) => void): Promise<void>;
   on(event: "error", listener: (thrown: unknown) => void): unknown;
   destroy(): void;
   ref(): void;
@@ -120,6 +121,16 @@ export class RedisConnection {
       this.#unrefIfIdle();
       settled?.();
     }
+  }
+
+  /** Dedicates the connection to a channel. It is closed if that fails, as under an ACL without channels. */
+  async subscribe(channel: string, onMessage: (message: string) => void, onClose: () => void): Promise<void> {
+    this.#ending.signal.addEventListener("abort", onClose);
+    await this.#opening;
+    await this.#client!.subscribe(channel, onMessage).catch((thrown: unknown) => {
+      this.end(thrown);
+      throw thrown;
+    });
   }
 
   /** Closes the connection immediately and rejects pending calls. */

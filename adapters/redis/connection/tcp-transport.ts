@@ -2,8 +2,10 @@
  * Connects to one Redis server over TCP. Reads have their own connection so that large replies cannot delay lease
  * renewals.
  */
+import type { NotificationChannel } from "../../../src/storage/checkpoint/thread-notifier.ts";
 import { RedisConnection, type RedisConnectionOptions } from "./connection.ts";
 import { closedError } from "./errors.ts";
+import { notificationChannel } from "./notification-channel.ts";
 import { OverflowPool } from "./overflow-pool.ts";
 import type { IdentityCheck, Reply, ScriptCall, TrafficClass, Transport } from "./transport-interface.ts";
 
@@ -38,6 +40,10 @@ export class TcpTransport implements Transport {
       ...this.#options,
       handshake: async (sendCommand) => verify(await sendCommand(["HGET", key, field])),
     };
+  }
+
+  notificationChannel(name: string): NotificationChannel {
+    return notificationChannel(this, name, this.#options);
   }
 
   async close(): Promise<void> {

@@ -1,5 +1,7 @@
 /** The interface between the saver and a Redis client. */
 
+import type { NotificationChannel } from "../../../src/storage/checkpoint/thread-notifier.ts";
+
 /** A Redis reply. It is never binary, because all data is stored as UTF-8. */
 export type Reply = string | number | null | readonly Reply[];
 
@@ -26,11 +28,13 @@ export interface Transport {
   script(call: ScriptCall, trafficClass: TrafficClass): Promise<Reply>;
   /**
    * Sends a command such as INFO to every primary and returns their replies, with null for those that failed. Rejects
-   * if all fail or the service does not support it.
+   * if all fail or the service does not support it. With `any`, one primary gets it.
    */
-  command(args: readonly string[]): Promise<readonly Reply[]>;
+  command(args: readonly string[], target?: "any"): Promise<readonly Reply[]>;
   /** Sets how the transport verifies that new connections and discovered nodes belong to this store. */
   setIdentityCheck?(check: IdentityCheck): void;
+  /** Absent on a REST service, which has no subscriptions. */
+  notificationChannel?(name: string): NotificationChannel;
   close(): Promise<void>;
 }
 

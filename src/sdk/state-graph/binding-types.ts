@@ -25,8 +25,6 @@ export interface ClusterBinding {
   keepOpen?(read: Promise<unknown>): void;
   /** @internal Aborts when the cluster closes. Callers that are following a wait then get its reason. */
   readonly closed?: AbortSignal | undefined;
-  /** @internal Calls `listener` with each paused run that this process continues, so that its caller need not poll. */
-  onContinued?(listener: (runId: string) => void): void;
 }
 
 /** What `createApp` gives to one of its definitions. */

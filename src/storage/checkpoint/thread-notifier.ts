@@ -1,0 +1,92 @@
+/** Sends and receives thread notifications over a store's publish-subscribe channel. They are only hints, so a failure is never reported. */
+
+import type { Ports } from "../../ports.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../util/backoff.ts";
+import type { Releases } from "./saver.ts";
+
+const reconnectBackoff: BackoffPolicy = { initialMs: 250, maxMs: 30_000 };
+/** Notifications within this time share a message. In Postgres, each `NOTIFY` takes a lock for the whole database. */
+const batchWindowMs = 25;
+/** Postgres allows 8,000 bytes, and a character takes up to three. */
+const maxMessageLength = 2_000;
+
+export interface NotificationChannel {
+  /** Opens a dedicated connection, and resolves with a function that closes it. `onClose` reports that it was lost later. */
+  subscribe(onMessage: (message: string) => void, onClose: () => void): Promise<() => void>;
+  send(message: string): Promise<unknown>;
+}
+
+/** A message is one thread ID, which the store itself has sent, or the sender's ID and thread IDs on separate lines. */
+export class ThreadNotifier implements Releases {
+  readonly #channel: NotificationChannel;
+  readonly #ports: Ports;
+  readonly #listeners: Set<(threadId: string) => void> = new Set();
+  readonly #unsent: Set<string> = new Set();
+  #senderId: string | undefined;
+  /** Closes the subscription, or cancels the next attempt to open it. Undefined before the first listener. */
+  #stop: (() => void) | undefined;
+  #tries = 0;
+  #closed = false;
+
+  constructor(channel: NotificationChannel, ports: Ports) {
+    this.#channel = channel;
+    this.#ports = ports;
+  }
+
+  /** Connects on first use and stays connected. Returns an unsubscribe function. */
+  listen(listener: (threadId: string) => void): () => void {
+    // The wrapper makes each subscription distinct, even for the same function.
+    const subscription = (threadId: string) => listener(threadId);
+    this.#listeners.add(subscription);
+    if (!this.#stop && !this.#closed) void this.#subscribe();
+    return () => {
+      this.#listeners.delete(subscription);
+    };
+  }
+
+  publish(threadId: string): void {
+    if (this.#unsent.size === 0) this.#ports.timers.after(batchWindowMs, () => this.#flush(), { keepAlive: false });
+    this.#unsent.add(threadId);
+  }
+
+  close(): void {
+    this.#closed = true;
+    this.#listeners.clear();
+    this.#stop?.();
+  }
+
+  #flush(): void {
+    this.#senderId ??= this.#ports.ids.next();
+    const messages: string[] = [];
+    for (const threadId of this.#unsent) {
+      const hasRoom = messages.length > 0 && messages.at(-1)!.length < maxMessageLength;
+      messages.push(`${hasRoom ? messages.pop() : this.#senderId}\n${threadId}`);
+    }
+    this.#unsent.clear();
+    if (!this.#closed) for (const message of messages) this.#channel.send(message).catch(() => undefined);
+  }
+
+  #receive(message: string): void {
+    const lines = message.split("\n");
+    if (lines.length > 1 && lines.shift() === this.#senderId) return;
+    for (const threadId of lines) for (const listener of this.#listeners) listener(threadId);
+  }
+
+  async #subscribe(): Promise<void> {
+    this.#stop = () => {};
+    let isLost = false;
+    const reconnect = () => {
+      if (isLost || this.#closed) return;
+      isLost = true;
+      const delayMs = exponentialDelayMs(reconnectBackoff, this.#tries++);
+      this.#stop = this.#ports.timers.after(delayMs, () => void this.#subscribe(), { keepAlive: false });
+    };
+    try {
+      const close = await this.#channel.subscribe((message) => this.#receive(message), reconnect);
+      if (this.#closed || isLost) return close();
+      [this.#stop, this.#tries] = [close, 0];
+    } catch {
+      reconnect();
+    }
+  }
+}
