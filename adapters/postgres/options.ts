@@ -38,8 +38,9 @@ export interface PostgresSaverOptions {
   /** The store's region, such as `eu-west-1`, for residency rules. */
   region?: string;
   /**
-   * Set to true behind a transaction-mode pooler such as PgBouncer. It disables LISTEN and session settings, and
-   * changes the defaults of `prepare` and `statementTimeoutMs`. Defaults to what the URL indicates, or false.
+   * Whether a transaction-mode pooler such as PgBouncer is in front of the server. It disables LISTEN and session settings, and
+   * changes the defaults of `prepare` and `statementTimeoutMs`. Default: true if the URL says so, or if the first connection's
+   * session settings are rejected or dropped.
    */
   pooler?: boolean;
   /**

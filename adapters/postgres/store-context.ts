@@ -29,8 +29,6 @@ export interface StoreContextOptions {
   readonly zone: string | undefined;
   readonly region: string | undefined;
   readonly unfenced: boolean;
-  /** Whether a transaction pooler may be in front of the server. */
-  readonly pooler: boolean;
   readonly ids: Ids;
   readonly logger: Logger;
 }
@@ -45,6 +43,8 @@ export interface StoreConnection {
 
 export class StoreContext {
   readonly client: StoreConnection;
+  /** The quoted name. */
+  readonly schema: string;
   readonly statements: Statements;
   readonly reads: Readonly<
     Record<
@@ -70,6 +70,7 @@ export class StoreContext {
       close: () => client.close(),
     };
     client.verifyStore = (query) => this.#verifyStore(query);
+    this.schema = `"${options.schema}"`;
     this.statements = statements(options.schema, options.unfenced);
     const { getDocument, listDocuments, head, getRun, getCurrentSince } = this.statements;
     const { run } = this.client;
@@ -99,7 +100,7 @@ export class StoreContext {
     }
     const { id } = await this.identity(startupRetries);
     await warnOfAsynchronousStandby(this.#options.client, id, this.#options.logger);
-    await setupSearch(this.#options.client, this.#options.schema, this.#options.pooler);
+    await setupSearch(this.#options.client, this.#options.schema);
   }
 
   /**

@@ -22,7 +22,7 @@ export interface PgBouncer extends AsyncDisposable {
 }
 
 /** Starts a pooler for the database at the URL `target`. */
-export async function startPgBouncer(target: string): Promise<PgBouncer> {
+export async function startPgBouncer(target: string, extraSettings: object = {}): Promise<PgBouncer> {
   const program = requireTool("pgbouncer", findPgBouncer);
   const server = new URL(target);
   const home = mkdtempSync(join(tmpdir(), "agentmatic-pgbouncer-"));
@@ -37,6 +37,7 @@ export async function startPgBouncer(target: string): Promise<PgBouncer> {
     max_client_conn: 500,
     auth_type: "scram-sha-256",
     auth_file: join(home, "users"),
+    ...extraSettings,
     // PgBouncer drops root itself after loading, because the account may be unable to read the binary (under /root,
     // say).
     ...(account && { user: account.name }),

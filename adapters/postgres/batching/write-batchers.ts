@@ -67,7 +67,7 @@ export interface WriteBatchers {
 export function createWriteBatchers(
   store: StoreContext,
   concurrency: () => number,
-  hasPlannerSettings: boolean,
+  hasPlannerSettings: () => boolean,
 ): WriteBatchers {
   const admissionConcurrency = () => Math.min(concurrency(), maxAdmissionConcurrency);
   return {
@@ -85,7 +85,7 @@ export function createWriteBatchers(
 function commitBatcher(
   store: StoreContext,
   concurrency: () => number,
-  hasPlannerSettings: boolean,
+  hasPlannerSettings: () => boolean,
 ): Batcher<BatchedCommit, readonly WriteResult[]> {
   return new Batcher<BatchedCommit, readonly WriteResult[]>({
     ...commonOptions(concurrency),
@@ -96,7 +96,7 @@ function commitBatcher(
     async send(entries) {
       const fitting = shapeOf(entries);
       const shape: CommitShape =
-        fitting.form === "many" && !hasPlannerSettings ? { ...fitting, form: "diagnostic" } : fitting;
+        fitting.form === "many" && !hasPlannerSettings() ? { ...fitting, form: "diagnostic" } : fitting;
       const options = { urgent: true, batch: entries.length > 1 };
       const rows = await store.client.run(store.statements.commit(shape), commitParameters(entries, shape), options);
       if (shape.form === "diagnostic") {

@@ -67,13 +67,15 @@ const certificateCodes = /^(ERR_TLS_CERT_|CERT_|DEPTH_ZERO_|SELF_SIGNED_|UNABLE_
 /** The one code that PgBouncer uses for all errors, that of Supabase's pooler, and RDS Proxy's "feature not supported". */
 const poolerSqlStates: ReadonlySet<string> = new Set(["08P01", "XX000", "0A000"]);
 
+const rejectedSettings = /startup parameter|RDS Proxy .* support (the option|command-line options)/;
+
 /** Poolers' errors are matched by message. PgBouncer's other errors mean that the server is unreachable. */
 const byPooler: readonly [RegExp, ErrorCode, string][] = [
   [
-    /startup parameter|RDS Proxy .* support (the option|command-line options)/,
+    rejectedSettings,
     "FailedPrecondition",
-    "The Postgres connection pooler rejected the session settings. Set pooler: true, or agentmatic_pooler=true in AGENTMATIC_STORE. " +
-      "Then set timeouts and other settings on a role that only agentmatic uses, not in the URL or with statementTimeoutMs.",
+    "The Postgres connection pooler rejected the session settings. Remove pooler: false, statementTimeoutMs and settings in the URL. " +
+      "Set timeouts and other settings on a role that only agentmatic uses.",
   ],
   [
     /authentication failed|no such user|Tenant or user not found/,
@@ -129,6 +131,11 @@ export function isContention(thrown: unknown): boolean {
 /** Whether a converted error says that the server cancelled the statement. */
 export function isStatementTimeout(thrown: unknown): boolean {
   return AgentmaticError.is(thrown) && thrown.details.sqlstate === "57014";
+}
+
+/** Whether a pooler has refused a login because of the session's settings. */
+export function rejectsSessionSettings(thrown: unknown): boolean {
+  return matchPoolerError(thrown)?.[0] === rejectedSettings;
 }
 
 function matchPoolerError(thrown: unknown): (typeof byPooler)[number] | undefined {

@@ -17,7 +17,8 @@ export interface PoolOptions {
   readonly verifyStore: (sql: Sql) => Promise<void>;
 }
 
-const serverRoleQuery = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only') = 'on'";
+const serverRoleQuery =
+  "SELECT pg_is_in_recovery(), current_setting('transaction_read_only') = 'on', current_setting('enable_seqscan') = 'off'";
 /** The start time tells two servers apart from two names or poolers of one. */
 const serverStartQuery = "SELECT extract(epoch FROM pg_postmaster_start_time())::text";
 
@@ -134,7 +135,8 @@ export class Pool {
     });
     try {
       const [row] = await session.sql.unsafe(serverRoleQuery).values();
-      const { isStandby, isReadOnly } = nameRow(["isStandby", "isReadOnly"], row);
+      const { isStandby, isReadOnly, hasSettings } = nameRow(["isStandby", "isReadOnly", "hasSettings"], row);
+      session.hasPlannerSettings = hasSettings === true;
       // A standby serves stale reads. A single read-only server (after a full disk, for example) is still safe to read.
       if (isStandby || (isReadOnly && hosts.length > 1)) throw connectionError("READ_ONLY");
       await verifyStore(session.sql);

@@ -12,10 +12,18 @@ import type { Rows } from "../sql/rows.ts";
 import { bypassQueryCache, hyperdriveHost } from "./bypass-query-cache.ts";
 import type { DriverOptions } from "./driver-options.ts";
 import { executeQuery } from "./driver-workarounds.ts";
-import { connectionError, isConnectionError, isConnectTimeout, isContention, toSaverError } from "./errors.ts";
+import {
+  connectionError,
+  isConnectionError,
+  isConnectTimeout,
+  isContention,
+  rejectsSessionSettings,
+  toSaverError,
+} from "./errors.ts";
 import type { SocketSettings } from "./open-socket.ts";
 import { Pool } from "./pool.ts";
 import { baseConnections, hasSpareConnectionsQuery } from "./pool-size.ts";
+import { defaultStatementTimeoutMs, responseMarginMs, type SessionMode } from "./session-mode.ts";
 import { raiseLocalTimeoutsSql, sessionSettings } from "./session-settings.ts";
 import { connectTimeoutMs, type Session } from "./single-connection-session.ts";
 import { StatementWatchdog } from "./statement-watchdog.ts";
@@ -32,10 +40,6 @@ const retryWindowMs = 5_000;
 const retryBackoff = { initialMs: 25, maxMs: 1_000 } as const;
 /** The retry limit for an unbatched statement that hit a deadlock, lock timeout or serialization failure. */
 const maxContentionRetries = 5;
-/** How long past the server's statement timeout the client waits before it treats the connection as lost. */
-export const responseMarginMs = 1_000;
-export const defaultStatementTimeoutMs = 2_000;
-
 const maxLargeReadMs = 3_600_000;
 
 export interface RetryingClientOptions {
@@ -49,14 +53,10 @@ export interface RetryingClientOptions {
   readonly adaptsPoolSize: boolean;
   /** The maximum number of statements waiting for a connection. */
   readonly maxQueued: number;
-  readonly prepare: boolean;
-  /** Whether sessions get `plannerSettings` and `sessionDefaults`. */
-  readonly hasPlannerSettings: boolean;
+  readonly mode: SessionMode;
+  /** Replaces `mode` if a pooler rejects or drops the settings of a session. */
+  readonly poolerMode?: SessionMode | undefined;
   readonly driver: DriverOptions;
-  /** How long to wait for a response before dropping the connection. 0 disables the timeout. */
-  readonly responseTimeoutMs: number;
-  /** The server-side statement timeout. With 0, the server's own timeouts apply. */
-  readonly statementTimeoutMs: number;
   readonly ports: Ports;
 }
 
@@ -101,13 +101,16 @@ export class RetryingClient {
   readonly #pool: Pool;
   /** Set after a connection failure, because the application's pool may now point to a different server. */
   #needsVerification = false;
+  #mode: SessionMode;
   #needsPoolSize: boolean;
   #maxConnections: number;
   /** Throws if a new connection reaches a different store from the one first seen. */
   verifyStore: (query: (statement: string) => Promise<Rows>) => Promise<void> = async () => {};
 
   constructor(options: RetryingClientOptions) {
-    const { sql, url, responseTimeoutMs, ports } = options;
+    const { sql, url, mode, ports } = options;
+    const { responseTimeoutMs } = mode;
+    this.#mode = mode;
     this.#options = options;
     this.#needsPoolSize = options.adaptsPoolSize;
     this.#maxConnections = options.connections;
@@ -127,7 +130,7 @@ export class RetryingClient {
       resource: "the Postgres connection for large reads",
     });
     this.#watchdog = new StatementWatchdog(responseTimeoutMs, ports);
-    this.#settings = sql?.options ?? resolveSettings(options);
+    this.#settings = sql?.options ?? resolveSettings(options, mode);
     this.#mayBeCached = isWorkerd() || this.#settings.host.some((host) => hyperdriveHost.test(host));
     this.#pool = new Pool({
       hosts: sql
@@ -138,6 +141,11 @@ export class RetryingClient {
       ports,
       verifyStore: (fresh) => this.verifyStore((statement) => fresh.unsafe(statement).values()),
     });
+  }
+
+  /** May change when the first connection opens. */
+  get mode(): SessionMode {
+    return this.#mode;
   }
 
   findPrimaries(): Promise<string[]> {
@@ -154,7 +162,7 @@ export class RetryingClient {
     options: StatementOptions = {},
     explain?: (error: AgentmaticError) => Promise<void>,
   ): Promise<Rows> {
-    const { urgent = false, limitMs = this.#options.responseTimeoutMs, timeoutFactor } = options;
+    const { urgent = false, limitMs = this.#mode.responseTimeoutMs, timeoutFactor } = options;
     const maxContentionFailures = options.batch ? 0 : maxContentionRetries;
     const maxConnectionFailures = options.connectionRetries ?? defaultConnectionRetries;
     const slots = timeoutFactor ? this.#largeReadSlots : options.longRunning ? this.#longRunningSlots : this.#slots;
@@ -224,6 +232,7 @@ export class RetryingClient {
     return {
       send: (message) => this.run("SELECT pg_notify($1, $2)", [name, message], { connectionRetries: 0 }),
       subscribe: async (onMessage, onClose) => {
+        if (!this.#mode.canListen) return () => {};
         const onnotify = (_name: string, message: string) => onMessage(message);
         const session = await this.#pool.open({ ...listenSettings, onnotify }, onClose);
         await session.sql.unsafe(`LISTEN "${name}"`).catch(() => session.destroy());
@@ -274,8 +283,8 @@ export class RetryingClient {
     parameters: readonly Parameter[],
     timeoutMs = 0,
   ): Promise<Rows> {
-    const { sql, statementTimeoutMs } = this.#options;
-    const isRaised = !sql && statementTimeoutMs > 0 && timeoutMs > statementTimeoutMs;
+    const { statementTimeoutMs } = this.#mode;
+    const isRaised = !this.#options.sql && statementTimeoutMs > 0 && timeoutMs > statementTimeoutMs;
     const session = await this.#open(
       isRaised ? { connection: { ...this.#settings.connection, statement_timeout: timeoutMs } } : {},
     );
@@ -295,7 +304,8 @@ export class RetryingClient {
 
   /** A transaction raises the timeouts, because a pooler allows no session settings. It is read-only, so it locks no row (P19). */
   async #sendLargeRead(statement: string, parameters: readonly Parameter[], timeoutFactor: number): Promise<Rows> {
-    const { statementTimeoutMs, responseTimeoutMs, prepare, ports } = this.#options;
+    const { ports } = this.#options;
+    const { statementTimeoutMs, responseTimeoutMs, prepare } = this.#mode;
     const timeoutMs = Math.min(timeoutFactor * (statementTimeoutMs || defaultStatementTimeoutMs), maxLargeReadMs);
     const session = this.#pool.take() ?? (await this.#open());
     let hasTimedOut = false;
@@ -322,9 +332,17 @@ export class RetryingClient {
   }
 
   async #open(overrides?: object): Promise<Session> {
+    const { poolerMode } = this.#options;
+    const mayFindPooler = poolerMode !== undefined && this.#mode !== poolerMode;
     try {
-      return await this.#pool.open(overrides);
+      const session = await this.#pool.open(overrides);
+      if (mayFindPooler && !session.hasPlannerSettings) this.#useMode(poolerMode);
+      return session;
     } catch (thrown) {
+      if (mayFindPooler && rejectsSessionSettings(thrown)) {
+        this.#useMode(poolerMode);
+        return await this.#open();
+      }
       // Fail the queued statements too, or each would wait for the same connect timeout in turn.
       if (isConnectTimeout(thrown))
         for (const slots of [this.#slots, this.#longRunningSlots, this.#largeReadSlots]) slots.rejectWaiting(thrown);
@@ -332,10 +350,16 @@ export class RetryingClient {
     }
   }
 
+  #useMode(mode: SessionMode): void {
+    if (this.#mode === mode) return;
+    this.#mode = mode;
+    const { connection, prepare } = resolveSettings(this.#options, mode);
+    Object.assign(this.#settings, { connection, prepare });
+    this.#options.ports.logger.log("info", "Postgres is behind a connection pooler; using no session state");
+  }
+
   async #verifySharedPool(sql: Sql): Promise<void> {
-    await this.verifyStore((statement) =>
-      this.#execute(sql, undefined, this.#options.responseTimeoutMs, statement, []),
-    );
+    await this.verifyStore((statement) => this.#execute(sql, undefined, this.#mode.responseTimeoutMs, statement, []));
     this.#needsVerification = false;
   }
 
@@ -350,7 +374,8 @@ export class RetryingClient {
     statement: string,
     parameters: readonly Parameter[],
   ): Promise<Rows> {
-    const { prepare, ports } = this.#options;
+    const { ports } = this.#options;
+    const { prepare } = this.#mode;
     const text = this.#mayBeCached ? bypassQueryCache(statement) : statement;
     const query = executeQuery(sql, text, parameters, { prepare, isSharedPool: !session });
     return new Promise((resolve, reject) => {
@@ -403,17 +428,17 @@ export class RetryingClient {
 const listenSettings = { idle_timeout: 0, max_lifetime: 0 } as const;
 
 /** Lets the driver merge the URL, the environment and our options into its settings. No connection is opened. */
-function resolveSettings(options: RetryingClientOptions): SocketSettings {
+function resolveSettings(options: RetryingClientOptions, mode: SessionMode): SocketSettings {
   const settings: Options<Record<string, never>> = {
     max: 1,
-    prepare: options.prepare,
+    prepare: mode.prepare,
     ...options.driver,
     connect_timeout: connectTimeoutMs / 1_000,
     // Overrides the URL, because the saver always needs the writable host.
     target_session_attrs: "primary",
     backoff: () => 0,
     onnotice: () => {},
-    connection: sessionSettings(options.hasPlannerSettings, options.statementTimeoutMs),
+    connection: sessionSettings(mode.hasPlannerSettings, mode.statementTimeoutMs),
   };
   try {
     return (options.url === undefined ? postgres(settings) : postgres(options.url, settings)).options;

@@ -18,6 +18,8 @@ export class Session {
   readonly sql: Sql;
   /** The monotonic time after which the session must not be reused. */
   expiresAtMs: number;
+  /** False if a pooler has dropped the settings that were sent at login, or none were. The pool sets it. */
+  hasPlannerSettings = false;
   readonly #ports: Ports;
   #onEnd: (() => void) | undefined;
   #socket: Socket | undefined;

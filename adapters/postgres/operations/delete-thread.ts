@@ -4,7 +4,8 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
 import { type ExpireRequest, threadQueryMax } from "../../../src/storage/checkpoint/saver.ts";
 import { checkIdle, checkLimit } from "../../../src/storage/checkpoint/store-errors.ts";
-import { responseMarginMs, type StatementOptions } from "../connection/retrying-client.ts";
+import type { StatementOptions } from "../connection/retrying-client.ts";
+import { responseMarginMs } from "../connection/session-mode.ts";
 import {
   deleteThreadFields,
   largeDeletionTimeoutMs,

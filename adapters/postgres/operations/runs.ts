@@ -37,7 +37,7 @@ export async function admit(store: StoreContext, admits: AdmitBatcher, admission
   const { region } = await store.checkIds({ threadId, runId });
   checkStoreRegion(admission.spec.residency, region);
   const entry = admitEntry(admission);
-  if (admission.transaction) return await admitInTransaction(store, admission, entry);
+  if (admission.transaction) return await admitInTransaction(store, admission.transaction, entry);
   for (let tries = 0; tries < maxRaceRetries; tries++) {
     const answer = await admits.add(entry).catch(handleDuplicateKey);
     if (typeof answer === "object") return answer;

@@ -10,7 +10,6 @@ export interface VectorIndexOptions {
   readonly client: RetryingClient;
   /** The unquoted name of the schema. */
   readonly name: string;
-  readonly isBehindPooler: boolean;
   readonly logger: Logger;
 }
 
@@ -54,9 +53,9 @@ export class VectorIndex {
   }
 
   async #build(): Promise<void> {
-    const { client, name, isBehindPooler, logger } = this.#options;
+    const { client, name, logger } = this.#options;
     // A pooler would hand the session's lock and settings to other clients.
-    if (isBehindPooler) return this.#askOperator("a pooler cannot hold the session");
+    if (client.mode.isBehindPooler) return this.#askOperator("a pooler cannot hold the session");
     logger.log("info", "Building a vector index in the background, because a semantic search covered many items");
     try {
       await buildIndexesConcurrently(client, name, this.#indexes, { settings: buildSettings, keepAlive: false });

@@ -10,8 +10,6 @@ export interface RunStatements {
   readonly getRun: string;
   /** Like `getRun`, plus the thread's fence and head. It returns only once what it read is durable. */
   readonly confirmRun: string;
-  /** Returns a row if the spec of run `$1` contains the bytes `$2`. */
-  readonly findSpec: string;
   readonly listRuns: string;
   readonly listOwnedRunIds: string;
   readonly listThreadRuns: string;
@@ -46,7 +44,6 @@ function readStatements(
     getRun: `SELECT ${record} FROM ${schema}.runs r ${joinSpecAndThread} WHERE r.run_id = $1`,
     // A row lock is written to the WAL, so the commit waits for a synchronous standby. It is taken in a subquery,
     // because after a lock wait the run would be newer than the thread row read with it.
-    findSpec: `SELECT FROM ${schema}.specs s WHERE s.run_id = $1 AND position($2 in s.spec) > 0`,
     confirmRun: `SELECT ${recordColumns("s", "small")}, ${threadColumns}, h.held_by, h.epoch, h.commit_id, h.checkpoint_id, h.run_id
       FROM ${schema}.runs r ${joinSpecAndThread}
       WHERE r.run_id = $1 AND EXISTS (SELECT FROM ${schema}.runs l WHERE l.run_id = $1 FOR UPDATE)`,

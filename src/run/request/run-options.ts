@@ -43,6 +43,7 @@ export type RunOptions = Omit<
   | "parent"
   | "events"
   | "streams"
+  | "submitter"
   | "deletionMarkers"
   | "cleanup"
 >;

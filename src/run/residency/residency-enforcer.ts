@@ -54,6 +54,13 @@ export class ResidencyEnforcer {
     this.auditWriter = new AuditWriter({ ...options, stores: this.#stores });
   }
 
+  /** Returns an enforcer with the same rules that reads and writes another store. */
+  withStore(store: ResidencyEnforcerOptions["store"]): ResidencyEnforcer {
+    const copy = new ResidencyEnforcer({ ...this.#options, store });
+    for (const [name, rule] of this.#localGraphs) copy.#localGraphs.set(name, rule);
+    return copy;
+  }
+
   get region(): string {
     return this.#options.region;
   }

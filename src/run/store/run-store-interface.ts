@@ -4,6 +4,7 @@
  */
 
 import type { RunRecord, RunSpec, RunState, RunStatus } from "../run-record.ts";
+import type { DocumentPut } from "./document-store-interface.ts";
 import type { Claimer, Taken } from "./thread-claim-types.ts";
 
 export interface Admission {
@@ -15,7 +16,15 @@ export interface Admission {
   /** Also claims the thread for the first attempt, atomically, if the run becomes active at once. */
   readonly claimer?: Claimer;
   /** Executes the admission in the application's transaction, on a thread of its own. Only a store of kind `postgres` gets this. */
-  readonly transaction?: Transaction;
+  readonly transaction?: TransactionalAdmission;
+}
+
+export interface TransactionalAdmission {
+  readonly execute: Transaction;
+  /** New documents, which are stored only if the run is. */
+  readonly documents: readonly DocumentPut[];
+  /** The run's `submissionHash` in each form in which it may be stored, since it depends on the encryption key. */
+  readonly submissionHashes: readonly string[];
 }
 
 /** Executes one SQL statement, which has no parameters and returns no rows, in an open transaction of the application. */

@@ -2,6 +2,7 @@
 import postgres from "postgres";
 import { afterAll, expect, onTestFinished, test } from "vitest";
 import { RetryingClient } from "../../../adapters/postgres/connection/retrying-client.ts";
+import { sessionMode } from "../../../adapters/postgres/connection/session-mode.ts";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { NearestSearch } from "../../../adapters/postgres/operations/nearest-search.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
@@ -100,11 +101,11 @@ test("a large prefix gets an HNSW index, which small prefixes and long rankings 
 
 test("behind a pooler, logs the SQL that builds the index", () =>
   replayable(async (random) => {
-    const { insert, search } = await openStore(server.url, "pooled");
+    const { insert, search } = await openStore(server.url, "pooled", true);
     await insert(randomItems(random, "a/", 20));
     const logged: string[] = [];
     const logger: Logger = { log: (_level, _message, fields) => void logged.push(String(fields?.sql)) };
-    const nearest = search({ maxExactValues: dimensions, isBehindPooler: true, logger });
+    const nearest = search({ maxExactValues: dimensions, logger });
     const query = { keyPrefix: "a/", embedding: randomVector(random), offset: 0, limit: 5 };
     const before = [await nearest.rank(query), await nearest.rank(query)];
     expect(logged).toHaveLength(1);
@@ -132,11 +133,11 @@ test("a filter reaches items below the first thousand, and a scan stops at 250,0
   await expect(search()).rejects.toEqual(invalidField("prefix"));
 });
 
-async function openStore(url: string, name: string) {
+async function openStore(url: string, name: string, pooler = false) {
   const saver = new PostgresSaver({ url, schema: name });
   const client = new RetryingClient({
     ...{ url, sql: undefined, isShared: false, connections: 2, adaptsPoolSize: false, maxQueued: 10, driver: {} },
-    ...{ prepare: true, hasPlannerSettings: true, responseTimeoutMs: 0, statementTimeoutMs: 0, ports: systemPorts },
+    ...{ mode: sessionMode({ statementTimeoutMs: 0 }, pooler), ports: systemPorts },
   });
   onTestFinished(async () => void (await Promise.all([saver.close(), client.close()])));
   await saver.setup();
@@ -151,8 +152,7 @@ async function openStore(url: string, name: string) {
       const rows = [...items].map(([key, vectors]) => `('${key}', '1', '', '${literal(vectors)}')`);
       return client.run(`INSERT INTO ${name}.documents (key, version, value, embedding) VALUES ${rows}`, []);
     },
-    search: (options = {}) =>
-      new NearestSearch({ client, name, isBehindPooler: false, logger: systemPorts.logger, ...options }),
+    search: (options = {}) => new NearestSearch({ client, name, logger: systemPorts.logger, ...options }),
   };
 }
 

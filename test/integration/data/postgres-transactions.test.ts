@@ -7,6 +7,7 @@ import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { connectGraph } from "../../../src/sdk/agent/remote/mod.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { startPgBouncer } from "../../support/pgbouncer.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { replayable } from "../../support/seed.ts";
 
@@ -21,8 +22,12 @@ beforeAll(async () => {
 });
 afterAll(() => sql.end());
 
-async function start(options: Partial<AppOptions> = {}, wrap = (saver: PostgresSaver): AppOptions["store"] => saver) {
-  const saver = new PostgresSaver({ url, region, connections: 4 });
+async function start(
+  options: Partial<AppOptions> = {},
+  wrap = (saver: PostgresSaver): AppOptions["store"] => saver,
+  schema = "agentmatic",
+) {
+  const saver = new PostgresSaver({ url, region, schema, connections: 4 });
   const base = { name: crypto.randomUUID(), store: wrap(saver), region, takeoverMs: 600_000, logger: { log() {} } };
   const app = createApp({ ...base, ...options, graphs: { echo } });
   onTestFinished(() => app.close({ drainMs: 0 }).finally(() => saver.close()));
@@ -36,7 +41,7 @@ const rollBack = () => Promise.reject(new Error("rolled back"));
 describe("a run that is submitted in a transaction", () => {
   it("starts at the commit, encrypted and with its owner and residency, and never after a rollback", async () => {
     const keys = KeyRing.parse(`k1:${Buffer.alloc(32, 7).toString("base64")}`);
-    const { graphs } = await start({}, (saver) => encrypted(saver, { keys }));
+    const { graphs } = await start({}, (saver) => encrypted(saver, { keys }), "encrypted");
     const submit = (tx: postgres.TransactionSql, id: string, input = "secret") =>
       graphs.echo.submit(input, {
         tenant: "acme",
@@ -56,7 +61,7 @@ describe("a run that is submitted in a transaction", () => {
     await sql.begin((tx) => submit(tx, "kept").then(() => undefined));
     await expect(sql.begin((tx) => submit(tx, "kept", "other"))).rejects.toEqual(errorWith("AlreadyExists"));
     const stored =
-      await sql`select run_id, position('secret' in input) as at from agentmatic.specs where run_id like 'acme/%'`;
+      await sql`select run_id, position('secret' in input) as at from encrypted.specs where run_id like 'acme/%'`;
     expect([...stored]).toEqual([{ run_id: "acme/kept", at: 0 }]);
   });
 
@@ -128,12 +133,82 @@ describe("a run that is submitted in a transaction", () => {
     const twice = sql.begin(async (tx) => {
       for (const input of ["one", "two"]) await graphs.echo.submit(input, { runId: "twice", ...within(tx) });
     });
-    await expect(twice).rejects.toThrow(/other input/);
+    await expect(twice).rejects.toEqual(errorWith("AlreadyExists"));
     const otherUrl = await createDatabase();
     const [otherStore, otherSql] = [new PostgresSaver({ url: otherUrl }), postgres(otherUrl)];
     onTestFinished(async () => void (await Promise.all([otherStore.close(), otherSql.end()])));
     await otherStore.setup();
     await expect(otherSql.begin((tx) => graphs.echo.submit("x", within(tx)))).rejects.toThrow(/not in the database/);
+  });
+
+  it("gives the loser of a race for its ID the run or AlreadyExists", async () => {
+    const { graphs } = await start();
+    for (const [runId, input] of Object.entries({ same: "first", other: "second" })) {
+      let losing: Promise<unknown> | undefined;
+      await sql.begin(async (tx) => {
+        await graphs.echo.submit("first", { runId, ...within(tx) });
+        const submitting = sql.begin((other) =>
+          graphs.echo.submit(input, { runId, ...within(other) }).then(() => "stored"),
+        );
+        losing = submitting.catch((thrown: unknown) => thrown);
+        await expect.poll(async () => (await sql`select from pg_locks where not granted`).count).toBeGreaterThan(0);
+      });
+      expect(await losing).toEqual(runId === "same" ? "stored" : errorWith("AlreadyExists"));
+      expect(await graphs.echo.run(runId).result()).toMatchObject({ input: "first" });
+    }
+  });
+
+  it("recognizes a repeated submission by its input, owner and start, also after a key rotation", async () => {
+    const [old, next] = ["k1", "k2"].map((id, n) => `${id}:${Buffer.alloc(32, n).toString("base64")}`);
+    const open = (keys: string) => start({}, (saver) => encrypted(saver, { keys: KeyRing.parse(keys) }), "rotated");
+    const options = { runId: "repeated", user: "mia", delayMs: 60_000 };
+    const before = await open(old!);
+    await before.graphs.echo.submit("x", options);
+    await before.close({ drainMs: 0 });
+    const { graphs } = await open(`${next},${old}`);
+    const repeat = (changed: object) =>
+      sql.begin((tx) => graphs.echo.submit("x", { ...options, ...changed, ...within(tx) }).then(() => undefined));
+    await repeat({});
+    for (const changed of [{ user: "ben" }, { delayMs: 5 }])
+      await expect(repeat(changed)).rejects.toEqual(errorWith("AlreadyExists"));
+  });
+
+  it("needs no second connection behind a pooler", async () => {
+    await using pooler = await startPgBouncer(await createDatabase(), { default_pool_size: 1 });
+    const client = postgres(pooler.url, { prepare: false, fetch_types: false });
+    const limited = workflow({ name: "limited", concurrency: { limit: 1 } }, (input: string) => input);
+    const keyed = workflow({ name: "keyed", key: (input: string) => input, debounceMs: 10 }, (input: string) => input);
+    const ended = new Set<string>();
+    await using saver = new PostgresSaver({ url: pooler.url, region });
+    await using app = createApp({
+      graphs: { echo, limited, keyed },
+      store: encrypted(saver, { keys: KeyRing.parse(`k1:${Buffer.alloc(32, 7).toString("base64")}`) }),
+      region,
+      onRunEnd: ({ runId }) => void ended.add(runId),
+      logger: { log() {} },
+    });
+    await app.start();
+    const { graphs } = app;
+    // The transaction holds the pooler's only connection, so a submission that used another would never return.
+    const runs = await client.begin(async (tx) => {
+      await expect(graphs.keyed.submit("x", within(tx))).rejects.toEqual(invalidField("transaction"));
+      const inRegion = { runId: "eu", user: "mia", residency: [region], ...within(tx) };
+      await graphs.echo.submit("x", inRegion);
+      return [
+        await graphs.echo.submit("x", inRegion),
+        await graphs.echo.submit("x", { delayMs: 10, ...within(tx) }),
+        await graphs.limited.submit("x", within(tx)),
+      ];
+    });
+    const documents = await client`select key from agentmatic.documents where key in ('residency/eu', 'evidence/eu')`;
+    expect(documents).toHaveLength(2);
+    await client.end();
+    expect(await Promise.all(runs.map((run) => run.result()))).toMatchObject([
+      { regions: [region] },
+      { input: "x" },
+      "x",
+    ]);
+    await expect.poll(() => ended.size, { timeout: 30_000 }).toBe(runs.length);
   });
 
   it("is refused where it could not keep that promise", async () => {

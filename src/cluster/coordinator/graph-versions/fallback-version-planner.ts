@@ -1,7 +1,7 @@
 /** Finds the version on which a run can continue when no worker serves its own. Reads the store, and never writes it. */
 
 import { AgentmaticError } from "../../../errors.ts";
-import type { Clock } from "../../../ports.ts";
+import type { Clock, Timers } from "../../../ports.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
@@ -24,6 +24,7 @@ import {
 import type { GraphRef, WorkerInfo } from "../../../run/worker-protocol-types.ts";
 import { readRunPosition } from "../../../storage/checkpoint/read/read-run-position.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import { orTimeout } from "../../../util/stream-keepalive.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { availableVersions, servedVersions } from "../../placement/served-versions.ts";
 
@@ -37,6 +38,7 @@ export interface FallbackVersionPlannerOptions {
 }
 
 const catalogTtlMs = 5_000;
+const maxCatalogWaitMs = 250;
 const maxCacheEntries = 1_000;
 
 export class FallbackVersionPlanner {
@@ -58,7 +60,7 @@ export class FallbackVersionPlanner {
   catalog(graphName: string, threadId: string): Promise<GraphCatalog> {
     const { saver, clock } = this.#options;
     const zone = zoneOf(threadId);
-    const key = JSON.stringify([zone, graphName]);
+    const key = catalogKey(graphName, threadId);
     const nowMs = clock.monotonicMs();
     const cached = this.#catalogs.get(key);
     if (cached && nowMs < cached.expiresMs) return cached.catalog;
@@ -68,6 +70,21 @@ export class FallbackVersionPlanner {
     if (this.#catalogs.size >= maxCacheEntries) this.#catalogs.clear();
     this.#catalogs.set(key, { catalog, expiresMs: nowMs + catalogTtlMs });
     return catalog;
+  }
+
+  /**
+   * Returns a planner for one admission that reads `saver`, and does without the graph's catalog if this store is slow to return
+   * it. The limit counts from the start of the read, so the admissions that share it do not each wait.
+   */
+  async withStore(saver: Saver, graphName: string, threadId: string, timers: Timers): Promise<FallbackVersionPlanner> {
+    const reading = this.catalog(graphName, threadId);
+    const key = catalogKey(graphName, threadId);
+    const waitMs =
+      this.#catalogs.get(key)!.expiresMs - catalogTtlMs + maxCatalogWaitMs - this.#options.clock.monotonicMs();
+    const catalog = (await orTimeout(reading, timers, Math.max(0, waitMs)).catch(() => undefined)) ?? [];
+    const copy = new FallbackVersionPlanner({ ...this.#options, saver });
+    copy.#catalogs.set(key, { catalog: Promise.resolve(catalog), expiresMs: Number.POSITIVE_INFINITY });
+    return copy;
   }
 
   async catalogEntry({ name, version }: GraphRef, threadId: string): Promise<CatalogEntry | undefined> {
@@ -140,6 +157,10 @@ export class FallbackVersionPlanner {
     if (this.#deployed.size >= maxCacheEntries) this.#deployed.clear();
     this.#deployed.add(versionKey(graph));
   }
+}
+
+function catalogKey(graphName: string, threadId: string): string {
+  return JSON.stringify([zoneOf(threadId), graphName]);
 }
 
 export function versionKey({ name, version }: GraphRef): string {

@@ -123,6 +123,7 @@ export interface SubmittedConfig extends InvokeConfig {
   readonly [submission]?: {
     readonly settings: { readonly start?: StartTime } & AcceptedInput;
     readonly transaction: Transaction | undefined;
+    readonly submitter: string | undefined;
   };
 }
 

@@ -8,6 +8,7 @@ import { AgentmaticError } from "../../../errors.ts";
 import { jobIntervalsMs } from "../../../run/background-job.ts";
 import { anyone, type RunRecord, type RunSpec, terminalStatuses } from "../../../run/run-record.ts";
 import { documentName } from "../../../run/store/collections.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { DueDocuments } from "../../../storage/retention/collections/due-documents.ts";
 import { backoffDelayMs } from "../../../util/backoff.ts";
 import { Semaphore } from "../../../util/semaphore.ts";
@@ -70,10 +71,14 @@ export class RunEndReporter {
   }
 
   /** Call this before a record is admitted. */
-  async register({ runId }: RunSpec): Promise<void> {
-    const { saver, ports } = this.#coordinator;
+  async register({ runId }: RunSpec, saver: Saver): Promise<void> {
+    const { ports } = this.#coordinator;
     if (await saver.getRun(runId)) return;
-    await this.#reports.put(runId, { tries: 0, nextMs: ports.clock.wallMs() + leaseMs }, null);
+    await new DocumentCollection<PendingReport>(saver, ports, "report").put(
+      runId,
+      { tries: 0, nextMs: ports.clock.wallMs() + leaseMs },
+      null,
+    );
     this.#due.onWritten();
   }
 

@@ -101,6 +101,7 @@ class Encryption implements ContentTransform {
       parent,
       terms,
       trace,
+      submissionHash,
       ...plainFields
     } = spec;
     const [input, settings, inputHash] = await Promise.all([
@@ -111,7 +112,10 @@ class Encryption implements ContentTransform {
     const traced = trace ? { trace: { traceparent: trace.traceparent } } : {};
     const indexed = terms ? { terms: (await this.#blind(this.#ring.current, terms.split(" "))).join(" ") } : {};
     const linked = parent ? { parent: { threadId: parent.threadId, runId: parent.runId, depth: parent.depth } } : {};
-    return { ...plainFields, ...traced, ...indexed, ...linked, input, settings, inputHash };
+    const hashed = submissionHash
+      ? { submissionHash: (await this.#blind(this.#ring.current, [submissionHash]))[0]! }
+      : {};
+    return { ...plainFields, ...traced, ...indexed, ...linked, ...hashed, input, settings, inputHash };
   }
 
   async readRecord(record: RunRecord, omitInput?: boolean): Promise<RunRecord> {
@@ -138,6 +142,7 @@ class Encryption implements ContentTransform {
       baggage,
       deletionMarkers,
       callKey,
+      submissionHash,
       end,
       ...owner
     } = unpackPrivate(packed);
@@ -146,6 +151,7 @@ class Encryption implements ContentTransform {
       ...plainFields,
       input,
       inputHash,
+      ...(submissionHash && { submissionHash }),
       ...(deletionMarkers && { deletionMarkers }),
       ...(settings && { settings }),
       ...ownerOf(owner),
@@ -163,7 +169,7 @@ class Encryption implements ContentTransform {
   async writeOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<StoredOutcome> {
     const { checkpointId, error } = outcome;
     if (!error)
-      return { checkpointId, seal: toBase64(await this.write(noBytes, outcomeLocation(runId, status, checkpointId))) };
+      return { ...outcome, seal: toBase64(await this.write(noBytes, outcomeLocation(runId, status, checkpointId))) };
     const sealed = await this.write(encodeValue(error, "error"), errorLocation(runId, status, outcome));
     return { ...outcome, error: { code: error.code, message: encryptedErrorPrefix + toBase64(sealed) } };
   }
@@ -178,12 +184,12 @@ class Encryption implements ContentTransform {
       );
       return { ...outcome, error: decodeValue(await this.read(sealed, location)) as ErrorValue };
     }
-    const { checkpointId, seal }: StoredOutcome = outcome ?? { checkpointId: null };
+    const { seal, ...fields }: StoredOutcome = outcome ?? { checkpointId: null };
     if (isEndSealed && (outcome || isTerminal(status))) {
-      const location = outcomeLocation(runId, status, checkpointId);
+      const location = outcomeLocation(runId, status, fields.checkpointId);
       await this.read(decodeCiphertext(seal, location), location);
     }
-    return outcome && { checkpointId };
+    return outcome && fields;
   }
 
   /** Uses the key that the stored hash names, which may have been rotated since. */
@@ -253,7 +259,7 @@ function decodeCiphertext(base64: string | undefined, { title }: ValueLocation):
 }
 
 /** The confidential fields of a run spec, which are encrypted together and stored in its `settings`. */
-interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "webhook" | "chain"> {
+interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "submissionHash" | "webhook" | "chain"> {
   /** The original, unkeyed hash. */
   readonly inputHash: string;
   readonly settings?: Uint8Array;
@@ -284,6 +290,7 @@ function packPrivate(spec: RunSpec): Uint8Array {
     tracestate: trace?.tracestate,
     baggage: trace?.baggage,
     deletionMarkers: spec.deletionMarkers,
+    submissionHash: spec.submissionHash,
     callKey: spec.parent?.callKey,
     end: "sealed",
   };

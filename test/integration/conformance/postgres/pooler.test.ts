@@ -47,13 +47,34 @@ test("a pooler flag in the URL omits the startup settings that the pooler reject
     await saver.close();
     for (const startup of meter.startups) expect(startup).not.toMatch(/statement_timeout|plan_cache_mode/);
   }
-  const plain = PostgresSaver.fromUrl(pooler.url);
-  await expect(plain.setup()).rejects.toThrow(errorWith("FailedPrecondition", {}, "agentmatic_pooler=true"));
+  const plain = PostgresSaver.fromUrl(pooler.url, { pooler: false });
+  await expect(plain.setup()).rejects.toThrow(errorWith("FailedPrecondition", {}, "pooler: false"));
   await plain.close();
   // Confirms that the clients shared the pooler's few sessions.
   const [row] = await sql`SELECT count(*)::int AS n FROM pg_stat_activity
     WHERE datname = current_database() AND pid <> pg_backend_pid() AND backend_type = 'client backend'`;
   expect(row?.n).toBeLessThanOrEqual(3);
+  await sql.end();
+});
+
+const sessionSettings =
+  "enable_seqscan,jit,plan_cache_mode,bytea_output,array_nulls,default_transaction_isolation,statement_timeout,idle_in_transaction_session_timeout";
+
+test.each([
+  ["rejects", {}],
+  ["drops", { ignore_startup_parameters: sessionSettings }],
+])("a URL needs no flag if its pooler %s session settings", async (_, settings) => {
+  await using own = await startPgBouncer(await createDatabase(), settings);
+  await using saver = PostgresSaver.fromUrl(own.url);
+  await Promise.all([saver.setup(), saver.setup(), saver.setup()]);
+  const keys = Array.from({ length: 30 }, (_, n) => `cache/${n}`);
+  const value = Uint8Array.of(1);
+  await Promise.all(keys.map((key) => saver.putDocument({ key, version: "1", expected: null, value })));
+  await admitRun(saver);
+  expect(await saver.listDocuments({ prefix: "cache/", limit: 100 })).toHaveLength(keys.length);
+  expect(saver.releases).toBeUndefined();
+  const sql = postgres(own.url, { max: 1, prepare: false, fetch_types: false });
+  expect(await sql`SELECT FROM pg_prepared_statements`).toHaveLength(0);
   await sql.end();
 });
 

@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
-import { toSaverError } from "../../../../adapters/postgres/connection/errors.ts";
+import { rejectsSessionSettings, toSaverError } from "../../../../adapters/postgres/connection/errors.ts";
 import { parseUrl } from "../../../../adapters/postgres/connection/url.ts";
 import { admitAndClaim, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { createDatabase } from "../../../support/postgres.ts";
@@ -94,7 +94,8 @@ test.each([
   ["RDS Proxy currently doesn't support the option statement_timeout.", "FailedPrecondition", true],
   ["RDS Proxy currently doesn’t support command-line options.", "FailedPrecondition", true],
   ["another feature", "Internal", false],
-])("explains the login error %s", (reason, code, namesPoolerMode) => {
-  const error = toSaverError({ code: "0A000", severity_local: "FATAL", message: `Feature not supported: ${reason}` });
-  expect([error.code, error.message.includes("agentmatic_pooler=true")]).toEqual([code, namesPoolerMode]);
+])("explains the login error %s", (reason, code, isPooler) => {
+  const thrown = { code: "0A000", severity_local: "FATAL", message: `Feature not supported: ${reason}` };
+  const error = toSaverError(thrown);
+  expect([error.code, rejectsSessionSettings(thrown)]).toEqual([code, isPooler]);
 });
