@@ -11,7 +11,7 @@ const warnedByGraph: WeakMap<object, Set<string>> = new WeakMap();
 
 /** Warns once per task, reason and process. The default logger is silent, so a process warning takes its place. */
 export function warnAboutTask(
-  { ports, runId }: RunScope,
+  { ports, submittedRunId: runId }: RunScope,
   plan: Plan,
   task: string,
   reason: string,
