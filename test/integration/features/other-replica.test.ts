@@ -2,13 +2,14 @@
 /** A caller learns of a run's end at another replica from a notification, without its next poll. */
 import { randomUUID } from "node:crypto";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { createApp } from "../../../adapters/app/mod.ts";
+
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { RedisSaver } from "../../../adapters/redis/mod.ts";
 import { type Saver, workflow } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { sharedRedis } from "../../support/redis.ts";
+import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
 
 const stores = {
@@ -23,14 +24,16 @@ const stores = {
 };
 
 async function startReplica(store: Saver) {
-  const state = { isPolling: true };
-  const after: typeof systemPorts.timers.after = (delayMs, run, options) =>
-    systemPorts.timers.after(delayMs, () => (state.isPolling || delayMs < 100 ? run() : undefined), options);
+  const state = { isPolling: true, skippedPolls: 0 };
+  const after: typeof systemPorts.timers.after = (delayMs, run, options) => {
+    const fire = () => (state.isPolling || delayMs < 100 ? run() : state.skippedPolls++);
+    return systemPorts.timers.after(delayMs, fire, options);
+  };
   const order = workflow("order", async (_: 0, ctx) => {
     const paid = await ctx.waitForSignal("paid");
     return await ctx.task("ship", () => `shipped for ${paid}`);
   });
-  const app = createApp({ graphs: { order }, store, ports: { ...systemPorts, timers: { after } } });
+  const app = createReplica({ graphs: { order }, store, ports: { ...systemPorts, timers: { after } } });
   await app.start();
   onTestFinished(async () => {
     state.isPolling = true;
@@ -52,6 +55,7 @@ describe.each(Object.entries(stores))("on %s", (_name, prepare) => {
     const isPaused = async () => (await b.app.runs.get("r").catch(() => undefined))?.status === "interrupted";
     await until(isPaused, { what: "the pause" });
     a.state.isPolling = false;
+    await until(() => a.state.skippedPolls > 2, { what: "the skipped polls" });
     return { result, run: b.order.run("r") };
   }
 
