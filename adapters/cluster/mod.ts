@@ -15,6 +15,7 @@ export type {
   RetryOptions,
   RetryPreview,
 } from "../../src/run/api/retry-api.ts";
+export type { GetLogRequest, LogLine, RunLog } from "../../src/run/api/run-log-api.ts";
 export type {
   ListTasksRequest,
   RunTaskView,

@@ -27,6 +27,7 @@ export const queryParameters: Readonly<Record<string, { description: string; sch
   caller: { description: "Only runs of this caller.", schema: text },
   checkpoint: { description: "A checkpoint ID. Default: the current checkpoint.", schema: text },
   events: { description: "Comma-separated event kinds. Default: `updates,messages,custom`.", schema: text },
+  follow: { description: "Whether to wait up to 20 s for a new line. Default: false.", schema: { type: "boolean" } },
   format: {
     description: "`full` (default), or `compact` to merge and abbreviate tokens.",
     schema: { ...text, enum: ["full", "compact"] },
@@ -79,6 +80,12 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
     summary: "List a run's children",
     description: "`status` is `unfinished`, `succeeded`, `failed` or `cancelled`.",
     response: "ChildrenPage",
+  },
+  getLog: {
+    route: "GET /runs/{id}/logs",
+    summary: "Read a run's log",
+    description: "`after` is the `cursor` of an earlier response.",
+    response: "RunLog",
   },
   cancelRun: { route: "DELETE /runs/{id}", summary: "Cancel a run", response: "RunView" },
   waitForRun: {

@@ -11,6 +11,7 @@ import { graphError, type NodeDraft, nodeDefinitionError, type PolicyDraft } fro
 import { END, type ErrorHandler, type NodeFunction, type Plan, START } from "./execution-plan.ts";
 import type {
   ContextWith,
+  LogContext,
   NodeResult,
   NodeRunContext,
   PatchContext,
@@ -34,7 +35,7 @@ export type Node<S extends ChannelSpec, Input = StateOf<S>, Context = Settings> 
 /** What `addNode` accepts: a `Node`, or a function that also reports progress. */
 export type NodeWithProgress<S extends ChannelSpec, Input, Context> = (
   state: Input,
-  context: NodeRunContext<Context> & ProgressContext & PatchContext,
+  context: NodeRunContext<Context> & ProgressContext & PatchContext & LogContext,
 ) => NodeReturn<S> | Promise<NodeReturn<S>>;
 
 /** The routing function of a conditional edge. */

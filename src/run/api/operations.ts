@@ -7,6 +7,7 @@ import type { SignalReceipt } from "../request/signal-request.ts";
 import type { ChildrenPage } from "./child-runs-api.ts";
 import type { ModelCall } from "./model-call.ts";
 import type { RetryPreview } from "./retry-api.ts";
+import type { RunLog } from "./run-log-api.ts";
 import type { TasksPage } from "./run-tasks-api.ts";
 import type {
   CheckpointRef,
@@ -46,6 +47,7 @@ export interface Results {
   timeline: Timeline;
   modelCall: ModelCall;
   tasks: TasksPage;
+  log: RunLog;
   retryPreview: RetryPreview;
   graphs: readonly GraphDescription[];
   permissions: CallerPermissions;
@@ -256,6 +258,10 @@ export const operations: OperationTable = {
   },
   listTasks: {
     rpc: "ListTasks", route: null, parameters: ["request", "signal"], returns: "tasks",
+    permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "service", retry: "safe",
+  },
+  getLog: {
+    rpc: "GetLog", route: "GET /runs/:id/logs", parameters: ["request", "signal"], returns: "log",
     permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "service", retry: "safe",
   },
   listChildren: {

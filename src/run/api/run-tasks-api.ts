@@ -47,6 +47,8 @@ export interface TimelineTask {
 export interface RunTaskView extends TimelineTask {
   /** The `id` that the call was given, if any. */
   readonly id?: string | undefined;
+  /** The `logKey` of its lines in the run's log. Absent from a server of release 0.6. */
+  readonly logKey?: string | undefined;
   /** Absent unless the task has succeeded with a value. One with over 16,384 characters of JSON is replaced by the start of that text. */
   readonly result?: Json | undefined;
   /** Why the task failed. For one that is running or waits for a retry, why its last attempt did. */

@@ -2,6 +2,7 @@
 import type { AttemptRecord, RunAnswer, RunStatus } from "../run-record.ts";
 import type { ChildrenPage, ListChildrenRequest } from "./child-runs-api.ts";
 import type { ModelCall, ModelCallRequest } from "./model-call.ts";
+import type { GetLogRequest, RunLog } from "./run-log-api.ts";
 import type { ListTasksRequest, TasksPage, TimelineTask } from "./run-tasks-api.ts";
 
 /** @internal A timeline's cursor is a commit number, plus this for each ticket by which its record follows the run's first. */
@@ -171,6 +172,12 @@ export interface InspectionApi {
    * @throws `NotFound` for an unknown run, or `ResidencyViolation` outside the run's regions.
    */
   listTasks?(request: ListTasksRequest, signal?: AbortSignal): Promise<TasksPage>;
+  /**
+   * Returns the stored lines of `ctx.log`. To follow a run, set `follow` and pass each `cursor` as `after` until `hasEnded`.
+   *
+   * @throws `NotFound` for an unknown run, or `ResidencyViolation` outside the run's regions.
+   */
+  getLog?(request: GetLogRequest, signal?: AbortSignal): Promise<RunLog>;
   /**
    * Counts a run's direct children, and lists one page of them with their workers and regions.
    *

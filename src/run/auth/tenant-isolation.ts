@@ -124,6 +124,7 @@ function tenantResults({
     items: "keep",
     modelCall: "keep",
     tasks: "keep",
+    log: "keep",
     retryPreview: "keep",
     receipt: "keep",
     nothing: "keep",

@@ -2,7 +2,12 @@
 
 import type { Command } from "../../engine/graph/command.ts";
 import type { EntrypointFinal } from "../../engine/graph/nodes/entrypoint-result.ts";
-import type { NodeRunContext, PatchContext, ProgressContext } from "../../engine/graph/nodes/function-types.ts";
+import type {
+  LogContext,
+  NodeRunContext,
+  PatchContext,
+  ProgressContext,
+} from "../../engine/graph/nodes/function-types.ts";
 import type { NodeContext } from "../../engine/graph/nodes/node-context.ts";
 import type { StandardSchema } from "../../engine/graph/standard-schema.ts";
 import type { ChannelSpec } from "../../engine/graph/state/channels.ts";
@@ -143,7 +148,7 @@ export interface Entrypoint {
     nameOrOptions: string | (EntrypointOptions & JobOptions<NoInfer<Input>, Schema, Signals, Progress, Key>),
     run: (
       input: SchemaOutput<Schema, Input>,
-      context: NodeRunContext & ProgressContext & PatchContext,
+      context: NodeRunContext & ProgressContext & PatchContext & LogContext,
     ) => Returned | Promise<Returned>,
   ): WorkflowOf<SchemaInput<Schema, Input>, ValueOf<Returned>, Signals, Progress, Key>;
   /** Returns `value` to the caller and saves `save` as `ctx.previous` for the thread's next run. */

@@ -13,6 +13,7 @@ export const routeParameters: Readonly<Record<string, readonly string[]>> = {
   "POST /runs": stream,
   "GET /runs": ["status", "thread", "graph", "caller", "user", "after", "limit"],
   "GET /runs/:id/children": ["status", "after", "limit"],
+  "GET /runs/:id/logs": ["after", "follow"],
   "GET /runs/:id/result": ["output", "on_disconnect"],
   "GET /runs/:id/events": [...stream, "after"],
   "GET /threads": ["after", "limit"],

@@ -44,6 +44,7 @@ const samples: Record<keyof Runs, Sample> = {
   getTimeline: [(runs) => runs.getTimeline({ runId: "t" })],
   getModelCall: [(runs) => runs.getModelCall({ runId: "t", callId: "none" })],
   listTasks: [(runs) => runs.listTasks({ runId: "t" })],
+  getLog: [(runs) => runs.getLog({ runId: "t" }), "GET /runs/t/logs"],
   listChildren: [(runs) => runs.listChildren({ runId: "t" }), "GET /runs/t/children"],
   listGraphs: [(runs) => runs.listGraphs({})],
   getPermissions: [(runs) => runs.getPermissions({})],

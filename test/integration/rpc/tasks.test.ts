@@ -1,4 +1,4 @@
-/** A workflow's input, tasks and question schemas, through the runs API and `runs show`. */
+/** A workflow's input, tasks, log and question schemas, through the runs API and the CLI. */
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -13,8 +13,10 @@ import { systemPorts } from "../../../src/ports.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import type { Json } from "../../../src/run/request/json-types.ts";
 import { createCli } from "../../e2e/cluster/support/cli.ts";
+import { bundled } from "../../support/bundle.ts";
 import { invalidField } from "../../support/error-matchers.ts";
 import { pauseBriefly } from "../../support/pause-briefly.ts";
+import { start } from "../../support/process.ts";
 
 vi.setConfig({ testTimeout: 60_000 });
 
@@ -63,11 +65,17 @@ const rounds = workflow("rounds", async (round: number, ctx) => {
   return ctx.continueAsNew(round + 1);
 });
 
+const talker = workflow("talker", (_input, ctx) => {
+  ctx.log.warn("red\u001b[31m\nforged", { rows: 3 });
+  ctx.log.info(ctx.interrupt<string>("Go on?"));
+});
+
 const stack = new AsyncDisposableStack();
 const folder = mkdtempSync(join(tmpdir(), "agentmatic-tasks-"));
 const store = SqliteSaver.fromUrl(`sqlite://${folder}/runs.db?region=${region}`);
 let local: RunsApi;
 let runs: RunsApi;
+let address: string;
 let cli: ReturnType<typeof createCli>;
 
 beforeAll(async () => {
@@ -76,7 +84,7 @@ beforeAll(async () => {
   stack.defer(() => store.close());
   const worker = await serveWorker({
     listen: "127.0.0.1:0",
-    graphs: [...modes.flatMap(defineGraphs), order, rounds],
+    graphs: [...modes.flatMap(defineGraphs), order, rounds, talker],
     store,
     region,
   });
@@ -90,7 +98,8 @@ beforeAll(async () => {
   const coordinator = config.coordinator(store);
   const server = await serveRuns({ listen: "127.0.0.1:0", coordinator });
   stack.defer(() => server.close());
-  const client = connectRuns(formatAddress(server.address));
+  address = formatAddress(server.address);
+  const client = connectRuns(address);
   stack.defer(() => client.close());
   [local, runs, cli] = [coordinator.runs, client, createCli(server.address)];
 });
@@ -275,4 +284,24 @@ it("prints the input and a page of tasks in `runs show`", async () => {
   const rest = JSON.parse((await cli("--json", "runs", "show", runId, "--after", after!)).output);
   expect(rest).toMatchObject({ runId, tasks: [{ id: "2", result: 2 }, { name: "last" }] });
   await runs.cancel(runId);
+});
+
+it("serves a run's log over RPC and HTTP, and follows it through a question in `runs logs`", async () => {
+  const { runId, threadId } = await runs.submit({ graph: "talker", input: {} });
+  await expect.poll(async () => (await runs.get(runId)).status, patience).toBe("interrupted");
+  const log = await dataApiOf(runs).getLog({ runId });
+  expect(log).toEqual(await dataApiOf(local).getLog({ runId }));
+  expect(await (await fetch(`http://${address}/runs/${runId}/logs?after=0&follow=true`)).json()).toEqual(log);
+  expect((await fetch(`http://${address}/runs/${runId}/logs?follow=yes`)).status).toBe(400);
+  await using following = await start(process.execPath, [
+    bundled("bin/agentmatic.ts"),
+    ...["--server", address, "runs", "logs", runId, "--follow"],
+  ]);
+  await following.line(/Z warn {2}\[talker\] red\\u001b\[31m\\nforged \{"rows":3\}$/);
+  await runs.resume({ threadId, answer: "yes" });
+  expect((await following.exited).code).toBe(0);
+  expect(following.output.trim().split("\n")).toEqual([
+    expect.any(String),
+    expect.stringMatching(/ info {2}\[talker\] yes$/),
+  ]);
 });

@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import type { TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { type CleanupInfo, cleanupNode, nodeIdentifiers, type Plan, START } from "../../graph/execution-plan.ts";
+import type { LogContext } from "../../graph/nodes/function-types.ts";
 import type { NodeContext } from "../../graph/nodes/node-context.ts";
 import { InfrastructureError } from "../../journal/infrastructure-error.ts";
 import { needsAgentContext, withAgentContext } from "../../scope/agent-context.ts";
@@ -75,6 +76,7 @@ function runAsTask(plan: Plan, scope: RunScope, call: CleanupCall): Promise<unkn
   const attempt = superstep.startAttempt({ id: `${checkpointId}|${cleanupNode}:${id}`, node, path: node.path }, trace);
   attempt.setInput(plan.functional ? values[START] : { ...values });
   const info: CleanupInfo = { reason: error.code === "DeadlineExceeded" ? "timeout" : call.status, error };
-  const run = (state: unknown, context: NodeContext) => plan.cleanup!(state as never, info, context);
+  const run = (state: unknown, context: NodeContext) =>
+    plan.cleanup!(state as never, info, context as NodeContext & LogContext);
   return callUserCode(plan, cleanupNode, run, attempt.input, attempt);
 }

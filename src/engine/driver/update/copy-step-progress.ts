@@ -14,6 +14,7 @@ import {
   readInterrupts,
   readResumeValues,
 } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { isLogWrite } from "../../../storage/checkpoint/format/stored-log-lines.ts";
 import {
   type Checkpoint,
   checkpointQueryMax,
@@ -167,7 +168,9 @@ async function commitSubgraph(source: StoredCheckpoint, { journal, runId, ports 
 }
 
 function detachFromSource(writes: readonly TaskWrites[]): TaskWrites[] {
-  return omitWaits(writes).map(omitReceipts);
+  return omitWaits(writes)
+    .filter((write) => !isLogWrite(write))
+    .map(omitReceipts);
 }
 
 /** A receipt counts the signals of the source's inbox. A thread that is restored from the copy has the source's ID, but a new inbox. */

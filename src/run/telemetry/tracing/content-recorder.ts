@@ -24,8 +24,8 @@ export interface ContentOptions {
   /** Receives each value and its path (`messages[2].content`), and returns the value to record. */
   readonly redactWith?: (value: unknown, path: string) => unknown;
   /**
-   * The regions that receive and store spans. A run with a residency rule records content only if it allows all of
-   * them.
+   * The regions that receive and store spans and the process's log. A run with a residency rule records content, and
+   * logs the text of `ctx.log`, only if it allows all of them.
    */
   readonly regions?: readonly string[];
 }
@@ -45,6 +45,11 @@ export function createContentRecorder(options: ContentOptions): ContentRecorder 
     throw invalid("content", `"${content}" is not one of ${contentLevels.join(", ")}`);
   const patterns = redact.map((pattern, index) => parsePattern(pattern, `redact[${index}]`));
   return content === "off" ? undefined : new ContentRecorder(content === "full", patterns, options.redactWith, regions);
+}
+
+/** Whether telemetry regions have been declared, and all of them are allowed. */
+export function staysWithin(declared: readonly string[], allowed: readonly string[]): boolean {
+  return declared.length > 0 && declared.every((region) => allowed.some((name) => isSameRegion(name, region)));
 }
 
 export class ContentRecorder {
@@ -68,11 +73,7 @@ export class ContentRecorder {
 
   /** Returns this recorder if spans are known to stay within the rule's regions, and undefined otherwise. */
   forResidency(rule: ResidencyRule | undefined): ContentRecorder | undefined {
-    if (!rule) return this;
-    const regions = this.#regions;
-    return regions.length > 0 && regions.every((region) => rule.regions.some((name) => isSameRegion(name, region)))
-      ? this
-      : undefined;
+    return !rule || staysWithin(this.#regions, rule.regions) ? this : undefined;
   }
 
   /** Creates the diff tracker for one graph or subgraph of a run. */

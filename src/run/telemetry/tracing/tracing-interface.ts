@@ -63,6 +63,8 @@ export interface Spans {
   admit(request: AdmissionSpanRequest, admit: Admit): Promise<Admitted>;
   /** Serializes state, arguments and messages for spans. Undefined if content recording is off. */
   readonly content: ContentRecorder | undefined;
+  /** The declared regions of the process's spans and log, whether or not content is recorded. */
+  readonly regions?: readonly string[] | undefined;
   /** Starts a span under `parent`, or else under the active span. It records content only if `recorder` is given. */
   start(name: SpanName, attributes: Attributes, parent?: TraceContext, recorder?: ContentRecorder): Span;
 }

@@ -1,4 +1,4 @@
-import type { PatchContext, ProgressContext } from "../../../engine/graph/nodes/function-types.ts";
+import type { LogContext, PatchContext, ProgressContext } from "../../../engine/graph/nodes/function-types.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import type { AgentToolContext } from "../../agent/tools/tool.ts";
 
@@ -21,9 +21,11 @@ export const toolContextKey: unique symbol = Symbol.for("agentmatic.toolContext"
  */
 export function toolContext(options: {
   readonly toolCallId: string;
-}): Omit<AgentToolContext, "messages"> & ProgressContext & PatchContext {
+}): Omit<AgentToolContext, "messages"> & ProgressContext & PatchContext & LogContext {
   const context = (
-    options as { readonly [toolContextKey]?: AgentToolContext & ProgressContext & PatchContext } | undefined
+    options as
+      | { readonly [toolContextKey]?: AgentToolContext & ProgressContext & PatchContext & LogContext }
+      | undefined
   )?.[toolContextKey];
   if (context) return context;
   const text =

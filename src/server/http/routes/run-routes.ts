@@ -85,7 +85,7 @@ export function addRunRoutes(
     const afterCleanup = readProperty(body, "afterCleanup") as boolean | undefined;
     return c.json(await runs.retry(c.req.param("id"), afterCleanup === undefined ? undefined : { afterCleanup }), 201);
   });
-  const { releasePermit, retryFrom, previewRetry } = withMiddleware(runs, {});
+  const { releasePermit, retryFrom, previewRetry, getLog } = withMiddleware(runs, {});
   app.post("/runs/:id/release-permit", async (c) => c.json(await releasePermit(c.req.param("id"))));
   app.post("/runs/:id/retry-from", async (c) => {
     const options = await readBody<RetryFromOptions>(c.req.raw, ["from", "siblings", "confirm"]);
@@ -101,6 +101,12 @@ export function addRunRoutes(
     const response = await keepAliveJsonResponse(result, timers, errorResponse);
     // Keeps the headers that the application's middleware has set.
     return c.newResponse(response.body, response);
+  });
+  app.get("/runs/:id/logs", async (c) => {
+    const { after, follow = "false" } = queryOf(c);
+    if (follow !== "true" && follow !== "false") throw invalid("follow", "must be true or false");
+    const request = { runId: c.req.param("id"), after: parseQueryInteger("after", after), follow: follow === "true" };
+    return c.json(await getLog(request, requestSignal(c)));
   });
   app.get("/runs/:id/events", async (c) => {
     const after = c.req.header("last-event-id") || queryOf(c).after;

@@ -48,6 +48,7 @@ import {
   scopeFromWire,
   stateToWire,
 } from "./run-conversion.ts";
+import { logToWire } from "./run-log-conversion.ts";
 import { tasksToWire } from "./run-tasks-conversion.ts";
 import { listedScheduleToWire, scheduleFromWire, scheduleToWire } from "./schedule-conversion.ts";
 import { deliveryFromWire, optionsFromWire, submissionFromWire } from "./submission-conversion.ts";
@@ -127,6 +128,9 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     })),
     listTasks: unary(async ({ runId, after, limit, waits, latest, search }) =>
       tasksToWire(await data.listTasks({ runId, after, limit, waits, latest, search })),
+    ),
+    getLog: unary(async ({ runId, after, follow }, { signal }) =>
+      logToWire(await data.getLog({ runId, after, follow }, signal)),
     ),
     listChildren: unary(async ({ runId, statuses, after, limit }) =>
       childrenToWire(await data.listChildren({ runId, statuses: statuses as ChildOutcome[], after, limit })),

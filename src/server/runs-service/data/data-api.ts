@@ -22,6 +22,7 @@ export function createDataApi(options: DataOptions): DataApi {
     getTimeline: async (request) => (await records()).getTimeline(request),
     getModelCall: async (request) => (await records()).getModelCall(request),
     listTasks: async (request) => (await records()).listTasks(request),
+    getLog: async (request, signal) => (await records()).getLog(request, signal),
     listChildren: async (request) => (await records()).listChildren(request),
     listGraphs: async (request) => (await records()).listGraphs(request),
     getPermissions: async (request) => (await records()).getPermissions(request),

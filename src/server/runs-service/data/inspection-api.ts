@@ -1,17 +1,21 @@
-/** Serves the deployed graphs, and a run's timeline, tasks, model calls and children. */
+/** Serves the deployed graphs, and a run's timeline, tasks, log, model calls and children. */
 
 import { AgentmaticError, invalid } from "../../../errors.ts";
+import { sleep } from "../../../ports.ts";
 import type { ChildrenPage, ListChildrenRequest } from "../../../run/api/child-runs-api.ts";
 import type { ModelCall, ModelCallRequest } from "../../../run/api/model-call.ts";
+import type { GetLogRequest, RunLog } from "../../../run/api/run-log-api.ts";
 import type { ListTasksRequest, TasksPage } from "../../../run/api/run-tasks-api.ts";
 import type { InspectionApi, Timeline, TimelineRequest } from "../../../run/api/timeline-and-graph-api.ts";
 import { checkId } from "../../../run/ids.ts";
+import { checkBoolean, checkCount } from "../../../run/request/field-validators.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { readModelCall } from "../../../storage/model-calls/read-model-call.ts";
 import { readChain, readLatestRun } from "../../../storage/waits/chain/read-chain.ts";
 import { readFirstRecord, standingReader } from "../../../storage/waits/chain/run-standing.ts";
 import { listChildViews } from "../operations/list-child-views.ts";
 import { listGraphs } from "../operations/list-graphs.ts";
+import { readRunLog } from "../operations/read-run-log.ts";
 import { readTasks } from "../operations/read-tasks.ts";
 import { readTimeline } from "../operations/read-timeline.ts";
 import { mayReadRun, requireReadableRun } from "./check-access.ts";
@@ -19,12 +23,16 @@ import type { DataOptions } from "./data-options.ts";
 
 /** A workflow that loops has a segment for each round. */
 const maxSegments = 50;
+/** Below the idle timeouts of common proxies. */
+const maxFollowMs = 20_000;
+const followIntervalMs = 1_000;
 
 export function createInspectionApi(options: DataOptions): Required<InspectionApi> {
   return {
     getTimeline: (request) => getTimeline(options, request),
     getModelCall: (request) => getModelCall(options, request),
     listTasks: (request) => listTasks(options, request),
+    getLog: (request, signal) => getLog(options, request, signal),
     listChildren: (request) => listChildren(options, request),
     listGraphs: () => listGraphs(options.saver),
     // The middleware of each restriction narrows this.
@@ -67,6 +75,21 @@ async function listTasks(options: DataOptions, request: ListTasksRequest): Promi
   for (const run of [first, latest])
     if (run !== given) await requireReadableRun(options, { ...request, runId: run.spec.runId });
   return await readTasks(saver, { first, latest, nowMs: ports.clock.wallMs() }, request);
+}
+
+async function getLog(options: DataOptions, request: GetLogRequest, signal?: AbortSignal): Promise<RunLog> {
+  const { after = 0, follow = false } = request;
+  checkCount("after", after, 0, Number.MAX_SAFE_INTEGER);
+  checkBoolean("follow", follow);
+  const { clock, timers } = options.ports;
+  const untilMs = clock.monotonicMs() + (follow ? maxFollowMs : 0);
+  for (;;) {
+    const log = await readRunLog(options.saver, await readRecords(options, request), after);
+    if (log.cursor !== after || log.hasEnded || clock.monotonicMs() >= untilMs) return log;
+    // A server that shuts down answers at once, and the client asks another.
+    await sleep(timers, followIntervalMs, signal).catch(() => {});
+    if (signal?.aborted) return log;
+  }
 }
 
 async function getModelCall(options: DataOptions, request: ModelCallRequest): Promise<ModelCall> {

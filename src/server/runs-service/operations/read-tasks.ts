@@ -16,6 +16,7 @@ import { isTerminal } from "../../../run/run-record.ts";
 import { noHead, type ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/format/decode-channel-values.ts";
+import { logKeyOf } from "../../../storage/checkpoint/format/stored-log-lines.ts";
 import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/format/stored-task-reports.ts";
 import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { NewCheckpoint, Saver, StoredCommit, TaskWrites } from "../../../storage/checkpoint/saver.ts";
@@ -104,8 +105,16 @@ export async function readTasks(saver: Saver, range: RunRange, request: ListTask
 /** Returns the tasks that the given runs have executed from one checkpoint, without their content. */
 export function listTimelineTasks(ns: string, writes: readonly TaskWrites[], range: RunRange): TimelineTask[] {
   return collectTasks(ns, writes, range).map(
-    ({ id: _id, result: _result, error: _error, history: _history, from: _from, retryAtMs: _retryAtMs, ...timing }) =>
-      timing,
+    ({
+      id: _id,
+      logKey: _logKey,
+      result: _result,
+      error: _error,
+      history: _history,
+      from: _from,
+      retryAtMs: _retryAtMs,
+      ...timing
+    }) => timing,
   );
 }
 
@@ -265,6 +274,7 @@ function collectTasks(ns: string, writes: readonly TaskWrites[], range: RunRange
   const marksOf = markRetriedTasks(ns, writes, executions);
   return [...byTask].map(([taskId, own]) => ({
     ...mergeExecutions(own, range),
+    logKey: logKeyOf(taskId),
     ...(ns && { ns }),
     ...marksOf(taskId),
   }));

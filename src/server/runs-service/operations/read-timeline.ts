@@ -22,7 +22,7 @@ import {
   type TimelineTail,
   timelineTailTaskId,
 } from "../../../storage/checkpoint/format/stored-timing-spans.ts";
-import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
+import { CommitReader, findStartSeq } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { NewCheckpoint, Saver } from "../../../storage/checkpoint/saver.ts";
 import { readAnswer } from "../../../storage/waits/chain/approver-documents.ts";
 import { listTimelineTasks, type RunRange } from "./read-tasks.ts";
@@ -95,12 +95,6 @@ export async function readLastAttempt(saver: Saver, record: RunRecord): Promise<
   const [first] = await saver.commits({ threadId, afterSeq: claimSeq, limit: 1 });
   const isOwn = first?.checkpoint.runId === runId && !first.hollow;
   return (isOwn ? toStep(first.checkpoint) : (await readTail(saver, record))[0])?.attempt;
-}
-
-/** Returns a commit number that precedes all of the run's commits. */
-async function findStartSeq(saver: Saver, { spec, state }: RunRecord): Promise<number> {
-  if (state.attempt === 1) return state.claimSeq ?? 0;
-  return state.base ? ((await saver.get(spec.threadId, "", state.base))?.checkpoint.seq ?? 0) : 0;
 }
 
 async function readSteps(

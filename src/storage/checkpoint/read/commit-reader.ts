@@ -1,3 +1,4 @@
+import type { RunRecord } from "../../../run/run-record.ts";
 import type { Saver, StoredCommit } from "../saver.ts";
 
 /** A page ends once it has read this much. An entry is a commit, or something that the caller has counted. */
@@ -69,6 +70,12 @@ export class CommitReader {
     this.#limit = Math.max(minCommitsPerRead, Math.min(maxCommitsPerRead, Math.floor(limit * growth)));
     return commits;
   }
+}
+
+/** Returns a commit number that precedes all of the run's commits. */
+export async function findStartSeq(saver: Saver, { spec, state }: RunRecord): Promise<number> {
+  if (state.attempt === 1) return state.claimSeq ?? 0;
+  return state.base ? ((await saver.get(spec.threadId, "", state.base))?.checkpoint.seq ?? 0) : 0;
 }
 
 function sizeOf({ checkpoint: { body, values, changes = {} }, writes }: StoredCommit): number {
