@@ -7,6 +7,6 @@ export function warnAboutServerlessPlatform(): void {
   const platform = detectServerlessPlatform();
   if (!platform || isBuilding()) return;
   emitWarning(
-    `This backend embeds a coordinator on ${platform}, which suspends it between requests. Sleeps, child runs and recovery then stall, and every instance keeps database connections open. Run "agentmatic serve" next to the workers, and replace the ClusterConfig with Agent.connect(name, { url, token }). See docs/guides/integration/serverless.md.`,
+    `This backend embeds a coordinator on ${platform}, which suspends it between requests. Sleeps, child runs and recovery then stall, and every instance keeps database connections open. Run "agentmatic serve" next to the workers, and replace the ClusterConfig with Agent.connect(name, { url, token }). See docs/backend/serverless.md.`,
   );
 }

@@ -21,7 +21,7 @@ export interface PostgresSaverOptions {
   sql?: PostgresPool;
   /**
    * Runs statements on the connections of `sql` itself. A faulty query elsewhere on that pool can then give the saver a
-   * wrong result and lose an acknowledged write (docs/operations/stores/postgres.md). It needs version 3. Defaults to false.
+   * wrong result and lose an acknowledged write (docs/operations/stores.md). It needs version 3. Defaults to false.
    */
   shareConnections?: boolean;
   /** The schema that holds the tables. Defaults to `agentmatic`. */

@@ -10,7 +10,7 @@ export interface Worker {
   readonly child: ChildProcess;
 }
 
-// With the package installed, use the commands in docs/guides/integration/deno-and-bun.md.
+// With the package installed, use the commands in docs/deploy/workers.md.
 const program = fileURLToPath(import.meta.resolve("agentmatic/worker"));
 const commands = {
   deno: ["deno", "run", "--quiet", "--allow-net", "--allow-env", "--allow-read", "--allow-write", program],

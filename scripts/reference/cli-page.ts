@@ -11,7 +11,7 @@ const program = await makeProgram({ version: "0" } as ProgramOptions);
 export function cliPage(): string {
   return page(
     "Command-line reference",
-    "The `--help` text of every command. For an introduction, see [The command line](../guides/integration/command-line.md).",
+    "The `--help` text of every command. For an introduction, see [The console and commands](../operations/console.md).",
     ...commandSections(program, []),
     executableSection("agentmatic-worker"),
   );

@@ -15,9 +15,9 @@ export function httpPage(): string {
   const parameters = Object.entries(queryParameters).map(([name, { description }]) => [code(name), description]);
   return page(
     "HTTP API",
-    `These are the JSON routes of [the runs service](../guides/integration/runs-service.md). [openapi.json](openapi.json)
+    `These are the JSON routes of [the runs service](../backend/runs.md). [openapi.json](openapi.json)
 (OpenAPI 3.1) has the request and response schemas. [service.proto](../../proto/agentmatic/v1/service.proto) defines the gRPC API.`,
-    `Send bodies as \`application/json\`, and [credentials](../operations/authentication.md) as \`Authorization: Bearer TOKEN\`.
+    `Send bodies as \`application/json\`, and [credentials](../operations/security.md) as \`Authorization: Bearer TOKEN\`.
 Unknown body fields are rejected. An [error](errors.md) has the body \`{"error": {"code", "message", "details"}}\`.`,
     table(["Route", "Permission", "Status", "Query", "Description"], routes),
     "## Query parameters",

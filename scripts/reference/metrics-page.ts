@@ -11,7 +11,7 @@ export function metricsPage(): string {
   return page(
     "Metrics",
     `A worker serves metrics in the Prometheus text format at \`/metrics\` on its \`--metrics\` address. See also
-[Dashboards and alerts](../operations/monitoring.md) and [Tracing and logging](../operations/telemetry.md).`,
+[Monitoring](../operations/monitoring.md).`,
     table(["Name", "Type", "Labels", "Description"], rows.sort()),
     "## Histogram buckets",
     table(["Name", "Upper bounds in seconds or tokens"], histograms.sort()),

@@ -82,7 +82,7 @@ export function toSaverError(thrown: unknown, operation: string): AgentmaticErro
   }
   if (lacksXmlParser(thrown)) {
     const text =
-      "S3: this runtime lacks the globals DOMParser and Node, which the AWS SDK needs. Define them with @xmldom/xmldom (docs/reference/serverless.md)";
+      "S3: this runtime lacks the globals DOMParser and Node, which the AWS SDK needs. Define them with @xmldom/xmldom (docs/backend/serverless.md)";
     return new AgentmaticError("FailedPrecondition", text, { cause: redactError(thrown) });
   }
   // This can be temporary, because the SDK may get the region from the instance metadata service.

@@ -11,7 +11,7 @@ autoscaling:
   by: none # or hpa, with prometheus-adapter, or keda (KEDA 2.17 or later)
   min: 3
   max: 48
-  runsPerWorker: 0 # 0 targets three quarters of the workers' slots; for a fixed number, see docs/operations/scaling.md
+  runsPerWorker: 0 # 0 targets three quarters of the workers' slots; for a fixed number, see docs/deploy/workers.md
   prometheus: http://prometheus.monitoring:9090 # for keda (KEDA 2.17 or later)
 
 # Peer-to-peer mode, without a separate coordinator: 3, 5 or 7 workers, each with a volume.
@@ -114,7 +114,7 @@ resources:
   limits: { memory: 1Gi }
 
 # An existing Secret. Its "tokens" key lists one token and its permissions per line. Its "token" key is the one that servers
-# and peers send. Both are reloaded without a restart; docs/operations/kubernetes.md shows how to rotate them. Without this,
+# and peers send. Both are reloaded without a restart; docs/deploy/containers.md shows how to rotate them. Without this,
 # tlsSecret or --jwt-keys, workers admit the processes that share their store, and the server needs server.oidc.
 tokensSecret: agentmatic-tokens
 

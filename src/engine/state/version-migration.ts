@@ -79,7 +79,7 @@ export function checkChannelsKept(plan: Plan, storedNames: readonly string[], bo
   const known = new Set([...storedNames, ...(body.unset ?? [])]);
   const added = [...plan.channels].find(([name, { kind }]) => kind !== "untracked" && !known.has(name))?.[0];
   if (added === undefined) return;
-  const text = `graph "${plan.name}" has no channel "${removed}", which holds this thread's data, and its channel "${added}" may replace it. Compile with migrate to move or drop the value, or restore the channel. See docs/guides/graphs/versioning.md#migrating-state`;
+  const text = `graph "${plan.name}" has no channel "${removed}", which holds this thread's data, and its channel "${added}" may replace it. Compile with migrate to move or drop the value, or restore the channel. See docs/guides/changing-code.md#migrating-state`;
   throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "channel-replaced" } });
 }
 

@@ -7,7 +7,7 @@ import { checkStartTime, type StartTime } from "./start-time.ts";
 
 /**
  * When a superstep is persisted. `sync`: before the next one starts, so a crash never repeats it. `async`: while the
- * next one runs. `exit`: when the run ends or is interrupted. See docs/concepts/durability.md.
+ * next one runs. `exit`: when the run ends or is interrupted. See docs/start/concepts.md.
  */
 export type Durability = "sync" | "async" | "exit";
 

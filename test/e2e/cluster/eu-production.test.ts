@@ -1,4 +1,4 @@
-/** Runs the files and commands of docs/operations/eu-production.md. Only its hosts and secrets are replaced. */
+/** Runs the files and commands of docs/eu/residency.md. Only its hosts and secrets are replaced. */
 import { randomBytes } from "node:crypto";
 import { chmodSync, mkdirSync, readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -12,7 +12,7 @@ import { waitForWorker } from "../../support/readiness.ts";
 import { startRecordingServer } from "../../support/recording-server.ts";
 import { certificate } from "../../support/tls.ts";
 
-const page = readFileSync(join(root, "docs/operations/eu-production.md"), "utf8");
+const page = readFileSync(join(root, "docs/eu/residency.md"), "utf8");
 const files = Object.fromEntries(
   [...page.matchAll(/^```.* file=(\S+)\n([^`]*(?:`(?!``)[^`]*)*)```/gm)].map(([, name, text]) => [name, text!]),
 );

@@ -84,7 +84,7 @@ class Pods implements AsyncDisposable {
 
   async #run(name: string, { args, env, volumeMounts = [] }: Container): Promise<Child> {
     const { folder, url } = this.cluster;
-    // These match the secrets created in docs/operations/kubernetes.md.
+    // These match the secrets created in docs/deploy/containers.md.
     const secrets: Readonly<Record<string, string>> = {
       "agentmatic-store/url": this.topology.urlForPeers(url),
       "agentmatic-tokens/token": token,

@@ -1,4 +1,4 @@
-/** The commands of docs/tutorial/installation.md, with real package managers. They need the npm registry. */
+/** The commands of docs/start/installation.md, with real package managers. They need the npm registry. */
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -39,7 +39,7 @@ describe.runIf(isLong)("installs and runs a cluster from an empty folder", { tim
 });
 
 it("Deno runs the worker of an npm project, which still works on Node", async () => {
-  const page = readFileSync(join(root, "docs/tutorial/installation.md"), "utf8");
+  const page = readFileSync(join(root, "docs/start/installation.md"), "utf8");
   const [, script] = /"worker:deno": "(.*)"/.exec(page)!;
   const cwd = createProject({
     "package.json": JSON.stringify({ type: "module", scripts: { "worker:deno": script } }),

@@ -135,7 +135,7 @@ it(
   "under next dev, a refund survives a kill, and the console and the chat guide's page work",
   async () => {
     const [cwd, port] = [createNextProject(), await freePort()];
-    const guide = readFileSync(join(root, "docs/guides/agents/chat.md"), "utf8");
+    const guide = readFileSync(join(root, "docs/backend/chat.md"), "utf8");
     mkdirSync(join(cwd, "app/guide"));
     writeFileSync(join(cwd, "app/guide/page.jsx"), /^```jsx\n(.*?)^```/ms.exec(guide)![1]!);
     const server = await expectRefundToSurviveKill(cwd, "dev", port);

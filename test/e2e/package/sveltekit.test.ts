@@ -1,4 +1,4 @@
-/** Builds and stops a SvelteKit site that has the files of docs/guides/integration/web-backends.md. */
+/** Builds and stops a SvelteKit site that has the files of docs/backend/frameworks.md. */
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { expect, it, onTestFinished } from "vitest";
@@ -10,7 +10,7 @@ import { requirePackages } from "../../support/tools.ts";
 import { checkoutRoute, expectCheckoutToOutlastSigterm } from "./checkout-during-sigterm.ts";
 
 const timeoutMs = 240_000;
-const guide = readFileSync(join(root, "docs/guides/integration/web-backends.md"), "utf8");
+const guide = readFileSync(join(root, "docs/backend/frameworks.md"), "utf8");
 const files: Record<string, string> = {
   ...Object.fromEntries(
     [...guide.matchAll(/^```js file=(src\/\S+)\n(.*?)^```/gms)].map(([, name, code]) => [name!, code!]),

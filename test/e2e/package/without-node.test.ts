@@ -29,7 +29,7 @@ describe.each(runtimes().filter(({ name }) => name !== "node"))(
   "$name",
   { timeout: timeoutMs },
   ({ name, command }) => {
-    const [newProject = "", existingProject = ""] = codeBlocks("tutorial/installation.md", `sh ${name}`);
+    const [newProject = "", existingProject = ""] = codeBlocks("start/installation.md", `sh ${name}`);
 
     function envWithoutNode() {
       const PATH = createProject();
@@ -75,13 +75,13 @@ describe.each(runtimes().filter(({ name }) => name !== "node"))(
     });
 
     it("starts workers and a server in an existing project", async () => {
-      const [config] = codeBlocks("tutorial/installation.md", `json ${name}`);
+      const [config] = codeBlocks("start/installation.md", `json ${name}`);
       const cwd = createProject({
         "agentmatic.config.ts": graphs,
         ...(config ? { "deno.json": config } : { "package.json": "{}" }),
       });
       await shell(cwd, existingProject);
-      const lines = codeBlocks("guides/integration/deno-and-bun.md", `sh ${name}`)
+      const lines = codeBlocks("deploy/workers.md", `sh ${name}`)
         .join("")
         .trim()
         .split(/(?<!\\)\n/);

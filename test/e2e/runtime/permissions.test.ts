@@ -1,4 +1,4 @@
-/** Verifies the minimal Deno permissions listed in docs/guides/integration/deno-and-bun.md. */
+/** Verifies the minimal Deno permissions listed in docs/deploy/workers.md. */
 import { realpathSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";

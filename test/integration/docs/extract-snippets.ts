@@ -11,7 +11,7 @@ export interface Expectation {
 }
 
 export interface Snippet {
-  /** `docs/guides/graphs/state.md`. */
+  /** `docs/guides/graphs.md`. */
   readonly page: string;
   /** The line of the page on which the snippet starts. */
   readonly line: number;

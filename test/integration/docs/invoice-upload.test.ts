@@ -13,7 +13,7 @@ import { until } from "../../support/wait.ts";
 import { snippetsOf } from "./extract-snippets.ts";
 
 const timeoutMs = 90_000;
-const recipe = "docs/recipes/invoice-upload.md";
+const recipe = "docs/backend/runs.md";
 const token = "0123456789abcdef0123456789abcdef";
 const lines = Array.from({ length: 12 }, (_, index) => `item-${index},10`);
 

@@ -40,9 +40,9 @@ const pictures: Readonly<Record<string, string>> = {
   "weather.svg": drawSvg(weather, { title: "Weather", direction: "LR" }),
 };
 
-const page = readFileSync(join(root, "docs/guides/graphs/visualization.md"), "utf8");
+const page = readFileSync(join(root, "docs/guides/graphs.md"), "utf8");
 
-describe("docs/guides/graphs/visualization.md", () => {
+describe("docs/guides/graphs.md", () => {
   it.each(Object.entries(pictures))("%s is up to date", async (name, svg) => {
     await expect(svg).toMatchFileSnapshot(join(root, "docs/pictures", name));
   });

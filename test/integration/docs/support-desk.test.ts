@@ -11,7 +11,7 @@ import { snippetsOf } from "./extract-snippets.ts";
 
 const timeoutMs = 90_000;
 const command = join(root, "dist/bin/agentmatic.js");
-const snippets = ["docs/recipes/support-desk.md", "docs/recipes/staff-approval.md"].flatMap(snippetsOf);
+const snippets = ["docs/guides/agents.md", "docs/guides/waits.md"].flatMap(snippetsOf);
 const codeOf = (file: string) => snippets.findLast(({ flags }) => flags.includes(`file=${file}`))!.code;
 
 const approveAll = `

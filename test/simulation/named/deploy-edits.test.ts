@@ -132,7 +132,7 @@ async function play(scenario: Scenario, release: Release) {
   }
 }
 
-/** Whether the edit is one that the check cannot see, by the limits in docs/reference/deploys.md. */
+/** Whether the edit is one that the check cannot see, by the limits in docs/guides/changing-code.md. */
 function isListedLimit({ places, edited, rounds, at }: Scenario): boolean {
   const nameOf = (step: Step | undefined) => step && (step.type === "sleep" ? "sleep" : step.type + step.name);
   const { old, new: added } = places[edited]!;

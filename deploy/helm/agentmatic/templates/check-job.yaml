@@ -1,4 +1,4 @@
-{{- /* Stops an upgrade whose image would harm the waiting runs: see docs/guides/graphs/versioning.md. */}}
+{{- /* Stops an upgrade whose image would harm the waiting runs: see docs/guides/changing-code.md. */}}
 {{- if (.Values.check).enabled }}
 {{- $check := .Values.check }}
 {{- $labels := dict "app.kubernetes.io/name" "agentmatic-check" }}

@@ -1,4 +1,4 @@
-{{- /* Limits the pods' connections to each other, DNS and egress.hosts: see docs/operations/outbound-guard.md. */}}
+{{- /* Limits the pods' connections to each other, DNS and egress.hosts: see docs/eu/outbound-guard.md. */}}
 {{- if (.Values.egress).enabled }}
 {{- $egress := .Values.egress }}
 {{- $apps := list "agentmatic-worker" "agentmatic-server" }}

@@ -1,4 +1,4 @@
-/** Reduces a result that the codec has refused to its data. docs/reference/task-results.md has the rules. */
+/** Reduces a result that the codec has refused to its data. docs/guides/workflows.md has the rules. */
 import {
   formatPath,
   maxValueDepth,

@@ -1,4 +1,4 @@
-/** What the outbound guard cannot see, for `doctor` and `audit`. Keep it in step with docs/operations/outbound-guard.md. */
+/** What the outbound guard cannot see, for `doctor` and `audit`. Keep it in step with docs/eu/outbound-guard.md. */
 import type { GuardMode } from "./outbound-settings.ts";
 
 const inEveryMode = ["child processes", "worker threads", "native addons", "DNS lookups", "what a host forwards"];

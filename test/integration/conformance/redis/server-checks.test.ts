@@ -192,7 +192,7 @@ test("distinguishes bad credentials from missing privileges without leaking secr
 });
 
 test("works with the minimal privileges listed in the docs", async () => {
-  const guide = await readFile(join(import.meta.dirname, "../../../../docs/operations/stores/redis.md"), "utf8");
+  const guide = await readFile(join(import.meta.dirname, "../../../../docs/operations/stores.md"), "utf8");
   const rules = /or `(\+@read [^`]*)` at least/.exec(guide)![1]!.split(" ");
   await fixture.command("ACL", "SETUSER", "least", "on", ">pass", `~${fixture.prefix}:*`, ...rules);
   const saver = await fixture.saver({ url: server.url.replace("redis://", "redis://least:pass@") });
