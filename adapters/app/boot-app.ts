@@ -31,7 +31,8 @@ const maxDrainMs = 2_000_000_000;
  *
  * If the store is unreachable, it resolves anyway and keeps trying, and the app's calls throw `Unavailable` meanwhile. On
  * SIGTERM or SIGINT the app takes on no more work, and open requests and executing runs get `drainMs` to finish. Then the
- * store closes and the process exits. Inside a worker, an `agentmatic` command or a build, it does nothing.
+ * store closes and the process exits. If other code handles the signal, the store stays usable for as long as that keeps the process
+ * alive, up to `drainMs`. Inside a worker, an `agentmatic` command or a build, it does nothing.
  *
  * @throws `InvalidArgument` for an invalid option, store URL or variable, and whatever else `app.start()` throws, except
  * `Unavailable`.

@@ -1,9 +1,13 @@
-/** Shuts down the apps of a process together with their host, on SIGTERM or SIGINT. */
+/**
+ * Shuts down the apps of a process together with their host, on SIGTERM or SIGINT. Runs drain at once. If the host handles the signal,
+ * the store stays usable until the process ends, and does not keep it alive. Otherwise this module stops the servers and exits.
+ */
 
 import { constants } from "node:os";
 import process from "node:process";
+import { setTimeout as sleep } from "node:timers/promises";
 import { AgentmaticError } from "../../src/errors.ts";
-import { sleep, systemPorts } from "../../src/ports.ts";
+import { systemPorts } from "../../src/ports.ts";
 import type { AppLifecycle } from "./app-lifecycle.ts";
 import { HostRequests } from "./host-requests.ts";
 
@@ -65,7 +69,8 @@ class ProcessShutdown {
     const hostExit = deferExit(signal);
     // A connection pool of the host, or a store that does not answer, must not keep the process alive.
     setTimeout(() => this.#exit(hostExit.code ?? process.exitCode), drainMs + closeTimeoutMs).unref();
-    const hostStopped = Promise.race([this.#stopHost(apps), hostExit.requested]);
+    const isIdle = new Promise<void>((resolve) => process.once("beforeExit", () => resolve()));
+    const hostStopped = Promise.race([this.#stopServers(apps), hostExit.requested, isIdle]);
     await Promise.all(
       apps.map(({ lifecycle, drainMs }) =>
         lifecycle.drain(drainMs, hostStopped).catch(logFailure(lifecycle, "Failed to close the app")),
@@ -77,8 +82,8 @@ class ProcessShutdown {
     if (!this.#hostListens || hostExit.isRequested) process.exit(hostExit.code ?? process.exitCode);
   }
 
-  /** Resolves once the host needs the store no longer. */
-  async #stopHost(apps: readonly HostedApp[]): Promise<void> {
+  /** Resolves once the servers have stopped, unless the host handles the signal, since only it knows when its work is done. */
+  async #stopServers(apps: readonly HostedApp[]): Promise<void> {
     const requests = this.#requests;
     requests.retireConnections();
     const closers = apps.filter(({ closeServer }) => closeServer);
@@ -87,15 +92,11 @@ class ProcessShutdown {
       void untilClosed(closeServer!)
         .catch(logFailure(lifecycle, "closeServer failed"))
         .then(() => serversLeft--);
-    // Next.js runs its after() callbacks when the requests have ended, and then exits.
-    const isNext = !!process.env.NEXT_RUNTIME && !process.env.NEXT_MANUAL_SIG_HANDLE;
-    const isServing = () =>
-      closers.length > 0 ? serversLeft > 0 : (isNext && this.#hostListens) || requests.isAccepting;
     do {
       if (closers.length === 0 && !this.#hostListens) requests.closeServers();
-      await sleep(systemPorts.timers, pollMs);
+      await sleep(pollMs, undefined, { ref: false });
       requests.closeIdleConnections();
-    } while (!this.#isClosed && (isServing() || requests.open > 0));
+    } while (!this.#isClosed && (this.#hostListens || serversLeft > 0 || requests.open > 0));
   }
 }
 

@@ -13,7 +13,7 @@ export class HostRequests {
   constructor() {
     subscribe("http.server.request.start", (message) => {
       const { server, response } = message as { server: Server; response: ServerResponse };
-      if (!this.#servers.has(server)) this.#servers.add(server.once("close", () => this.#forget(server)));
+      if (!this.#servers.has(server)) this.#servers.add(server.once("close", () => this.#servers.delete(server)));
       this.#responses.add(response.once("close", () => this.#responses.delete(response)));
       if (this.#isRetiring) response.shouldKeepAlive = false;
     });
@@ -21,11 +21,6 @@ export class HostRequests {
 
   get open(): number {
     return this.#responses.size;
-  }
-
-  /** False once one server has stopped listening, because a host often leaves another one open for its metrics. */
-  get isAccepting(): boolean {
-    return this.#servers.size > 0 && [...this.#servers].every((server) => server.listening);
   }
 
   /** Makes each connection end with its response, so that clients send their next request to another replica. */
@@ -41,9 +36,5 @@ export class HostRequests {
   /** A closing server would otherwise wait out the keep-alive time of a response that had already begun. */
   closeIdleConnections(): void {
     for (const server of this.#servers) if (!server.listening) server.closeIdleConnections();
-  }
-
-  #forget(server: Server): void {
-    if (!this.#isRetiring) this.#servers.delete(server);
   }
 }

@@ -4,6 +4,7 @@ import type { Options, Sql } from "postgres";
 import postgres from "postgres";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
+import { closedStoreError } from "../../../src/run/errors/closed-store-error.ts";
 import type { NotificationChannel } from "../../../src/storage/checkpoint/thread-notifier.ts";
 import { backoffDelayMs } from "../../../src/util/backoff.ts";
 import { Semaphore } from "../../../src/util/semaphore.ts";
@@ -167,7 +168,7 @@ export class RetryingClient {
     const maxConnectionFailures = options.connectionRetries ?? defaultConnectionRetries;
     const slots = timeoutFactor ? this.#largeReadSlots : options.longRunning ? this.#longRunningSlots : this.#slots;
     const send = (): Promise<Rows> => {
-      if (this.#closing.signal.aborted) throw closedError();
+      if (this.#closing.signal.aborted) throw closedStoreError("Postgres");
       if (timeoutFactor) return this.#sendLargeRead(statement, parameters, timeoutFactor);
       return options.longRunning
         ? this.#sendLongRunning(limitMs, statement, parameters, options.timeoutMs)
@@ -250,7 +251,7 @@ export class RetryingClient {
 
   async close(): Promise<void> {
     if (this.#closing.signal.aborted) return;
-    this.#closing.abort(closedError());
+    this.#closing.abort(closedStoreError("Postgres"));
     await this.#pool.close();
     this.#watchdog.close();
   }
@@ -446,10 +447,4 @@ function resolveSettings(options: RetryingClientOptions, mode: SessionMode): Soc
     // The driver's own error repeats the URL, which may hold a password.
     throw invalid("url", 'could not be parsed. Use the form "postgres://user:password@host:5432/database".');
   }
-}
-
-function closedError(): AgentmaticError {
-  return new AgentmaticError("FailedPrecondition", "The Postgres saver is closed. Create a new one.", {
-    details: { reason: "closed" },
-  });
 }

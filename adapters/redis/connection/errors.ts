@@ -1,5 +1,7 @@
 /** Classifies transport failures as transient or permanent and converts them to `AgentmaticError`. */
+
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
+import { closedStoreError } from "../../../src/run/errors/closed-store-error.ts";
 import { ReplyError } from "./transport-interface.ts";
 
 /**
@@ -118,7 +120,7 @@ export function connectionError(code: string): Error {
 }
 
 export function closedError(): AgentmaticError {
-  return new AgentmaticError("FailedPrecondition", "The Redis saver is closed. Create a new saver to reconnect.");
+  return closedStoreError("Redis");
 }
 
 function labelOf(thrown: unknown): string {

@@ -3,6 +3,7 @@
 import type { ListObjectsV2CommandInput, ListObjectsV2CommandOutput, S3Client } from "@aws-sdk/client-s3";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { type Ports, sleep } from "../../../src/ports.ts";
+import { closedStoreError } from "../../../src/run/errors/closed-store-error.ts";
 import { withoutAmbientRun } from "../../../src/run/residency/ambient-run.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { socketUrl } from "../../../src/run/residency/outbound/socket-url.ts";
@@ -244,7 +245,7 @@ export class BucketClient {
 
   async close(): Promise<void> {
     this.#closed = true;
-    for (const abort of this.#aborts) abort(closedError());
+    for (const abort of this.#aborts) abort(closedStoreError("S3"));
     if (this.#options.client) return;
     (await this.#connecting?.catch(() => undefined))?.client.destroy();
   }
@@ -312,12 +313,12 @@ export class BucketClient {
   }
 
   async #attempt<T>(operation: string, bytes: number, request: Request<T>): Promise<T> {
-    if (this.#closed) throw closedError();
+    if (this.#closed) throw closedStoreError("S3");
     const { timeoutMs, ports } = this.#options;
     const { client, sdk } = await this.#connect();
     const sinceMs = ports.clock.monotonicMs();
     return this.#semaphore.run(() => {
-      if (this.#closed) throw closedError();
+      if (this.#closed) throw closedStoreError("S3");
       // Fail early if nothing was answered while this request was queued. Otherwise each queued request would wait out
       // its own timeout in turn.
       if (this.#lastTimeoutMs - Math.max(sinceMs, this.#lastResponseMs) >= timeoutMs)
@@ -413,10 +414,6 @@ function conditionOf(condition: Condition, bare: boolean): { IfMatch: string } |
 
 function etagOf(etag: string, bare: boolean): string {
   return bare ? etag.replaceAll('"', "") : etag;
-}
-
-function closedError(): AgentmaticError {
-  return new AgentmaticError("FailedPrecondition", "The S3 saver is closed. Create a new saver to reconnect.");
 }
 
 function timeoutError(operation: string, limitMs: number): AgentmaticError {

@@ -1,5 +1,7 @@
 /** Classifies SDK errors as failed preconditions, transient failures or permanent failures. */
+
 import { AgentmaticError, type ErrorCode } from "../../../src/errors.ts";
+import { isClosedStoreError } from "../../../src/run/errors/closed-store-error.ts";
 
 const byStatus: Readonly<Record<number, readonly [ErrorCode, string]>> = {
   400: ["Internal", "the endpoint rejected the request as invalid"],
@@ -54,7 +56,7 @@ export function isUnchanged(thrown: unknown): boolean {
  * from AWS and 500 from Ceph's gateway (P22 in docs/internals/protocol.md).
  */
 export function isTransient(thrown: unknown): boolean {
-  if (thrown instanceof AgentmaticError) return thrown.code === "Unavailable";
+  if (thrown instanceof AgentmaticError) return thrown.code === "Unavailable" && !isClosedStoreError(thrown);
   if (lacksXmlParser(thrown)) return false;
   const { status, name } = describeError(thrown);
   if (status === undefined) return !credentialErrors.test(name);

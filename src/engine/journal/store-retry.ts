@@ -2,6 +2,7 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep } from "../../ports.ts";
+import { isClosedStoreError } from "../../run/errors/closed-store-error.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import type { Commit, Saver, TaskWritesRequest, WriteResult } from "../../storage/checkpoint/saver.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../util/backoff.ts";
@@ -72,7 +73,7 @@ export async function retryStoreCall<T>(
         failure.code === "FailedPrecondition" || failure.code === "Unsupported"
           ? ++configurationErrors <= maxConfigurationRetries
           : isWithinRetryTime(failure, ports.clock.monotonicMs() - firstFailureMs);
-      if (!retry) throw failure;
+      if (!retry || isClosedStoreError(failure)) throw failure;
     }
     await sleep(ports.timers, backoffDelayMs(backoff, retries, ports.random));
   }

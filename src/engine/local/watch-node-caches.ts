@@ -1,7 +1,7 @@
 /** Empties the node caches of a process without a cluster after another process has erased data. */
 
-import { AgentmaticError } from "../../errors.ts";
 import type { Timers } from "../../ports.ts";
+import { isClosedStoreError } from "../../run/errors/closed-store-error.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
 import { clearCaches, hasNodeCaches, readLastErasure } from "../../storage/checkpoint/erasure/erasable-caches.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
@@ -29,8 +29,8 @@ async function poll(store: Saver | undefined, timers: Timers): Promise<void> {
     const erasureId = await readLastErasure(store);
     if (erasureId !== undefined) await clearCaches(store, erasureId);
   } catch (thrown) {
-    // A closed store rejects with this code. After an outage, the next poll tries again.
-    if (AgentmaticError.is(thrown, "FailedPrecondition")) return;
+    // After an outage, the next poll tries again.
+    if (isClosedStoreError(thrown)) return;
   }
   watchNodeCaches(store, timers);
 }

@@ -40,6 +40,10 @@ const routes = new Hono()
     await waitFor("paid");
     return c.text(await app.graphs.ship.invoke("express", { threadId: "express" }));
   })
+  .post("/by-handle", async (c) => {
+    await waitFor("paid");
+    return c.text(await (await app.graphs.ship.submit("by handle")).result());
+  })
   .post("/by-api", async (c) => {
     await waitFor("paid");
     const { runId } = await app.runs.submit({ graph: "ship", input: "by API" });
@@ -61,6 +65,11 @@ if (env.HOST === "sets a code and exits")
     process.exit();
   });
 if (env.HOST === "sets a code") process.once("SIGTERM", () => Object.assign(process, { exitCode: 7 }));
-if (env.HOST === "cleans up")
-  process.once("SIGTERM", () => server.close(() => waitFor("flushed").then(() => console.log("cleaned up"))));
+if (env.HOST?.startsWith("works after its requests"))
+  process.once("SIGTERM", async () => {
+    await new Promise((resolve) => server.close(resolve));
+    await waitFor("flushed");
+    await app.graphs.ship.submit("afterwards");
+    if (env.HOST!.endsWith("exits")) process.exit(0);
+  });
 console.log(`listening on ${(server.address() as AddressInfo).port}`);

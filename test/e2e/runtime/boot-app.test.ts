@@ -3,6 +3,8 @@ import { existsSync, mkdirSync, realpathSync, renameSync, writeFileSync } from "
 import { connect, createServer, type Socket } from "node:net";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
+import { anyone } from "../../../src/run/run-record.ts";
 import { freePort } from "../../support/free-port.ts";
 import { root } from "../../support/imports.ts";
 import { OtlpCollector } from "../../support/otlp-collector.ts";
@@ -61,27 +63,33 @@ test.each([
   timeoutMs,
 );
 
-test(
-  "a host's own shutdown outlasts the app's, and the next process finishes what was submitted meanwhile",
-  async () => {
-    const { child, cwd, send, finish, untilRefused } = await startShop({ HOST: "cleans up" });
-    const checkout = send("POST", "/checkout");
-    await child.line(/waiting for paid/);
+test.each([
+  { runtime: "node", host: "works after its requests" },
+  { runtime: "deno", host: "works after its requests" },
+  { runtime: "bun", host: "works after its requests" },
+  { runtime: "node", host: "works after its requests, and exits" },
+] as const)(
+  "on $runtime, a host that $host can submit a run, which does not keep the process and is released to the next",
+  async ({ runtime, host }) => {
+    const { child, cwd, send, finish } = await startShop({ HOST: host, DRAIN_MS: "600000" }, undefined, runtime);
+    await send("POST", "/orders/slow");
+    await child.line(/waiting for packed/);
     child.signal("SIGTERM");
-    await untilRefused();
-    finish("paid");
-    expect(await checkout).toBe("paid late");
     await child.line(/waiting for flushed/);
-    const next = await launch({}, cwd);
-    await until(() => (child.output + next.child.output).includes("shipped late"), { what: "the run", timeoutMs });
+    finish("packed");
+    await child.line(/^shipped slow/);
     finish("flushed");
     expect(await child.exited).toEqual({ code: 0, signal: null });
-    expect(child.output).toContain("cleaned up");
+    await using store = new SqliteSaver({ path: join(cwd, "runs.db") });
+    expect(await store.listRuns({ statuses: ["queued"], limit: 9 })).toMatchObject([
+      { state: { coordinator: anyone } },
+    ]);
+    await (await launch({}, cwd)).child.line(/^shipped afterwards/, { timeoutMs });
   },
   timeoutMs,
 );
 
-test.each(["/express", "/by-api", "/with-child"])(
+test.each(["/express", "/by-api", "/by-handle", "/with-child"])(
   "a request to %s whose run starts after SIGTERM gets its result",
   async (path) => {
     const { child, send, finish, untilRefused } = await startShop({ HOST: "closeServer", DRAIN_MS: "600000" });

@@ -3,8 +3,10 @@
  * grants them in FIFO order. When the limit is saturated, it writes at most twice a second, or eight times if the
  * burst is less than a second of its rate.
  */
+
 import { AgentmaticError } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
+import { isClosedStoreError } from "../../../run/errors/closed-store-error.ts";
 import { infrastructureCodes } from "../../../run/errors/transient-store-errors.ts";
 import { writeDocument } from "../../../run/store/collections.ts";
 import { type DocumentStore, readDocument, type StoredDocument } from "../../../run/store/document-store-interface.ts";
@@ -164,6 +166,7 @@ export class SharedLimit {
         tries = 0;
       } catch (thrown) {
         const error = AgentmaticError.from(thrown);
+        if (isClosedStoreError(error)) throw error;
         if (!error.retryable && (!infrastructureCodes.includes(error.code) || tries >= maxStoreRejections)) throw error;
         this.#version = undefined;
         // Without waiters `#pause` returns at once, so retrying would spin. The next reservation pays the token debt.

@@ -199,7 +199,7 @@ test.each([true, false])("leaves a user-supplied pool open (shareConnections: %s
   const sessions = await fixture.admin`SELECT FROM pg_stat_activity WHERE application_name = ${fixture.schema}`;
   expect(sessions.length).toBe(shareConnections ? 1 : 2);
   await saver.close();
-  await expect(saver.head(held.threadId)).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await expect(saver.head(held.threadId)).rejects.toMatchObject({ code: "Unavailable" });
   expect((await sql`SELECT 1 AS one`)[0]?.one).toBe(1);
   await sql.end();
 });

@@ -158,7 +158,7 @@ test("close() destroys the TLS socket during a handshake", async () => {
   const saver = new PostgresSaver({
     url: `postgres://me@127.0.0.1:${(fakeServer.address() as AddressInfo).port}/db?sslmode=require`,
   });
-  const rejection = expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "closed" }));
+  const rejection = expect(saver.identity()).rejects.toThrow(errorWith("Unavailable", { reason: "closed" }));
   const [socket] = (await once(fakeServer, "connection")) as [Socket];
   await once(socket, "data");
   socket.write("S");

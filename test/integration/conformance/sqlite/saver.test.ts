@@ -267,7 +267,7 @@ describe("writes", () => {
     expect(await pending).toEqual([1, 2]);
     await closing;
     await store.close();
-    await expect(store.beat("a")).rejects.toMatchObject({ code: "FailedPrecondition" });
+    await expect(store.beat("a")).rejects.toMatchObject({ code: "Unavailable" });
     expect(await (await openSaver()).members()).toEqual([{ id: "a", beat: 2 }]);
   });
 

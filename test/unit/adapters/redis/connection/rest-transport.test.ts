@@ -47,5 +47,5 @@ test("does not treat a 502 as a rejection, since the command may have run", asyn
 
 test("close() aborts an in-flight request", async () => {
   const { transport, call } = await startGateway(() => void transport.close());
-  await expect(call()).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await expect(call()).rejects.toMatchObject({ code: "Unavailable" });
 });

@@ -53,7 +53,7 @@ test.for([
     for (const socket of sockets) socket.destroy();
   });
   const saver = saverWithoutTimeouts(`${scheme}://127.0.0.1:${await portOf(silent)}`, cluster);
-  const rejected = expect(saver.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
+  const rejected = expect(saver.identity()).rejects.toMatchObject({ code: "Unavailable" });
   await until(() => sockets.some(({ bytesRead }) => bytesRead > 0), { what: "the handshake to start" });
   await saver.close();
   await rejected;
@@ -70,7 +70,7 @@ test("sends the host name in TLS SNI, even after another transport connected wit
     },
   });
   const saver = saverWithoutTimeouts(`rediss://localhost:${await portOf(server)}`);
-  const rejected = expect(saver.identity()).rejects.toMatchObject({ code: "FailedPrecondition" });
+  const rejected = expect(saver.identity()).rejects.toMatchObject({ code: "Unavailable" });
   await until(() => names.length > 0, { what: "the SNI name" });
   await saver.close();
   await rejected;

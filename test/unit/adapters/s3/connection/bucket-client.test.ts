@@ -85,7 +85,7 @@ test("close() aborts in-flight calls and does not send queued ones", async () =>
   const calls = fixture.getMany(10);
   await fixture.clock.advance(1);
   await fixture.client.close();
-  expect(new Set(await calls)).toEqual(new Set(["FailedPrecondition"]));
+  expect(new Set(await calls)).toEqual(new Set(["Unavailable"]));
   expect([fixture.requests, fixture.clock.pending]).toEqual([2, 0]);
 });
 

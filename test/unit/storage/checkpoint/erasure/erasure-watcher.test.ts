@@ -1,8 +1,10 @@
 // @isolate counts the entries of process-wide caches
+
 import { beforeEach, expect, test, vi } from "vitest";
 import { CommitCache } from "../../../../../adapters/postgres/operations/commit-cache.ts";
 import { createObjectCache } from "../../../../../adapters/s3/create-object-cache.ts";
 import { AgentmaticError, Annotation, InMemoryCache, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
+import { closedStoreError } from "../../../../../src/run/errors/closed-store-error.ts";
 import { EventBatchCodec } from "../../../../../src/server/rpc/worker/event-batch-codec.ts";
 import { decodeLinkResponse, encodeLinkResponse } from "../../../../../src/server/rpc/worker/proto-conversion.ts";
 import { StateDeltaCodec } from "../../../../../src/server/rpc/worker/state-delta-codec.ts";
@@ -93,7 +95,7 @@ test("an idle application without a watcher drops erased node results, and polls
   await ports.advance(601_000);
   expect(await cache.get(key)).toBeUndefined();
 
-  read.mockClear().mockRejectedValue(new AgentmaticError("FailedPrecondition", "The saver is closed."));
+  read.mockClear().mockRejectedValue(closedStoreError("test"));
   await ports.advance(3_600_000);
   expect(read).toHaveBeenCalledTimes(1);
   // Using the graph here keeps it from being garbage-collected during the test.
