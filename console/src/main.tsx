@@ -9,6 +9,7 @@ import "./styles/theme.css";
 import "./styles/layout.css";
 import "./styles/components.css";
 import "./styles/run.css";
+import "./styles/run-log.css";
 
 if (isOidcCallback) void finishSignIn();
 else

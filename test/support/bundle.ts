@@ -29,6 +29,7 @@ const entries = [
   "test/e2e/security/graphs.ts",
   "test/e2e/security/worker-child.ts",
   "test/e2e/console/graphs.ts",
+  "test/e2e/console/logging-graphs.ts",
   "test/integration/conformance/sqlite/child-process.ts",
   "test/integration/features/durability-child.ts",
 ];

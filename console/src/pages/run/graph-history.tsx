@@ -29,7 +29,8 @@ export function GraphHistory({
   nowMs,
   timeline: { isPartial, residency, progress },
   parts,
-}: HistoryProps & { timeline: GetTimelineResponse }): ReactNode {
+  log,
+}: HistoryProps & { timeline: GetTimelineResponse; log: ReactNode }): ReactNode {
   const { params } = useRoute();
   const steps = useMemo(() => parts.flatMap((part) => part.steps), [parts]);
   const tasksQuery = useTasks(run);
@@ -100,6 +101,7 @@ export function GraphHistory({
           }}
         />
       )}
+      {log}
     </>
   );
 }

@@ -5,6 +5,8 @@ import type { Run } from "../../api/messages.ts";
 import { useGraphs } from "../../api/queries.ts";
 import { QueryView } from "../../components/query-view.tsx";
 import { GraphHistory } from "./graph-history.tsx";
+import { RunLog } from "./run-log.tsx";
+import { LogLinesContext, useRunLog } from "./use-run-log.ts";
 import { toParts, useTimeline } from "./use-timeline.ts";
 import { useWorkflowEntries } from "./use-workflow-entries.ts";
 import { WorkflowHistory } from "./workflow-history.tsx";
@@ -18,7 +20,15 @@ export function RunHistory({ run, nowMs }: { run: Run; nowMs: number }): ReactNo
   const query = useTimeline(run, isKnownGraph || !entries.query.isPending);
   const timeline = query.data;
   const parts = useMemo(() => toParts(run, timeline), [run, timeline]);
-  const props = { run, nowMs, timeline, parts };
-  if (isWorkflow) return <WorkflowHistory {...props} entries={entries} />;
-  return <QueryView query={query}>{(loaded) => <GraphHistory {...props} timeline={loaded} />}</QueryView>;
+  const logQuery = useRunLog(run);
+  const props = { run, nowMs, timeline, parts, log: <RunLog query={logQuery} /> };
+  return (
+    <LogLinesContext value={logQuery.data?.lines ?? []}>
+      {isWorkflow ? (
+        <WorkflowHistory {...props} entries={entries} />
+      ) : (
+        <QueryView query={query}>{(loaded) => <GraphHistory {...props} timeline={loaded} />}</QueryView>
+      )}
+    </LogLinesContext>
+  );
 }

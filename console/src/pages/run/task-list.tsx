@@ -8,8 +8,9 @@ import { liveRefreshMs, pageSize } from "../../api/queries.ts";
 import { JsonView } from "../../components/json-view.tsx";
 import { StatusBadge } from "../../components/labels.tsx";
 import { Card, Table } from "../../components/page.tsx";
-import { formatDuration, formatPreview, shortId } from "../../format.ts";
+import { formatCount, formatDuration, formatPreview, shortId } from "../../format.ts";
 import { setParams, useRoute } from "../../router.ts";
+import { LogLines, useTaskLines } from "./run-log.tsx";
 import { TaskAttempts } from "./task-attempts.tsx";
 
 /** A longer result or error is folded. */
@@ -76,16 +77,24 @@ function TaskTable({ tasks }: { tasks: readonly RunTask[] }): ReactNode {
           <td className="muted">{formatDuration(task.durationMs)}</td>
           <td className="outcome">
             {(task.error ?? task.resultJson) && <Outcome task={task} />}
-            {task.history.length > 0 && (
-              <details>
-                <summary className="muted">Attempts</summary>
-                <TaskAttempts task={task} />
-              </details>
-            )}
+            <TaskDetails task={task} />
           </td>
         </tr>
       ))}
     </Table>
+  );
+}
+
+function TaskDetails({ task }: { task: RunTask }): ReactNode {
+  const lines = useTaskLines(task);
+  const hasAttempts = task.history.length > 0;
+  if (!hasAttempts && lines.length === 0) return null;
+  const contents = [hasAttempts && "Attempts", lines.length > 0 && formatCount(lines.length, "log line")];
+  return (
+    <details>
+      <summary className="muted">{contents.filter(Boolean).join(" and ")}</summary>
+      {hasAttempts ? <TaskAttempts task={task} /> : <LogLines lines={lines} />}
+    </details>
   );
 }
 

@@ -27,7 +27,8 @@ export function WorkflowHistory({
   timeline,
   parts,
   entries,
-}: HistoryProps & { entries: WorkflowEntries }): ReactNode {
+  log,
+}: HistoryProps & { entries: WorkflowEntries; log: ReactNode }): ReactNode {
   const { params } = useRoute();
   const { tasks, waits, discardedSubgraphs, query, search } = entries;
   const inputJson = entries.inputJson === "null" ? undefined : entries.inputJson;
@@ -108,6 +109,7 @@ export function WorkflowHistory({
           }}
         />
       )}
+      {log}
       <ChildTree run={run} />
     </>
   );

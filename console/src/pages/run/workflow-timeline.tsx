@@ -19,6 +19,7 @@ import { JsonView } from "../../components/json-view.tsx";
 import { formatCount, formatDuration } from "../../format.ts";
 import { navigate } from "../../router.ts";
 import { RetryFromDialog } from "./retry-from-dialog.tsx";
+import { LogLines, useTaskLines } from "./run-log.tsx";
 import { TaskAttempts } from "./task-attempts.tsx";
 import { Bar, TimeAxis } from "./time-axis.tsx";
 import { createTimeScale, type TimeScale } from "./time-scale.ts";
@@ -64,6 +65,7 @@ export function WorkflowTimeline({ rows, ...props }: Props & { rows: readonly Wo
 function Row({ row, scale, run, onSelectCall }: Props & { row: WorkflowRow; scale: TimeScale }): ReactNode {
   const { kind, label, note, outcome, tone, startMs, endMs, bars, task, wait, span, childId, from = task?.from } = row;
   const [isOpen, setOpen] = useState(false);
+  const lines = useTaskLines(task);
   const Icon = icons[kind];
   const open = childId
     ? () => navigate("runs", { id: childId })
@@ -85,6 +87,7 @@ function Row({ row, scale, run, onSelectCall }: Props & { row: WorkflowRow; scal
           <Icon />
           <span className="name">{label}</span> <small className="muted">{note}</small>
           {task && task.attempts > 1 && <small className="tag">{formatCount(task.attempts, "attempt")}</small>}
+          {lines.length > 0 && <small className="tag">{formatCount(lines.length, "line")}</small>}
         </span>
         <span className={`row-outcome one-line ${tone === "bad" ? "error-text" : "muted"} ${isData ? "mono" : ""}`}>
           {outcome}
@@ -116,7 +119,10 @@ function Row({ row, scale, run, onSelectCall }: Props & { row: WorkflowRow; scal
           {task?.history.length ? (
             <TaskAttempts task={task} />
           ) : (
-            task?.error && <p className="error-text verbatim">{task.error}</p>
+            <>
+              <LogLines lines={lines} />
+              {task?.error && <p className="error-text verbatim">{task.error}</p>}
+            </>
           )}
           {!task && <p className="verbatim">{wait ? wait.question : outcome}</p>}
           <Result json={(task ?? wait)?.resultJson} />
