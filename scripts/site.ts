@@ -1,5 +1,6 @@
 // Builds the manual into site/dist, and serves it on this machine. `--build` only builds it.
 import { once } from "node:events";
+import { readFileSync } from "node:fs";
 import type { Server } from "node:http";
 import type { AddressInfo } from "node:net";
 import { join } from "node:path";
@@ -28,7 +29,9 @@ export async function checkSiteTypes(): Promise<Outcome> {
 }
 
 export async function serveSite(output: string, port: number): Promise<{ url: string; server: Server }> {
-  const { fetch } = new Hono().use(serveStatic({ root: output }));
+  const { fetch } = new Hono()
+    .use(serveStatic({ root: output }))
+    .notFound((c) => c.html(readFileSync(join(output, "404.html"), "utf8"), 404));
   const server = serve({ fetch, hostname: "127.0.0.1", port, overrideGlobalObjects: false }) as Server;
   await once(server, "listening");
   return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, server };

@@ -1,18 +1,14 @@
-import { cpSync, rmSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { env } from "node:process";
 import { slug } from "github-slugger";
 import { defineConfig } from "vitepress";
+import { apiLinksFile, docs, pages } from "../pages.ts";
 import { renderRepositoryMarkdown } from "./repository-markdown.ts";
+import { searchOptions } from "./search.ts";
 import { readSidebar } from "./sidebar.ts";
 
-const site = join(import.meta.dirname, "..");
-const docs = env.SITE_DOCS ?? join(site, "../docs");
-const pages = join(site, ".pages");
-
-// Vite resolves packages from the folder of the pages, so they must be inside this one.
-rmSync(pages, { recursive: true, force: true });
-cpSync(docs, pages, { recursive: true });
+const apiLinks = new Map<string, string>(JSON.parse(readFileSync(apiLinksFile, "utf8")));
 
 // biome-ignore lint/style/noDefaultExport: VitePress reads its configuration from the default export
 export default defineConfig({
@@ -20,7 +16,7 @@ export default defineConfig({
   description: "Durable agents and workflows in TypeScript, on your own machines.",
   base: env.SITE_BASE || "/",
   srcDir: pages,
-  cacheDir: join(site, "node_modules/.cache"),
+  cacheDir: join(import.meta.dirname, "../node_modules/.cache"),
   rewrites: (path) => path.replace(/(^|\/)README\.md$/, "$1index.md"),
   // The manual links to the servers that its readers start.
   ignoreDeadLinks: [/^https?:\/\/(localhost|127\.0\.0\.1)\b/],
@@ -29,7 +25,7 @@ export default defineConfig({
     // The pages link to their headings by GitHub's rules, and use braces as text.
     anchor: { slugify: (heading) => slug(heading) },
     attrs: { disable: true },
-    config: (markdown) => renderRepositoryMarkdown(markdown, { docs, pages, repositoryUrl: env.SITE_REPOSITORY_URL }),
+    config: (markdown) => renderRepositoryMarkdown(markdown, { apiLinks, repositoryUrl: env.SITE_REPOSITORY_URL }),
   },
   themeConfig: {
     nav: [
@@ -39,7 +35,7 @@ export default defineConfig({
     ],
     sidebar: readSidebar(docs),
     outline: [2, 3],
-    search: { provider: "local", options: { detailedView: true } },
+    search: { provider: "local", options: searchOptions },
   },
   vite: { build: { chunkSizeWarningLimit: 4_000, reportCompressedSize: false } },
 });

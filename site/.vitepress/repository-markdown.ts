@@ -1,13 +1,12 @@
 /** Renders pages that are written to be read in the repository and the package, and so contain nothing for the site's sake. */
-import { existsSync } from "node:fs";
-import { dirname, join, relative, resolve } from "node:path";
+import { dirname, join, relative } from "node:path";
 import type { MarkdownEnv, MarkdownRenderer } from "vitepress";
+import { docs, originalOf, pages, resolveLink } from "../pages.ts";
 
 interface Options {
-  readonly docs: string;
-  /** The copy of `docs` that VitePress reads. */
-  readonly pages: string;
-  /** The address under which the repository's files can be browsed. Without it, links to them become text. */
+  /** The address of each exported name in the API reference. */
+  readonly apiLinks: ReadonlyMap<string, string>;
+  /** The address under which the repository's files can be browsed. Without it, links lead to the site's copies. */
   readonly repositoryUrl: string | undefined;
 }
 
@@ -22,33 +21,50 @@ export function renderRepositoryMarkdown(markdown: MarkdownRenderer, options: Op
     if (info.trim() !== "mermaid") return renderFence(tokens, index, ...rest);
     return `<MermaidDiagram source="${escapeHtml(content)}" />`;
   };
-  // Vue would evaluate double braces.
-  rules.code_inline = (tokens, index) => `<code v-pre>${escapeHtml(tokens[index]!.content)}</code>`;
+  rules.code_inline = (tokens, index) => {
+    const { content, meta } = tokens[index]!;
+    // Vue would evaluate double braces.
+    const code = `<code v-pre>${escapeHtml(content)}</code>`;
+    // TypeDoc's pages are not routes of the VitePress application.
+    return meta?.apiLink ? `<a href="${escapeHtml(meta.apiLink)}" target="_self">${code}</a>` : code;
+  };
   markdown.core.ruler.push("repository-links", ({ tokens, env }) => {
     const { realPath, path } = env as MarkdownEnv;
     if (!path) return;
-    const page = join(options.docs, relative(options.pages, realPath ?? path));
-    for (const { children } of tokens)
-      for (const [index, token] of (children ?? []).entries())
-        if (token.type === "link_open") rewriteLink(children!.slice(index), page, options);
+    const copy = realPath ?? path;
+    const unlinkedNames = new Map(options.apiLinks);
+    for (const [index, { children }] of tokens.entries()) {
+      if (!children) continue;
+      if (tokens[index - 1]?.type !== "heading_open") linkNames(children, unlinkedNames);
+      for (const [at, token] of children.entries())
+        if (token.type === "link_open") rewriteLink(children.slice(at), copy, options);
+    }
   });
 }
 
-/** `tokens` begin with the link. Throws if its file does not exist. */
-function rewriteLink(tokens: readonly Token[], page: string, { docs, repositoryUrl }: Options): void {
+/** Links the first use of each name on a page, as in `createApp` or `ctx.task(name, work)`. */
+function linkNames(tokens: readonly Token[], unlinkedNames: Map<string, string>): void {
+  let isInLink = false;
+  for (const token of tokens) {
+    if (token.type === "link_open" || token.type === "link_close") isInLink = token.type === "link_open";
+    const name = token.type === "code_inline" && !isInLink && /^(?:new )?([\w.]+)(?:\(.*\))?$/.exec(token.content)?.[1];
+    if (!name || !unlinkedNames.has(name)) continue;
+    token.meta = { apiLink: unlinkedNames.get(name) };
+    unlinkedNames.delete(name);
+  }
+}
+
+/** `tokens` begin with the link. */
+function rewriteLink(tokens: readonly Token[], copy: string, { repositoryUrl }: Options): void {
   const open = tokens[0]!;
   const href = open.attrGet("href")!;
   if (/^(\w+:|#)/.test(href)) return;
   const [path, fragment = ""] = href.split(/(?=#)/) as [string, string?];
-  const file = resolve(dirname(page), decodeURI(path));
-  if (!existsSync(file)) throw new Error(`Dead link in ${page}: ${href}`);
-  const inRepository = relative(join(docs, ".."), file);
-  if (file.endsWith(".md") && !relative(docs, file).startsWith(".."))
-    open.attrSet("href", path.replace(/README\.md$/, "index.md") + fragment);
-  else if (repositoryUrl) open.attrSet("href", `${repositoryUrl}/${inRepository}${fragment}`);
-  else {
-    const close = tokens.find(({ type }) => type === "link_close")!;
-    Object.assign(open, { type: "span_open", tag: "span", attrs: [["title", `In the repository: ${inRepository}`]] });
-    Object.assign(close, { type: "span_close", tag: "span" });
-  }
+  const { file, sitePath } = resolveLink(originalOf(copy), path);
+  if (repositoryUrl && !file.startsWith(`${docs}/`))
+    open.attrSet("href", `${repositoryUrl}/${relative(join(docs, ".."), file)}${fragment}`);
+  else if (sitePath) {
+    open.attrSet("href", relative(dirname(copy), join(pages, sitePath)).replace(/README\.md$/, "index.md") + fragment);
+    if (!sitePath.endsWith(".md")) open.attrSet("target", "_self");
+  } else for (const token of [open, tokens.find(({ type }) => type === "link_close")!]) token.type = "text";
 }

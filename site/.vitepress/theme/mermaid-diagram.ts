@@ -9,7 +9,9 @@ export const MermaidDiagram = defineComponent(
     const id = `diagram-${useId()}`;
     const draw = async () => {
       const { default: mermaid } = await import("mermaid");
-      mermaid.initialize({ startOnLoad: false, theme: isDark.value ? "dark" : "neutral" });
+      // A diagram that shrank to a phone's width could not be read.
+      const flowchart = { useMaxWidth: false };
+      mermaid.initialize({ startOnLoad: false, theme: isDark.value ? "dark" : "neutral", flowchart });
       svg.value = (await mermaid.render(`${id}-${isDark.value}`, props.source)).svg;
     };
     onMounted(() => watch(isDark, draw, { immediate: true }));

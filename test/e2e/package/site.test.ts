@@ -1,43 +1,92 @@
 /** The built manual, in a browser. */
+import { globSync, readFileSync } from "node:fs";
+import { mkdtemp, rm } from "node:fs/promises";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, expect, test } from "vitest";
 import { buildSite, serveSite } from "../../../scripts/site.ts";
 import { openBrowser } from "../../support/browser.ts";
 import { createProject } from "../../support/project.ts";
 
-test("the site has a short sidebar, search, diagrams and the API, and loads nothing from another host", async () => {
-  const folder = createProject({});
+const cleanups = new AsyncDisposableStack();
+const problems: string[] = [];
+let folder: string;
+let url: string;
+let page: Awaited<ReturnType<Awaited<ReturnType<typeof openBrowser>>["newPage"]>>;
+
+beforeAll(async () => {
+  folder = await mkdtemp(join(tmpdir(), "agentmatic-site-"));
+  cleanups.defer(() => rm(folder, { recursive: true }));
   expect(await buildSite(folder)).toMatchObject({ ok: true });
-  const { url, server } = await serveSite(folder, 0);
-  onTestFinished(() => void server.close().closeAllConnections());
+  const served = await serveSite(folder, 0);
+  cleanups.defer(() => void served.server.close().closeAllConnections());
+  url = served.url;
   const browser = await openBrowser();
-  onTestFinished(() => browser.close());
-  const page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
-  const problems: string[] = [];
+  cleanups.defer(() => browser.close());
+  page = await browser.newPage({ viewport: { width: 1440, height: 900 } });
   page.on(
     "request",
     (request) => /^https?:/.test(request.url()) && !request.url().startsWith(url) && problems.push(request.url()),
   );
   page.on("pageerror", ({ message }) => problems.push(message));
+}, 900_000);
 
+afterAll(async () => {
+  await cleanups.disposeAsync();
+  expect(problems, "Page errors, and requests to other hosts").toEqual([]);
+});
+
+test.each([
+  ["retry", "guides/retries"],
+  ["createApp", "backend/app"],
+  ["cron", "guides/jobs"],
+  ["approval", "guides/waits"],
+  ["debounce", "guides/jobs"],
+  ["encryption", "operations/security"],
+  ["residency", "eu/residency"],
+  ["useChat", "backend/chat"],
+  ["postgres", "operations/stores"],
+  ["kubernetes", "deploy/containers"],
+])("a search for %s has %s among its first three results", async (query, guide) => {
   await page.goto(url);
-  const shownPages = "[...document.querySelectorAll('.VPSidebar a')].filter((link) => link.checkVisibility()).length";
-  expect(await page.evaluate(shownPages)).toSatisfy((count: number) => count >= 12 && count <= 18);
-
   await page.waitForSelector(".VPSwitchAppearance[title^=Switch]");
   await page.click(".DocSearch-Button");
-  await page.fill("#localsearch-input", "continueAsNew");
-  await page.click(".VPLocalSearchBox a.result[href*='waits.html#loop-for-months']");
-  await page.waitForSelector("h2#loop-for-months");
+  await page.fill("#localsearch-input", query);
+  await page.waitForSelector(".VPLocalSearchBox a.result");
+  const paths = "[...document.querySelectorAll('.VPLocalSearchBox a.result')].slice(0, 3).map((link) => link.pathname)";
+  expect(await page.evaluate(paths)).toContain(`/${guide}.html`);
+});
 
-  await page.goto(`${url}/concepts/architecture.html`);
+test("the index leads into the tutorial, and a name in a guide to the API reference", async () => {
+  await page.goto(url);
+  await page.click(".pager-link.next");
+  await page.waitForURL("**/start/tutorial.html");
+  await page.goto(`${url}/guides/workflows.html`);
+  await page.click(".vp-doc a:has(code:text-is('workflow'))");
+  await page.waitForURL("**/api/functions/agentmatic.workflow.html");
+});
+
+test("every link in the manual leads to a page, and a wrong address to the 404 page", async () => {
+  const links = globSync("**/*.html", { cwd: folder, exclude: ["api"] }).flatMap((file) =>
+    [...readFileSync(join(folder, file), "utf8").matchAll(/<a [^>]*?href="(?!\w+:)([^"#]+)/g)].map(
+      ([, href]) => new URL(href!, `${url}/${file}`).href,
+    ),
+  );
+  expect(links).toContain(`${url}/repository/CHANGELOG.html`);
+  for (const link of new Set(links)) expect((await fetch(link, { method: "HEAD" })).status, link).toBe(200);
+  expect((await page.goto(`${url}/guides/missing.html`))?.status()).toBe(404);
+  await page.waitForSelector(".NotFound");
+});
+
+test("the architecture diagram fits a phone at its full size", async () => {
+  await page.setViewportSize({ width: 390, height: 844 });
+  await page.goto(`${url}/start/concepts.html`);
   await page.waitForSelector(".diagram svg");
-
-  await page.click(".VPNavBarMenu a[href$='api/index.html']");
-  await page.click(".col-content a[href='modules/agentmatic.html']");
-  await page.waitForSelector(".col-content details:has(h2:text-is('Functions')) a:text-is('workflow')");
-  expect(problems).toEqual([]);
-}, 900_000);
+  const widths = "((svg) => [svg.viewBox.baseVal.width, svg.getBoundingClientRect().width])";
+  const [drawn, shown] = await page.evaluate<number[]>(`${widths}(document.querySelector('.diagram svg'))`);
+  expect(shown).toBeCloseTo(drawn!, 0);
+  expect(shown).toBeLessThan(390 - 40);
+});
 
 test("a dead link fails the build", async () => {
   const project = createProject({ "docs/README.md": "# Manual\n\nSee [this](missing.md).\n" });
