@@ -13,8 +13,8 @@ import manifest from "../deno.json" with { type: "json" };
 const root = join(import.meta.dirname, "..");
 const base = env.SITE_BASE || "/";
 /** What the manual calls a value of each of these types. */
-const variableNames = new Map([
-  ["NodeRunContext", "ctx"],
+const variableNames = new Map<string, string>([
+  ...["Node", "ChildRun", "Log", "Patch", "Progress"].map((part) => [`${part}Context`, "ctx"] as const),
   ["App", "app"],
   ["RunsApi", "runs"],
   ["SubmittedRun", "run"],
