@@ -2,6 +2,7 @@
 import { isStaffRequest } from "../../run/chat/approval-request.ts";
 import type { ChatThread } from "./chat-thread.ts";
 import { listBackgroundDelegations } from "./child-agent-progress.ts";
+import type { ChatState } from "./conversation/chat-state.ts";
 import { type ChatConversation, unfinishedRunId } from "./messages/split-chat-turns.ts";
 import { toUIMessages, type UIMessage } from "./messages/ui-messages.ts";
 import type { Visibility } from "./messages/ui-parts.ts";
@@ -12,7 +13,7 @@ export async function readHistoryUpdate(
   thread: ChatThread,
   knownRevision: string,
   visibility: Visibility,
-  load: () => Promise<ChatConversation>,
+  load: () => Promise<ChatState>,
 ): Promise<HistoryUpdate<UIMessage>> {
   const revision = await thread.readRevision();
   if (revision === knownRevision) return { revision };
@@ -21,6 +22,7 @@ export async function readHistoryUpdate(
   const status = {
     isAnswering: hasAnswerToFollow(conversation),
     ...(isPending(conversation) && { isPending: true as const }),
+    ...(conversation.failure && { failure: conversation.failure }),
   };
   const tasks = visibility.sendSubagents ? listBackgroundDelegations(conversation.messages) : [];
   if (tasks.length === 0) return { revision, messages, ...status };

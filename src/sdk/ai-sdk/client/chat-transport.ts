@@ -3,8 +3,10 @@
 import { AgentmaticError, type ErrorCode } from "../../../errors.ts";
 import { readServerEvents } from "../../../util/read-server-events.ts";
 import { findPosted, reconnectHeader, type UIChunk, watchingClient } from "../ui-stream/ui-stream-protocol.ts";
+import type { ChatMessage } from "./merge-history.ts";
 import { reconnectingFetch } from "./reconnecting-fetch.ts";
 import type { Fetch } from "./reconnection.ts";
+import type { SyncTracker } from "./sync-tracker.ts";
 
 interface RequestOptions {
   readonly chatId: string;
@@ -24,13 +26,15 @@ export class ChatTransport {
   readonly resumeStreamIsReplay = true;
   readonly #api: string;
   readonly #fetch: Fetch;
+  readonly #tracker: SyncTracker;
   #requests = 0;
   #open = 0;
   #posting: Promise<unknown> | undefined;
 
-  constructor(api: string, fetch: Fetch) {
+  constructor(api: string, fetch: Fetch, tracker: SyncTracker) {
     this.#api = api;
     this.#fetch = reconnectingFetch({ fetch });
+    this.#tracker = tracker;
   }
 
   /** A history that was requested before the latest request may be older than what the page shows. */
@@ -49,12 +53,16 @@ export class ChatTransport {
   }
 
   async sendMessages(options: SendOptions): Promise<ReadableStream<UIChunk>> {
-    const { chatId: id, trigger, messageId } = options;
-    const messages = [findPosted(options.messages, trigger, messageId)];
-    const body = JSON.stringify({ ...options.body, id, messages, trigger, messageId });
+    const { chatId: id, trigger, messageId, headers = {}, body: fields = {} } = options;
+    const message = findPosted(options.messages, trigger, messageId) as ChatMessage;
+    const body = JSON.stringify({ ...fields, id, messages: [message], trigger, messageId });
     const posting = this.#request(this.#api, options, { method: "POST", body });
     this.#posting = posting.catch(() => undefined);
+    // The history cannot tell whether an edit or a regeneration has arrived, so those are never sent again.
+    if (trigger === "submit-message" && message && (message.role === "assistant" || messageId === undefined))
+      this.#tracker.recordPost(message, { headers, body: fields }, posting);
     const chunks = await posting;
+    this.#tracker.recordAcceptance(message.id);
     if (!chunks) throw new AgentmaticError("Internal", `${this.#api} sent no answer. Check that it is a chatHandler.`);
     return chunks;
   }

@@ -1,13 +1,12 @@
-/** Sets up a page's chat, and keeps it equal to the stored conversation while it is idle. */
-import { AgentmaticError, invalid } from "../../../errors.ts";
-import { sleep, systemPorts } from "../../../ports.ts";
-import { backoffDelayMs } from "../../../util/backoff.ts";
-import { type HistoryUpdate, watchParameter } from "../ui-stream/ui-stream-protocol.ts";
+/** Sets up a page's chat: its transport, its history, and how it stops and resends. */
+import { invalid } from "../../../errors.ts";
+import { watchParameter } from "../ui-stream/ui-stream-protocol.ts";
 import { approvalsAreAnswered } from "./approvals-are-answered.ts";
 import { ChatTransport, chatUrl, requireSuccess } from "./chat-transport.ts";
-import { type ChatMessage, mergeHistory } from "./merge-history.ts";
-import { PollSchedule } from "./poll-schedule.ts";
+import type { ChatMessage } from "./merge-history.ts";
 import { type Fetch, sendWithRetries, sendWithTimeout } from "./reconnection.ts";
+import { type ChatSyncState, SyncTracker } from "./sync-tracker.ts";
+import { type ConnectableChat, isIdle, showHistory, type Update, watchHistory } from "./watch-history.ts";
 
 /** Options for `connectChat`. It passes any others, such as `onData` and `onToolCall`, to the chat's constructor. */
 export interface ConnectChatOptions {
@@ -26,20 +25,11 @@ export interface ConnectChatOptions {
   readonly maxPollMs?: number;
   /** Disconnects the page when it aborts. An answer in progress continues on the server. */
   readonly signal?: AbortSignal;
+  /** Called whenever the connection, the unsent messages or the failure of the latest answer change. */
+  readonly onSyncState?: (state: ChatSyncState) => void;
 }
-
-/** What `connectChat` uses of the AI SDK's `AbstractChat`. */
-export interface ConnectableChat {
-  readonly status: string;
-  messages: unknown[];
-  resumeStream(): Promise<void>;
-  stop: () => Promise<void>;
-}
-
-type Update = HistoryUpdate<ChatMessage>;
 
 const defaultPollMs = 2_000;
-const maxBackoffMs = 30_000;
 /** Enough to get past a replica that is shutting down. */
 const maxRequestRetries = 3;
 
@@ -47,6 +37,7 @@ const maxRequestRetries = 3;
  * Loads a chat from a `chatHandler`, and returns an instance of your framework's `Chat` class. It resumes an answer in
  * progress, reconnects, and sends approvals and the results of browser tools. While idle, it shows what happens elsewhere:
  * a staff decision, a background agent's progress and result, or another tab's turn. Its `stop()` cancels the answer.
+ * Its `resend(messageId)` posts an unsent message or decision again, unless the history shows that it has arrived.
  *
  * Call it in the browser. A framework that also renders the page on a server, as Next.js does, needs it in an effect.
  *
@@ -61,15 +52,16 @@ const maxRequestRetries = 3;
 export async function connectChat<Class extends new (init: never) => ConnectableChat>(
   ChatClass: Class,
   options: ConnectChatOptions & Omit<ConstructorParameters<Class>[0], "id" | "messages" | "transport">,
-): Promise<InstanceType<Class>> {
+): Promise<InstanceType<Class> & { resend(messageId: string): Promise<void> }> {
   if (typeof ChatClass !== "function") throw invalid("Chat", 'must be a class, such as Chat from "@ai-sdk/react"');
   if (typeof options?.id !== "string" || options.id === "") throw invalid("id", "must be the ID of the chat");
   const {
     api = "/api/chat",
-    fetch: send = (input, init) => fetch(input, init),
+    fetch: ownFetch = (input, init) => fetch(input, init),
     pollMs = defaultPollMs,
     maxPollMs = pollMs,
     signal = new AbortController().signal,
+    onSyncState,
     ...init
   }: ConnectChatOptions = options;
   if (!Number.isFinite(pollMs) || pollMs <= 0) throw invalid("pollMs", "must be a number of milliseconds above 0");
@@ -78,6 +70,8 @@ export async function connectChat<Class extends new (init: never) => Connectable
   for (const name of ["messages", "transport"])
     if (name in init) throw invalid(name, "is set by connectChat; use the options api and fetch instead");
 
+  const tracker = new SyncTracker((state) => signal.aborted || onSyncState?.(state));
+  const send = tracker.watchConnection(ownFetch);
   const request = async (url: string, method: string) => {
     const sendOnce = () => sendWithTimeout(send, url, { method, signal });
     return await requireSuccess(await sendWithRetries(sendOnce, method === "GET" ? maxRequestRetries : 0, signal));
@@ -88,7 +82,8 @@ export async function connectChat<Class extends new (init: never) => Connectable
     return (await response.json()) as Update;
   };
   const first = await load();
-  const transport = new ChatTransport(api, send);
+  tracker.recordHistory(first);
+  const transport = new ChatTransport(api, send, tracker);
   const messages = structuredClone(first.messages);
   const chat = new ChatClass({ sendAutomaticallyWhen: approvalsAreAnswered, ...init, messages, transport } as never);
   const disconnect = chat.stop.bind(chat);
@@ -100,60 +95,27 @@ export async function connectChat<Class extends new (init: never) => Connectable
     await request(chatUrl(api, init.id, "stop"), "POST");
     await disconnect();
   };
+  const resend = async (messageId: string) => {
+    const { requestCount } = transport;
+    // Without a history the post is still safe, because the handler applies a message or a decision only once.
+    const update = await load().catch(() => undefined);
+    if (update && isIdle(chat, transport) && transport.requestCount === requestCount)
+      showHistory(chat, tracker, update);
+    await postAgain(chat, tracker.state, messageId);
+  };
   const { onError } = init as { readonly onError?: (error: Error) => void };
   // It rejects only when the signal aborts.
-  watchHistory({ chat, transport, load, first, pollMs, maxPollMs, signal, onError }).catch(() => undefined);
-  return chat as InstanceType<Class>;
+  watchHistory({ chat, transport, tracker, load, first, pollMs, maxPollMs, signal, onError }).catch(() => undefined);
+  return Object.assign(chat as InstanceType<Class>, { resend });
 }
 
-interface Watch {
-  readonly chat: ConnectableChat;
-  readonly transport: ChatTransport;
-  readonly load: (revision: string | undefined) => Promise<Update>;
-  readonly first: Update;
-  readonly pollMs: number;
-  readonly maxPollMs: number;
-  readonly signal: AbortSignal;
-  readonly onError: ((error: Error) => void) | undefined;
-}
-
-async function watchHistory(watch: Watch): Promise<never> {
-  const { chat, transport, load, first, pollMs, maxPollMs, signal, onError } = watch;
-  const schedule = new PollSchedule(pollMs, maxPollMs, first);
-  const { timers, random } = systemPorts;
-  const isIdle = () => !transport.isBusy && (chat.status === "ready" || chat.status === "error");
-  const backoff = { initialMs: pollMs, maxMs: Math.max(pollMs, maxBackoffMs) };
-  // A revision describes the page only until that has made a request of its own, even one that failed.
-  let applied = { revision: first.revision, requestCount: 0 };
-  let lastUpdate = JSON.stringify(first);
-  if (first.isAnswering ?? true) await chat.resumeStream();
-  for (let failures = 0; ; ) {
-    await sleep(timers, failures === 0 ? pollMs : backoffDelayMs(backoff, failures, random), signal);
-    const { requestCount } = transport;
-    const isPaused = !isIdle() || isHidden();
-    if (isPaused || requestCount !== applied.requestCount) schedule.reset();
-    if (isPaused || !schedule.tick()) continue;
-    try {
-      const update = await load(requestCount === applied.requestCount ? applied.revision : undefined);
-      failures = 0;
-      schedule.record(update);
-      if (!update.messages || !isIdle() || transport.requestCount !== requestCount) continue;
-      applied = { revision: update.revision, requestCount };
-      const hasFailed = chat.status === "error";
-      const merged = mergeHistory(chat.messages as ChatMessage[], update.messages, hasFailed);
-      if (JSON.stringify(merged) !== JSON.stringify(chat.messages)) chat.messages = merged;
-      // The stream of an answer in a long sleep ends at once, so each state is resumed only once.
-      const isNew = lastUpdate !== JSON.stringify(update);
-      lastUpdate = JSON.stringify(update);
-      if (update.isAnswering && (isNew || hasFailed)) await chat.resumeStream();
-    } catch (thrown) {
-      signal.throwIfAborted();
-      // Polling continues after a denial too, because the user may sign in again.
-      if (failures++ === 0 && AgentmaticError.is(thrown) && !thrown.retryable) onError?.(thrown);
-    }
-  }
-}
-
-function isHidden(): boolean {
-  return (globalThis as { readonly document?: { readonly hidden: boolean } }).document?.hidden === true;
+async function postAgain(chat: ConnectableChat, { outbox }: ChatSyncState, messageId: string): Promise<void> {
+  const entry = outbox.get(messageId);
+  if (entry?.status !== "unsent") return;
+  const { message, options } = entry;
+  const isQuestion = message.role === "user";
+  // `sendMessage` appends a user's message under the same ID. Without one, it posts the message that has the decisions.
+  const replacement = isQuestion ? [] : [message];
+  chat.messages = (chat.messages as ChatMessage[]).flatMap((each) => (each.id === messageId ? replacement : each));
+  await chat.sendMessage(isQuestion ? (message as never) : undefined, options);
 }

@@ -15,25 +15,24 @@ interface ChatPart {
   readonly approval?: { readonly id?: unknown } | undefined;
 }
 
-/**
- * Keeps the decisions and browser tool results that wait for the rest of their step. After an error it keeps a final message
- * that the server never got instead, so that `regenerate()` can send it again.
- */
+/** Keeps the user's messages in `outbox`, and the decisions and browser tool results that wait for the rest of their step. */
 export function mergeHistory(
   shown: readonly ChatMessage[],
   stored: readonly ChatMessage[],
-  hasFailed: boolean,
+  outbox: ReadonlyMap<string, unknown>,
 ): ChatMessage[] {
-  if (hasFailed) {
-    const last = shown.at(-1);
-    return last?.role === "user" && !stored.some(({ id }) => id === last.id) ? [...stored, last] : [...stored];
-  }
+  const unsent = shown.filter(({ id, role }) => role === "user" && outbox.has(id));
   const merged = stored.map((message) => {
     const own = shown.find(({ id }) => id === message.id)?.parts ?? [];
     return { ...message, parts: message.parts.map((part) => own.find((each) => answers(each, part, message)) ?? part) };
   });
-  // Another page has answered the rest of the step. Nothing would send these decisions now, so they are asked again.
-  return approvalsAreAnswered({ messages: merged }) ? [...stored] : merged;
+  // Their post has failed, or another page has answered the rest of the step. Nothing would send them, so they are asked again.
+  return [...(approvalsAreAnswered({ messages: merged }) ? stored : merged), ...unsent];
+}
+
+/** Whether `own` has a decision or a tool result that its stored version still awaits. */
+export function answersOpenRequest(own: ChatMessage, stored: ChatMessage): boolean {
+  return stored.parts.some((part) => own.parts.some((each) => answers(each, part, stored)));
 }
 
 function answers(own: ChatPart, stored: ChatPart, { metadata }: ChatMessage): boolean {

@@ -29,7 +29,7 @@ export const defaultMaxRetries = 20;
 /** Three missed heartbeats mean that the replica's host is gone, which closes no connection. */
 export const silenceMs = 15_000;
 const backoff: BackoffPolicy = { initialMs: 100, maxMs: 5_000 };
-const unavailableStatuses: readonly number[] = [502, 503, 504];
+export const unavailableStatuses: readonly number[] = [502, 503, 504];
 
 export async function* readAnswer(
   first: Response,

@@ -4,18 +4,20 @@ import { isCall } from "../../../run/chat/repeat-staff-requests.ts";
 import { onlyRepeatsCalls } from "../../../run/chat/unfinished-calls.ts";
 import type { OpenInterrupt } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { AgentMessage } from "../../agent/messages.ts";
+import { listUnexecutedCalls } from "./list-unexecuted-calls.ts";
 import { metadataPartsKey, toFinishParts, toStepPart } from "./metadata-parts.ts";
 import { type ChatConversation, splitChatTurns } from "./split-chat-turns.ts";
 import {
-  abandoned,
   approvalOf,
   browserCallOf,
   dataPartsOf,
   type MessagePart,
+  notExecutedOutcome,
   toInterruptPart,
   toSourceParts,
   toToolOutcome,
   toUIFile,
+  unknownOutcome,
   type Visibility,
   visibleParts,
 } from "./ui-parts.ts";
@@ -32,21 +34,20 @@ interface UIPart {
   readonly [field: string]: unknown;
 }
 
-export function toUIMessages(
-  { messages, interrupts, waits = [], runId, undelivered = 0 }: ChatConversation,
-  visibility: Visibility,
-): UIMessage[] {
+export function toUIMessages(conversation: ChatConversation, visibility: Visibility): UIMessage[] {
+  const { messages, interrupts, waits = [], runId, undelivered = 0 } = conversation;
+  const unexecuted = listUnexecutedCalls(conversation);
   const repeatedTaskIds = new Set(
     messages.flatMap(({ repeatedCalls = [] }) => repeatedCalls.map(({ taskId }) => taskId)),
   );
   return splitChatTurns(messages).flatMap(({ question, answerId, replies }, index, turns) => {
     const isUnfinished =
       index === turns.length - 1 - undelivered && (runId !== undefined || interrupts.length + waits.length > 0);
-    const { parts, awaitingStaff } = toAnswerParts(replies, repeatedTaskIds, visibility);
+    const { parts, calls, awaitingStaff } = toAnswerParts(replies, repeatedTaskIds, visibility);
     const awaitedToolCalls = isUnfinished ? addInterrupts(parts, interrupts) : [];
     if (!isUnfinished)
       for (const call of parts.filter((part) => isOpenCall(part) && !awaitingStaff.has(part)))
-        Object.assign(call, abandoned);
+        Object.assign(call, unexecuted.has(calls.get(call)!) ? notExecutedOutcome : unknownOutcome);
     const stopped = replies.findLast((reply) => !onlyRepeatsCalls(reply))?.stopped;
     const status = stopped ? { stopped } : awaitedToolCalls.length > 0 && { awaitedToolCalls };
     const start = question?.answerMetadata;
@@ -74,8 +75,14 @@ function toAnswerParts(
   replies: readonly AgentMessage[],
   repeatedTaskIds: ReadonlySet<string>,
   visibility: Visibility,
-): { readonly parts: UIPart[]; readonly awaitingStaff: ReadonlySet<UIPart> } {
+): {
+  readonly parts: UIPart[];
+  /** The stored call of each tool part. */
+  readonly calls: ReadonlyMap<UIPart, MessagePart>;
+  readonly awaitingStaff: ReadonlySet<UIPart>;
+} {
   const parts: UIPart[] = [];
+  const calls = new Map<UIPart, MessagePart>();
   const awaitingStaff = new Set<UIPart>();
   for (const message of replies) {
     const { unfinishedCalls = [] } = message;
@@ -92,6 +99,7 @@ function toAnswerParts(
           findOpenCall(parts, part.toolCallId, part.toolName) ?? {},
           toToolOutcome(part, visibility, message),
         );
+      if (part.type === "tool-call") calls.set(parts.at(-1)!, part);
     }
     for (const part of dataPartsOf(message)) {
       const position = parts.findIndex(({ type, id }) => type === part.type && id === part.id);
@@ -108,7 +116,7 @@ function toAnswerParts(
     }
     parts.push(...toSourceParts(message.sources));
   }
-  return { parts, awaitingStaff };
+  return { parts, calls, awaitingStaff };
 }
 
 function toUIPart(part: MessagePart): UIPart[] {

@@ -29,14 +29,25 @@ export type MessagePart = AgentMessage["content"][number];
 
 export type ToolOutcome =
   | { readonly state: "output-available"; readonly output: unknown }
-  | { readonly state: "output-error"; readonly errorText: string }
+  | { readonly state: "output-error"; readonly errorText: string; readonly toolMetadata?: object }
   | {
       readonly state: "output-denied";
       readonly approval: { readonly id: string; readonly approved: false; readonly reason: string | undefined };
     };
 
-/** The outcome of a call whose run was stopped, or whose approval request the user ignored. */
-export const abandoned: ToolOutcome = { state: "output-error", errorText: "The tool call was not completed." };
+/** The outcome of a call whose turn ended before it had a result. The protocol has no final state for that but an error. */
+export const unknownOutcome: ToolOutcome = {
+  state: "output-error",
+  errorText: "The tool call has no result, but it may have taken effect.",
+  toolMetadata: { outcome: "unknown" },
+};
+
+/** The outcome of a call whose turn ended before anyone had approved it. */
+export const notExecutedOutcome: ToolOutcome = {
+  state: "output-error",
+  errorText: "The tool call was not approved, and did not run.",
+  toolMetadata: { outcome: "not-executed" },
+};
 
 export function visibleParts({ content }: AgentMessage, { sendReasoning = true }: Visibility): readonly MessagePart[] {
   return content.filter(

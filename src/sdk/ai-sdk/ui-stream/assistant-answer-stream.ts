@@ -18,6 +18,7 @@ import {
   undeliveredQuestion,
   unfinishedRunId,
 } from "../messages/split-chat-turns.ts";
+import { toUIMessages } from "../messages/ui-messages.ts";
 import type { Visibility } from "../messages/ui-parts.ts";
 import { answerTo, type ResumeSubmission } from "../parse-chat-submission.ts";
 import { deliveredMessageId, waitForDelivery } from "../wait-for-delivery.ts";
@@ -161,10 +162,20 @@ export class AssistantAnswerStream {
     const { reconnects, watches, maxWaitMs } = this.#options;
     if (this.#isHeldForStaff && reconnects && !watches && maxWaitMs > 0) return;
     const errorText = end && this.#options.errors.reportFailure(end);
+    await this.#settleCalls(end?.status === "cancelled" || errorText !== undefined);
     if (end?.status === "cancelled") encoder.writer.abort();
     else if (errorText === undefined) encoder.writer.finish(this.#rejectionText);
     else encoder.writer.fail(errorText);
     yield encoder.take() + doneEvent;
+  }
+
+  /** Only the store can tell whether a call without a result on this stream has finished, has never run, or was cut off. */
+  async #settleCalls(isCutOff: boolean): Promise<void> {
+    const { writer } = this.#encoder;
+    const callIds = writer.listAbandonedCalls(isCutOff);
+    if (callIds.length === 0) return;
+    const answer = toUIMessages(await this.#thread.load(), this.#options).find(({ id }) => id === this.#answerId);
+    for (const id of callIds) writer.writeStoredOutcome(id, answer?.parts ?? []);
   }
 
   /** Sends the progress of the child runs that a paused run waits for, until `waiting` settles. */

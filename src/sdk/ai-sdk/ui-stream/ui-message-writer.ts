@@ -5,8 +5,8 @@ import type { OpenInterrupt } from "../../../storage/checkpoint/format/decode-st
 import type { MessageUpdate } from "../../../storage/feed/message-tracker.ts";
 import type { AgentMessage } from "../../agent/messages.ts";
 import { type MetadataPart, metadataPartsKey, toFinishParts, toStepPart } from "../messages/metadata-parts.ts";
+import type { UIMessage } from "../messages/ui-messages.ts";
 import {
-  abandoned,
   approvalOf,
   browserCallOf,
   dataPartsOf,
@@ -17,6 +17,7 @@ import {
   toToolOutcome,
   toUIFile,
   toWaitPart,
+  unknownOutcome,
   type Visibility,
 } from "../messages/ui-parts.ts";
 import type { Decision } from "../parse-chat-submission.ts";
@@ -24,9 +25,10 @@ import type { NestedCall } from "./answer-cursor.ts";
 import { UIStepWriter } from "./ui-step-writer.ts";
 import type { UIChunk } from "./ui-stream-protocol.ts";
 
-/** The protocol has no neutral final state, and the call may have failed. */
-const unknownOutcome: ToolOutcome = {
+/** A nested agent's call that the page has lost track of. */
+const missedOutcome: ToolOutcome = {
   state: "output-error",
+  toolMetadata: { outcome: "unknown" },
   errorText: "The call was approved and may have succeeded, but its result did not reach this page.",
 };
 /** The results of a child run's tools stay on its own thread, so its card stands only for the decision. */
@@ -132,7 +134,7 @@ export class UIMessageWriter {
   #closeNestedCalls(): void {
     for (const { approvalId: id, approved } of this.#nestedCalls) {
       const denied = { state: "output-denied", approval: { id, approved: false, reason: undefined } } as const;
-      const accepted = isChildQuestion(id) ? forwardedOutcome : unknownOutcome;
+      const accepted = isChildQuestion(id) ? forwardedOutcome : missedOutcome;
       this.#closeCall(id, approved ? accepted : denied);
     }
     this.#nestedCalls.clear();
@@ -220,6 +222,19 @@ export class UIMessageWriter {
     for (const wait of waits) this.#write(toWaitPart(wait));
   }
 
+  /** Lists the calls that would have no result if the message ended. A pause keeps them open, unless the answer is cut off. */
+  listAbandonedCalls(isCutOff: boolean): string[] {
+    return this.#isWaiting && !isCutOff ? [] : [...this.#openCalls.keys()].filter((id) => !this.#movedCalls.has(id));
+  }
+
+  /** Ends a call as the history shows it, unless it is unfinished there too. */
+  writeStoredOutcome(toolCallId: string, parts: UIMessage["parts"]): void {
+    const part = parts.findLast((each) => each.toolCallId === toolCallId);
+    const { state, output, errorText, toolMetadata, approval } = part ?? { type: "" };
+    if (String(state).startsWith("output-"))
+      this.#closeCall(toolCallId, { state, output, errorText, toolMetadata, approval } as ToolOutcome);
+  }
+
   /** With `errorText`, the page shows an error, and the open questions and calls can still be answered. */
   finish(errorText?: string): void {
     this.#step?.reset();
@@ -288,7 +303,6 @@ export class UIMessageWriter {
 
   #abandonOpenCalls(): void {
     this.writeAwaitedCalls([]);
-    for (const toolCallId of this.#openCalls.keys())
-      if (!this.#movedCalls.has(toolCallId)) this.#closeCall(toolCallId, abandoned);
+    for (const toolCallId of this.listAbandonedCalls(true)) this.#closeCall(toolCallId, unknownOutcome);
   }
 }

@@ -22,6 +22,16 @@ export interface HistoryUpdate<Message> {
   readonly isAnswering?: boolean;
   /** Set with `messages` while an answer, a decision or a background agent is unfinished. */
   readonly isPending?: true;
+  /** Set with `messages` if the latest answer has failed. */
+  readonly failure?: AnswerFailure;
+}
+
+/** What a page may know of a failed answer. The error's message could reveal internals. */
+export interface AnswerFailure {
+  /** The error's code, such as `Unavailable`. */
+  readonly code: string;
+  /** The run whose record has the error. */
+  readonly runId: string;
 }
 
 /**

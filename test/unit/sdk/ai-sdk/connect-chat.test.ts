@@ -4,7 +4,7 @@ import { AbstractChat, type ChatInit, type ChatState, isToolUIPart, type UIMessa
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { Agent, MemorySaver, tool } from "../../../../src/mod.ts";
-import { connectChat } from "../../../../src/sdk/ai-sdk/client/mod.ts";
+import { type ChatSyncState, connectChat } from "../../../../src/sdk/ai-sdk/client/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { FetchHandler } from "../../../../src/server/http/cors.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../../src/testing/mod.ts";
@@ -39,7 +39,17 @@ async function openPage(handler: FetchHandler, init: ChatInit<UIMessage> & { max
     if (String(url).includes("/messages") && response.ok) polls.push((await response.clone().json()) as object);
     return response;
   };
-  const chat = await connectChat(Chat, { ...init, id: "c1", api, fetch, pollMs: 5, signal: closed.signal });
+  const sync: ChatSyncState = { isOffline: false, outbox: new Map(), failure: undefined };
+  const onSyncState = (state: ChatSyncState) => void Object.assign(sync, state);
+  const chat = await connectChat(Chat, {
+    ...init,
+    id: "c1",
+    api,
+    fetch,
+    onSyncState,
+    pollMs: 5,
+    signal: closed.signal,
+  });
   const transcript = () => Reflect.get(TestChat.prototype, "transcript", chat);
   const requests = () =>
     chat.messages
@@ -51,7 +61,7 @@ async function openPage(handler: FetchHandler, init: ChatInit<UIMessage> & { max
     const count = polls.length + 3;
     await until(() => polls.length >= count && chat.status !== "streaming", { what: "three polls", everyMs: 2 });
   };
-  return { chat, transcript, requests, decide, catchUp, polls };
+  return { chat, transcript, requests, decide, catchUp, polls, sync };
 }
 
 test("posts only the message that the handler reads", async () => {
@@ -180,6 +190,80 @@ describe("an idle page", () => {
     await page.chat.regenerate();
     expect(page.transcript()).toEqual(["hi", "Hello."]);
   });
+});
+
+describe("a post that fails", () => {
+  /** The network loses the requests or the responses of posts. A page that has lost a response cannot poll either. */
+  async function openFlakyPage() {
+    const desk = createDesk();
+    const network = { loses: "nothing" as "nothing" | "requests" | "responses" };
+    const page = await openPage(async (request) => {
+      const { loses } = network;
+      const isPost = request.method === "POST";
+      if (loses === "nothing" || (loses === "requests" && !isPost)) return await desk.customer(request);
+      if (loses === "responses" && isPost) await (await desk.customer(request)).text();
+      throw new TypeError("Failed to fetch");
+    });
+    const statuses = () => [...page.sync.outbox.values()].map(({ status }) => status);
+    return { ...page, desk, network, statuses, ids: () => [...page.sync.outbox.keys()] };
+  }
+
+  test("stays unsent beside later messages, until it is resent once", async () => {
+    const page = await openFlakyPage();
+    page.network.loses = "requests";
+    const posts = ["one", "two"].map((text) => page.chat.sendMessage({ text }));
+    await expect.poll(page.statuses).toContain("sending");
+    await Promise.all(posts);
+    expect(page.statuses()).toEqual(["unsent", "unsent"]);
+    page.network.loses = "nothing";
+    await page.chat.sendMessage({ text: "three" });
+    await page.catchUp();
+    expect(page.transcript()).toEqual(["three", "Hello.", "one", "two"]);
+    for (const id of page.ids()) await Promise.all([page.chat.resend(id), page.chat.resend(id)]);
+    await page.catchUp();
+    expect(page.transcript()).toEqual(["three", "Hello.", "one", "Hello.", "two", "Hello."]);
+    expect(page.sync).toEqual({ isOffline: false, outbox: new Map(), failure: undefined });
+  });
+
+  test.each(["requests", "responses"] as const)("approves once if %s are lost", async (loses) => {
+    const page = await openFlakyPage();
+    await page.chat.sendMessage({ text: "tips" });
+    page.network.loses = loses;
+    for (const approved of [true, false]) await page.decide(approved);
+    await expect.poll(page.statuses).toEqual(["unsent"]);
+    if (loses === "requests") await page.catchUp();
+    expect(page.desk.paid).toEqual(loses === "requests" ? [] : ["tip"]);
+    const [id] = page.ids();
+    page.network.loses = "nothing";
+    await page.chat.resend(id!);
+    expect(page.transcript()).toEqual(["tips", "tool-tip: paid | tool-tip: output-denied | Paid."]);
+    expect([page.desk.paid, page.statuses()]).toEqual([["tip"], []]);
+  });
+
+  test("is not repeated if only its response was lost", async () => {
+    const page = await openFlakyPage();
+    page.network.loses = "responses";
+    await page.chat.sendMessage({ text: "hi" });
+    expect([page.sync.isOffline, page.statuses()]).toEqual([true, ["unsent"]]);
+    page.network.loses = "nothing";
+    await page.chat.resend(page.ids()[0]!);
+    expect(page.transcript()).toEqual(["hi", "Hello."]);
+  });
+});
+
+test("reports a failed answer, also after a reload, until it is continued", async () => {
+  const llm = scriptedModel([{ content: "Hello.", errors: [new Error("secret")] }]);
+  const agent = Agent.builder("a").llm(llm).checkpoint(new MemorySaver()).build();
+  const handler = chatHandler(agent, { authorize: () => true });
+  const first = await openPage(handler);
+  await first.chat.sendMessage({ text: "hi" });
+  const reloaded = await openPage(handler);
+  expect(reloaded.sync.failure).toEqual({ code: expect.any(String), runId: expect.any(String) });
+  expect(JSON.stringify(reloaded.polls)).not.toContain("secret");
+  await expect.poll(() => first.sync.failure).toEqual(reloaded.sync.failure);
+  await reloaded.chat.regenerate();
+  expect([reloaded.sync.failure, reloaded.transcript()]).toEqual([undefined, ["hi", "Hello."]]);
+  await expect.poll(() => first.sync.failure).toBeUndefined();
 });
 
 describe("a sub-agent's progress", () => {

@@ -1,5 +1,5 @@
-/** What a message does to a tool call that its user has approved. */
-import { tool as sdkTool, ToolLoopAgent } from "ai";
+/** What a message or Stop does to a tool call that needs approval, and what the page is told of it. */
+import { isToolUIPart, tool as sdkTool, ToolLoopAgent } from "ai";
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { Agent, MemorySaver, tool } from "../../../../src/mod.ts";
@@ -36,6 +36,13 @@ const agents = {
   },
 };
 
+/** Says for each call whether it has finished, has never run, or may have taken effect. */
+function outcomesOf({ messages }: TestChat): unknown[] {
+  return messages
+    .flatMap(({ parts }) => parts.filter(isToolUIPart))
+    .map((part) => part.toolMetadata?.outcome ?? part.state);
+}
+
 describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
   /** Leaves the agent in its tool until `finish` is called. */
   async function startCall(text: string, work?: Work) {
@@ -63,6 +70,7 @@ describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
       thank: () =>
         post("", { id: "c1", message: { id: "m2", role: "user", parts: [{ type: "text", text: "Thanks!" }] } }),
       stop: () => post("/c1/stop", {}),
+      storedOutcomes: async () => outcomesOf(await TestChat.load(handler)),
       stored: async () => (await TestChat.load(handler)).transcript,
     };
   }
@@ -86,10 +94,32 @@ describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
     await expect.poll(call.stored, { timeout: 10_000 }).toEqual(bothTurns);
   });
 
-  it("stops an approved call at Stop", async () => {
+  it("stops an approved call at Stop, and says that it may have taken effect", async () => {
     const call = await startCall("Refund");
     await call.stop();
     expect(call.signal.aborted).toBe(true);
+    await expect.poll(() => outcomesOf(call.chat)).toEqual(["unknown"]);
+    expect(await call.storedOutcomes()).toEqual(["unknown"]);
+    await (await call.thank()).text();
+    expect(await call.storedOutcomes()).toEqual(["unknown"]);
+  });
+
+  it.each(["Stop", "a message"])("says that a call has not run if %s withdraws its request", async (cause) => {
+    const handler = chatHandler(
+      agents[kind](async () => "refunded"),
+      { authorize: () => true },
+    );
+    const storedOutcomes = async () => outcomesOf(await TestChat.load(handler));
+    const chat = await TestChat.load(handler);
+    await chat.sendMessage({ text: "Refund" });
+    if (cause === "Stop") {
+      await handler(new Request(`${api}/c1/stop`, { method: "POST", headers: { "content-type": "application/json" } }));
+      expect(await storedOutcomes()).toEqual(["not-executed"]);
+    }
+    await chat.sendMessage({ text: "Refund" });
+    expect(await storedOutcomes()).toEqual(["not-executed", "approval-requested"]);
+    await chat.decide(true);
+    await expect.poll(storedOutcomes).toEqual(["not-executed", "output-available"]);
   });
 
   it("cancels a call that needed no approval", async () => {
@@ -97,4 +127,25 @@ describe.each(["builder", "durable"] as const)("a %s agent", (kind) => {
     expect(await (await call.thank()).text()).toContain("Welcome.");
     expect(call.signal.aborted).toBe(true);
   });
+});
+
+it("tells the calls of one stopped step apart, on the stream as in the history", async () => {
+  const define = (name: string, execute: () => unknown, approval = false) =>
+    tool({ name, description: name, input: z.object({}), approval, execute });
+  const tools = [
+    define("look", () => "found"),
+    define("ship", () => new Promise(() => {})),
+    define("pay", () => "paid", true),
+  ];
+  const llm = scriptedModel([["look", "ship", "pay"].map((name) => toolCall(name))]);
+  const agent = Agent.builder("desk").llm(llm).tools(tools).checkpoint(new MemorySaver()).build();
+  const handler = chatHandler(agent, { authorize: () => true });
+  const storedOutcomes = async () => outcomesOf(await TestChat.load(handler));
+  const chat = await TestChat.load(handler);
+  const answer = chat.sendMessage({ text: "Go" });
+  await expect.poll(storedOutcomes).toEqual(["output-available", "input-available", "input-available"]);
+  await handler(new Request(`${api}/c1/stop`, { method: "POST", headers: { "content-type": "application/json" } }));
+  await answer;
+  expect(outcomesOf(chat)).toEqual(["output-available", "unknown", "not-executed"]);
+  expect(await storedOutcomes()).toEqual(outcomesOf(chat));
 });
