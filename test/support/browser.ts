@@ -8,6 +8,9 @@ import { requirePackages, requireTool } from "./tools.ts";
 // Playwright is not a dependency of this package, so the types that tests use are declared here.
 export interface Page {
   goto(url: string): Promise<unknown>;
+  reload(): Promise<unknown>;
+  url(): string;
+  route(pattern: string, handler: (route: Route) => unknown): Promise<unknown>;
   fill(selector: string, text: string): Promise<void>;
   selectOption(selector: string, value: string): Promise<unknown>;
   setInputFiles(selector: string, path: string): Promise<void>;
@@ -22,7 +25,24 @@ export interface Page {
   on(event: "pageerror", listener: (error: Error) => void): void;
 }
 
+/** A request that a test has intercepted. */
+interface Route {
+  request(): { method(): string };
+  continue(): Promise<void>;
+  /** Sends the request, without giving its response to the page. */
+  fetch(): Promise<unknown>;
+  abort(): Promise<void>;
+}
+
+/** A browser profile, whose tabs share their cookies. */
+export interface BrowserContext extends Pick<Page, "route"> {
+  newPage(): Promise<Page>;
+  setOffline(isOffline: boolean): Promise<void>;
+  close(): Promise<void>;
+}
+
 interface Browser {
+  newContext(options: { viewport: { width: number; height: number } }): Promise<BrowserContext>;
   newPage(options: { viewport: { width: number; height: number }; deviceScaleFactor?: number }): Promise<Page>;
   close(): Promise<void>;
 }

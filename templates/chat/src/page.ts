@@ -4,13 +4,15 @@ import { chat } from "./chat.ts";
 import { runsConsole } from "./console.ts";
 
 const read = (name: string) => readFile(new URL(`../public/${name}`, import.meta.url), "utf8");
-const script = { "content-type": "text/javascript" };
 
 /** The chat's page, its API and the console. */
 export const page = new Hono()
   .get("/", async (c) => c.html(await read("index.html")))
-  .get("/chat.js", async (c) => c.body(await read("chat.js"), 200, script))
-  .get("/describe-tool.js", async (c) => c.body(await read("describe-tool.js"), 200, script))
-  .get("/chat.css", async (c) => c.body(await read("chat.css"), 200, { "content-type": "text/css" }))
+  .get("/:name{[\\w-]+\\.(?:js|css)}", async (c, next) => {
+    const name = c.req.param("name");
+    const text = await read(name).catch(() => undefined);
+    const type = name.endsWith(".js") ? "text/javascript" : "text/css";
+    return text === undefined ? await next() : c.body(text, 200, { "content-type": type });
+  })
   .all("/api/chat/*", (c) => chat(c.req.raw))
   .all("/agents/*", (c) => runsConsole(c.req.raw));

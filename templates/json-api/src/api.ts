@@ -3,7 +3,11 @@ import { Hono } from "hono";
 import { z } from "zod";
 import { app } from "./app.ts";
 
-async function reply(threadId: string, input: string | Command) {
+/** A chat page's threads have a slash in their IDs, which keeps them out of this API's reach. */
+const threadIdSchema = z.string().regex(/^[^/]+$/, "A thread ID must not contain a slash");
+
+async function reply(id: string, input: string | Command) {
+  const threadId = threadIdSchema.parse(id);
   // Replace this with the signed-in user, whose name selects their private memories and lets you erase their data.
   const user = "demo";
   const result = await app.graphs.support.invoke(input, { threadId, user });

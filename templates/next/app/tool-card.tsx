@@ -1,14 +1,17 @@
 import type { UIMessage } from "@ai-sdk/react";
-import { Fragment } from "react";
-import { describeTool } from "../public/describe-tool.js";
+import { Fragment, type MouseEvent } from "react";
+import { describeTool } from "../public/describe.js";
+import type { MessageProps } from "./message.tsx";
 
-interface Props {
+interface Props extends MessageProps {
   part: Extract<UIMessage["parts"][number], { toolCallId: string }>;
-  onDecision(decision: { id: string; approved: boolean }): void;
 }
 
-export function ToolCard({ part, onDecision }: Props) {
-  const { name, tone, label, fields } = describeTool(part);
+export function ToolCard({ part, message, delivery, onDecision, onResend }: Props) {
+  const { name, tone, label, fields, isUnsent } = describeTool(part, message, delivery);
+  // The second click of a double click could land on the button of the next call.
+  const decide = (id: string, approved: boolean) => (click: MouseEvent) =>
+    click.detail > 1 || onDecision({ id, approved });
   return (
     <section className="tool">
       <header>
@@ -25,15 +28,18 @@ export function ToolCard({ part, onDecision }: Props) {
       </dl>
       {part.state === "approval-requested" && (
         <div className="decision">
-          <button
-            type="button"
-            className="primary"
-            onClick={() => onDecision({ id: part.approval.id, approved: true })}
-          >
+          <button type="button" className="primary" onClick={decide(part.approval.id, true)}>
             Approve
           </button>
-          <button type="button" onClick={() => onDecision({ id: part.approval.id, approved: false })}>
+          <button type="button" onClick={decide(part.approval.id, false)}>
             Reject
+          </button>
+        </div>
+      )}
+      {isUnsent && (
+        <div className="decision">
+          <button type="button" onClick={onResend}>
+            Resend
           </button>
         </div>
       )}

@@ -23,6 +23,7 @@ import { createProject } from "../../support/project.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { ConsolePage } from "../console/console-page.ts";
 import { checkoutRoute, expectCheckoutToOutlastSigterm } from "./checkout-during-sigterm.ts";
+import { addScriptedCases, expectTruthfulChat } from "./starter-chat-checks.ts";
 import { expectRefundToResume, expectToFitWindow, linkPrograms, userEnv } from "./starter-project.ts";
 
 const timeoutMs = 400_000;
@@ -109,6 +110,7 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
   await chat.press("Approve");
   const [, pid] = await first.line(/Refunding order 7 in process (\d+)/, waitOptions);
   await chat.see("Running", ".tool");
+  const chatUrl = page.url();
   // An open page would send requests to the next server. In production it stays open, and must reconnect.
   if (script === "dev") await page.goto("about:blank");
   process.kill(Number(pid), "SIGKILL");
@@ -120,7 +122,7 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
   // The open page knows only the first port, so in production too the refund resumes without a request.
   const second = await serve(cwd, script, script === "dev" ? port : await freePort(), {});
   await expectRefundToResume(cwd, first, second);
-  if (script === "dev") await page.goto(url);
+  if (script === "dev") await page.goto(chatUrl);
   else expect(await second.stop(30_000), second.output).toEqual({ code: 143, signal: null });
   const last = script === "dev" ? second : await serve(cwd, script, port, { CONSOLE_TOKEN: consoleToken });
   await page.waitForSelector('.assistant:has-text("Order 7 is refunded.")', { timeout: waitOptions.timeoutMs });
@@ -157,7 +159,7 @@ it(
 );
 
 it(
-  "in production, it builds without variables, a refund survives a kill, the console needs its token, and SIGTERM cuts off no request",
+  "in production, it builds without variables, a refund survives a kill, the page is truthful, the console needs its token, and SIGTERM cuts off no request",
   async () => {
     const [cwd, port] = [createNextProject(), await freePort()];
     const sendReceipt = `after(async () => {
@@ -168,12 +170,14 @@ it(
     const imports = 'import { after } from "next/server"; import { app } from "../../src/app.ts";';
     mkdirSync(join(cwd, "app/checkout"));
     writeFileSync(join(cwd, "app/checkout/route.ts"), imports + checkoutRoute(sendReceipt));
+    addScriptedCases(cwd);
     renameSync(join(cwd, ".env.local"), join(cwd, "settings"));
     // Next.js warns about every first build if CI is set.
     expect(await runScript(cwd, "build")).not.toMatch(/⚠(?! No build cache)/);
     expect(existsSync(join(cwd, "agentmatic.db"))).toBe(false);
     renameSync(join(cwd, "settings"), join(cwd, ".env.local"));
     const server = await expectRefundToSurviveKill(cwd, "start", port);
+    await expectTruthfulChat({ browser, url: `http://127.0.0.1:${port}/`, executor: server, name: "starter-next" });
 
     const runs = `http://127.0.0.1:${port}/agents/runs`;
     expect((await fetch(runs)).status).toBe(401);

@@ -8,17 +8,14 @@ import { buildIfNeeded } from "../../../scripts/build.ts";
 import { buildConsole } from "../../../scripts/build-console.ts";
 import { openBrowser } from "../../support/browser.ts";
 import { freePort } from "../../support/free-port.ts";
+import { createDatabase } from "../../support/postgres.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { sampled } from "../../support/seed.ts";
 import { ConsolePage } from "../console/console-page.ts";
-import { configure, expectToFitWindow, init, startApplication } from "./starter-project.ts";
+import { addScriptedCases, expectTruthfulChat } from "./starter-chat-checks.ts";
+import { configure, expectToFitWindow, init, startApplication, startWorker } from "./starter-project.ts";
 
 const timeoutMs = 240_000;
-/** The page appends streamed text to a message that is already shown, whereas the history arrives as whole messages. */
-const recordStreamedText = `globalThis.streamedText = "";
-  new MutationObserver((changes) => {
-    for (const { addedNodes } of changes) for (const node of addedNodes) streamedText += node.data ?? "";
-  }).observe(document.querySelector("main"), { childList: true, subtree: true })`;
 let browser: Awaited<ReturnType<typeof openBrowser>>;
 
 beforeAll(async () => {
@@ -37,7 +34,7 @@ const projects = [
 ];
 
 it.each(projects)(
-  "the $template project on $runtime.name refunds after a restart, and remembers each user apart",
+  "the $template project on $runtime.name refunds after a restart, and remembers its user in a new chat",
   async ({ runtime, template }) => {
     const cwd = await init(runtime, ...(template === "chat" ? [] : ["--template", template]));
     const first = await startApplication(cwd, runtime.name);
@@ -54,13 +51,11 @@ it.each(projects)(
     await first.backend.kill();
 
     const { url, backend } = await startApplication(cwd, runtime.name);
-    await page.goto(url);
+    await page.goto(url + new URL(page.url()).search);
     await chat.see("Refund <b>order</b> 7", "main");
-    await page.evaluate(recordStreamedText);
     await chat.press("Approve");
     await chat.see("Order 7 is refunded.", ".assistant");
     await chat.see("Done", ".tool:has-text('refund')");
-    expect(await page.evaluate("streamedText")).toBe("Order 7 is refunded.");
     await backend.line(/Refunding order 7/);
     expect(first.backend.output).not.toContain("Refunding");
 
@@ -69,16 +64,27 @@ it.each(projects)(
     await page.goto(url);
     await chat.press("What do you know about me?");
     await chat.see("You told me: I prefer email", "main");
-    await page.selectOption("select", "bob");
-    await page.waitForSelector("main:empty");
-    await page.goto(url);
-    await chat.press("What do you know about me?");
-    await chat.see("I know nothing about you yet.", "main");
 
     await page.waitForSelector("role=link[name='Console']");
     await page.goto(`${await page.evaluate("document.querySelector('a').href")}#/runs`);
     await chat.see("support", "main");
     expect(chat.errors).toEqual([]);
+  },
+  timeoutMs,
+);
+
+it.each([
+  { template: "chat", store: "SQLite" },
+  { template: "ai-sdk", store: "Postgres with a worker" },
+])(
+  "the $template page on $store keeps browsers and tabs apart, and claims nothing that has not happened",
+  async ({ template, store }) => {
+    const cwd = await init(runtimes()[0]!, "--template", template);
+    addScriptedCases(cwd);
+    if (store !== "SQLite") configure(cwd, `DATABASE_URL=${await createDatabase()}`);
+    const worker = store === "SQLite" ? undefined : await startWorker(cwd);
+    const { url, backend } = await startApplication(cwd, "node");
+    await expectTruthfulChat({ browser, url, executor: worker ?? backend, name: `starter-${template}` });
   },
   timeoutMs,
 );
@@ -122,11 +128,7 @@ it(
     await chat.see("Running", ".tool");
     await page.fill("input", "Thanks!");
     await chat.press("Send");
-    await expect
-      .poll(async () => (await fetch(`${url}api/chat/first/messages`, { headers: { "x-demo-user": "ada" } })).text(), {
-        timeout: 30_000,
-      })
-      .toContain("Thanks!");
+    await chat.see("Thanks!", ".user:not(.sending, .unsent)");
     await backend.kill();
     await chat.see("Reconnecting", "output");
     await expectToFitWindow(page, "starter-reconnecting");
@@ -137,6 +139,33 @@ it(
     await chat.see("Which order number", "main");
     expect(await chat.count("output:empty")).toBe(1);
     expect(chat.errors).toEqual([]);
+  },
+  timeoutMs,
+);
+
+it(
+  "knowing a visitor's ID gives no access to their chat",
+  async () => {
+    const { url } = await startApplication(await init(runtimes()[0]!), "node");
+    const post = (path: string, body: object) =>
+      fetch(url + path, {
+        method: "POST",
+        headers: { "content-type": "application/json" },
+        body: JSON.stringify(body),
+      });
+    const message = { id: "m1", role: "user", parts: [{ type: "text", text: "Refund order 7" }] };
+    const first = await post("api/chat", { id: "c1", message });
+    await first.text();
+    const cookie = first.headers.get("set-cookie")!.split(";")[0]!;
+    const runs = await (await fetch(`${url}agents/runs`)).text();
+    const [user] = /visitor-\w+/.exec(runs)!;
+    expect(runs).not.toContain(cookie.split("=")[1]);
+
+    const history = async (headers = {}) => await (await fetch(`${url}api/chat/c1/messages`, { headers })).json();
+    expect(await history({ cookie })).toHaveLength(2);
+    expect([await history(), await history({ cookie: `visitor=${user}` })]).toEqual([[], []]);
+    const refusal = await post(`threads/${user}%2Fc1/approval`, { approved: true });
+    expect([refusal.status, await refusal.text()]).toEqual([400, expect.stringContaining("slash")]);
   },
   timeoutMs,
 );

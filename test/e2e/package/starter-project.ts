@@ -83,6 +83,13 @@ export async function startApplication(
   return { url: url!, backend };
 }
 
+/** Starts a worker on Node, and makes the backend use it. */
+export async function startWorker(cwd: string): Promise<Child> {
+  const worker = await launch(cwd, "node", [workerFile, "--listen", "0"]);
+  configure(cwd, `AGENTMATIC_WORKERS=${(await waitForWorker(worker, waitOptions)).address}`);
+  return worker;
+}
+
 /** Starts the backend and returns a function that posts to one of its threads. */
 export async function startBackend(cwd: string, runtime: RuntimeName) {
   const { url } = await startApplication(cwd, runtime);

@@ -11,15 +11,16 @@ beforeAll(async () => {
   expect(built.ok, built.output).toBe(true);
 }, timeoutMs);
 
+const headers = { "content-type": "application/json", cookie: `visitor=${crypto.randomUUID()}` };
+
 async function post(url: string, body: object): Promise<string> {
-  const headers = { "content-type": "application/json" };
   return await (await fetch(url, { method: "POST", headers, body: JSON.stringify(body) })).text();
 }
 
 async function approveInChat(url: string): Promise<string> {
   const send = (message: object) => post(`${url}api/chat`, { id: "c1", message });
   await send({ id: "m1", role: "user", parts: [{ type: "text", text: "Refund order 7" }] });
-  const [, answer] = await (await fetch(`${url}api/chat/c1/messages`)).json();
+  const [, answer] = await (await fetch(`${url}api/chat/c1/messages`, { headers })).json();
   const call = answer.parts.find(({ state }: { state?: string }) => state === "approval-requested");
   Object.assign(call, { state: "approval-responded", approval: { ...call.approval, approved: true } });
   return await send(answer);

@@ -1,0 +1,47 @@
+// The page's wording for tool calls and failures.
+
+const running = { tone: "running", label: "Running" };
+const rejected = { tone: "", label: "Rejected" };
+const states = {
+  "approval-requested": { tone: "waiting", label: "Needs approval" },
+  "output-available": { tone: "done", label: "Done" },
+  "output-error": { tone: "failed", label: "Failed" },
+  "output-denied": rejected,
+};
+/** A call whose answer was stopped, or has failed, before it had a result. */
+const outcomes = {
+  unknown: { tone: "waiting", label: "May have taken effect" },
+  "not-executed": { tone: "", label: "Not run" },
+};
+
+export const offlineText = "The connection was lost. Reconnecting…";
+
+/**
+ * Returns what a card shows of a message's tool part: its name, its state, and its arguments and result as pairs of text.
+ * `delivery` is `sending` or `unsent` until the server has the message's decisions.
+ */
+export function describeTool(part, message, delivery) {
+  const { type, toolName, state, input, output, errorText, toolMetadata } = part;
+  const isDecided = state === "approval-responded";
+  const outcome = outcomes[toolMetadata?.outcome];
+  const { tone, label } = isDecided ? describeDecision(part, message, delivery) : (outcome ?? states[state] ?? running);
+  const fields = [...Object.entries(input ?? {}), ["result", outcome ? undefined : (errorText ?? output)]]
+    .filter(([, value]) => value !== undefined)
+    .map(([name, value]) => [name, typeof value === "string" ? value : JSON.stringify(value)]);
+  const isUnsent = isDecided && delivery === "unsent";
+  return { name: toolName ?? type.replace(/^tool-/, ""), tone, label, fields, isUnsent };
+}
+
+function describeDecision({ approval }, { parts }, delivery) {
+  const decision = approval.approved ? "Approval" : "Rejection";
+  if (delivery === "unsent") return { tone: "failed", label: `${decision} not sent` };
+  // The decisions of one step are sent together.
+  if (parts.some(({ state }) => state === "approval-requested"))
+    return { tone: "", label: `${decision} waits for the rest` };
+  if (delivery) return { tone: "", label: "Sending…" };
+  return approval.approved ? running : rejected;
+}
+
+export function describeFailure({ code, runId }) {
+  return `The assistant could not finish its answer (${code} error in run ${runId}).`;
+}
