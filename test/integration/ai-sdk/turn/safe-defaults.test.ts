@@ -128,19 +128,41 @@ describe("an onEnd that throws", () => {
     expect([(await app.runs.wait("turn")).run.status, saves, model.requests.length]).toEqual(["succeeded", 2, 1]);
   });
 
-  it("fails the run after a permanent error, and a retry saves the same answer", async () => {
+  const savers: Record<string, (model: Wire, onEnd: (event: Wire) => void) => unknown> = {
+    "a UI stream": (model, onEnd) => streamText({ model, prompt }).toUIMessageStreamResponse({ onEnd }),
+    streamText: (model, onEnd) => streamText({ model, prompt, onEnd }).toUIMessageStreamResponse(),
+    "streamText as onFinish": (model, onFinish) => streamText({ model, prompt, onFinish }).toTextStreamResponse(),
+    generateText: async (model, onEnd) => (await generateText({ model, prompt, onEnd })).text,
+    "a generateText whose errors are caught": (model, onEnd) =>
+      generateText({ model, prompt, onEnd }).then(({ text }) => text, String),
+    "an agent": async (model, onEnd) =>
+      (await new ToolLoopAgent({ model, onEnd }).stream({ prompt })).toUIMessageStreamResponse(),
+    "an agent's call": async (model, onEnd) => (await new ToolLoopAgent({ model }).generate({ prompt, onEnd })).text,
+  };
+
+  it.each(Object.keys(savers))("of %s fails the run for good, and a retry saves the same answer", async (owner) => {
     const model = mockModel([[say("Hi")]]);
     const saved: string[] = [];
     let isFixed = false;
-    const onEnd = ({ responseMessage }: Wire) => {
+    const onEnd = ({ responseMessage, text }: Wire) => {
       if (!isFixed) throw new TypeError("saveMessage is not a function");
-      saved.push(summarize(responseMessage));
+      saved.push(text ?? summarize(responseMessage));
     };
-    const { answer, app } = await startApp(() => streamText({ model, prompt }).toUIMessageStreamResponse({ onEnd }));
-    await chunksOf(answer({}, { runId: "turn" }));
-    expect((await app.runs.wait("turn")).run.status).toBe("failed");
+    const { answer, app } = await startApp(() => savers[owner]!(model, onEnd));
+    await answer({}, { runId: "turn" })
+      .then((response) => response.text())
+      .catch(() => undefined);
+    const failed = await app.runs.wait("turn");
+    expect([failed.run.status, JSON.stringify(failed)]).toEqual(["failed", expect.stringContaining("saveMessage is")]);
     isFixed = true;
     const { run } = await app.runs.wait((await app.runs.retry("turn")).runId);
     expect([run.status, saved, model.requests.length]).toEqual(["succeeded", ["Hi"], 1]);
+  });
+
+  it("of a telemetry integration does not fail the run", async () => {
+    const onEnd = vi.fn(() => Promise.reject(new TypeError("The exporter is broken.")));
+    const settings = { model: mockModel([[say("Hi")]]), prompt, telemetry: { integrations: [{ onEnd }] } };
+    const { answer } = await startApp(async () => (await generateText(settings)).text);
+    expect([await answer({}), onEnd.mock.calls.length]).toEqual(["Hi", 1]);
   });
 });
