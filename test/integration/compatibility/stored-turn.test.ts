@@ -7,6 +7,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { buildTurn } from "../../fixtures/durable-turn/turn.ts";
 import * as withFiles from "../../fixtures/turn-files/turn.ts";
+import * as withHistory from "../../fixtures/turn-input-texts/turn.ts";
 import { root } from "../../support/imports.ts";
 
 test("a stored turn is resumed from its start, and finishes without repeating a call", async () => {
@@ -31,6 +32,15 @@ test("a turn with a file finishes, and a response that exceeds one value is read
   expect(await read("file")).toContain('"delta":"whole"');
   const large = await read("large");
   expect([large.length > 2 * withFiles.largeResultChars, large.endsWith("[DONE]\n\n")]).toEqual([true, true]);
+});
+
+test("a turn whose prompt refers to its input continues with the first execution's messages", async () => {
+  const store = unpackStore("turn-input-texts");
+  const answer = withHistory.buildTurn("second", () => undefined);
+  await using app = createApp({ name: store, graphs: { answer }, store, logger: { log() {} } });
+  await app.start();
+  const { output } = await app.runs.wait("turn");
+  expect(output).toEqual([...withHistory.history, "first"]);
 });
 
 function unpackStore(fixture: string): string {
