@@ -4,6 +4,8 @@ export interface RunSlot {
   readonly hasConcurrencyLimit: boolean;
   /** How many slots the worker has now. */
   workerSlots(): number;
+  /** How long the worker holds tokens now, in order to send them together. */
+  tokenWindowMs(): number;
   /** Lets another run use the slot. Returns false if the worker already keeps as many runs without a slot as it may. */
   release(): boolean;
   /** Takes a slot again at once, even if none is free. */

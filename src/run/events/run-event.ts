@@ -58,6 +58,8 @@ export interface RunEvent {
   readonly data: Uint8Array;
   /** Set only between a worker and a feed. `data` is then a template: see `packed-model-tokens.ts`. */
   readonly tokens?: PackedTokens;
+  /** Set inside a worker on an event that its token window must not hold, because its producer has applied that window. */
+  readonly isPaced?: true;
   /** Set on the provisional events that a worker can replay. A packed event has the stamp of its last token. */
   readonly stamp?: EventStamp;
 }

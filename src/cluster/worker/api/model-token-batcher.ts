@@ -28,6 +28,10 @@ const windowMsPerRun = 5;
 const maxHeldBytes = 16 * 1024;
 const maxHeldEvents = 64;
 
+export function chooseTokenWindowMs(activeRuns: number, maxMs: number): number {
+  return activeRuns < minRuns ? 0 : Math.min(maxMs, activeRuns * windowMsPerRun);
+}
+
 export class ModelTokenBatcher {
   readonly #options: ModelTokenBatcherOptions;
   /** The runs that have streamed during this window or the previous one. */
@@ -42,7 +46,7 @@ export class ModelTokenBatcher {
 
   add(event: RunEvent): void {
     // Hosted LangGraph.js graphs stream their tokens as custom events.
-    const mayWait = (event.kind === "messages" || event.kind === "custom") && this.#windowMs > 0;
+    const mayWait = (event.kind === "messages" || event.kind === "custom") && !event.isPaced && this.#windowMs > 0;
     const isFirstToken = event.tokens !== undefined && !this.#started.has(event.data);
     if (isFirstToken) this.#started.add(event.data);
     const held = this.#streaming.get(event.runId);
@@ -69,8 +73,7 @@ export class ModelTokenBatcher {
   }
 
   get #windowMs(): number {
-    const runs = this.#options.activeRuns();
-    return runs < minRuns ? 0 : Math.min(this.#options.maxMs, runs * windowMsPerRun);
+    return chooseTokenWindowMs(this.#options.activeRuns(), this.#options.maxMs);
   }
 
   #hold(held: HeldEvents, event: RunEvent): void {

@@ -2,6 +2,7 @@
 import type { LanguageModelV4StreamPart } from "@ai-sdk/provider";
 import { checkFinished } from "../../../agent/model/response/assemble-response.ts";
 import { PushStream } from "../push-stream.ts";
+import { continuesDelta, DeltaWindow, type DeltaWindowOptions } from "./delta-window.ts";
 
 type Part = LanguageModelV4StreamPart;
 
@@ -21,13 +22,15 @@ export class StreamedResponse {
   readonly #renamedIds: Map<string, string> = new Map();
   readonly #usedIds: Set<string>;
   readonly #step: number;
+  readonly #windowOptions: DeltaWindowOptions;
   #reader: ReadableStreamDefaultReader<Part> | undefined;
   #isCancelled = false;
 
   /** @param usedIds The IDs of the text and reasoning parts of earlier responses. */
-  constructor(usedIds: Set<string>, step: number) {
+  constructor(usedIds: Set<string>, step: number, windowOptions: DeltaWindowOptions) {
     this.#usedIds = usedIds;
     this.#step = step;
+    this.#windowOptions = windowOptions;
   }
 
   get stream(): ReadableStream<Part> {
@@ -51,6 +54,7 @@ export class StreamedResponse {
     const cancel = () => void reader.cancel(signal?.reason).catch(() => undefined);
     this.#reader = reader;
     signal?.addEventListener("abort", cancel, { once: true });
+    const window = new DeltaWindow(this.#windowOptions, (part) => this.#send(part));
     try {
       signal?.throwIfAborted();
       for (let next = await reader.read(); !next.done; next = await reader.read()) {
@@ -63,13 +67,15 @@ export class StreamedResponse {
         }
         // The SDK approves and runs tools as their calls arrive, which it may do only for a response that is stored.
         const mustWait = part.type === "finish" || (part.type === "tool-call" && !part.providerExecuted);
+        if (mustWait) window.flush();
         if (mustWait || this.#withheld.length > 0) this.#withheld.push(part);
-        else this.#send(part);
+        else window.add(part);
       }
       signal?.throwIfAborted();
       if (!this.#isCancelled && !this.parts.some(({ type }) => type === "error"))
         checkFinished(this.parts.findLast((part) => part.type === "finish"));
     } finally {
+      window.flush();
       signal?.removeEventListener("abort", cancel);
     }
   }
@@ -87,7 +93,7 @@ export class StreamedResponse {
   #append(part: Part): void {
     const last = this.parts.at(-1);
     if (part.type === "raw") return;
-    if ("delta" in part && last?.type === part.type && last.id === part.id && !part.providerMetadata)
+    if (last && "delta" in last && continuesDelta(last, part))
       this.parts[this.parts.length - 1] = { ...last, delta: last.delta + part.delta };
     else this.parts.push(part);
   }

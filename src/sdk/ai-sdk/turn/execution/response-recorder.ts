@@ -243,7 +243,7 @@ export class ResponseRecorder {
 
   /** The streams of a turn that has failed or is handed off end as if they had been aborted, which no page may see. */
   #emit(event: object): void {
-    if (!this.#turn.isClosed) this.#turn.context.stream({ type: turnEventType, ...event });
+    if (!this.#turn.isClosed) this.#turn.context.streamPaced({ type: turnEventType, ...event });
   }
 
   #warnOnce(problem: string): void {

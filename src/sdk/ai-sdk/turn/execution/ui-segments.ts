@@ -1,4 +1,5 @@
 /** Reads, compacts and compares the segments of a UI stream. */
+import { addsMetadata } from "../../durable/recording/delta-window.ts";
 import { formatChunk, type UIChunk } from "../../ui-stream/ui-stream-protocol.ts";
 import type { Segment } from "../caller/turn-protocol.ts";
 
@@ -56,7 +57,7 @@ export class RepeatedChunks {
 /** A tool's input deltas stay, because a page that has seen them would otherwise reset the step and run its browser tools again. */
 function mergeDeltas(last: UIChunk, next: UIChunk): UIChunk | undefined {
   const [field, id] = next.type === "tool-input-delta" ? ["inputTextDelta", "toolCallId"] : ["delta", "id"];
-  const continues = field in next && next.type === last.type && next[id] === last[id] && !next.providerMetadata;
+  const continues = field in next && next.type === last.type && next[id] === last[id] && !addsMetadata(last, next);
   return continues ? { ...last, [field]: `${last[field]}${next[field]}` } : undefined;
 }
 
