@@ -8,13 +8,14 @@ import { buildIfNeeded } from "../../scripts/build.ts";
 import { root } from "../../scripts/command.ts";
 import { installLocked } from "../../scripts/locked.ts";
 import type { System } from "./harness/deployment.ts";
-import { markdownTable, medianRow, type Row } from "./harness/report.ts";
+import { addRatios, markdownTable, medianRow, type Row } from "./harness/report.ts";
 import { chat } from "./workloads/chat.ts";
 import { files } from "./workloads/files.ts";
 import { growth } from "./workloads/growth.ts";
 import { idle } from "./workloads/idle.ts";
+import { alone, limits, loops, pauses, replicas } from "./workloads/jobs.ts";
 import { lag } from "./workloads/lag.ts";
-import { pauses } from "./workloads/pauses.ts";
+import { startup } from "./workloads/startup.ts";
 import { steps } from "./workloads/steps.ts";
 import { thread } from "./workloads/thread.ts";
 import { workflows } from "./workloads/workflows.ts";
@@ -29,6 +30,10 @@ const cluster: System = { app: "native", workers: 2 };
 const app: System = { app: "native" };
 const hosted: System = { app: "hosted", workers: 2 };
 const langgraph: System = { app: "langgraph" };
+const jobs: System = { app: "jobs" };
+const restate: System = { app: "restate", store: "restate" };
+const dbos: System = { app: "dbos" };
+const tenTasks = (system: System): System => ({ ...system, tasks: true, peer: "restate" });
 const onEachRuntime = (system: System): Workload["systems"] => ({
   node: system,
   deno: { ...system, runtime: "deno" },
@@ -36,9 +41,9 @@ const onEachRuntime = (system: System): Workload["systems"] => ({
 });
 
 const stockClients = {
-  usechat: { ...cluster, provider: true, protocol: "ui" },
-  "serve-v1": { app: "serve", workers: 2, provider: true, protocol: "v1" },
-  "serve-v2": { app: "serve", workers: 2, provider: true, protocol: "v2" },
+  usechat: { ...cluster, provider: true, protocol: "ui", peer: "streamtext" },
+  "serve-v1": { app: "serve", workers: 2, provider: true, protocol: "v1", peer: "dev-v1" },
+  "serve-v2": { app: "serve", workers: 2, provider: true, protocol: "v2", peer: "dev-v2" },
   langgraph: { app: "createAgent", provider: true },
 } satisfies Workload["systems"];
 
@@ -47,9 +52,9 @@ const workloads: Readonly<Record<string, Workload>> = {
     run: chat,
     systems: {
       streamtext: { app: "streamText", provider: true, protocol: "ui" },
-      "usechat-app": { ...app, provider: true, protocol: "ui" },
-      "turn-app": { app: "turn", provider: true, protocol: "ui" },
-      turn: { app: "turn", workers: 2, provider: true, protocol: "ui" },
+      "usechat-app": { ...app, provider: true, protocol: "ui", peer: "streamtext" },
+      "turn-app": { app: "turn", provider: true, protocol: "ui", peer: "streamtext" },
+      turn: { app: "turn", workers: 2, provider: true, protocol: "ui", peer: "streamtext" },
       ...stockClients,
       "dev-v1": { app: "dev", provider: true, protocol: "v1" },
       "dev-v2": { app: "dev", provider: true, protocol: "v2" },
@@ -66,24 +71,35 @@ const workloads: Readonly<Record<string, Workload>> = {
   steps: {
     run: steps,
     systems: {
-      app,
-      "app-tasks": { ...app, tasks: true },
-      ...onEachRuntime(cluster),
-      "node-tasks": { ...cluster, tasks: true },
-      raft: { app: "raft", workers: 3 },
-      redis: { ...app, store: "redis" },
-      sqlite: { ...app, store: "sqlite" },
-      s3: { ...app, store: "s3" },
+      app: { ...app, peer: "restate" },
+      "app-tasks": tenTasks(app),
+      node: { ...cluster, peer: "restate" },
+      "node-tasks": tenTasks(cluster),
+      deno: tenTasks({ ...cluster, runtime: "deno" }),
+      bun: tenTasks({ ...cluster, runtime: "bun" }),
+      raft: tenTasks({ app: "raft", workers: 3 }),
+      encrypted: tenTasks({ ...app, encrypted: true }),
+      redis: tenTasks({ ...app, store: "redis" }),
+      sqlite: tenTasks({ ...app, store: "sqlite" }),
+      s3: tenTasks({ ...app, store: "s3" }),
       langgraph,
-      restate: { app: "restate", store: "restate" },
-      dbos: { app: "dbos" },
+      restate,
+      dbos,
     },
   },
   workflows: {
     run: workflows,
     systems: { postgres: { app: "workflows" }, sqlite: { app: "workflows", store: "sqlite" } },
   },
-  pauses: { run: pauses, systems: { app: { app: "workflows" }, restate: { app: "restate", store: "restate" } } },
+  pauses: { run: pauses, systems: { app: { ...jobs, peer: "restate" }, restate } },
+  loops: { run: loops, systems: { app: jobs, restate } },
+  limits: { run: limits, systems: { app: jobs } },
+  alone: { run: alone, systems: { app: { ...jobs, peer: "dbos" }, dbos } },
+  replicas: {
+    run: replicas,
+    systems: { postgres: { app: "replicas" }, redis: { app: "replicas", store: "redis" }, dbos },
+  },
+  startup: { run: startup, systems: { node: app } },
   idle: {
     run: idle,
     systems: { postgres: service, redis: { ...service, store: "redis" }, s3: { ...service, store: "s3" } },
@@ -118,11 +134,12 @@ for (const [name, { run, systems }] of Object.entries(workloads)) {
   const samples: { key: string; row: Row }[] = [];
   // The systems alternate, so that a disturbance does not hit every sample of one system.
   for (const label of Array.from({ length: rounds }, () => labels).flat()) {
-    console.error(`Running ${name}/${label}`);
+    console.error(`Running ${name}/${label}, after ${Math.round(process.uptime())} s`);
     try {
       let index = 0;
-      for await (const row of run(systems[label]!, values.quick))
-        samples.push({ key: `${label} ${index++}`, row: { system: label, ...row } });
+      const system = systems[label]!;
+      for await (const row of run(system, values.quick))
+        samples.push({ key: `${label} ${index++}`, row: { system: label, peer: system.peer ?? "", ...row } });
     } catch (error) {
       console.error(`${name}/${label} failed:`, error);
       process.exitCode = 1;
@@ -131,5 +148,5 @@ for (const [name, { run, systems }] of Object.entries(workloads)) {
   const rows = [...Map.groupBy(samples, ({ key }) => key).values()].map((group) =>
     medianRow(group.map(({ row }) => row)),
   );
-  if (rows.length > 0) console.log(`\n## ${name}\n\n${markdownTable(rows)}`);
+  if (rows.length > 0) console.log(`\n## ${name}\n\n${markdownTable(addRatios(rows))}`);
 }

@@ -1,5 +1,6 @@
 import type { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import type { Saver } from "../../../src/mod.ts";
+import type { JobClient } from "./jobs.ts";
 
 /** Where agentmatic stores runs, and the workers that execute them, if there are any. */
 export interface Binding {
@@ -10,17 +11,8 @@ export interface Binding {
 export type ChatInput = { messages: { role: "user" | "assistant"; content: string }[] };
 
 export const chainLength = 10;
-/** Long enough for every system to take the run out of memory. */
-export const pauseMs = 3_000;
 
 export type WorkflowName = "sequence" | "fan-out" | "rounds";
-
-/** Runs that sleep or wait for a signal once. */
-export interface PausingRuns {
-  start(kind: string, id: string): Promise<unknown>;
-  signal(id: string): Promise<unknown>;
-  countFinished(): number;
-}
 
 /** What the application process does with a system under test. */
 export interface Backend {
@@ -33,5 +25,5 @@ export interface Backend {
   runChain?(): Promise<number>;
   /** Runs a workflow with this many tasks or rounds, and returns the bytes that it read from the store. */
   runWorkflow?(name: WorkflowName, size: number): Promise<number>;
-  readonly pauses?: PausingRuns;
+  readonly jobs?: JobClient;
 }

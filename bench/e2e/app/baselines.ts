@@ -7,8 +7,9 @@ import process from "node:process";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
 import { readScript, streamTokens } from "./answer-script.ts";
-import { type Backend, chainLength, pauseMs } from "./backend.ts";
+import { type Backend, chainLength } from "./backend.ts";
 import { importTool, storeUrl } from "./built-package.ts";
+import { type JobInput, runJob } from "./jobs.ts";
 
 /** Streams the mock model's tokens with no framework and no store. */
 export const bareBaseline: Backend = {
@@ -72,19 +73,19 @@ export async function restateBaseline(): Promise<Backend> {
     while (count < chainLength) count = await context.run(`step${count}`, () => count + 1);
     return count;
   };
-  let finishedCount = 0;
-  const pause = {
-    async run(context: RestateContext, kind: string) {
-      await context.run("first", () => "a");
-      await (kind === "sleep" ? context.sleep(pauseMs) : context.promise("go"));
-      await context.run("last", () => void finishedCount++);
-    },
+  const job = {
+    run: (context: RestateContext, input: JobInput) =>
+      runJob(input, {
+        task: (name, work) => context.run(name, work),
+        sleep: (ms) => context.sleep(ms),
+        waitForSignal: () => context.promise("go"),
+      }),
     go: handlers.workflow.shared((context: RestateContext) => context.promise("go").resolve(true)),
   };
   const services = [
     service({ name: "bench", handlers: { chain } }),
     // Restate then suspends the run, as it does in any long wait.
-    workflow({ name: "pause", handlers: pause, options: { inactivityTimeout: 200 } }),
+    workflow({ name: "job", handlers: job, options: { inactivityTimeout: 200 } }),
   ];
   const server = createServer(createEndpointHandler({ services, logger() {} }));
   await once(server.listen(0, "127.0.0.1"), "listening");
@@ -92,10 +93,10 @@ export async function restateBaseline(): Promise<Backend> {
   await postJson(`${process.env.BENCH_RESTATE_ADMIN}/deployments`, { uri });
   return {
     runChain: async () => Number(await postJson(`${storeUrl}/bench/chain`, {})),
-    pauses: {
-      start: (kind, id) => postJson(`${storeUrl}/pause/${id}/run/send`, kind),
-      signal: (id) => postJson(`${storeUrl}/pause/${id}/go`, {}),
-      countFinished: () => finishedCount,
+    jobs: {
+      invoke: (input) => postJson(`${storeUrl}/job/${input.id}/run`, input),
+      submit: (input) => postJson(`${storeUrl}/job/${input.id}/run/send`, input),
+      signal: (id) => postJson(`${storeUrl}/job/${id}/go`, {}),
     },
   };
 }
@@ -117,6 +118,19 @@ export async function dbosBaseline(): Promise<Backend> {
     return count;
   };
   const workflow = DBOS.registerWorkflow(chain, { name: "chain" });
+  const steps = {
+    task: (name: string, work: () => unknown) => DBOS.runStep(async () => work(), { name }),
+    sleep: (ms: number) => DBOS.sleep(ms),
+    waitForSignal: () => DBOS.recv("go", 600),
+  };
+  const job = DBOS.registerWorkflow((input: JobInput) => runJob(input, steps), { name: "job" });
   await DBOS.launch();
-  return { runChain: () => workflow() };
+  return {
+    runChain: () => workflow(),
+    jobs: {
+      invoke: (input) => DBOS.withNextWorkflowID(input.id, () => job(input)),
+      submit: (input) => DBOS.startWorkflow(job, { workflowID: input.id })(input),
+      signal: (id) => DBOS.send(id, true, "go"),
+    },
+  };
 }

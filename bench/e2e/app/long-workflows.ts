@@ -1,6 +1,6 @@
-/** An app whose workflows are large, live long, or pause once. */
+/** An app whose workflows are large or live long. */
 import type { Saver } from "../../../src/mod.ts";
-import { type Backend, type Binding, pauseMs } from "./backend.ts";
+import type { Backend, Binding } from "./backend.ts";
 import { importBuilt } from "./built-package.ts";
 
 const { workflow } = await importBuilt("");
@@ -8,7 +8,6 @@ const { workflow } = await importBuilt("");
 const result = "x".repeat(200);
 
 export async function workflowsBackend({ checkpointer }: Binding): Promise<Backend> {
-  let finishedCount = 0;
   const graphs = {
     sequence: workflow("sequence", async (size: number, ctx) => {
       for (let item = 0; item < size; item++) await ctx.task("item", () => result);
@@ -23,11 +22,6 @@ export async function workflowsBackend({ checkpointer }: Binding): Promise<Backe
       await ctx.sleep(1, { id: "rest" });
       return left > 1 ? ctx.continueAsNew(left - 1) : undefined;
     }),
-    pause: workflow("pause", async (kind: string, ctx) => {
-      await ctx.task("first", () => "a");
-      await (kind === "sleep" ? ctx.sleep(pauseMs, { id: "rest" }) : ctx.waitForSignal("go"));
-      await ctx.task("last", () => void finishedCount++);
-    }),
   };
   const { createApp } = await importBuilt("/app");
   const app = createApp({ graphs, store: checkpointer });
@@ -37,11 +31,6 @@ export async function workflowsBackend({ checkpointer }: Binding): Promise<Backe
       using reads = countReads(checkpointer);
       await (await app.graphs[name].submit(size)).result();
       return reads.bytes;
-    },
-    pauses: {
-      start: (kind, runId) => app.graphs.pause.submit(kind, { runId }),
-      signal: (runId) => app.graphs.pause.run(runId).signal("go", true),
-      countFinished: () => finishedCount,
     },
   };
 }

@@ -4,10 +4,9 @@ import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
 import process from "node:process";
 import { json } from "node:stream/consumers";
-import { setTimeout as sleep } from "node:timers/promises";
 import { getRequestListener } from "@hono/node-server";
 import { runConcurrently } from "../harness/run-concurrently.ts";
-import { type Backend, type ChatInput, chainLength, pauseMs, type WorkflowName } from "./backend.ts";
+import { type Backend, type ChatInput, chainLength, type WorkflowName } from "./backend.ts";
 import {
   bareBaseline,
   createAgentBaseline,
@@ -17,6 +16,7 @@ import {
   streamTextBaseline,
 } from "./baselines.ts";
 import { importBuilt, openSaver } from "./built-package.ts";
+import { type CaseName, cases } from "./jobs.ts";
 
 const [app, port, ...workers] = process.argv.slice(2) as [string, string, ...string[]];
 
@@ -32,6 +32,8 @@ const backends = {
   raft: native,
   turn: async () => (await import("./turn-route.ts")).turnBackend(await connect()),
   workflows: async () => (await import("./long-workflows.ts")).workflowsBackend(await connect()),
+  jobs: async () => (await import("./native-jobs.ts")).jobsBackend(1),
+  replicas: async () => (await import("./native-jobs.ts")).jobsBackend(2),
   hosted: async () => (await import("./hosted-graphs.ts")).hostedBackend(await connect()),
 };
 
@@ -53,7 +55,7 @@ if (app === "service") {
   const routes: Record<string, typeof streamChat> = {
     "/chains": runChains,
     "/workflows": runWorkflow,
-    "/pauses": runPauses,
+    "/cases": runCase,
   };
   // A failure is an unhandled rejection, which ends this process and fails the benchmark.
   const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
@@ -107,18 +109,7 @@ async function runWorkflow(backend: Backend, request: IncomingMessage, response:
   response.end(JSON.stringify(await backend.runWorkflow!(name, size)));
 }
 
-async function runPauses({ pauses }: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {
-  const { kind, runs } = (await json(request)) as { kind: string; runs: number };
-  const { start, signal, countFinished } = pauses!;
-  const ids = Array.from({ length: runs }, () => crypto.randomUUID());
-  const finalCount = countFinished() + runs;
-  await runConcurrently(runs, 64, (index) => start(kind, ids[index]!));
-  if (kind === "signal") {
-    await sleep(pauseMs);
-    await runConcurrently(runs, 64, (index) => signal(ids[index]!));
-  }
-  // Waiting for each result would add a subscriber's cost. The last half second covers what follows a run's last task.
-  while (countFinished() < finalCount) await sleep(50);
-  await sleep(500);
-  response.end(JSON.stringify(ids));
+async function runCase({ jobs }: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {
+  const { name, size } = (await json(request)) as { name: CaseName; size: number };
+  response.end(JSON.stringify(await cases[name](jobs!, size)));
 }

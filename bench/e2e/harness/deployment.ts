@@ -1,3 +1,4 @@
+import { randomBytes } from "node:crypto";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -26,6 +27,9 @@ export interface System {
   /** The workers' runtime. The application always runs on Node. */
   readonly runtime?: RuntimeName;
   readonly store?: StoreKind;
+  readonly encrypted?: boolean;
+  /** The system of the same workload that this one is compared with. */
+  readonly peer?: string;
 }
 
 /** A store, workers and an application, as separate processes with default flags. */
@@ -67,6 +71,7 @@ export async function deploy(
   };
 
   if (system.deepAgent) env.BENCH_DEEP_AGENT = "true";
+  if (system.encrypted) env.AGENTMATIC_ENCRYPTION_KEYS = `bench:${randomBytes(32).toString("base64")}`;
   if (system.tasks) env.BENCH_TASKS = "1";
   if (system.provider) {
     const modelPort = await freePort();
@@ -111,15 +116,16 @@ async function stopProcess(child: Child): Promise<void> {
   await child.kill();
 }
 
-/** Runs `work`, and returns its results with the CPU milliseconds that each cost. The load generator is not counted. */
+/** Runs `work`, and returns its results with the CPU milliseconds that each operation cost. The load generator is not counted. */
 export async function measureCpu<T>(
   { app, workers, store }: Deployment,
   work: () => Promise<T[]>,
+  operations?: number,
 ): Promise<{ results: T[]; cpu: Row }> {
   const sample = () =>
     [[app], workers, [store]].map((group) => sum(group.map(({ pid }) => (pid ? cpuTimeMs(pid) : 0))));
   const before = sample();
   const results = await work();
-  const used = sample().map((ms, index) => (ms - before[index]!) / results.length);
+  const used = sample().map((ms, index) => (ms - before[index]!) / (operations ?? results.length));
   return { results, cpu: { "CPU ms": sum(used), app: used[0]!, workers: used[1]!, store: used[2]! } };
 }

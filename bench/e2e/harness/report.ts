@@ -21,6 +21,19 @@ export function medianRow(samples: readonly Row[]): Row {
   return row;
 }
 
+/**
+ * Adds each row's CPU time as a multiple of its peer's, if that was measured. The column `peer` names another system with the same case and
+ * number of users, or another case of the same system.
+ */
+export function addRatios(rows: readonly Row[]): Row[] {
+  return rows.map(({ peer, ...row }) => {
+    const isPeer = ({ system, case: name, users }: Row) =>
+      system === row.system ? name === peer : system === peer && name === row.case && users === row.users;
+    const baseMs = peer && rows.find(isPeer)?.["CPU ms"];
+    return baseMs ? { ...row, ratio: `${(Number(row["CPU ms"]) / Number(baseMs)).toFixed(2)} × ${peer}` } : row;
+  });
+}
+
 export function markdownTable(rows: readonly Row[]): string {
   const columns = [...new Set(rows.flatMap(Object.keys))];
   const lines = [

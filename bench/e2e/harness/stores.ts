@@ -1,5 +1,6 @@
 /** Starts an empty store for one deployment. Every server syncs to disk before it acknowledges a write. */
 
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -23,7 +24,11 @@ export interface Store {
 export async function startStore(kind: StoreKind, folder: string, cleanup: AsyncDisposableStack): Promise<Store> {
   if (kind === "sqlite") return { url: `sqlite://${join(folder, "runs.db")}` };
   if (kind === "restate") return await startRestate(folder, cleanup);
-  if (kind === "redis") return { url: cleanup.use(await startRedis()).url };
+  if (kind === "redis") {
+    const pidfile = join(folder, "redis.pid");
+    const { url } = cleanup.use(await startRedis({ pidfile }));
+    return { url, pid: Number(readFileSync(pidfile, "utf8")) };
+  }
   const { url } = cleanup.adopt(await (kind === "s3" ? startS3() : startPostgres()), (server) => server.stop());
   if (kind === "postgres") {
     return { url, pid: await queryNumber(url, "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1)") };
