@@ -285,9 +285,13 @@ it("lists each question once in the inbox, and searches runs without their child
       expect(threads.map(({ threadId }) => threadId.replace(/~.*/, " child")).sort()).toEqual(expected);
     }, 30_000);
   await expectThreads(false, ["leaves child", "relays", "relays child", "waits", "waits child"]);
-  await expectThreads(true, ["leaves child", "relays", "waits child"]);
+  await expectThreads(true, ["leaves child", "relays"]);
   await api.cancel("relays");
-  await expectThreads(true, ["leaves child", "relays child", "waits child"]);
+  await expectThreads(true, ["leaves child", "relays child"]);
+  const findWaiting = async (reason: "child" | "signal") =>
+    (await data.searchRuns({ waitingFor: [reason] })).runs.map(({ threadId }) => threadId.replace(/~.*/, " child"));
+  expect([await findWaiting("child"), await findWaiting("signal")]).toEqual([["waits"], ["waits child"]]);
+  await expect(findWaiting("godot" as never)).rejects.toMatchObject({ code: "InvalidArgument" });
   const found = await data.searchRuns({ excludeChildren: true });
   expect(new Set(found.runs.map(({ threadId }) => threadId))).toEqual(new Set(Object.keys(inputs)));
 }, 90_000);
