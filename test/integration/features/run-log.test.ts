@@ -1,8 +1,9 @@
 /** The stored lines of `ctx.log`. `test/integration/data/run-log.test.ts` covers each saver, and retention. */
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { Agent, Annotation, MemorySaver, START, StateGraph, tool, workflow } from "../../../src/mod.ts";
+import { Agent, Annotation, Command, MemorySaver, START, StateGraph, tool, workflow } from "../../../src/mod.ts";
 import type { RunLog } from "../../../src/run/api/run-log-api.ts";
+import { isLogWrite } from "../../../src/storage/checkpoint/format/stored-log-lines.ts";
 import { limited } from "../../../src/storage/savers.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { invalidField } from "../../support/error-matchers.ts";
@@ -182,4 +183,27 @@ test("counts the lines of a burst, and those that the store refuses, without fai
   const { graphs, runs } = await inApp({ job }, limited(new MemorySaver(), { maxValueBytes: 1_500 }));
   await graphs.job.invoke(0, { threadId: "t", runId: "r" });
   expect(await runs.getLog({ runId: "r" })).toMatchObject({ lines: { length: 999 }, dropped: 1_503, cursor: 2_502 });
+});
+
+test("a pruned run starts its log again, and a fork gets no lines", async () => {
+  const saver = new MemorySaver();
+  const graph = new StateGraph({ text: Annotation<string>() })
+    .addNode("first", (_, ctx) => {
+      ctx.log.info("one");
+      ctx.log.info("two");
+      ctx.interrupt("First?");
+    })
+    .addNode("second", (_, ctx) => ctx.log.info(ctx.interrupt<string>("Second?")))
+    .addEdge(START, "first")
+    .addEdge("first", "second")
+    .compile({ name: "graph" });
+  const { graphs, runs } = await inApp({ graph }, saver);
+  await graphs.graph.invoke({}, { threadId: "t", runId: "r" });
+  await runs.fork({ threadId: "t", newThreadId: "copy" });
+  const countLines = async (threadId: string) => (await saver.get(threadId, ""))!.writes.filter(isLogWrite).length;
+  expect([await countLines("t"), await countLines("copy")]).toEqual([2, 0]);
+  await graphs.graph.invoke(new Command({ resume: "yes" }), { threadId: "t" });
+  await saver.prune({ threadId: "t" });
+  await graphs.graph.invoke(new Command({ resume: "three" }), { threadId: "t" });
+  expect(await runs.getLog({ runId: "r", after: 2 })).toMatchObject({ lines: [{ message: "three" }], cursor: 1 });
 });
