@@ -62,7 +62,8 @@ export async function runServer(given: string | undefined, flags: ServeFlags, wo
       ? await startLocalCluster(flags, { worker, module: project.path, logger })
       : await connectCluster(flags, logger);
   const { coordinator } = cluster;
-  await coordinator.declareSchedules(api?.graphs.map(({ plan }) => plan) ?? []).catch(async (thrown: unknown) => {
+  coordinator.loadedPlans = api?.graphs.map(({ plan }) => plan) ?? [];
+  await coordinator.declareSchedules(coordinator.loadedPlans).catch(async (thrown: unknown) => {
     await cluster.close();
     throw thrown;
   });

@@ -1,15 +1,18 @@
+import type { JsonValue } from "@bufbuild/protobuf";
 import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { client } from "../api/client.ts";
-import { type Schedule, toMs, toValue } from "../api/messages.ts";
+import { fromValue, type Schedule, toMs, toValue } from "../api/messages.ts";
 import { refreshMs, useGraphs } from "../api/queries.ts";
 import { ActionDialog } from "../components/action-dialog.tsx";
 import { ContextFields, toRunOptions } from "../components/context-fields.tsx";
 import { type Fields, JsonField, TextField } from "../components/form.tsx";
+import { JsonView } from "../components/json-view.tsx";
 import { IdLink } from "../components/labels.tsx";
 import { Page, Table } from "../components/page.tsx";
 import { Empty, QueryView } from "../components/query-view.tsx";
-import { formatTime } from "../format.ts";
+import { formatPreview, formatTime } from "../format.ts";
+import { navigate } from "../router.ts";
 
 export function SchedulesPage(): ReactNode {
   const query = useQuery({
@@ -30,7 +33,7 @@ export function SchedulesPage(): ReactNode {
             schedules.length === 0 ? (
               <Empty title="No schedules">A schedule starts a run at each tick of a cron expression.</Empty>
             ) : (
-              <Table columns={["Schedule", "Graph", "When", "Next run", "Last run", "Actions"]}>
+              <Table columns={["Schedule", "When", "Input", "Next run (local time)", "Last run", "Actions"]}>
                 {schedules.map((schedule) => (
                   <ScheduleRow key={schedule.scheduleId} {...schedule} />
                 ))}
@@ -44,34 +47,69 @@ export function SchedulesPage(): ReactNode {
 }
 
 function ScheduleRow(schedule: Schedule): ReactNode {
-  const { scheduleId, run, cron, timeZone, overlap, next, paused, lastRunId, skipped, problem } = schedule;
+  const { scheduleId, run, cron, timeZone, overlap, next, paused, declared, lastRunId, skipped, problem } = schedule;
   return (
-    <tr>
+    <tr className="wrapping-row schedule-row">
       <td>
         <strong>{scheduleId}</strong>
+        <div className="muted">
+          {run?.graph} {declared && <span className="tag">Declared in code</span>}
+        </div>
       </td>
-      <td>{run?.graph}</td>
       <td>
-        <code className="tag">{cron || "once"}</code> <span className="muted">{cron && (timeZone || "UTC")}</span>
-        {overlap === "skip" && <span className="muted">, no overlap</span>}
+        <code className="tag">{cron || "once"}</code>
+        <div className="muted">
+          {cron && (timeZone || "UTC")}
+          {overlap === "skip" && ", no overlap"}
+        </div>
       </td>
-      <td>{paused ? "Paused" : formatTime(toMs(next))}</td>
-      <td className="fill">
-        <IdLink page="runs" id={lastRunId} />{" "}
-        {skipped && <span className="muted">Skipped {formatTime(toMs(skipped))} </span>}
-        <span className="error-text" title={problem}>
-          {problem}
-        </span>
+      <td className="fill" data-label="Input">
+        {run?.input ? <InputPreview input={fromValue(run.input, "")} /> : "–"}
+      </td>
+      <td data-label="Next run">{paused ? "Paused" : formatTime(toMs(next))}</td>
+      <td data-label="Last run">
+        <IdLink page="runs" id={lastRunId} />
+        {skipped && <div className="muted">Skipped {formatTime(toMs(skipped))}</div>}
+        {problem && <div className="error-text">{problem}</div>}
       </td>
       <td className="narrow">
-        <ActionDialog
-          label={paused ? "Resume" : "Pause"}
-          title={`${paused ? "Resume" : "Pause"} ${scheduleId}?`}
-          confirm={paused ? "Resume schedule" : "Pause schedule"}
-          action={() => (paused ? client.resumeSchedule({ scheduleId }) : client.pauseSchedule({ scheduleId }))}
-        >
-          <p>Ticks that fall into a pause start no run. Runs that have already started continue.</p>
-        </ActionDialog>{" "}
+        <ScheduleActions {...schedule} />
+      </td>
+    </tr>
+  );
+}
+
+function InputPreview({ input }: { input: JsonValue }): ReactNode {
+  return (
+    <details>
+      <summary className="mono">{formatPreview(JSON.stringify(input))}</summary>
+      <JsonView value={input} />
+    </details>
+  );
+}
+
+/** A declared schedule cannot be deleted here, because its code would store it again. */
+function ScheduleActions({ scheduleId, run, cron, paused, declared }: Schedule): ReactNode {
+  const runNow = async () => navigate("runs", { id: (await client.runSchedule({ scheduleId })).run!.runId });
+  return (
+    <>
+      {cron && (
+        <ActionDialog label="Run now" title={`Run ${scheduleId} now?`} confirm="Start run" action={runNow}>
+          <p>
+            This starts one more run of {run?.graph}. The schedule {paused ? "stays paused" : "keeps its times"}.
+          </p>
+          {run?.input && <JsonView value={fromValue(run.input, "")} />}
+        </ActionDialog>
+      )}{" "}
+      <ActionDialog
+        label={paused ? "Resume" : "Pause"}
+        title={`${paused ? "Resume" : "Pause"} ${scheduleId}?`}
+        confirm={paused ? "Resume schedule" : "Pause schedule"}
+        action={() => (paused ? client.resumeSchedule({ scheduleId }) : client.pauseSchedule({ scheduleId }))}
+      >
+        <p>Ticks that fall into a pause start no run. Runs that have already started continue.</p>
+      </ActionDialog>{" "}
+      {!declared && (
         <ActionDialog
           label="Delete"
           tone="danger"
@@ -81,8 +119,8 @@ function ScheduleRow(schedule: Schedule): ReactNode {
         >
           <p>Runs that it has already started continue.</p>
         </ActionDialog>
-      </td>
-    </tr>
+      )}
+    </>
   );
 }
 

@@ -72,11 +72,13 @@ it("serves a native module with tokens and probes, and exits on SIGTERM despite 
   expect(await child.stop(60_000)).toMatchObject({ code: 0 });
 });
 
-it("fires a workflow's schedule, also for a workflow with a key, and refuses an invalid one", async () => {
+it("fires a workflow's schedule, also on demand and with a key, and refuses invalid schedules", async () => {
   const cwd = createProject({
     "agentmatic.config.mjs": `import { workflow } from ${JSON.stringify(join(root, "src/mod.ts"))};
       const schedule = { cron: process.env.CRON ?? "* * * * * *", input: { shop: "berlin" } };
-      export const sync = workflow({ name: "sync", key: ({ shop }) => shop, schedule }, ({ shop }) => shop);`,
+      const validate = (value) => (value.shop ? { value } : { issues: [{ path: ["shop"], message: "is required" }] });
+      const input = { "~standard": { version: 1, vendor: "test", validate } };
+      export const sync = workflow({ name: "sync", input, key: ({ shop }) => shop, schedule }, ({ shop }) => shop);`,
   });
   const server = await startServer(cwd, ["serve", "--workers", "1"]);
   await using child = server.child;
@@ -84,6 +86,12 @@ it("fires a workflow's schedule, also for a workflow with a key, and refuses an 
   const lastRunId = async () => (await get("/schedules")).schedules[0].lastRunId;
   await expect.poll(lastRunId, { timeout: 60_000 }).toBeDefined();
   expect(await get(`/runs/${await lastRunId()}/result`)).toMatchObject({ output: "berlin" });
+  const body = JSON.stringify({ cron: "0 7 * * *", run: { graph: "sync", input: {} } });
+  const headers = { "content-type": "application/json" };
+  const put = await fetch(new URL("/schedules/daily", server.apiUrl), { method: "PUT", headers, body });
+  expect(await put.text()).toContain("run.input.shop: is required");
+  const command = [cli, "schedules", "run", "workflow.sync", "--server", new URL(server.apiUrl).host];
+  expect((await run(process.execPath, command, { cwd, ...startupTimeout })).output).toMatch(/^workflow\.sync@/);
   await child.stop(60_000);
   const args = [cli, "serve", "--workers", "1", "--listen", "127.0.0.1:0"];
   const refused = await run(process.execPath, args, { cwd, env: { CRON: "daily" }, ...startupTimeout });

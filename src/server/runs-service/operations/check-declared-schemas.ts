@@ -7,6 +7,7 @@ import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-c
 import { checkSignalPayload } from "../../../engine/graph/declared-schemas.ts";
 import { type Plan, START } from "../../../engine/graph/execution-plan.ts";
 import { parseWithSchema } from "../../../engine/graph/standard-schema.ts";
+import type { ScheduleRequest } from "../../../run/api/runs-api.ts";
 import type { SignalRequest } from "../../../run/request/signal-request.ts";
 import { currentGraph } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
@@ -19,6 +20,19 @@ import { readCurrentRun, readLastAdmitted } from "../../../storage/waits/chain/r
 export async function checkDeclaredInput({ loadedPlans }: CoordinatorCore, request: BoundRequest): Promise<void> {
   const schema = findPlan(loadedPlans, request.graph)?.channels.get(START)?.schema;
   if (schema) await parseWithSchema(schema, decodeValue(request.input), "input");
+}
+
+/** Throws `InvalidArgument`, because such an input would fail the run of every tick. */
+export async function checkScheduledInput(
+  { loadedPlans }: CoordinatorCore,
+  { graph: name, version, input = {} }: ScheduleRequest["run"],
+): Promise<void> {
+  const plan =
+    typeof version === "string"
+      ? findPlan(loadedPlans, { name, version })
+      : loadedPlans.find((plan) => plan.name === name);
+  const schema = plan?.channels.get(START)?.schema;
+  if (schema) await parseWithSchema(schema, input, "run.input");
 }
 
 /** Throws `InvalidArgument`. A thread without a run has no workflow yet, so it takes any signal. */
