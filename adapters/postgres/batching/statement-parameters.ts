@@ -3,6 +3,7 @@
 import { invalid } from "../../../src/errors.ts";
 import { initialState } from "../../../src/run/lifecycle/state-transitions.ts";
 import type { RunState } from "../../../src/run/run-record.ts";
+import { checkDocument, type DocumentPut } from "../../../src/run/store/document-store-interface.ts";
 import type { Admission } from "../../../src/run/store/run-store-interface.ts";
 import type { Claimer } from "../../../src/run/store/thread-claim-types.ts";
 import { packChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
@@ -48,6 +49,7 @@ export class BatchedCommit {
     checkText("fence.nonce", commit.fence.nonce);
     if (checkpoint) checkCheckpoint(checkpoint, commit.seq);
     for (const write of writes) checkWrite(write);
+    commit.newDocuments?.forEach(checkDocument);
     const tooBig = checkSizes(commit);
     if (tooBig) throw tooBig;
     this.commit = commit;
@@ -86,11 +88,13 @@ function checkCheckpoint(checkpoint: NewCheckpoint, seq: number): void {
 export function shapeOf(entries: readonly BatchedCommit[]): CommitShape {
   const useFastPath = !entries.some(({ needsDiagnosis }) => needsDiagnosis);
   const only = useFastPath && entries.length === 1 ? entries[0]!.commit.checkpoint : undefined;
+  const documents = entries.some(({ commit }) => commit.newDocuments?.length);
   return {
     form: only ? "one" : useFastPath ? "many" : "diagnostic",
     isRoot: only?.ns === "",
-    writes: entries.some(({ commit }) => commit.writes !== undefined && commit.writes.length > 0),
+    writes: documents || entries.some(({ commit }) => commit.writes !== undefined && commit.writes.length > 0),
     ends: entries.some(({ commit }) => commit.finish !== undefined),
+    documents,
   };
 }
 
@@ -119,12 +123,24 @@ function commitValues({ commit, versions, written, outcome }: BatchedCommit, end
   return values;
 }
 
-export function commitParameters(entries: readonly BatchedCommit[], { form, writes, ends }: CommitShape): Parameter[] {
+export function commitParameters(entries: readonly BatchedCommit[], shape: CommitShape): Parameter[] {
+  const { form, writes, ends, documents } = shape;
   const rows = entries.map((entry) => commitValues(entry, ends));
   const columns = ends ? [...commitColumns, ...finishColumns] : commitColumns;
   const parameters = form === "one" ? rows[0]! : batchTableParameters(columns, rows);
   if (writes) parameters.push(...writeColumns(entries.map(({ commit }) => commit.writes ?? [])));
+  if (documents) parameters.push(...documentColumns(entries.map(({ commit }) => commit.newDocuments ?? [])));
   return parameters;
+}
+
+/** Takes the documents of each entry. */
+function documentColumns(groups: readonly (readonly DocumentPut[])[]): string[] {
+  const documents = groups.flat();
+  return [
+    intArray(groups.flatMap((group, index) => group.map(() => index + 1))),
+    ...(["key", "version", "expected"] as const).map((field) => textArray(documents.map((each) => each[field]))),
+    byteArray(documents.map(({ value }) => value)),
+  ];
 }
 
 function fenceColumns(entries: readonly { readonly fence: Fence }[]): string[] {
@@ -150,7 +166,7 @@ function encodeSources(checkpoint: NewCheckpoint, ownSeq: number): string {
 
 type WriteKey = Pick<TaskWrites, "ns" | "checkpointId" | "taskId" | "kind">;
 
-export function putWritesParameters(entries: readonly TaskWritesRequest[]): string[] {
+export function putWritesParameters(entries: readonly TaskWritesRequest[], documents: boolean): string[] {
   const keys = listRequiredWrites(entries);
   return [
     ...fenceColumns(entries),
@@ -162,6 +178,7 @@ export function putWritesParameters(entries: readonly TaskWritesRequest[]): stri
       entries.map(({ writes }) => writes),
       entries.map(({ fence }) => fence.threadId),
     ),
+    ...(documents ? documentColumns(entries.map(({ replaceDocument: put }) => (put ? [put] : []))) : []),
   ];
 }
 

@@ -60,6 +60,8 @@ export interface CommitShape {
   readonly isRoot: boolean;
   readonly writes: boolean;
   readonly ends: boolean;
+  /** Only with `writes`, whose parameters come first. */
+  readonly documents: boolean;
 }
 
 export function commit(schema: string, unfenced: boolean, shape: CommitShape): string {
@@ -71,7 +73,8 @@ export function commit(schema: string, unfenced: boolean, shape: CommitShape): s
  * Affects one row if the commit is accepted, and none otherwise. It uses scalar parameters, because executor startup
  * dominates the cost of so small a statement.
  */
-function commitOne(schema: string, unfenced: boolean, { isRoot, writes, ends }: CommitShape): string {
+function commitOne(schema: string, unfenced: boolean, shape: CommitShape): string {
+  const { isRoot, ends } = shape;
   const columns = ends ? [...commitColumns, ...finishColumns] : commitColumns;
   const typed = columns.map(([name, type], at) => [name, `$${at + 1}::${name === "sources" ? "bigint[]" : type}`]);
   const e: Readonly<Record<string, string>> = Object.fromEntries(typed);
@@ -83,7 +86,7 @@ function commitOne(schema: string, unfenced: boolean, { isRoot, writes, ends }: 
         AND h.commit_id IS NOT DISTINCT FROM ${e.expected} AND h.seq = ${e.my_seq} - 1
         ${ends ? `AND h.active_run = ${e.ends} AND h.waiting = 0` : ""}
       RETURNING h.thread_id, 1 AS n
-    )${writes ? `, kept AS (${upsertWrites(schema, columns.length + 1, "moved")})` : ""}
+    )${attachmentCtes(schema, columns.length + 1, shape)}
     ${ends ? `, ${finishRunCte(schema, `${e.ends}`, `${e.end_status}`, `${e.outcome}`)}` : ""}
     INSERT INTO ${schema}.checkpoints (${checkpointColumns})
     SELECT thread_id, ${e.my_seq}, ${e.my_epoch}, ${e.ns}, ${e.checkpoint_id}, ${e.parent_id}, ${e.run_id}, ${e.step},
@@ -97,7 +100,8 @@ const checkpointColumns = `thread_id, seq, epoch, ns, checkpoint_id, parent_id, 
  * Returns one row listing the accepted commits. The UPDATE locks heads in join order, which matches the sorted entries
  * only under `plannerSettings` (P18).
  */
-function commitMany(schema: string, unfenced: boolean, { writes, ends }: CommitShape): string {
+function commitMany(schema: string, unfenced: boolean, shape: CommitShape): string {
+  const { ends } = shape;
   const columns = ends ? [...commitColumns, ...finishColumns] : commitColumns;
   return `WITH moved AS (
       UPDATE ${schema}.threads h SET commit_id = e.my_commit, seq = e.my_seq, ${setLastUsed("e.at_ms")},
@@ -109,9 +113,24 @@ function commitMany(schema: string, unfenced: boolean, { writes, ends }: CommitS
         ${ends ? "AND (e.ends IS NULL OR (h.active_run = e.ends AND h.waiting = 0))" : ""}
       RETURNING e.*
     ), stored AS (${insertCheckpoints(schema, unfenced)})
-    ${writes ? `, kept AS (${upsertWrites(schema, nextParameterNumber(columns), "moved")})` : ""}
+    ${attachmentCtes(schema, nextParameterNumber(columns), shape)}
     ${ends ? `, ${finishRunCte(schema, "m.ends", "m.end_status", "m.outcome")}` : ""}
     SELECT ${acceptedSummary} FROM moved`;
+}
+
+/** Stores the pending writes and new documents of the commits that `moved` accepted, from parameters starting at `$at`. */
+function attachmentCtes(schema: string, at: number, { writes, documents }: CommitShape): string {
+  if (!writes) return "";
+  const kept = `, kept AS (${upsertWrites(schema, at, "moved")})`;
+  if (!documents) return kept;
+  return `${kept}, created AS (INSERT INTO ${schema}.documents (key, version, value)
+      SELECT u.key, u.version, u.value FROM ${acceptedDocuments(at + writeTypes.length, "moved")})`;
+}
+
+/** Joins the documents `u`, from five array parameters starting at `$at`, to the entries in the relation `held`. */
+function acceptedDocuments(at: number, held: string): string {
+  const arrays = ["int", "text", "text", "text", "bytea"].map((type, index) => `$${at + index}::${type}[]`).join(", ");
+  return `unnest(${arrays}) AS u (n, key, version, expected, value) JOIN ${held} m ON m.n = u.n`;
 }
 
 /** Selects the number of accepted entries and their comma-separated ordinals. */
@@ -143,7 +162,8 @@ function setCurrentCheckpoint(entry: string): string {
  * Returns the ordinal and verdict of each entry whose thread exists. `done` means that an earlier attempt already
  * stored this commit (P7).
  */
-function commitDiagnostic(schema: string, unfenced: boolean, { writes, ends }: CommitShape): string {
+function commitDiagnostic(schema: string, unfenced: boolean, shape: CommitShape): string {
+  const { ends } = shape;
   const columns = ends ? [...commitColumns, ...finishColumns] : commitColumns;
   return `WITH verdicts AS MATERIALIZED (${selectVerdicts(schema, unfenced, columns, ends)}), moved AS (
       UPDATE ${schema}.threads h SET commit_id = j.my_commit, seq = j.my_seq, ${setLastUsed("j.at_ms")},
@@ -152,7 +172,7 @@ function commitDiagnostic(schema: string, unfenced: boolean, { writes, ends }: C
       FROM verdicts j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
       RETURNING j.*
     ), stored AS (${insertCheckpoints(schema, unfenced)})
-    ${writes ? `, kept AS (${upsertWrites(schema, nextParameterNumber(columns), "moved")})` : ""}
+    ${attachmentCtes(schema, nextParameterNumber(columns), shape)}
     ${ends ? `, ${finishRunCte(schema, "m.ends", "m.end_status", "m.outcome")}` : ""}
     SELECT n, 'ok', ${ends ? notifySql(schema, "ending AND next_run IS NOT NULL") : "NULL"} FROM moved
     UNION ALL SELECT n, verdict, NULL FROM verdicts WHERE verdict <> 'ok'`;
@@ -193,15 +213,31 @@ function finishRunCte(schema: string, run: string, status: string, outcome: stri
 }
 
 /** Returns the ordinals of the entries whose fence is valid, and whose earlier commits and writes have survived (P32). */
-export function putWrites(schema: string, unfenced: boolean): string {
+export function putWrites(schema: string, unfenced: boolean, documents: boolean): string {
   const columns: Columns = [...fenceColumns, ["after_seq", "bigint"]];
   const keysAt = nextParameterNumber(columns);
+  const writesAt = keysAt + writeKeyColumns.length;
   const isIntact = "h.seq >= e.after_seq AND e.thread_id NOT IN (SELECT thread_id FROM lost)";
   const condition = unfenced ? "" : `WHERE ${fenceIsValid("e")} AND ${isIntact}`;
   return `WITH lost AS MATERIALIZED (${selectLostWrites(schema, keysAt)}), held AS MATERIALIZED (
       SELECT e.n, e.thread_id FROM ${lockedEntries(schema, columns)} ${condition}
-    ), kept AS (${upsertWrites(schema, keysAt + writeKeyColumns.length, "held")})
+    ), kept AS (${upsertWrites(schema, writesAt, "held")})
+    ${documents ? `, ${replaceDocumentsCtes(schema, writesAt + writeTypes.length)}` : ""}
     SELECT n FROM held`;
+}
+
+/**
+ * Skips a locked document, because waiting for it with the threads locked could deadlock with a batch of documents (P18). The array
+ * keeps a plan that was made for an empty table from scanning the whole index.
+ */
+function replaceDocumentsCtes(schema: string, at: number): string {
+  return `unchanged AS MATERIALIZED (
+      SELECT u.* FROM ${acceptedDocuments(at, "held")} CROSS JOIN LATERAL (
+        SELECT FROM ${schema}.documents t WHERE t.key = u.key AND t.version = u.expected FOR UPDATE SKIP LOCKED) t
+    ), replaced AS (
+      UPDATE ${schema}.documents d SET version = u.version, value = u.value FROM unchanged u
+      WHERE d.key = u.key AND d.key = ANY (ARRAY(SELECT key FROM unchanged))
+    )`;
 }
 
 const writeKeyColumns = ["thread_id", "ns", "checkpoint_id", "task_id", "kind"];
@@ -214,10 +250,11 @@ function selectLostWrites(schema: string, at: number): string {
       WHERE (SELECT 1 FROM ${schema}.writes w WHERE ${isSame}) IS NULL`;
 }
 
+const writeTypes = ["int", "text", "text", "text", "text", "text", "bytea"];
+
 /** Upserts pending writes from seven array parameters starting at `$at`, for the entries in the relation `held`. */
 function upsertWrites(schema: string, at: number, held: string): string {
-  const types = ["int", "text", "text", "text", "text", "text", "bytea"];
-  const arrays = types.map((type, index) => `$${at + index}::${type}[]`).join(", ");
+  const arrays = writeTypes.map((type, index) => `$${at + index}::${type}[]`).join(", ");
   return `INSERT INTO ${schema}.writes (thread_id, ns, checkpoint_id, task_id, kind, path, data)
       SELECT m.thread_id, w.ns, w.checkpoint_id, w.task_id, w.kind, w.path, w.data
       FROM unnest(${arrays}) AS w (n, ns, checkpoint_id, task_id, kind, path, data) JOIN ${held} m ON m.n = w.n

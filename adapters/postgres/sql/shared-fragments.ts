@@ -39,3 +39,6 @@ function channelOf(schema: string): string {
 
 /** The server's time in Unix milliseconds. */
 export const readClock = "SELECT (extract(epoch FROM clock_timestamp()) * 1000)::bigint";
+
+/** A promoted standby has another start time. So does a restarted server, which may have been restored from a backup. */
+export const readIncarnation = "SELECT extract(epoch FROM pg_postmaster_start_time())::text";

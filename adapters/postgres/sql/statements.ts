@@ -22,6 +22,7 @@ export interface Statements
   readonly renew: string;
   readonly unlocked: string;
   readonly putWrites: string;
+  readonly putWritesAndDocuments: string;
   commit(shape: CommitShape): string;
   readonly head: string;
   readonly commits: string;
@@ -41,7 +42,8 @@ export function statements(name: string, unfenced: boolean): Statements {
     renew: renew(schema),
     unlocked: `SELECT h.thread_id FROM unnest($1::text[]) AS e (thread_id) CROSS JOIN LATERAL (
       SELECT t.thread_id FROM ${schema}.threads t WHERE t.thread_id = e.thread_id FOR UPDATE SKIP LOCKED) h`,
-    putWrites: putWrites(schema, unfenced),
+    putWrites: putWrites(schema, unfenced, false),
+    putWritesAndDocuments: putWrites(schema, unfenced, true),
     commit: memoizeByShape((shape) => commit(schema, unfenced, shape)),
     head: `SELECT commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND seq > 0`,
     commits: listCommitsSql(schema),
@@ -68,8 +70,8 @@ const forms: readonly CommitShape["form"][] = ["one", "many", "diagnostic"];
 function memoizeByShape(make: (shape: CommitShape) => string): (shape: CommitShape) => string {
   const texts: string[] = [];
   return (shape) => {
-    const { form, isRoot, writes, ends } = shape;
-    const at = (isRoot ? 1 : 0) + (writes ? 2 : 0) + (ends ? 4 : 0) + forms.indexOf(form) * 8;
+    const { form, isRoot, writes, ends, documents } = shape;
+    const at = (isRoot ? 1 : 0) + (writes ? 2 : 0) + (ends ? 4 : 0) + (documents ? 8 : 0) + forms.indexOf(form) * 16;
     texts[at] ??= make(shape);
     return texts[at];
   };

@@ -19,6 +19,7 @@ import {
   syncThreadRow,
 } from "../sql/statements.ts";
 import { checkText, checkTime } from "../sql/validate-values.ts";
+import * as documents from "./documents.ts";
 import { finish } from "./runs.ts";
 import { cacheRowId, findThread, isFenceValid } from "./thread-row.ts";
 
@@ -70,6 +71,7 @@ export function writeCommit(session: SqliteSession, prepared: PreparedCommit, un
   if (!skipsThreadUpdate) session.sql(setHead).run(...headColumns(commit, row));
   if (checkpoint) storeCheckpoint(session, row, prepared, unfenced, skipsThreadUpdate ? commit.commitId : null);
   if (writes) for (const write of writes) insertWrite(session, row, write);
+  for (const document of commit.newDocuments ?? []) documents.put(session, document);
   if (end) {
     finish(session, end);
     session.threadRowIds.delete(fence.threadId);
@@ -79,12 +81,13 @@ export function writeCommit(session: SqliteSession, prepared: PreparedCommit, un
 
 export function putWrites(
   session: SqliteSession,
-  { fence, writes }: TaskWritesRequest,
+  { fence, writes, replaceDocument: document }: TaskWritesRequest,
   unfenced: boolean,
 ): WriteResult {
   const thread = findThread(session, fence.threadId);
   if (!thread || !(unfenced || isFenceValid(thread, fence))) throw fencedOut(fence);
   for (const write of writes) insertWrite(session, thread.id, write);
+  if (document && documents.find(session, document.key)?.version === document.expected) documents.put(session, document);
   return ok;
 }
 

@@ -13,13 +13,14 @@
  */
 
 import { AgentmaticError } from "../../errors.ts";
+import type { DocumentPut } from "../../run/store/document-store-interface.ts";
 import { isDone } from "../../storage/checkpoint/commit-types.ts";
 import type { Commit, TaskWrites, TaskWritesRequest } from "../../storage/checkpoint/saver.ts";
 import { maxRepeatedBytes, SavedWrites, splitIntoBatches, totalBytes } from "./saved-writes.ts";
 
 type WriteKey = NonNullable<TaskWritesRequest["afterWrites"]>[number];
 type SendCommit = (commit: Commit) => Promise<void>;
-type SendWrites = (request: Pick<TaskWritesRequest, "writes" | "afterWrites">) => Promise<void>;
+type SendWrites = (request: Omit<TaskWritesRequest, "fence">) => Promise<void>;
 
 /** A request that names more writes goes first and alone. Otherwise every task of a fan-out would name the whole previous one. */
 const maxSharedKeys = 16;
@@ -48,7 +49,7 @@ export class PendingWriteChain {
     this.#send = send;
   }
 
-  async append(given: readonly TaskWrites[]): Promise<void> {
+  async append(given: readonly TaskWrites[], replaceDocument?: DocumentPut): Promise<void> {
     for (let earlier = this.#blockerOf(given); earlier; earlier = this.#blockerOf(given)) await earlier;
     const receipt = this.#unstoredReceipt?.();
     const writes = receipt ? [receipt, ...given] : given;
@@ -58,7 +59,7 @@ export class PendingWriteChain {
     const afterWrites = [...this.#latest];
     this.#saved.add(writes);
     const answers = added ? this.#saved.selectCurrent(this.#answers) : [];
-    const request = this.#sendOrRepair([...answers, ...writes], afterWrites);
+    const request = this.#sendOrRepair([...answers, ...writes], afterWrites, replaceDocument);
     const isExclusive =
       added &&
       (answers.length > 0 || afterWrites.length > maxSharedKeys || (receipt?.data.length ?? 0) > maxSharedReceiptBytes);
@@ -80,6 +81,12 @@ export class PendingWriteChain {
     // Only the key is passed on, because the data has yet to be encrypted.
     const { ns, checkpointId, taskId, kind } = added;
     this.#latest.add({ ns, checkpointId, taskId, kind });
+  }
+
+  /** Takes answers that have not been sent. The next result or commit repeats them like any others. */
+  addAnswers(answers: readonly TaskWrites[]): void {
+    this.#saved.add(answers);
+    this.#answers = [...this.#answers, ...answers];
   }
 
   /** Whether an empty commit must precede the next one, whose checkpoint makes the writes in `obsoleteNs` obsolete. */
@@ -142,9 +149,9 @@ export class PendingWriteChain {
     return this.#repair ?? this.#exclusiveRequest ?? (mayOvertake ? this.#repeatingCommit : undefined);
   }
 
-  async #sendOrRepair(writes: readonly TaskWrites[], afterWrites: readonly WriteKey[]): Promise<void> {
+  async #sendOrRepair(writes: readonly TaskWrites[], afterWrites: readonly WriteKey[], replaceDocument?: DocumentPut): Promise<void> {
     try {
-      await this.#send({ writes, afterWrites });
+      await this.#send({ writes, afterWrites, ...(replaceDocument && { replaceDocument }) });
     } catch (thrown) {
       if (afterWrites.length === 0 || !AgentmaticError.is(thrown, "FencedOut")) throw thrown;
       // If the claim itself is lost, these requests fail in the same way.

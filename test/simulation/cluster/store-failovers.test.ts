@@ -70,11 +70,11 @@ function createPlans() {
   return [listener, fan, echo, parent, jobs].map(({ plan }) => plan);
 }
 
-function start(seed: number) {
+function start(seed: number, isLikePostgres: boolean) {
   const sim = new Simulator(generator(seed));
   const cluster = new ChaoticCluster(sim, { graphs: createPlans() });
   const { store } = cluster.world;
-  const failovers = new StoreFailovers(cluster.world, failoversMs);
+  const failovers = new StoreFailovers(cluster.world, failoversMs, isLikePostgres);
   const saver = new MemorySaver({ store });
   cluster.startAll();
 
@@ -111,8 +111,8 @@ function start(seed: number) {
   return { sim, store, saver, send, submit, finish, succeeded, valuesOf };
 }
 
-async function checkParents(seed: number): Promise<void> {
-  const { sim, submit, finish, succeeded, valuesOf } = start(seed);
+async function checkParents(seed: number, isLikePostgres: boolean): Promise<void> {
+  const { sim, submit, finish, succeeded, valuesOf } = start(seed, isLikePostgres);
   const runIds = ["a", "b"];
   for (const [index, runId] of runIds.entries())
     sim.after(index * 5_000, () => void submit({ graph: "parent", runId }));
@@ -132,11 +132,13 @@ test.each([
   ["loses a signal whose call the parent then stores as finished", 15],
   ["loses the parent's first commit, before another makes it replay", 11],
   ["loses a child's admission twice", 148],
-])("parents continue after a failover that %s", (_title, seed) => checkParents(seed));
+])("parents continue after a failover that %s", (_title, seed) => checkParents(seed, false));
 
-describe.each(seeds)("seed %i", (seed) => {
+const cases = seeds.flatMap((seed) => [[seed, false] as const, [seed, true] as const]);
+
+describe.each(cases)("seed %i, like Postgres: %s", (seed, isLikePostgres) => {
   test("every wait ends, and every signal that survived arrives once and in order", async () => {
-    const { sim, store, saver, send, submit, finish, succeeded, valuesOf } = start(seed);
+    const { sim, store, saver, send, submit, finish, succeeded, valuesOf } = start(seed, isLikePostgres);
     const threadIds = ["a", "b"];
     void Promise.all(
       threadIds.map(async (threadId) => {
@@ -159,7 +161,7 @@ describe.each(seeds)("seed %i", (seed) => {
   });
 
   test("no task's result outlives the state that it was computed from", async () => {
-    const { sim, submit, finish, succeeded, valuesOf } = start(seed);
+    const { sim, submit, finish, succeeded, valuesOf } = start(seed, isLikePostgres);
     const runIds = ["a", "b", "c", "d", "e", "f"];
     for (const [index, runId] of runIds.entries()) sim.after(index * 2_000, () => void submit({ graph: "fan", runId }));
 
@@ -170,10 +172,10 @@ describe.each(seeds)("seed %i", (seed) => {
     }
   });
 
-  test("every parent gets the results of its own children", () => checkParents(seed));
+  test("every parent gets the results of its own children", () => checkParents(seed, isLikePostgres));
 
   test("every held run gets its turn, once and in order", async () => {
-    const { sim, submit, finish, succeeded, valuesOf } = start(seed);
+    const { sim, submit, finish, succeeded, valuesOf } = start(seed, isLikePostgres);
     const numbers = [1, 2, 3, 4, 5, 6];
     void (async () => {
       for (const job of numbers) {

@@ -1,5 +1,9 @@
 /** Promotes a lagging replica again and again: the store loses its latest writes, while every process keeps its memory. */
+
+import type { DocumentPut } from "../../../src/run/store/document-store-interface.ts";
 import type { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
+import type { Saver, WriteResult } from "../../../src/storage/checkpoint/saver.ts";
+import { overrideMethods } from "../../../src/util/override-methods.ts";
 import type { SimCluster } from "./simulated-cluster.ts";
 
 const maxLagMs = 1_000;
@@ -45,15 +49,19 @@ export class StoreFailovers {
   #lag: { readonly restore: () => void; readonly promoted: PromiseWithResolvers<void>; calls: number } | undefined;
   #nextAtMs = 0;
 
-  /** Replication stops at a random store call, and the replica takes over a few calls later, in mid-operation. */
-  constructor(world: SimCluster, untilMs: number) {
+  /**
+   * Replication stops at a random store call, and the replica takes over a few calls later, in mid-operation.
+   *
+   * @param isLikePostgres Whether the store has an incarnation, and writes documents in its fenced writes.
+   */
+  constructor(world: SimCluster, untilMs: number, isLikePostgres = false) {
     const { sim } = world;
     this.#world = world;
     // The checker's rules assume that stored data never goes back.
     world.checker.onStoreCall = () => {};
     const open = world.open;
     world.open = () =>
-      new Proxy(open(), {
+      new Proxy(isLikePostgres ? this.#likePostgres(open()) : open(), {
         get: (target, key) => {
           const value = Reflect.get(target, key, target) as unknown;
           if (typeof value !== "function") return value;
@@ -77,6 +85,30 @@ export class StoreFailovers {
   /** Resolves once no failover can lose what has been written so far. */
   replicated(): Promise<void> {
     return this.#lag?.promoted.promise ?? Promise.resolve();
+  }
+
+  /** No simulated event falls between a fenced write and its documents. */
+  #likePostgres(saver: Saver): Saver {
+    const { documents } = this.#world.store;
+    const put = async (results: readonly WriteResult[], groups: readonly (readonly DocumentPut[])[]) => {
+      for (const document of groups.filter((_, index) => results[index]!.ok).flat())
+        if ((documents.get(document.key)?.version ?? null) === document.expected) await saver.putDocument(document);
+      return results;
+    };
+    return overrideMethods<Saver>(saver, {
+      writesDocuments: true,
+      readIncarnation: async () => String(this.count),
+      commit: async (batch) =>
+        put(
+          await saver.commit(batch),
+          batch.map(({ newDocuments = [] }) => newDocuments),
+        ),
+      putWrites: async (batch) =>
+        put(
+          await saver.putWrites(batch),
+          batch.map(({ replaceDocument }) => (replaceDocument ? [replaceDocument] : [])),
+        ),
+    });
   }
 
   #stopReplication(): void {

@@ -18,7 +18,16 @@ interface Node {
 /** These tables are small enough to scan. */
 const small = new Set(["meta", "members"]);
 /** These statements take many entries at once. */
-const batches = new Set(["admit", "claim", "commit", "putWrites", "renew", "writeDocuments", "writeIndexedDocuments"]);
+const batches = new Set([
+  "admit",
+  "claim",
+  "commit",
+  "putWrites",
+  "putWritesAndDocuments",
+  "renew",
+  "writeDocuments",
+  "writeIndexedDocuments",
+]);
 
 test("statements planned on empty tables use an index condition on every table that grows", async () => {
   await using fixture = await PostgresFixture.open();
@@ -30,7 +39,11 @@ test("statements planned on empty tables use an index condition on every table t
     const either = [true, false];
     const forms = ["one", "many", "diagnostic"] as const;
     const shapes = forms.flatMap((form) =>
-      either.flatMap((isRoot) => either.flatMap((writes) => either.map((ends) => ({ form, isRoot, writes, ends })))),
+      either.flatMap((isRoot) =>
+        either.flatMap((writes) =>
+          either.flatMap((ends) => either.map((documents) => ({ form, isRoot, writes, ends, documents }))),
+        ),
+      ),
     );
     const texts: [string, string][] = Object.entries(all).flatMap(([name, text]): [string, string][] => {
       if (name === "commit") return shapes.map((shape) => [`commit ${JSON.stringify(shape)}`, all.commit(shape)]);

@@ -8,7 +8,7 @@ import { erase, RunExpiry, ThreadExpiry } from "../../../../src/storage/savers.t
 import { readRunStanding } from "../../../../src/storage/waits/chain/run-standing.ts";
 import { generator } from "../../../support/seed.ts";
 import { ChaoticCluster } from "../chaotic-cluster.ts";
-import { SimProcess, Simulator } from "../simulated-cluster.ts";
+import { type SimCluster, SimProcess, Simulator } from "../simulated-cluster.ts";
 import { generateSubmissions, type Job, type Submission } from "./generate-jobs.ts";
 import { isErased, JobModel, type ModelRun, ttlMs } from "./job-model.ts";
 import { defineWorkflows, signalName } from "./job-workflows.ts";
@@ -30,12 +30,14 @@ export class JobSimulation {
   readonly #operator: SimProcess;
   readonly #answers: Set<string> = new Set();
 
-  constructor(seed: number) {
+  /** `replaceStore` may give the cluster another store than its memory one. */
+  constructor(seed: number, replaceStore?: (world: SimCluster) => void) {
     this.sim = new Simulator(generator(seed));
     this.model = new JobModel(this.sim, () => this.cluster.world.checker);
     const graphs = defineWorkflows(this.model, 1);
     const workflowKeys = new Map(graphs.map(({ name, key }) => [name, key]));
     this.cluster = new ChaoticCluster(this.sim, { graphs, workflowKeys, slots: 3, queue: { max: 4 } });
+    replaceStore?.(this.cluster.world);
     this.#store = this.cluster.world.open();
     this.#operator = new SimProcess(this.sim, "operator");
   }
