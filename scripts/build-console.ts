@@ -14,7 +14,7 @@ const sources = [
   "adapters/host/auth/oidc-vendors.ts",
   "src/server/rpc/gen/agentmatic/**/*.ts",
   "src/run/api/{child-runs-api,describe-retry-preview,run-labels}.ts",
-  "src/run/child-ids.ts",
+  "src/run/{child-ids,ids}.ts",
   "src/run/errors/halting-refusals.ts",
   "src/run/versions/graph-version.ts",
   "src/storage/feed/message-tracker.ts",

@@ -6,6 +6,7 @@ import { useGraphs, usePermissions } from "./api/queries.ts";
 import { DialogHost } from "./components/action-dialog.tsx";
 import { ErrorBoundary } from "./components/error-boundary.tsx";
 import { InboxCount } from "./components/inbox-count.tsx";
+import { OutcomeList } from "./components/outcome-list.tsx";
 import { Page } from "./components/page.tsx";
 import { Empty } from "./components/query-view.tsx";
 import { ThemeToggle } from "./components/theme-toggle.tsx";
@@ -71,6 +72,7 @@ export function App(): ReactNode {
       <ErrorBoundary key={`${page} ${params.id}`}>
         <DialogHost>{Detail && params.id ? <Detail id={params.id} /> : <Main />}</DialogHost>
       </ErrorBoundary>
+      <OutcomeList />
     </div>
   );
 }

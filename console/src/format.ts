@@ -12,6 +12,11 @@ export function formatTime(ms: number | undefined): string {
   return ms ? timeFormat.format(ms) : "–";
 }
 
+/** Returns "" if the server knows no name. */
+export function formatAnswerer({ subject, user, caller }: { subject: string; user: string; caller: string }): string {
+  return [...new Set([user, subject || caller])].filter(Boolean).join(" via ");
+}
+
 export function formatCount(count: number, noun: string): string {
   return `${count.toLocaleString()} ${noun}${count === 1 ? "" : "s"}`;
 }

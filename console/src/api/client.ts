@@ -36,6 +36,11 @@ export function setToken(next: string | undefined): void {
   location.reload();
 }
 
+/** `randomUUID` would need HTTPS. */
+export function randomKey(): string {
+  return [...crypto.getRandomValues(new BigUint64Array(2))].map((part) => part.toString(36)).join("");
+}
+
 export function hasCode(error: unknown, code: Code): boolean {
   return error instanceof ConnectError && error.code === code;
 }

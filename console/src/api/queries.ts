@@ -101,15 +101,17 @@ export interface StateKey {
   readonly ns?: string;
 }
 
-/** State can be megabytes, so it is not polled. A new `revision` fetches it again. */
+/** State can be megabytes, so it is not polled. A new `revision` fetches it again, and meanwhile the old one stays, with its forms. */
 export function useThreadState(key: StateKey, revision = "", enabled = true) {
+  const stateKey = JSON.stringify(key);
   return useQuery({
-    queryKey: ["state", key, revision],
+    queryKey: ["state", stateKey, revision],
     queryFn: async ({ signal }) => {
       const state = (await client.getState(key, { signal })).state!;
       return { ...state, values: valuesOf(state) };
     },
     enabled,
+    placeholderData: (previous, query) => (query?.queryKey[1] === stateKey ? previous : undefined),
     structuralSharing: false,
   });
 }

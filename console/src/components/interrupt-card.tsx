@@ -1,14 +1,15 @@
 import type { JsonValue } from "@bufbuild/protobuf";
-import { type ReactNode, useState } from "react";
+import { type ReactNode, useEffect, useState } from "react";
 import { labelWait } from "../../../src/run/api/run-labels.ts";
-import { fromValue, type Interrupt, isObject } from "../api/messages.ts";
-import { useAction } from "../api/queries.ts";
+import { fromValue, type Interrupt, isObject, type RunError } from "../api/messages.ts";
+import { useAction, usePermissions } from "../api/queries.ts";
+import { type Answer, withoutInterruptId } from "../api/send-answer.ts";
 import { formatDuration, formatPreview } from "../format.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { AnswerForm } from "./answer-form.tsx";
 import { JsonField, TextField } from "./form.tsx";
 import { JsonView } from "./json-view.tsx";
-import { ErrorNotice } from "./notice.tsx";
+import { ActionError, Notice } from "./notice.tsx";
 import { Card } from "./page.tsx";
 
 /** A request to run tools, and the resume values that answer it. */
@@ -21,9 +22,11 @@ interface Approval {
 }
 
 interface Actions {
-  readonly resume: (answers: JsonValue) => Promise<unknown>;
-  /** Without it, a signal wait gets its payload as an answer. */
-  readonly signal?: (name: string, payload: JsonValue, interruptId: string) => Promise<unknown>;
+  readonly send: (answer: Answer) => Promise<unknown>;
+  /** Set while the questions may have changed. */
+  readonly isOutdated: boolean;
+  /** Why the run's latest answer was rejected, whoever sent it. */
+  readonly rejection?: RunError | undefined;
 }
 
 /** The value of an interrupt that a timer or a signal ends. */
@@ -39,14 +42,24 @@ const skipLabels: Readonly<Record<string, string>> = { sleep: "Wake now", start:
 
 /** A fan-out can ask thousands of questions at once. */
 const cardsPerPage = 20;
+/** Longer than a double click, whose second click would otherwise answer the question that has moved under the pointer. */
+const settleMs = 600;
 
 export function InterruptCards({ interrupts, ...actions }: Actions & { interrupts: readonly Interrupt[] }): ReactNode {
   const [limit, setLimit] = useState(cardsPerPage);
   const questions = interrupts.filter((interrupt) => !isChildWait(interrupt));
+  const layout = actions.isOutdated ? undefined : questions.slice(0, limit).map(keyOf).join();
+  const [settledLayout, setSettledLayout] = useState<string>();
+  useEffect(() => {
+    setSettledLayout(undefined);
+    const timer = setTimeout(() => setSettledLayout(layout), settleMs);
+    return () => clearTimeout(timer);
+  }, [layout]);
+  const isOutdated = actions.isOutdated || layout !== settledLayout;
   return (
     <>
       {questions.slice(0, limit).map((interrupt) => (
-        <InterruptCard key={interrupt.id} interrupt={interrupt} {...actions} />
+        <InterruptCard key={keyOf(interrupt)} interrupt={interrupt} {...actions} isOutdated={isOutdated} />
       ))}
       {questions.length > limit && (
         <button type="button" className="link" onClick={() => setLimit(limit + cardsPerPage)}>
@@ -57,31 +70,38 @@ export function InterruptCards({ interrupts, ...actions }: Actions & { interrupt
   );
 }
 
-function InterruptCard({ interrupt, resume, signal }: Actions & { interrupt: Interrupt }): ReactNode {
+/** LangGraph.js gives all interrupts of a task one ID. */
+function keyOf({ id, value, valueJson }: Interrupt): string {
+  return JSON.stringify([id, fromValue(value, valueJson)]);
+}
+
+function InterruptCard({ interrupt, send, isOutdated, rejection }: Actions & { interrupt: Interrupt }): ReactNode {
   const value = fromValue(interrupt.value, interrupt.valueJson);
   const approval = toApproval(value);
   const wait = toWait(value);
-  // Naming the interrupt keeps an outdated page from answering a later one.
-  const answer = (given: JsonValue) =>
-    wait?.name && signal ? signal(wait.name, given, interrupt.id) : resume({ [interrupt.id]: given });
-  const { mutate, error, isPending } = useAction(async (read: () => JsonValue) => await answer(read()));
-  const schemaJson = interrupt.responseSchemaJson;
+  const title = approval ? `Approve ${approval.tool}?` : titleOf(value);
   const shown = shownValueOf(interrupt);
+  const answer = (given: JsonValue) =>
+    send({ interruptId: interrupt.id, value: given, title: typeof shown === "string" ? formatPreview(shown) : title });
+  const { mayWrite } = usePermissions();
+  const { mutate, error, isPending } = useAction(async (read: () => JsonValue) => await answer(read()));
+  const isBusy = isPending || isOutdated;
+  const schemaJson = interrupt.responseSchemaJson;
   const note = wait && describeWait(wait);
   if (wait && wait.type !== "signal") {
-    const skip = (
-      <button type="button" disabled={isPending} onClick={() => mutate(() => true)}>
+    const skip = mayWrite && (
+      <button type="button" disabled={isBusy} onClick={() => mutate(() => true)}>
         {skipLabels[wait.type]}
       </button>
     );
     return (
-      <Card title={titleOf(value)} note={note} actions={skip} tone="warn">
-        <ErrorNotice error={error} />
+      <Card title={title} note={note} actions={skip} tone="warn">
+        <ActionError error={error} />
       </Card>
     );
   }
   return (
-    <Card title={approval ? `Approve ${approval.tool}?` : titleOf(value)} note={note} tone="warn">
+    <Card title={title} note={note} tone="warn">
       <div className="stack padded">
         {typeof shown === "string" ? <p className="question verbatim">{shown}</p> : !wait && <JsonView value={shown} />}
         {interrupt.inputWithDefaultsJson && (
@@ -90,19 +110,22 @@ function InterruptCard({ interrupt, resume, signal }: Actions & { interrupt: Int
             <JsonView value={approval?.input ?? null} />
           </details>
         )}
-        <ErrorNotice error={error} />
-        {approval ? (
+        <ActionError error={error} />
+        {!error && rejection?.field === `resume.${interrupt.id}` && (
+          <Notice tone="bad" title="The last answer was rejected">
+            {withoutInterruptId(rejection.message, interrupt.id)}
+          </Notice>
+        )}
+        {!mayWrite ? (
+          <p className="muted">Answering needs the "run" permission.</p>
+        ) : approval ? (
           <div className="row">
-            <button
-              type="button"
-              className="primary"
-              disabled={isPending}
-              onClick={() => mutate(() => approval.approve)}
-            >
+            <button type="button" className="primary" disabled={isBusy} onClick={() => mutate(() => approval.approve)}>
               Approve
             </button>
             <ActionDialog
               label="Edit"
+              disabled={isBusy}
               title={`Edit the call to ${approval.tool}`}
               confirm="Approve with changes"
               action={({ input }) => answer(approval.edit(JSON.parse(input!)))}
@@ -111,6 +134,7 @@ function InterruptCard({ interrupt, resume, signal }: Actions & { interrupt: Int
             </ActionDialog>
             <ActionDialog
               label="Reject"
+              disabled={isBusy}
               tone="danger"
               title={`Reject the call to ${approval.tool}?`}
               confirm="Reject call"
@@ -122,7 +146,7 @@ function InterruptCard({ interrupt, resume, signal }: Actions & { interrupt: Int
         ) : (
           <AnswerForm
             schema={schemaJson === undefined ? undefined : JSON.parse(schemaJson)}
-            isBusy={isPending}
+            isBusy={isBusy}
             isSignal={wait !== undefined}
             onAnswer={mutate}
           />

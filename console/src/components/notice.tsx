@@ -46,5 +46,6 @@ function titleOf(error: unknown): string {
   if (isDisconnected(error)) return "Disconnected";
   if (hasCode(error, Code.NotFound)) return "Not found";
   if (hasCode(error, Code.Unauthenticated)) return "Sign in again";
+  if (hasCode(error, Code.InvalidArgument) || hasCode(error, Code.FailedPrecondition)) return "Refused";
   return hasCode(error, Code.PermissionDenied) ? "Not permitted" : "Request failed";
 }

@@ -1,7 +1,7 @@
 import type { ReactNode } from "react";
 import { callForEach, omitChildrenOfSelected } from "../api/bulk-actions.ts";
 import { client } from "../api/client.ts";
-import { canRetry, isHalted, isUnfinished, type Run, RunStatus } from "../api/messages.ts";
+import { canRetry, isHalted, isUnfinished, type Run, RunStatus, statusName } from "../api/messages.ts";
 import { formatCount } from "../format.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { PlainRetryPreview } from "./retry-preview.tsx";
@@ -45,13 +45,23 @@ export function RunActions({ runs, onDone }: { runs: readonly Run[]; onDone: () 
         title={`${cancel}?`}
         confirm={cancel}
         disabled={cancellable.length === 0}
-        action={(_fields, progress) =>
-          callForEach((runId) => client.cancel({ runId }), cancellable, progress).then(onDone)
-        }
+        action={(_fields, progress) => callForEach(cancelRun, cancellable, progress).then(onDone)}
       >
         <p>The current step is aborted, and open questions are closed. Checkpoints are kept, so you can retry later.</p>
         {childNote}
       </ActionDialog>
     </>
   );
+}
+
+/** The API leaves a run that has ended as it is, which must not look like a cancellation. */
+async function cancelRun(runId: string): Promise<void> {
+  const run = (await client.cancel({ runId })).run!;
+  if (
+    !isUnfinished(run) &&
+    run.status !== RunStatus.INTERRUPTED &&
+    run.status !== RunStatus.CANCELLED &&
+    !isHalted(run.error)
+  )
+    throw new Error(`The run was not cancelled, because it had already ended as ${statusName(run.status)}.`);
 }

@@ -2,7 +2,7 @@ import type { PropsWithChildren, ReactNode } from "react";
 import { labelRun } from "../../../src/run/api/run-labels.ts";
 import { isHalted, type Run, type RunError, type RunWait } from "../api/messages.ts";
 import { formatCount } from "../format.ts";
-import { Tags } from "./labels.tsx";
+import { IdLink, Tags } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
 
 /** The start of a message that says where it was thrown. */
@@ -13,9 +13,20 @@ export function WaitNotice({ waiting }: { waiting: RunWait | undefined }): React
     waiting && (
       <Notice tone="info" title={labelRun({ status: "", waiting }, Date.now())}>
         {waiting.message}
+        {waiting.blockedBy.map(({ runId, reason }) => (
+          <div key={runId}>
+            Behind <IdLink page="runs" id={runId} />: {labelHolder(reason)}
+          </div>
+        ))}
       </Notice>
     )
   );
+}
+
+function labelHolder(reason: string): string {
+  if (reason === "halted") return "Halted until it is retried or cancelled";
+  if (reason === "signal") return "Waiting for a signal";
+  return labelRun({ status: reason, waiting: reason === "running" ? undefined : { reason } }, Date.now());
 }
 
 /** A `title` names the failing task, and `children` are the actions that the failure allows. */

@@ -1,19 +1,27 @@
 import { type ReactNode, useId, useState } from "react";
-import { client } from "../api/client.ts";
-import { fromValue, isObject, toValue } from "../api/messages.ts";
+import { client, randomKey } from "../api/client.ts";
+import { fromValue, type Interrupt, isObject, RunStatus, toValue } from "../api/messages.ts";
 import { useThreadState } from "../api/queries.ts";
+import { sendAnswer } from "../api/send-answer.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { type Fields, parseJsonOrText, TextField } from "./form.tsx";
 
-export function SignalDialog({ threadId }: { threadId: string }): ReactNode {
-  const send = async ({ name, payload, idempotencyKey }: Fields) => {
-    const value = toValue(payload ? parseJsonOrText(payload) : null);
-    const { duplicate } = await client.signal({ threadId, name, payload: value, idempotencyKey });
-    if (duplicate) throw new Error("The thread has already received this signal. Change the key to send another.");
+export function SignalDialog({ threadId, runId }: { threadId: string; runId: string }): ReactNode {
+  const send = async ({ name = "", payload, idempotencyKey }: Fields) => {
+    const value = payload ? parseJsonOrText(payload) : null;
+    const isWaiting = (await client.get({ runId })).run?.status === RunStatus.INTERRUPTED;
+    const open = isWaiting ? (await client.getState({ threadId })).state!.interrupts : [];
+    const wait = open.find((interrupt) => signalOf(interrupt) === name);
+    // Only the worker has the wait's schema, and it tells the sender of an answer what is wrong.
+    if (wait) await sendAnswer({ threadId, runId }, { interruptId: wait.id, value, title: `Signal ${name}` });
+    else await client.signal({ threadId, runId, name, payload: toValue(value), idempotencyKey });
   };
   return (
-    <ActionDialog label="Signal" title="Send a signal" confirm="Send signal" disabled={!threadId} action={send}>
-      <p>The thread keeps the signal until a node waits for its name.</p>
+    <ActionDialog label="Signal" title="Send a signal" confirm="Send signal" disabled={!runId} action={send}>
+      <p>
+        The run keeps the signal until it waits for that name. If the payload then fails its schema, the signal is
+        discarded.
+      </p>
       <SignalFields threadId={threadId} />
     </ActionDialog>
   );
@@ -21,11 +29,9 @@ export function SignalDialog({ threadId }: { threadId: string }): ReactNode {
 
 function SignalFields({ threadId }: { threadId: string }): ReactNode {
   const listId = useId();
-  // Confirming again after a lost response must not send a second signal. `randomUUID` would need HTTPS.
-  const [key] = useState(() => crypto.getRandomValues(new BigUint64Array(1))[0]!.toString(36));
-  const awaited = (useThreadState({ threadId }).data?.interrupts ?? [])
-    .map(({ value, valueJson }) => fromValue(value, valueJson))
-    .flatMap((value) => (isObject(value) && value.type === "signal" ? String(value.name) : []));
+  // Confirming again after a lost response must not send a second signal.
+  const [key] = useState(randomKey);
+  const awaited = (useThreadState({ threadId }).data?.interrupts ?? []).flatMap((each) => signalOf(each) ?? []);
   return (
     <>
       <TextField label="Name" name="name" list={listId} defaultValue={awaited[0]} required />
@@ -38,7 +44,12 @@ function SignalFields({ threadId }: { threadId: string }): ReactNode {
         Payload
         <textarea className="mono" name="payload" rows={4} spellCheck={false} placeholder="Text or JSON" />
       </label>
-      <TextField label="Idempotency key" name="idempotencyKey" defaultValue={key} required />
+      <input type="hidden" name="idempotencyKey" value={key} />
     </>
   );
+}
+
+function signalOf({ value, valueJson }: Interrupt): string | undefined {
+  const wait = fromValue(value, valueJson);
+  return isObject(wait) && wait.type === "signal" ? String(wait.name) : undefined;
 }

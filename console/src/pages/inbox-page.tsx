@@ -3,7 +3,7 @@ import { chatMessagesOf } from "../api/chat-messages.ts";
 import { type SearchThreadsResponse, type Thread, toMs } from "../api/messages.ts";
 import { useInbox, useThreadState } from "../api/queries.ts";
 import { Chat } from "../components/chat.tsx";
-import { isChildWait, summarizeInterrupt } from "../components/interrupt-card.tsx";
+import { isQuestion, summarizeInterrupt } from "../components/interrupt-card.tsx";
 import { JsonView } from "../components/json-view.tsx";
 import { IdLink } from "../components/labels.tsx";
 import { Card, Page } from "../components/page.tsx";
@@ -31,27 +31,30 @@ function Inbox({ threads }: SearchThreadsResponse): ReactNode {
   const [firstId] = useState(threads[0]?.threadId);
   const { thread: selectedId = firstId } = useRoute().params;
   const selected = threads.find(({ threadId }) => threadId === selectedId);
-  if (threads.length === 0)
-    return (
-      <div className="card">
-        <Empty title="Nothing is waiting">Interrupts and tool approvals appear here.</Empty>
-      </div>
-    );
+  // A thread leaves the list while it checks an answer. Its forms stay, hidden, in case it comes back.
+  const [latest, setLatest] = useState(selected);
+  if (selected && selected !== latest) setLatest(selected);
   return (
-    <div className="split">
-      <nav className="card choices inbox-list" aria-label="Waiting threads">
-        {threads.map((thread) => (
-          <InboxRow key={thread.threadId} thread={thread} isSelected={thread === selected} />
-        ))}
-      </nav>
-      <div className="stack">
-        {selected ? (
-          <InboxItem key={selectedId} thread={selected} />
-        ) : (
-          <Empty title="Select a thread">Answered threads leave the list.</Empty>
-        )}
+    <>
+      {threads.length === 0 && (
+        <div className="card">
+          <Empty title="Nothing is waiting">Questions and tool approvals appear here.</Empty>
+        </div>
+      )}
+      <div className="split" hidden={threads.length === 0}>
+        <nav className="card choices inbox-list" aria-label="Waiting threads">
+          {threads.map((thread) => (
+            <InboxRow key={thread.threadId} thread={thread} isSelected={thread === selected} />
+          ))}
+        </nav>
+        <div className="stack">
+          {!selected && <Empty title="Select a thread">Answered threads leave the list.</Empty>}
+          <div hidden={!selected}>
+            {latest && <InboxItem key={latest.threadId} thread={selected ?? { ...latest, status: "busy" }} />}
+          </div>
+        </div>
       </div>
-    </div>
+    </>
   );
 }
 
@@ -72,7 +75,7 @@ function InboxRow({ thread, isSelected }: { thread: Thread; isSelected: boolean 
 
 function FirstQuestion({ thread: { threadId, updatedAt } }: { thread: Thread }): ReactNode {
   const { data } = useThreadState({ threadId }, String(toMs(updatedAt)));
-  const [first, ...others] = data?.interrupts.filter((interrupt) => !isChildWait(interrupt)) ?? [];
+  const [first, ...others] = data?.interrupts.filter(isQuestion) ?? [];
   if (!first) return data && <strong className="one-line">Stopped before {[...new Set(data.next)].join(", ")}</strong>;
   const { title, preview } = summarizeInterrupt(first);
   return (
@@ -93,7 +96,7 @@ function InboxItem({ thread }: { thread: Thread }): ReactNode {
       {(state) => (
         <div className="beside">
           <div className="stack">
-            <PendingInput thread={thread} state={state} />
+            <PendingInput thread={thread} state={state} isOutdated={query.isPlaceholderData} />
           </div>
           <Card
             title={messages.length > 0 ? "Conversation" : "State"}

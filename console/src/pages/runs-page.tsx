@@ -19,11 +19,22 @@ import {
 } from "../components/search-controls.tsx";
 import { useSeen } from "../components/use-seen.ts";
 import { formatCost, formatDuration, formatTime } from "../format.ts";
-import { href, navigate, type Params, useRoute } from "../router.ts";
+import { href, navigate, type Params, setParams, useRoute } from "../router.ts";
 import { useRunSummary } from "./run/use-run-summary.ts";
 
 const { QUEUED, RUNNING, INTERRUPTED, SUCCEEDED, FAILED, DEAD, CANCELLED } = RunStatus;
 const statuses = [QUEUED, RUNNING, INTERRUPTED, SUCCEEDED, FAILED, DEAD, CANCELLED];
+
+/** The reasons of `RunWait` that each choice finds. */
+const waits: Readonly<Record<string, string[]>> = {
+  "an answer": ["answer", "deadline"],
+  "a signal": ["signal"],
+  "a time": ["sleep", "start", "retry"],
+  children: ["child"],
+  "a limit": ["limit"],
+  "its thread": ["thread"],
+  "a worker": ["no-worker", "capacity", "residency", "version"],
+};
 
 export function RunsPage(): ReactNode {
   const { params } = useRoute();
@@ -35,6 +46,18 @@ export function RunsPage(): ReactNode {
   return (
     <Page title="Runs" actions={openById}>
       <SearchFilters statuses={statuses.map(statusName)}>
+        <select
+          aria-label="Waiting for"
+          value={params.waiting ?? ""}
+          onChange={({ target }) => setParams({ waiting: target.value, after: "" })}
+        >
+          <option value="">Waiting or not</option>
+          {Object.keys(waits).map((name) => (
+            <option key={name} value={name}>
+              Waiting for {name}
+            </option>
+          ))}
+        </select>
         <ChildFilter noun="runs" />
         <input
           key={`user ${params.user}`}
@@ -163,5 +186,6 @@ function toRunSearch(params: Params) {
     statuses: statuses.filter((status) => statusName(status) === params.status),
     excludeChildren: excludesChildren(params),
     user: params.user,
+    waitingFor: waits[params.waiting ?? ""] ?? [],
   };
 }

@@ -5,9 +5,15 @@ import { isThenable, parseWithSchema, type StandardSchema } from "./standard-sch
 
 /** Returns undefined if the graph takes any signal. Throws `InvalidArgument` for a name that it does not declare. */
 export function findSignalSchema({ name: graph, signalSchemas }: Plan, name: string): StandardSchema | undefined {
-  if (!signalSchemas || signalSchemas.has(name)) return signalSchemas?.get(name);
-  const declared = [...signalSchemas.keys()].join(", ") || "none";
-  throw invalid("name", `workflow "${graph}" has no signal "${name}" in its signals option, which lists: ${declared}`);
+  if (signalSchemas) checkSignalIsDeclared(graph, [...signalSchemas.keys()], name);
+  return signalSchemas?.get(name);
+}
+
+/** Throws `InvalidArgument`. */
+export function checkSignalIsDeclared(graph: string, declared: readonly string[], name: string): void {
+  if (declared.includes(name)) return;
+  const list = declared.join(", ") || "none";
+  throw invalid("name", `workflow "${graph}" has no signal "${name}" in its signals option, which lists: ${list}`);
 }
 
 /** Throws `InvalidArgument` for a signal that the workflow would never take. */

@@ -42,6 +42,8 @@ const authRetryAfterMs = 1_000;
 export function rethrowAsServiceError(thrown: unknown): never {
   if (!AgentmaticError.is(thrown, "Unauthenticated", "PermissionDenied")) throw thrown;
   const { message, details } = thrown;
+  // An error that names a field refuses the caller's request.
+  if (details.field !== undefined) throw thrown;
   const text = `A backend rejected the service's own credentials: ${message}`;
   throw new AgentmaticError("Unavailable", text, { details, retryAfterMs: authRetryAfterMs, cause: thrown });
 }

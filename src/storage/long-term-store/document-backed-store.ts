@@ -176,8 +176,8 @@ export class DocumentBackedStore implements ItemsApi {
     const shared = await this.#findShared(partition, request);
     if (shared && isSoleWriter(partition, shared)) await this.#delete(sharedPartition(partition), request);
     else if (shared && !(await hasItem(partition, request))) {
-      const text = 'The item is shared with other users. To delete it, declare memoryScope: "tenant".';
-      throw new AgentmaticError("PermissionDenied", text);
+      const text = 'The item is shared with other users. Delete it without a user, or declare memoryScope: "tenant".';
+      throw new AgentmaticError("PermissionDenied", text, { details: { field: "user" } });
     }
     await this.#delete(partition, request);
   }

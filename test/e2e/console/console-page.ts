@@ -50,7 +50,8 @@ export class ConsolePage {
   }
 
   async press(...buttons: string[]): Promise<void> {
-    for (const name of buttons) await this.page.click(`role=button[name="${name}"]`);
+    const reachable = "dialog[open], body:not(:has(dialog[open]))";
+    for (const name of buttons) await this.page.click(`${reachable} >> role=button[name="${name}"]`);
   }
 
   async see(text: string, within = "body"): Promise<void> {

@@ -2,6 +2,7 @@ import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { client } from "../../api/client.ts";
 import { toMs } from "../../api/messages.ts";
+import { usePermissions } from "../../api/queries.ts";
 import { parseFilter, withFields } from "../../components/form.tsx";
 import { JsonView } from "../../components/json-view.tsx";
 import { Card, Page } from "../../components/page.tsx";
@@ -19,6 +20,7 @@ const filters = { user: "User", tenant: "Tenant", zone: "Zone", filter: "Value: 
 /** Browses the long-term store. Listing scans it, so nothing here is polled. */
 export function MemoryPage(): ReactNode {
   const { params } = useRoute();
+  const { isTenant } = usePermissions();
   const { tenant, user, zone, namespace } = params;
   // A label may contain any character except a control character.
   const location = { scope: { tenant, user, zone }, prefix: namespace?.split("\n") ?? [] };
@@ -30,16 +32,18 @@ export function MemoryPage(): ReactNode {
     >
       <search>
         <form className="row" onSubmit={withFields((fields) => setParams({ ...fields, after: "", skip: "" }))}>
-          {Object.entries(filters).map(([name, label]) => (
-            <input
-              key={`${name} ${params[name]}`}
-              name={name}
-              aria-label={label}
-              placeholder={label}
-              defaultValue={params[name]}
-              pattern={name === "filter" ? ".+=.*" : undefined}
-            />
-          ))}
+          {Object.entries(filters)
+            .filter(([name]) => name !== "tenant" || !isTenant)
+            .map(([name, label]) => (
+              <input
+                key={`${name} ${params[name]}`}
+                name={name}
+                aria-label={label}
+                placeholder={label}
+                defaultValue={params[name]}
+                pattern={name === "filter" ? ".+=.*" : undefined}
+              />
+            ))}
           <button type="submit">Search</button>
         </form>
       </search>

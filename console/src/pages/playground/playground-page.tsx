@@ -3,7 +3,8 @@ import { type ReactNode, useRef, useState } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
 import { type GraphDescription, type Run, revisionOf, runStatusName, toValue } from "../../api/messages.ts";
-import { useAction, useGraphs, useRun, useThreadState } from "../../api/queries.ts";
+import { useAction, useGraphs, usePermissions, useRun, useThreadState } from "../../api/queries.ts";
+import { type Answer, sendAnswer } from "../../api/send-answer.ts";
 import { Chat } from "../../components/chat.tsx";
 import { ContextFields, toRunOptions } from "../../components/context-fields.tsx";
 import { readFields } from "../../components/form.tsx";
@@ -11,7 +12,7 @@ import { GraphView } from "../../components/graph-view.tsx";
 import { InterruptCards } from "../../components/interrupt-card.tsx";
 import { JsonView } from "../../components/json-view.tsx";
 import { IdLink, StatusBadge } from "../../components/labels.tsx";
-import { ErrorNotice } from "../../components/notice.tsx";
+import { ActionError, ErrorNotice } from "../../components/notice.tsx";
 import { Card, Page } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
 import { FailureNotice, WaitNotice } from "../../components/run-notices.tsx";
@@ -57,10 +58,11 @@ export function PlaygroundPage(): ReactNode {
 }
 
 /** Reads the questions from the thread's state, because a run's result does not have their schemas. */
-function Questions({ run, resume }: { run: Run; resume: (answers: JsonValue) => Promise<void> }): ReactNode {
+function Questions({ run, send }: { run: Run; send: (answer: Answer) => Promise<void> }): ReactNode {
+  const query = useThreadState({ threadId: run.threadId }, `${run.runId} ${revisionOf(run)}`);
   return (
-    <QueryView query={useThreadState({ threadId: run.threadId }, `${run.runId} ${revisionOf(run)}`)}>
-      {({ interrupts }) => <InterruptCards interrupts={interrupts} resume={resume} />}
+    <QueryView query={query}>
+      {({ interrupts }) => <InterruptCards interrupts={interrupts} send={send} isOutdated={query.isPlaceholderData} />}
     </QueryView>
   );
 }
@@ -82,9 +84,13 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
       run: (await client.submit({ ...readRequest(), input: toValue(readInput()) })).run?.runId,
     });
   });
-  const resume = async (answers: JsonValue) => {
-    const { run: resumed } = await client.resume({ ...readRequest(), answer: toValue(answers) });
-    setParams({ run: resumed?.runId, after: resumed?.after });
+  const { mayWrite } = usePermissions();
+  const send = async (answer: Answer) => {
+    const resumed = await sendAnswer(
+      { threadId: run!.threadId, runId: run!.runId, options: readRequest().options },
+      answer,
+    );
+    setParams({ run: resumed.runId, after: resumed.after });
   };
   return (
     <div className="split">
@@ -97,7 +103,7 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
             runId && (
               <>
                 <IdLink page="runs" id={runId} />
-                <SignalDialog threadId={run?.threadId ?? ""} />
+                <SignalDialog threadId={run?.threadId ?? ""} runId={run?.runId ?? ""} />
               </>
             )
           }
@@ -108,11 +114,12 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
         <WaitNotice
           waiting={polled?.status === run?.status && polled?.waiting?.reason !== "answer" ? polled?.waiting : undefined}
         />
-        <ErrorNotice error={submit.error ?? streamed.error} />
-        {run && streamed.result?.interrupts.length ? <Questions run={run} resume={resume} /> : null}
+        <ActionError error={submit.error} />
+        <ErrorNotice error={streamed.error} />
+        {run && streamed.result?.interrupts.length ? <Questions run={run} send={send} /> : null}
         <InputForms
           inputs={graph.inputs}
-          isBusy={submit.isPending || (runId !== undefined && !streamed.result)}
+          isBusy={!mayWrite || submit.isPending || (runId !== undefined && !streamed.result)}
           onSubmit={submit.mutate}
         />
         <details className="card">

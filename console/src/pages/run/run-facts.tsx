@@ -2,7 +2,15 @@ import type { ReactNode } from "react";
 import { type Run, type RunAnswer, type TimelineSpan, type TimelineStep, toMs } from "../../api/messages.ts";
 import { IdLink, Tags } from "../../components/labels.tsx";
 import { Facts } from "../../components/page.tsx";
-import { formatCost, formatCount, formatDuration, formatTime, formatTokens, sumOf } from "../../format.ts";
+import {
+  formatAnswerer,
+  formatCost,
+  formatCount,
+  formatDuration,
+  formatTime,
+  formatTokens,
+  sumOf,
+} from "../../format.ts";
 import type { ChildUsage } from "./use-child-usage.ts";
 import type { RunPart } from "./use-timeline.ts";
 import { VersionLabel } from "./version-label.tsx";
@@ -55,7 +63,7 @@ function describeCost(spans: readonly TimelineSpan[]): string {
   return total && unpriced > 0 ? `${total}, and ${formatCount(unpriced, "call")} without a price` : total;
 }
 
-function describeAnswer({ subject, user, caller, at }: RunAnswer): string {
-  const name = [...new Set([user, subject || caller])].filter(Boolean).join(" via ");
-  return `${formatTime(toMs(at))}${name && ` by ${name}`}`;
+function describeAnswer(answer: RunAnswer): string {
+  const name = formatAnswerer(answer);
+  return `${formatTime(toMs(answer.at))}${name && ` by ${name}`}`;
 }

@@ -1,10 +1,19 @@
 /** The top of a run's page: what the run needs now, or how it has ended. */
 import type { JsonValue } from "@bufbuild/protobuf";
-import { useQuery } from "@tanstack/react-query";
+import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
-import { fromValue, isObject, type Run, type RunError, RunStatus, revisionOf, toMs } from "../../api/messages.ts";
+import {
+  fromValue,
+  isObject,
+  isUnfinished,
+  type Run,
+  type RunError,
+  RunStatus,
+  revisionOf,
+  toMs,
+} from "../../api/messages.ts";
 import { refreshMs, useThreadState } from "../../api/queries.ts";
 import { Chat } from "../../components/chat.tsx";
 import { JsonView } from "../../components/json-view.tsx";
@@ -23,12 +32,13 @@ const maxFailedTasks = 20;
 export function RunOutcome({ run }: { run: Run }): ReactNode {
   if (run.status === RunStatus.SUCCEEDED) return <Output runId={run.runId} />;
   if (run.error?.reason === "replaced") return <Replaced />;
-  if (run.status === RunStatus.INTERRUPTED) return <OpenWaits run={run} />;
+  const isWaiting = run.status === RunStatus.INTERRUPTED;
   return (
     <>
+      {(isWaiting || isUnfinished(run)) && <OpenWaits run={run} isWaiting={isWaiting} />}
       {run.error && <Failure run={run} error={run.error} />}
       {run.superseded === "replaced" && <Replaced />}
-      <WaitNotice waiting={run.waiting} />
+      {!isWaiting && <WaitNotice waiting={run.waiting} />}
     </>
   );
 }
@@ -100,22 +110,26 @@ function Failure({ run, error }: { run: Run; error: RunError }): ReactNode {
   );
 }
 
-function OpenWaits({ run }: { run: Run }): ReactNode {
+/** Keeps its forms, hidden, while the run executes between two pauses. */
+function OpenWaits({ run, isWaiting }: { run: Run; isWaiting: boolean }): ReactNode {
   const { runId, threadId } = run;
-  const thread = useQuery({
+  const { data: thread, isPlaceholderData } = useQuery({
     queryKey: ["thread", threadId, runId, revisionOf(run)],
     queryFn: async () => (await client.getThread({ threadId })).thread!,
     refetchInterval: refreshMs,
-  }).data;
+    enabled: isWaiting,
+    placeholderData: keepPreviousData,
+  });
   const query = useThreadState(
     { threadId },
     `${runId} ${revisionOf(run)} ${toMs(thread?.updatedAt)} ${thread?.status}`,
-    thread !== undefined,
+    isWaiting && thread !== undefined && !isPlaceholderData,
   );
-  if (!thread) return null;
+  if (!thread || !(isWaiting || query.data)) return null;
+  const shown = { ...thread, lastRunId: runId, ...(!isWaiting && { status: "busy" }) };
   return (
     <QueryView query={query}>
-      {(state) => <PendingInput thread={{ ...thread, lastRunId: runId }} state={state} isOnRunPage />}
+      {(state) => <PendingInput thread={shown} state={state} isOutdated={query.isPlaceholderData} isOnRunPage />}
     </QueryView>
   );
 }

@@ -14,7 +14,7 @@ export function RunPage({ id }: { id: string }): ReactNode {
   const { data, dataUpdatedAt: nowMs } = query;
   const actions = data && (
     <>
-      <SignalDialog threadId={data.threadId} />
+      <SignalDialog threadId={data.threadId} runId={data.runId} />
       <RunActions runs={[data]} onDone={() => void query.refetch()} />
     </>
   );

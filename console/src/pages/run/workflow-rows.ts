@@ -11,7 +11,7 @@ import {
   type TimelineWait,
   toMs,
 } from "../../api/messages.ts";
-import { formatCount, formatPreview, formatTokens } from "../../format.ts";
+import { formatAnswerer, formatCount, formatPreview, formatTokens } from "../../format.ts";
 import { findSubgraphCalls } from "./subgraph-calls.ts";
 import { type Interval, timeRangeOf } from "./time-scale.ts";
 import type { TimedChild } from "./use-child-usage.ts";
@@ -122,10 +122,11 @@ function taskRow(task: RunTask, nowMs: number): Row {
 function waitRow(wait: TimelineWait, nowMs: number): Row {
   const { kind, status, question, resultJson, startMs, durationMs, round } = wait;
   const isOpen = status === "waiting";
+  const answerer = wait.answer && formatAnswerer(wait.answer);
   return {
     kind: kind === "signal" || kind === "question" ? kind : "sleep",
     label: labelWait(wait, nowMs),
-    outcome: formatPreview([question, resultJson].filter(Boolean).join(" → ")),
+    outcome: formatPreview([question, resultJson].filter(Boolean).join(" → ")) + (answerer ? ` by ${answerer}` : ""),
     tone: isOpen ? "warn pulsing" : status === "stopped" ? "neutral" : "warn",
     startMs,
     endMs: Math.max(startMs + durationMs, isOpen ? nowMs : 0),

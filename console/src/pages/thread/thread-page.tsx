@@ -30,7 +30,7 @@ export function ThreadPage({ id }: { id: string }): ReactNode {
     <Page
       title={`Thread ${id}`}
       note={data && <StatusBadge status={data.status} />}
-      actions={data && <ThreadActions threadId={id} checkpointId={checkpoint} />}
+      actions={data && <ThreadActions thread={data} checkpointId={checkpoint} />}
     >
       <QueryView query={query}>{(thread) => <ThreadContent thread={thread} checkpointId={checkpoint} />}</QueryView>
     </Page>
@@ -59,7 +59,7 @@ function ThreadContent({ thread, checkpointId }: { thread: Thread; checkpointId:
           <QueryView query={query}>
             {(state) => (
               <>
-                {!checkpointId && <PendingInput thread={thread} state={state} />}
+                {!checkpointId && <PendingInput thread={thread} state={state} isOutdated={query.isPlaceholderData} />}
                 <TabCard
                   panels={{
                     conversation: messages.length > 0 && <Chat messages={messages} />,
@@ -79,13 +79,17 @@ function ThreadContent({ thread, checkpointId }: { thread: Thread; checkpointId:
   );
 }
 
-function ThreadActions({ threadId, checkpointId }: { threadId: string; checkpointId: string | undefined }): ReactNode {
+function ThreadActions({ thread, checkpointId }: { thread: Thread; checkpointId: string | undefined }): ReactNode {
+  const { threadId, lastRunId } = thread;
   const base = checkpointId ? "the selected checkpoint" : "the latest checkpoint";
   const edit = async ({ values, asNode }: Fields) => {
     await client.updateState({ threadId, checkpointId, asNode, values: toValue(JSON.parse(values!)) });
     navigate("threads", { id: threadId });
   };
   const fork = async ({ newThreadId }: Fields) => {
+    // Fork would take an earlier fork of this thread for a repeated request, and copy nothing.
+    if (newThreadId && (await client.getThread({ threadId: newThreadId }).catch(() => undefined)))
+      throw new Error(`Thread ${newThreadId} already exists. Choose another ID.`);
     navigate("threads", { id: (await client.fork({ threadId, checkpointId, newThreadId })).threadId });
   };
   const remove = async () => {
@@ -94,7 +98,7 @@ function ThreadActions({ threadId, checkpointId }: { threadId: string; checkpoin
   };
   return (
     <>
-      <SignalDialog threadId={threadId} />
+      <SignalDialog threadId={threadId} runId={lastRunId} />
       <ActionDialog label="Edit state" title="Edit state" confirm="Save checkpoint" action={edit}>
         <p>
           The update is applied to {base} as if a node had returned it, so reducers run. The result becomes the thread's

@@ -4,17 +4,20 @@
  */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
-import { checkSignalPayload } from "../../../engine/graph/declared-schemas.ts";
+import { checkSignalIsDeclared, checkSignalPayload } from "../../../engine/graph/declared-schemas.ts";
 import { type Plan, START } from "../../../engine/graph/execution-plan.ts";
 import { parseWithSchema } from "../../../engine/graph/standard-schema.ts";
 import type { ScheduleRequest } from "../../../run/api/runs-api.ts";
 import type { SignalRequest } from "../../../run/request/signal-request.ts";
-import { currentGraph } from "../../../run/run-record.ts";
+import { currentGraph, type RunRecord } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
+import { defaultEntry, indexOfVersion } from "../../../run/store/graph-version-catalog.ts";
+import { activeRun } from "../../../run/store/run-store-interface.ts";
 import { baseVersion } from "../../../run/versions/graph-version.ts";
 import type { GraphRef } from "../../../run/worker-protocol-types.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { readCurrentRun, readLastAdmitted } from "../../../storage/waits/chain/read-chain.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import { readLastAdmitted } from "../../../storage/waits/chain/read-chain.ts";
 
 /** Throws `InvalidArgument`. The run stores the raw input and parses it again, so that a transform applies once. */
 export async function checkDeclaredInput({ loadedPlans }: CoordinatorCore, request: BoundRequest): Promise<void> {
@@ -35,15 +38,32 @@ export async function checkScheduledInput(
   if (schema) await parseWithSchema(schema, input, "run.input");
 }
 
-/** Throws `InvalidArgument`. A thread without a run has no workflow yet, so it takes any signal. */
+/**
+ * Throws `InvalidArgument`. Without the workflow's code, the catalog still has the names of its signals. A thread without a run has no
+ * workflow yet, so it takes any signal.
+ */
 export async function checkDeclaredSignal(
-  { loadedPlans, saver }: CoordinatorCore,
+  coordinator: CoordinatorCore,
   { threadId, name, payload }: SignalRequest,
 ): Promise<void> {
-  if (!loadedPlans.some(({ signalSchemas }) => signalSchemas)) return;
-  const run = (await readLastAdmitted(saver, threadId)) ?? (await readCurrentRun(saver, threadId));
-  const plan = run && findPlan(loadedPlans, currentGraph(run));
-  if (plan) await checkSignalPayload(plan, name, payload);
+  const { loadedPlans, saver } = coordinator;
+  const run = (await readLastAdmitted(saver, threadId)) ?? (await readWritingRun(saver, threadId));
+  if (!run) return;
+  const graph = currentGraph(run);
+  const plan = findPlan(loadedPlans, graph);
+  if (plan) return await checkSignalPayload(plan, name, payload);
+  const catalog = await coordinator.catalog(graph.name, threadId);
+  // The run wakes on the current version, which may declare more signals than its own.
+  const entries = [catalog[indexOfVersion(catalog, graph.version)], defaultEntry(catalog)];
+  if (entries.every((entry) => entry?.signals))
+    checkSignalIsDeclared(graph.name, [...new Set(entries.flatMap((entry) => entry!.signals!))], name);
+}
+
+/** For a store without an index. A thread in a signal loop has too many runs to list for each signal. */
+async function readWritingRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
+  const active = await activeRun(saver, threadId);
+  const runId = active ? undefined : (await saver.head(threadId))?.runId;
+  return runId ? await saver.getRun(runId, { omitInput: true }) : active;
 }
 
 function findPlan(plans: readonly Plan[], { name, version }: GraphRef): Plan | undefined {

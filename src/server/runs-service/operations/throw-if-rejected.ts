@@ -1,6 +1,7 @@
 /** A rejected answer is no run that could report its failure, so the call that sent it fails. */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import type { RunView } from "../../../run/api/runs-api.ts";
 import { isRejectedAnswer } from "../../../run/chain-links.ts";
 import { isStaffApproval } from "../../../run/chat/approval-request.ts";
 import { fromRunErrorValue } from "../../../run/errors/serialize-error-cause.ts";
@@ -11,18 +12,27 @@ import { orTimeout } from "../../../util/stream-keepalive.ts";
 /** A valid answer may start hours of work, which reports nothing. A later rejection shows as the run's `rejection`. */
 const maxValidationWaitMs = 2_000;
 
-export async function throwIfRejected(coordinator: CoordinatorCore, admitted: RunRecord): Promise<void> {
+/** Otherwise says whether the answer is still pending, because no worker has had the time to check it. */
+export async function throwIfRejected(
+  coordinator: CoordinatorCore,
+  admitted: RunRecord,
+): Promise<Pick<RunView, "isAnswerPending">> {
   const { runId } = admitted.spec;
   const awaitVerdict = async () => {
     if (isTerminal(admitted.state.status)) return admitted;
-    if (await isCertain(coordinator, admitted)) return undefined;
+    if (await isCertain(coordinator, admitted)) return "taken";
     const { end } = await coordinator.subscribe(runId, [], undefined, { output: false });
     const ended = await orTimeout(end, coordinator.ports.timers, maxValidationWaitMs);
-    return ended?.error && (await coordinator.saver.getRun(runId));
+    return ended && !ended.error ? "taken" : await coordinator.saver.getRun(runId);
   };
   // The answer is stored, so losing sight of it is no failure.
   const answer = await awaitVerdict().catch(() => undefined);
+  if (answer === "taken") return {};
   if (answer && isRejectedAnswer(answer)) throw fromRunErrorValue(answer.state.outcome!.error!);
+  // An answer that was queued behind another run may have started only just now.
+  const isChecked =
+    answer && (isTerminal(answer.state.status) || (answer.state.status === "running" && admitted.active));
+  return isChecked ? {} : { isAnswerPending: true };
 }
 
 /** Whether the answer directly follows questions that take any value, from anyone, at this time. */
@@ -34,7 +44,8 @@ async function isCertain({ saver }: CoordinatorCore, { spec, ticket }: RunRecord
   const paused = await saver.get(threadId, "", asking.state.outcome?.checkpointId ?? undefined);
   const questions = (paused?.writes ?? []).filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
   return !questions.some((question) => {
-    const { race, untilMs = Number.POSITIVE_INFINITY } = question.wait ?? {};
-    return question.checked || race || untilMs <= createdAtMs || isStaffApproval(question);
+    const { race, signal, untilMs = Number.POSITIVE_INFINITY } = question.wait ?? {};
+    const isAnsweredSignal = signal !== undefined && chain.questions?.includes(question.id);
+    return question.checked || isAnsweredSignal || race || untilMs <= createdAtMs || isStaffApproval(question);
   });
 }

@@ -1,0 +1,88 @@
+/** Sends an answer to one interrupt, and finds out what became of it. */
+import type { JsonValue, MessageInitShape } from "@bufbuild/protobuf";
+import { Code, ConnectError } from "@connectrpc/connect";
+import { zoned, zoneOf } from "../../../src/run/ids.ts";
+import { formatAnswerer, formatPreview, formatTime } from "../format.ts";
+import { client, isOutcomeUnknown, messageOf, randomKey } from "./client.ts";
+import { isObject, type Run, type RunOptionsSchema, RunStatus, type TimelineWait, toMs, toValue } from "./messages.ts";
+import { dismissOutcome, postOutcome } from "./outcomes.ts";
+import { queryClient } from "./queries.ts";
+
+export interface AnswerRequest {
+  readonly threadId: string;
+  /** The run that waits. */
+  readonly runId: string;
+  readonly options?: MessageInitShape<typeof RunOptionsSchema>;
+}
+
+export interface Answer {
+  /** Naming the interrupt keeps an outdated page from answering a later one. */
+  readonly interruptId: string;
+  readonly value: JsonValue;
+  /** The question, as the user saw it. */
+  readonly title: string;
+}
+
+const repeatDelayMs = 500;
+
+/**
+ * Resolves only once a worker has taken the answer, and the page has fetched its data again. The question may have left the page
+ * by then, so a delay or a loss is also posted as an outcome.
+ */
+export async function sendAnswer({ threadId, runId, options }: AnswerRequest, answer: Answer): Promise<Run> {
+  const { interruptId, value, title } = answer;
+  const id = zoned(zoneOf(threadId), randomKey());
+  const request = { threadId, answer: toValue({ [interruptId]: value }), options: { ...options, runId: id } };
+  const post = (tone: "info" | "warn" | "bad", verdict: string, text: string) =>
+    postOutcome({ id, runId, tone, title: `Your answer to "${title}" ${verdict}`, text });
+  let wasPending = false;
+  try {
+    let run = (await client.resume(request)).run!;
+    while (run.isAnswerPending) {
+      if (!wasPending)
+        post("info", "is not applied yet", "It waits for a worker, or for another answer's work to end.");
+      wasPending = true;
+      await new Promise((resolve) => setTimeout(resolve, repeatDelayMs));
+      run = (await client.resume(request)).run!;
+    }
+    if (run.status === RunStatus.CANCELLED) throw new Error("The run was cancelled.");
+    dismissOutcome(id);
+    await queryClient.invalidateQueries();
+    return run;
+  } catch (error) {
+    if (isOutcomeUnknown(error)) {
+      post("warn", "is not confirmed", "It may or may not have been applied. Check the run before you answer again.");
+      throw error;
+    }
+    const loss = await explainLoss(runId, interruptId);
+    const text = loss ?? withoutInterruptId(messageOf(error), interruptId);
+    const { code } = ConnectError.from(error);
+    // A form shows why its value is invalid, and the question stays open.
+    if (loss || wasPending || code !== Code.InvalidArgument) post("bad", "was not applied", text);
+    throw new ConnectError(text, code);
+  }
+}
+
+export function withoutInterruptId(message: string, interruptId: string): string {
+  return message.replaceAll(`resume.${interruptId}: `, "").replaceAll(`interrupt ${interruptId}`, "the run");
+}
+
+/** Returns undefined unless something else has ended the wait. */
+async function explainLoss(runId: string, interruptId: string): Promise<string | undefined> {
+  const page = await client.listTasks({ runId, waits: true, latest: true }).catch(() => undefined);
+  const wait = page?.waits.findLast((each) => each.interruptId === interruptId);
+  if (wait?.status === "timed-out") return "The wait had already timed out.";
+  if (wait?.status !== "ended" && wait?.status !== "invalid") return undefined;
+  if (!wait.answer) return "The wait had already ended.";
+  return `${formatAnswerer(wait.answer) || "Someone"} ${describeDecision(wait)} on ${formatTime(toMs(wait.answer.at))}.`;
+}
+
+function describeDecision({ kind, question, resultJson = "null" }: TimelineWait): string {
+  if (kind !== "question" && kind !== "signal") return "ended the wait";
+  const result: JsonValue = JSON.parse(resultJson);
+  const { approved, input } = isObject(result) ? result : { approved: result, input: undefined };
+  if (!question?.startsWith("Approve ") || typeof approved !== "boolean")
+    return `answered ${formatPreview(resultJson)}`;
+  if (!approved) return "rejected it";
+  return input === undefined ? "approved it" : `approved it with the input ${formatPreview(JSON.stringify(input))}`;
+}
