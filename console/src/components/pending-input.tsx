@@ -1,11 +1,11 @@
 import { type ReactNode, useRef } from "react";
 import { client } from "../api/client.ts";
-import type { Thread, ThreadState } from "../api/messages.ts";
+import { type Thread, type ThreadState, WhenBusy } from "../api/messages.ts";
 import { usePermissions, useRun } from "../api/queries.ts";
 import { type Answer, sendAnswer } from "../api/send-answer.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { NewContextField, toRunOptions } from "./context-fields.tsx";
-import { readFields } from "./form.tsx";
+import { type Fields, readFields } from "./form.tsx";
 import { InterruptCards, isChildWait, isQuestion } from "./interrupt-card.tsx";
 import { IdLink } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
@@ -23,7 +23,7 @@ export function PendingInput({
   /** Set while `state` is being fetched again. */
   isOutdated: boolean;
   thread: Thread;
-  state: Pick<ThreadState, "interrupts" | "next">;
+  state: Pick<ThreadState, "interrupts" | "next" | "checkpointId">;
 }): ReactNode {
   const { threadId, lastRunId, status } = thread;
   const run = useRun(lastRunId);
@@ -35,13 +35,14 @@ export function PendingInput({
   const isHidden = status === "busy" || run.isLoading;
   const hasCards = !state.interrupts.every(isChildWait);
   const canContinue = !waiting && state.interrupts.length === 0 && state.next.length > 0;
+  const proceed = async (fields: Fields) => {
+    // A breakpoint has no ID to name, so an outdated dialog would pass the next one too.
+    const { checkpointId } = (await client.getState({ threadId })).state!;
+    if (checkpointId !== state.checkpointId) throw new Error("Someone has already continued or changed this thread.");
+    await client.resume({ threadId, options: { ...toRunOptions(fields), whenBusy: WhenBusy.REJECT } });
+  };
   const continueButton = (
-    <ActionDialog
-      label="Continue"
-      title="Continue this thread?"
-      confirm="Start run"
-      action={(fields) => client.resume({ threadId, options: toRunOptions(fields) })}
-    >
+    <ActionDialog label="Continue" title="Continue this thread?" confirm="Start run" action={proceed}>
       <p>The run continues from the thread's current checkpoint.</p>
       <NewContextField />
     </ActionDialog>

@@ -5,7 +5,7 @@ import { ClusterConfig, Coordinator, dataApiOf, type RunsApi, serveRuns } from "
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { buildConsole } from "../../../scripts/build-console.ts";
-import { Agent, MemorySaver, tool, workflow } from "../../../src/mod.ts";
+import { Agent, Annotation, MemorySaver, START, StateGraph, tool, workflow } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { tokenAccess } from "../../../src/run/auth/bearer-tokens.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
@@ -51,6 +51,12 @@ const hurried = workflow("hurried", (_input, ctx) =>
 );
 const nap = workflow("nap", (_input, ctx) => ctx.sleep(3_600_000));
 const sync = workflow({ name: "sync", concurrency: 1 }, (_input, ctx) => ctx.waitForSignal("done"));
+const stepwise = new StateGraph({ done: Annotation<string>() })
+  .addNode("pack", () => ({ done: "pack" }))
+  .addNode("ship", () => ({ done: "ship" }))
+  .addEdge(START, "pack")
+  .addEdge("pack", "ship")
+  .compile({ name: "stepwise", interruptBefore: ["pack", "ship"] });
 const agents = [refunder("one", "quick"), refunder("slow", "slow"), refunder("three", "A", "B", "C")];
 
 const tokenOf = (subject: string) => `${subject}-0123456789abcdef`;
@@ -70,7 +76,7 @@ let signIn: (subject: string) => Promise<ConsolePage>;
 beforeAll(async () => {
   expect(await buildConsole()).toMatchObject({ ok: true });
   const [listen, saver] = ["127.0.0.1:0", new MemorySaver()];
-  const graphs = [...agents, order, review, hurried, nap, sync];
+  const graphs = [...agents, order, review, hurried, nap, sync, stepwise];
   const worker = closing(await serveWorker({ listen, store: saver, graphs, drainMs: 0 }));
   const workers = [formatAddress(worker.address)];
   const config = new ClusterConfig({ topology: "coordinator-worker", workers, heartbeatTimeoutMs: 600_000 });
@@ -239,6 +245,18 @@ it("answers one call for a double click, and keeps a dialog open through another
   await bob.press("Reject call");
   await bob.page.waitForSelector("body:not(:has(dialog))");
   expect((await runs.getState({ threadId: "three" })).interrupts).toMatchObject([{ value: { input: { order: "B" } } }]);
+});
+
+it("passes one breakpoint when two users continue from it", async () => {
+  await runs.wait((await runs.submit({ graph: "stepwise", runId: "stepwise" })).runId);
+  await Promise.all([alice.open("threads?id=stepwise"), bob.open("threads?id=stepwise")]);
+  await bob.press("Continue");
+  await alice.press("Continue", "Start run");
+  await alice.see("Stopped before ship");
+  await bob.press("Start run");
+  await bob.see("already continued", "dialog");
+  await bob.press("Back");
+  expect((await runs.getState({ threadId: "stepwise" })).next).toEqual(["ship"]);
 });
 
 it("refuses a fork to an existing thread and an invalid state edit, and changes nothing", async () => {
