@@ -48,7 +48,7 @@ describe("docs/guides/graphs.md", () => {
   });
 
   it("embeds every graph picture, and no picture is unused", () => {
-    for (const name of Object.keys(pictures)) expect(page).toContain(`(../../pictures/${name})`);
+    for (const name of Object.keys(pictures)) expect(page).toContain(`(../pictures/${name})`);
     const pages = globSync("docs/**/*.md", { cwd: root }).map((file) => readFileSync(join(root, file), "utf8"));
     const unused = readdirSync(join(root, "docs/pictures")).filter(
       (name) => !pages.some((text) => text.includes(name)),

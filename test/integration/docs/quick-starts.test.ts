@@ -17,6 +17,7 @@ const binary = (name: "deno" | "bun") => requireTool("runtimes", () => findBinar
 const next = (route: string) => () => [process.execPath, join(import.meta.dirname, "serve-next-route.ts"), route];
 
 interface QuickStart {
+  /** The path below docs/, without its extension. */
   readonly page: string;
   readonly runtime: string;
   readonly command: () => string[];
@@ -28,21 +29,26 @@ interface QuickStart {
   readonly result?: RegExp;
 }
 
-const hono = { page: "hono", finishedStep: "Charging order 7", lastLine: /is shipped/, result: /succeeded.*"shipped"/ };
+const hono = {
+  page: "backend/hono",
+  finishedStep: "Charging order 7",
+  lastLine: /is shipped/,
+  result: /succeeded.*"shipped"/,
+};
 const chat = { runtime: "Node", finishedStep: "The model chooses a tool" };
 const quickStarts: QuickStart[] = [
   { ...hono, runtime: "Bun", command: () => [binary("bun"), "server.ts"] },
   { ...hono, runtime: "Deno", command: () => [binary("deno"), "run", "-A", "server.ts"] },
   {
     ...chat,
-    page: "nextjs",
+    page: "backend/nextjs",
     command: next("app/api/chat/[[...path]]/route.ts"),
     lastLine: /The model answers/,
     result: /"text":"Order 7 is refunded\."/,
   },
   {
     ...chat,
-    page: "ai-sdk-route",
+    page: "guides/ai-sdk",
     command: next("app/api/chat/route.ts"),
     lastLine: /Saving to c1: .*Refunded order 7.*Order 7 is refunded/,
   },
@@ -56,7 +62,7 @@ it.concurrent.for(quickStarts)(
   "$page on $runtime finishes its work after a kill, without a request",
   { timeout: 300_000 },
   async ({ page, command, finishedStep, lastLine, result }, { onTestFinished }) => {
-    const markdown = readFileSync(join(root, "docs/quick-starts", `${page}.md`), "utf8");
+    const markdown = readFileSync(join(root, "docs", `${page}.md`), "utf8");
     const cwd = writeProject(markdown);
     onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
     const port = String(await freePort());
