@@ -5,14 +5,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { buildSite, serveSite } from "../../../scripts/site.ts";
-import { openBrowser } from "../../support/browser.ts";
+import { openBrowser, type Page } from "../../support/browser.ts";
 import { createProject } from "../../support/project.ts";
 
 const cleanups = new AsyncDisposableStack();
 const problems: string[] = [];
 let folder: string;
 let url: string;
-let page: Awaited<ReturnType<Awaited<ReturnType<typeof openBrowser>>["newPage"]>>;
+let page: Page;
 
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), "agentmatic-site-"));
@@ -60,10 +60,10 @@ test.each([
 test("the index leads into the tutorial, and a name in a guide to the API reference", async () => {
   await page.goto(url);
   await page.click(".pager-link.next");
-  await page.waitForURL("**/start/tutorial.html");
+  await page.waitForSelector(".vp-doc._start_tutorial");
   await page.goto(`${url}/guides/workflows.html`);
   await page.click(".vp-doc a:has(code:text-is('workflow'))");
-  await page.waitForURL("**/api/functions/agentmatic.workflow.html");
+  await page.waitForSelector(".tsd-page-title h1:has-text('Function workflow')");
 });
 
 test("every link in the manual leads to a page, and a wrong address to the 404 page", async () => {
@@ -74,7 +74,8 @@ test("every link in the manual leads to a page, and a wrong address to the 404 p
   );
   expect(links).toContain(`${url}/repository/CHANGELOG.html`);
   for (const link of new Set(links)) expect((await fetch(link, { method: "HEAD" })).status, link).toBe(200);
-  expect((await page.goto(`${url}/guides/missing.html`))?.status()).toBe(404);
+  expect((await fetch(`${url}/guides/missing.html`)).status).toBe(404);
+  await page.goto(`${url}/guides/missing.html`);
   await page.waitForSelector(".NotFound");
 });
 
