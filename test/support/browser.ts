@@ -7,7 +7,8 @@ import { requirePackages, requireTool } from "./tools.ts";
 
 // Playwright is not a dependency of this package, so the types that tests use are declared here.
 export interface Page {
-  goto(url: string): Promise<unknown>;
+  goto(url: string): Promise<{ status(): number } | null>;
+  waitForURL(pattern: string): Promise<void>;
   reload(): Promise<unknown>;
   url(): string;
   route(pattern: string, handler: (route: Route) => unknown): Promise<unknown>;
