@@ -2,18 +2,14 @@
 
 import process from "node:process";
 import type { Command } from "commander";
-import { environment } from "../../adapters/host/config/environment.ts";
-import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
-import { AgentmaticError } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
-import { Zones } from "../../src/run/residency/zones.ts";
 import { zoneStores } from "../../src/run/store/document-index.ts";
 import { withStoreClock } from "../../src/run/store/store-clock.ts";
-import { isInStoreZone } from "../../src/server/runs-service/is-in-store-zone.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { countKeyUsage, type KeyUsage } from "../../src/storage/key-rotation/count-key-usage.ts";
 import { rewrapDocuments, rewrappedCollections } from "../../src/storage/key-rotation/rewrap-documents.ts";
 import { withConfiguredStore } from "../settings/configured-store.ts";
+import { checkInStoreZone } from "../settings/machine-location.ts";
 import { formatCount } from "./format-count.ts";
 import { formatTable, outputFor } from "./output.ts";
 import { storeOption } from "./store-option.ts";
@@ -57,16 +53,9 @@ export function defineKeys(keys: Command): void {
     });
 }
 
-/** Both commands fetch the content of every tenant, whatever its residency rule. */
 function withStoreInZone<T>(options: Options, work: (store: Saver) => Promise<T>): Promise<T> {
-  const env = environment();
-  const location = { region: env.AGENTMATIC_REGION ?? "", zones: new Zones(zonesFrom(env)) };
   return withConfiguredStore(options, async (saver) => {
-    for (const store of zoneStores(saver)) {
-      if (await isInStoreZone(location, store)) continue;
-      const text = `This command reads the content of a store in ${(await store.identity()).region}, but this machine's region is ${location.region || "not set"}. Run it in the store's zone, with AGENTMATIC_REGION set.`;
-      throw new AgentmaticError("ResidencyViolation", text);
-    }
+    for (const store of zoneStores(saver)) await checkInStoreZone(store);
     return await work(saver);
   });
 }

@@ -94,6 +94,11 @@ export const subcommands: readonly Subcommand[] = [
     define: async (command) => (await import("./keys.ts")).defineKeys(command),
   },
   {
+    usage: "store",
+    description: "copy a store to another one, to move or encrypt it",
+    define: async (command) => (await import("./store.ts")).defineStore(command),
+  },
+  {
     usage: "token",
     description: "print a bearer token that the store's workers and peers accept for an hour",
     define: async (command) => (await import("./token.ts")).defineToken(command),

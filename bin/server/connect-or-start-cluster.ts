@@ -2,6 +2,7 @@
 
 import process from "node:process";
 import { ClusterConfig, type ClusterOptions, Coordinator } from "../../adapters/cluster/mod.ts";
+import { checkStoreReadable } from "../../adapters/host/check-store-readable.ts";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
 import { outgoingTokenFrom } from "../../adapters/host/config/outgoing-token.ts";
@@ -13,6 +14,7 @@ import type { Logger } from "../../src/ports.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { jwtFrom } from "../settings/auth-options.ts";
 import { findStore, storeSetting, storeSettingName } from "../settings/configured-store.ts";
+import { machineLocation } from "../settings/machine-location.ts";
 import { queueFrom } from "../settings/queue-flags.ts";
 import { webhooksFrom } from "../settings/webhook-options.ts";
 import { createDefaultSqliteStore } from "./default-sqlite-store.ts";
@@ -121,5 +123,6 @@ async function openServerStore(store: Saver | string, flags: ServeFlags, logger:
   const saver = wrap(typeof store === "string" ? await openStore(store, { logger, field }) : store);
   if (!saver.shared) throw invalid(field, "must be shared with the workers; use SQLite, Postgres, Redis or S3");
   await saver.setup();
+  await checkStoreReadable(saver, { ...machineLocation(), ...(flags.region && { region: flags.region }) });
   return saver;
 }

@@ -85,8 +85,20 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/storage/key-rotation": {
     folders: ["src/storage/retention", "src/storage/saver-wrappers", "src/storage/checkpoint", "src/run", ...base],
   },
+  "src/storage/store-copy": {
+    folders: [
+      "src/storage/retention",
+      "src/storage/long-term-store",
+      "src/storage/saver-wrappers",
+      "src/storage/checkpoint",
+      "src/run/residency",
+      "src/run",
+      ...base,
+    ],
+  },
   "src/storage/transfer": {
     folders: [
+      "src/storage/retention",
       "src/storage/turn-files",
       "src/storage/waits",
       "src/run/residency",
@@ -389,6 +401,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src",
       "adapters/host",
       "adapters/cluster",
+      "adapters/postgres (dynamic)",
       "adapters/sqlite (dynamic)",
       "adapters/langgraph (dynamic)",
     ],

@@ -155,7 +155,7 @@ function fenceColumns(entries: readonly { readonly fence: Fence }[]): string[] {
  * Encodes the other commits that a checkpoint references. A consecutive range is stored as its first number and its
  * negated last.
  */
-function encodeSources(checkpoint: NewCheckpoint, ownSeq: number): string {
+export function encodeSources(checkpoint: NewCheckpoint, ownSeq: number): string {
   if (!checkpoint.deltas && Object.values(checkpoint.versions).every((seq) => seq === ownSeq)) return "{}";
   const others = referencedCommits(checkpoint);
   others.delete(ownSeq);

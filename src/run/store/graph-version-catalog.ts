@@ -115,7 +115,7 @@ const maxWriteAttempts = 20;
 const encoder = new TextEncoder();
 
 export async function readCatalog(store: Pick<DocumentStore, "getDocument">, graphName: string): Promise<GraphCatalog> {
-  return decode(await store.getDocument(keyOf(graphName)));
+  return decodeCatalog(await store.getDocument(keyOf(graphName)));
 }
 
 /** Without a catalog no run moves to a changed graph, and everything else still works. */
@@ -125,7 +125,7 @@ export function emptyIfUnreadable(thrown: unknown): GraphCatalog {
 }
 
 export async function* eachCatalogEntry(store: DocumentStore): AsyncGenerator<CatalogEntry, void> {
-  for await (const document of eachDocument(store, "graph/", { strict: false })) yield* decode(document);
+  for await (const document of eachDocument(store, "graph/", { strict: false })) yield* decodeCatalog(document);
 }
 
 /** The position of a version in deployment order, or -1 if it is not recorded. */
@@ -231,7 +231,7 @@ async function updateCatalog(
   const key = keyOf(graphName);
   for (let attempt = 1; ; attempt++) {
     const stored = await store.getDocument(key);
-    const catalog = decode(stored);
+    const catalog = decodeCatalog(stored);
     const versions = change(catalog);
     if (JSON.stringify(versions) === JSON.stringify(catalog)) return;
     try {
@@ -278,7 +278,7 @@ function encode(versions: GraphCatalog): Uint8Array {
   return encoder.encode(JSON.stringify({ format, versions }));
 }
 
-function decode(document: StoredDocument | undefined): GraphCatalog {
+export function decodeCatalog(document: StoredDocument | undefined): GraphCatalog {
   if (!document) return [];
   const stored = readVersionedDocument(document, format);
   if (!Array.isArray(stored.versions)) throw damagedDocument(document.key);

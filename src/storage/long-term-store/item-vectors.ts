@@ -54,6 +54,12 @@ export function encodeVector(vector: Vector): string {
   return toBase64(new Uint8Array(view.buffer));
 }
 
+export function decodeVector(encoded: string): Vector {
+  const { buffer, byteOffset, length } = fromBase64(encoded);
+  const view = new DataView(buffer, byteOffset);
+  return Array.from({ length: length / floatBytes }, (_, at) => view.getFloat32(at * floatBytes, true));
+}
+
 /** Returns the highest cosine similarity, or undefined if no encoded vector has the query's length. */
 export function bestSimilarity(query: Vector, encoded: readonly string[] = []): number | undefined {
   const comparable = encoded.map(fromBase64).filter(({ length }) => length === query.length * floatBytes);

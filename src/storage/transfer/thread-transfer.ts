@@ -12,7 +12,7 @@ import { type ImportedThread, type ImportOptions, writeThread } from "./import/w
 
 /**
  * Yields a thread and its history as JSON lines, without line endings. The output is unencrypted even if the saver is
- * encrypted.
+ * encrypted. The first line's `leavesBehind` lists the kinds of record that it lacks; `agentmatic store copy` moves those too.
  *
  * @throws `NotFound` if the thread has no commits, `ThreadBusy` if it is only partly imported, `Conflict` if it is
  * pruned or deleted during the export, or `FailedPrecondition` if it is in a step with child runs.

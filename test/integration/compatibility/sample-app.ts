@@ -112,6 +112,7 @@ export function createSampleApp(api: PublicApi, saver: Saver, { hang = false } =
 
   return {
     effects,
+    keys,
     agent,
     fanOut,
     essay,
@@ -147,6 +148,8 @@ export async function startCluster(api: PublicApi, saver: Saver, { review }: Sam
 /** Leaves one interrupted thread of each kind, and a schedule. */
 export async function writeInterruptedThreads(api: PublicApi, saver: Saver): Promise<void> {
   const app = createSampleApp(api, saver);
+  // The worker has no keys, so it would refuse to start once the encrypted thread is waiting.
+  await using cluster = await startCluster(api, saver, app);
   await app.agent.invoke("Refund order 7.", { threadId: "agent" });
   await app.essay.invoke("cats", { threadId: "functional" });
   await app.langgraphGraph.invoke({ text: "hello" }, { configurable: { thread_id: "langgraph" } });
@@ -161,7 +164,6 @@ export async function writeInterruptedThreads(api: PublicApi, saver: Saver): Pro
     );
     await graph.invoke(new api.Command({ resume: "yes" }), { threadId, runId: `${threadId}-2` });
   }
-  await using cluster = await startCluster(api, saver, app);
   await cluster.runs.submit({ graph: "review", threadId: "cluster", runId: "cluster-1", input: { log: [] } });
   await cluster.runs.wait("cluster-1");
   await cluster.runs.putSchedule(schedule);

@@ -1,9 +1,13 @@
 // @tier both
 /** Data written by the release must open and resume, and savers written against the release must keep working. */
+
 import { compileFunction } from "node:vm";
 import { Command as LangGraphCommand } from "@langchain/langgraph";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
+import { Zones } from "../../../src/run/residency/zones.ts";
+import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-interface.ts";
+import { copyStore } from "../../../src/storage/store-copy/copy-store.ts";
 import type * as dataApi from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";
 import { releases } from "../../support/releases.ts";
@@ -52,6 +56,20 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
   test("shows the same histories and run records", async () => {
     expect(await readHistories(api, saver)).toMatchObject(fixture.histories);
   });
+
+  for (const targetName of ["sqlite", "postgres"].includes(name) ? ["sqlite", ...integrationOnly(["postgres"])] : [])
+    test(`is copied to an encrypted ${targetName} store`, async () => {
+      const target = cleanup.adopt((await rawStores[targetName]!(cleanup)).open(api), (opened) => opened.close());
+      await target.setup();
+      const { keys } = app;
+      await copyStore(saver as CopyableSaver, target as CopyableSaver, { keys, zones: new Zones(), onProgress() {} });
+      const copy = api.encrypted(target, { keys });
+      expect(await copy.getRun("in-flight-1")).toEqual(await saver.getRun("in-flight-1"));
+      const { encryptedReview, effects } = createSampleApp(api, target);
+      for (const threadId of ["eu", "encrypted"])
+        expect(await encryptedReview.invoke(resume("sure"), { threadId })).toEqual(published);
+      expect(effects).toEqual(["publish", "publish"]);
+    });
 
   test("finds its runs and threads in searches", async () => {
     const data = openDataApi(saver, { region });

@@ -43,7 +43,7 @@ export interface PersonalRecord {
 const credentialsKey = "langgraph_auth_user";
 
 /**
- * Yields all stored data of a tenant or person, unencrypted. To move threads to another store, use `exportThread` instead.
+ * Yields all stored data of a tenant or person, unencrypted. To move to another store, use `agentmatic store copy` instead.
  *
  * @throws `ResidencyViolation` on reaching data whose rule excludes `region`.
  * @throws `NotFound` if no tenant is given and the person has data only in tenants.

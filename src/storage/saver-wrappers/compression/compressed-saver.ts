@@ -55,7 +55,7 @@ export function compressed(saver: Saver, { minBytes = defaultMinBytes }: Compres
   return new TransformedSaver(saver, new Compression(minBytes));
 }
 
-class Compression implements ContentTransform {
+export class Compression implements ContentTransform {
   readonly name = "compressed";
   readonly #minBytes: number;
 

@@ -43,8 +43,8 @@ export interface EncryptedOptions {
  * inputs, settings, callers, users and error messages. IDs, statuses, counters, times, and the names of graphs, nodes,
  * channels and workers stay readable.
  *
- * Reading unencrypted or moved data fails with `DataLoss`, so start with an empty store and copy existing threads into
- * it. Every process that uses the store needs the keys.
+ * Reading unencrypted or moved data fails with `DataLoss`, so start with an empty store, or fill one with
+ * `agentmatic store copy`. Every process that uses the store needs the keys.
  *
  * @throws `InvalidArgument` if the saver is already encrypted or compressed. To use both, write
  * `compressed(encrypted(saver, { keys }))`.
@@ -64,7 +64,7 @@ export function encrypted(saver: Saver, { keys, logger }: EncryptedOptions): Sav
   return new TransformedSaver(saver, new Encryption(keys), logger);
 }
 
-class Encryption implements ContentTransform {
+export class Encryption implements ContentTransform {
   readonly name = "encrypted";
   readonly #ring: KeyRing;
   readonly #cipher: Cipher;
@@ -119,12 +119,12 @@ class Encryption implements ContentTransform {
   }
 
   async readRecord(record: RunRecord, omitInput?: boolean): Promise<RunRecord> {
-    const { spec, isEndSealed } = await this.#readSpec(record.spec, omitInput);
-    const outcome = await this.#readOutcome(spec.runId, record.state, isEndSealed);
+    const { spec, isEndSealed } = await this.readSpec(record.spec, omitInput);
+    const outcome = await this.readOutcome(spec.runId, record.state, isEndSealed);
     return { ...record, spec, state: { ...record.state, outcome } };
   }
 
-  async #readSpec(stored: RunSpec, omitInput = false): Promise<{ spec: RunSpec; isEndSealed: boolean }> {
+  async readSpec(stored: RunSpec, omitInput = false): Promise<{ spec: RunSpec; isEndSealed: boolean }> {
     const { settings: sealed = noBytes, trace, ...plainFields } = stored;
     const [input, packed] = await Promise.all([
       omitInput ? noBytes : this.read(stored.input, inputLocation(stored)),
@@ -174,7 +174,7 @@ class Encryption implements ContentTransform {
     return { ...outcome, error: { code: error.code, message: encryptedErrorPrefix + toBase64(sealed) } };
   }
 
-  async #readOutcome(runId: string, { status, outcome }: RunState, isEndSealed: boolean): Promise<RunOutcome | null> {
+  async readOutcome(runId: string, { status, outcome }: RunState, isEndSealed: boolean): Promise<RunOutcome | null> {
     if (outcome?.error) {
       const location = errorLocation(runId, status, outcome);
       const { message } = outcome.error;

@@ -5,6 +5,7 @@ import { type Owner, ownerOf } from "../../../run/owner.ts";
 import { fromBase64, toBase64 } from "../../checkpoint/codec/base64.ts";
 import type { EncodedValues, NewCheckpoint, TaskWriteKind, TaskWrites } from "../../checkpoint/saver.ts";
 import { type ExportCommit, type ExportRecord, transferFormat } from "./export-record-types.ts";
+import { leftBehindByExport } from "./left-behind-by-export.ts";
 
 /** Commits have a size limit, so no valid line is longer than this. */
 export const maxLineChars: number = 768 * 1024 * 1024 - 1;
@@ -12,7 +13,13 @@ export const maxLineChars: number = 768 * 1024 * 1024 - 1;
 export function serializeRecord(record: ExportRecord): string {
   if (record.type === "thread") {
     const documents = record.documents && toBase64Values(record.documents);
-    return JSON.stringify({ agentmatic: "thread", format: transferFormat, ...record, documents });
+    return JSON.stringify({
+      agentmatic: "thread",
+      format: transferFormat,
+      ...record,
+      documents,
+      leavesBehind: leftBehindByExport(),
+    });
   }
   if (record.type === "end") return JSON.stringify(record);
   const { checkpoint, writes, ...commitFields } = record;

@@ -8,7 +8,7 @@ import type { Saver, StoreIdentity } from "../checkpoint/saver.ts";
  * its own, because open transactions may hold all that a pooler has. The run starts a new thread, so every read finds nothing. Its
  * documents are collected, and stored with the run by one statement, which also handles a run that exists already.
  */
-export class TransactionDraft extends MemorySaver {
+export class TransactionDraftSaver extends MemorySaver {
   readonly #store: Saver;
   readonly #identity: StoreIdentity;
   readonly #execute: Transaction;

@@ -1,0 +1,54 @@
+/** What a store must offer beyond `Saver` to be copied as a whole. It bypasses the fence, so no other process may use the store. */
+import type { RunRecord } from "../../run/run-record.ts";
+import type { DocumentPut } from "../../run/store/document-store-interface.ts";
+import type { Saver, StoredCommit, TaskWrites, ThreadHead } from "../checkpoint/saver.ts";
+
+export interface ThreadState extends ThreadHead {
+  readonly threadId: string;
+  readonly epoch: number;
+  readonly activeRun: string | null;
+  /** How many unfinished runs are queued behind the active one. */
+  readonly waiting: number;
+  readonly tickets: number;
+  readonly touchedMs: number;
+  /** A deleted thread stays as a tombstone (P2). */
+  readonly isDeleted: boolean;
+}
+
+export interface StoreRows {
+  readonly threads: ThreadState;
+  readonly runs: RunRecord;
+  readonly checkpoints: Omit<StoredCommit, "writes"> & { readonly threadId: string };
+  readonly writes: TaskWrites & { readonly threadId: string };
+  readonly documents: Omit<DocumentPut, "expected">;
+}
+
+export type Table = keyof StoreRows;
+
+/** A thread must be inserted before its other rows. */
+export const tables: readonly Table[] = ["threads", "runs", "checkpoints", "writes", "documents"];
+
+export interface BulkAccess {
+  /** Whether another process uses the store, even an idle one. Call it before any other method of the saver. */
+  isInUse(): Promise<boolean>;
+  /** Returns a value that changes if another process writes. */
+  revision(): Promise<string>;
+  count(table: Table): Promise<number>;
+  /** Each function returns the page after a row, and an empty one at the end. `Saver` lists the other tables. */
+  readonly list: {
+    readonly [T in "threads" | "writes" | "documents"]: (
+      after: StoreRows[T] | undefined,
+      limit: number,
+    ) => Promise<readonly StoreRows[T][]>;
+  };
+  readonly insert: { readonly [T in Exclude<Table, "documents">]: (rows: readonly StoreRows[T][]) => Promise<void> };
+  /** Deletes everything but one document. */
+  clear(keptKey: string): Promise<void>;
+}
+
+export interface CopyableSaver extends Saver {
+  readonly bulk: BulkAccess;
+}
+
+/** A target has this unencrypted document from the start of a copy until its counts have been compared. */
+export const copyMarkerKey = "feature/store-copy";
