@@ -1,4 +1,5 @@
 /** Processes that declare different schedules for one workflow, as during a deploy. Closing one writes nothing, like a kill. */
+import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
 import type { ScheduleView, SubmitRequest } from "../../../../src/run/api/runs-api.ts";
@@ -12,14 +13,12 @@ import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 
 const scheduleId = "workflow.job";
-const hourMs = 3_600_000;
 const requestOf = (input: string, cron: string) => ({ cron, scheduleId, run: { graph: "job", input } });
 
 /** All times are seconds after a full hour. */
 async function deploy() {
   await loadCroner();
-  const ports = virtualPorts();
-  await ports.advance(hourMs - (ports.clock.wallMs() % hourMs));
+  const ports = virtualPorts({ startAt: "2023-11-14T23:00:00Z" });
   const startMs = ports.clock.wallMs();
   const inputs = new Map<string, unknown>();
   const documents = overrideMethods<Saver>(new MemorySaver(), {
@@ -122,4 +121,16 @@ test("a schedule of release 0.6 keeps its missed tick, and that release can disp
   await storeAsRelease06("old", "5 * * * *", startMs + 300_000);
   await advanceTo(61);
   expect(runs()).toEqual(["0 new", "60 new"]);
+});
+
+test("the replaced times and the deleted pause that release 0.7 has stored still apply", async () => {
+  const { start, advanceTo, runs, collection } = await deploy();
+  const fixture = new URL("../../../fixtures/jobs/declared-schedules.json", import.meta.url);
+  for (const stored of JSON.parse(readFileSync(fixture, "utf8"))) await collection.put(stored.scheduleId, stored, null);
+  await advanceTo(90);
+  const schedules = await start("old", "1 * * * *");
+  await advanceTo(91);
+  expect([runs(), (await schedules.list()).length]).toEqual([["60 old"], 1]);
+  await schedules.declare([{ ...requestOf("old", "* * * * *"), scheduleId: "workflow.deleted" }]);
+  expect(await schedules.list({ scheduleId: "workflow.deleted" })).toMatchObject([{ isPaused: true }]);
 });
