@@ -26,7 +26,7 @@ export async function jobsBackend(replicas: number): Promise<Backend> {
   const [first, last] = [apps[0]!, apps.at(-1)!];
   return {
     jobs: {
-      invoke: (input) => first.unlimited.invoke(input, { threadId: input.id, runId: input.id }),
+      invoke: (input) => first.unlimited.invoke(input, { threadId: input.id, ...(input.wait && { runId: input.id }) }),
       submit: (input, concurrency) => first[concurrency ?? "unlimited"].submit(input, { runId: input.id }),
       signal: (runId) => last.unlimited.run(runId).signal("go", true),
     },

@@ -3,7 +3,7 @@ import process from "node:process";
 import { root } from "../../../scripts/command.ts";
 import type { System } from "../harness/deployment.ts";
 import { cpuTimeMs } from "../harness/process-stats.ts";
-import { percentile, type Row } from "../harness/report.ts";
+import type { Row } from "../harness/report.ts";
 
 const evaluate = (code: string) => ["--input-type=module", "--eval", code];
 const startApp = `import { workflow } from "agentmatic";
@@ -12,7 +12,7 @@ const startApp = `import { workflow } from "agentmatic";
   process.exit();`;
 
 const commands = {
-  "bare Node": evaluate(""),
+  "bare Node": ["--eval", "0"],
   "agentmatic --help": ["dist/bin/agentmatic.js", "--help"],
   "importing agentmatic": evaluate('import "agentmatic";'),
   "importing agentmatic/app": evaluate('import "agentmatic/app";'),
@@ -23,15 +23,16 @@ const commands = {
 export async function* startup(_system: System, quick: boolean): AsyncGenerator<Row> {
   const starts = quick ? 1 : 10;
   for (const [name, args] of Object.entries(commands)) {
-    const time = () => {
-      const startMs = performance.now();
-      execFileSync(process.execPath, args, { cwd: root, env: {}, stdio: ["ignore", "ignore", "pipe"] });
-      return performance.now() - startMs;
-    };
-    time();
-    const beforeMs = cpuTimeMs(process.pid);
-    const timesMs = Array.from({ length: starts }, time);
-    const cpuMs = (cpuTimeMs(process.pid) - beforeMs) / starts;
-    yield { case: name, "CPU ms": cpuMs, "p50 ms": percentile(timesMs, 50), peer: "bare Node" };
+    startRepeatedly(args, 1);
+    const [beforeMs, startMs] = [cpuTimeMs(process.pid), performance.now()];
+    startRepeatedly(args, starts);
+    const wallMs = (performance.now() - startMs) / starts;
+    yield { case: name, "CPU ms": (cpuTimeMs(process.pid) - beforeMs) / starts, "wall ms": wallMs, peer: "bare Node" };
   }
+}
+
+/** A shell starts them, because forking this large process would add the same cost to every row and flatter the ratios. */
+function startRepeatedly(args: readonly string[], times: number): void {
+  const script = Array.from({ length: times }, () => '"$0" "$@"').join(" && ");
+  execFileSync("/bin/sh", ["-c", script, process.execPath, ...args], { cwd: root, env: {}, stdio: "pipe" });
 }
