@@ -1,12 +1,18 @@
 /** The requests that a wake-up leaves out must not strand a run. */
-import { expect, test, vi } from "vitest";
+import { join } from "node:path";
+import { expect, onTestFinished, test, vi } from "vitest";
+import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { MemorySaver, workflow } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
+import { encrypted, KeyRing } from "../../../../src/storage/savers.ts";
 import { FailoverDetector } from "../../../../src/storage/waits/repair/failover-detector.ts";
 import { sendSignal } from "../../../../src/storage/waits/send-signal.ts";
+import { SignalInbox } from "../../../../src/storage/waits/signal-inbox.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
 import { inApp } from "../../../support/in-app.ts";
+import { createProject } from "../../../support/project.ts";
 
 const listTimers = (saver: Saver) => saver.listDocuments({ prefix: "timer/", limit: 10 });
 
@@ -71,4 +77,24 @@ test("a delayed run that is cancelled after a crash in its first task is cleaned
   await inApp({ job }, saver, ports);
   await ports.advance(60_000);
   expect(effects).toEqual(["reserve", "release"]);
+});
+
+test("the documents in a fenced write are encrypted", async () => {
+  const inner = new SqliteSaver({ path: join(createProject(), "store.db") });
+  onTestFinished(() => inner.close());
+  await inner.setup();
+  const spies = [vi.spyOn(inner, "commit"), vi.spyOn(inner, "putWrites")] as const;
+  const saver = encrypted(inner, { keys: new KeyRing([{ id: "k1", key: new Uint8Array(32).map((_, at) => at) }]) });
+  const job = workflow("job", (_: number, ctx) => ctx.waitForSignal("go"));
+  const run = await (await inApp({ job }, saver)).graphs.job.submit(0);
+  for await (const { status } of run.watch()) if (status === "interrupted") break;
+  await run.signal("go", "paid");
+  expect(await run.result()).toBe("paid");
+  const timers = spies[0].mock.calls.flatMap(([batch]) => batch.flatMap(({ newDocuments = [] }) => newDocuments));
+  const inboxes = spies[1].mock.calls.flatMap(([batch]) =>
+    batch.flatMap(({ replaceDocument = [] }) => replaceDocument),
+  );
+  expect([timers.length, inboxes.length]).toEqual([1, 1]);
+  for (const { value } of [...timers, ...inboxes]) expect(new TextDecoder().decode(value)).not.toContain("format");
+  expect(await new SignalInbox(saver, run.id, systemPorts).list()).toEqual([]);
 });
