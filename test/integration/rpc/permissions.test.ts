@@ -44,6 +44,7 @@ const routes: Record<string, Action> = {
   "DELETE /schedules/:id": "run",
   "POST /schedules/:id/pause": "run",
   "POST /schedules/:id/resume": "run",
+  "POST /schedules/:id/run": "run",
   "POST /runs/search": "read",
   "POST /threads/search": "read",
   "POST /threads": "run",
