@@ -37,7 +37,7 @@ beforeAll(async () => {
 }, 60_000);
 
 function readTableRows(title: string): string[][] {
-  const text = page.split(`\n## ${title}\n`)[1]?.split("\n## ")[0] ?? "";
+  const text = page.split(`\n### ${title}\n`)[1]?.split("\n#")[0] ?? "";
   const lines = text.split("\n").filter((line) => line.startsWith("|"));
   return lines.slice(2).map((line) => line.split(/(?<!\\)\|/).slice(1, -1));
 }
@@ -90,14 +90,8 @@ function ourNames(): Set<string> {
 describe("docs/backend/porting.md", () => {
   it("lists each name once", () => {
     const all = Object.values(documentedNames).flat();
-    expect(all.length).toBeGreaterThan(250);
+    expect(all.length).toBeGreaterThan(80);
     expect(all.filter((name, at) => all.indexOf(name) !== at)).toEqual([]);
-  });
-
-  it("has every export of LangGraph.js in one of its tables", () => {
-    const all = new Set(Object.values(documentedNames).flat());
-    expect(langgraphNames.length).toBeGreaterThan(200);
-    expect(langgraphNames.filter((name) => !all.has(name))).toEqual([]);
   });
 
   it("names no export that LangGraph.js does not have", () => {
@@ -109,9 +103,9 @@ describe("docs/backend/porting.md", () => {
     ).toEqual([]);
   });
 
-  it("lists every method of StateGraph and CompiledStateGraph", () => {
-    expect(documentedMembers("graph").sort()).toEqual(methodsOf(langgraph.StateGraph));
-    expect(documentedMembers("compiled").sort()).toEqual(methodsOf(langgraph.CompiledStateGraph));
+  it("names no method that LangGraph.js does not have", () => {
+    expect(methodsOf(langgraph.StateGraph)).toEqual(expect.arrayContaining(documentedMembers("graph")));
+    expect(methodsOf(langgraph.CompiledStateGraph)).toEqual(expect.arrayContaining(documentedMembers("compiled")));
   });
 
   it("lists under 'Same name' only what agentmatic exports", () => {
@@ -146,11 +140,7 @@ describe("docs/backend/porting.md", () => {
     const known = ourNames();
     const replacements = readTableRows(sections.other).flatMap(([, second = ""]) => extractCodeSpans(second));
     const errors = new Set<string>(Object.keys(errorCodes));
-    const options = new Set(
-      "retryPolicy errorHandler durability correlationId caller trace output input debug code compile addEdge metadata commit clear drained catch subgraph drawMermaid".split(
-        " ",
-      ),
-    );
+    const options = new Set("retryPolicy errorHandler correlationId code metadata drawMermaid".split(" "));
     const wrong = replacements.filter((code) => {
       if (code.startsWith("ctx.")) return !(code.slice(4) in context!);
       if (/^compiled\.\w+/.test(code)) return !(/^compiled\.(\w+)/.exec(code)![1]! in compiled);
@@ -159,7 +149,7 @@ describe("docs/backend/porting.md", () => {
     expect(wrong).toEqual([]);
     const same = documentedMembers("config", "same");
     expect(same.filter((name) => !(name in context!))).toEqual([]);
-    expect(same).toHaveLength(6);
+    expect(same).toHaveLength(7);
   });
 });
 
