@@ -19,6 +19,8 @@ const next = (route: string) => () => [process.execPath, join(import.meta.dirnam
 interface QuickStart {
   /** The path below docs/, without its extension. */
   readonly page: string;
+  /** The page from which this one tells the reader to copy `instrumentation.ts`. */
+  readonly bootPage?: string;
   readonly runtime: string;
   readonly command: () => string[];
   /** Printed by the step that finishes before the kill. */
@@ -49,6 +51,7 @@ const quickStarts: QuickStart[] = [
   {
     ...chat,
     page: "guides/ai-sdk",
+    bootPage: "backend/nextjs",
     command: next("app/api/chat/route.ts"),
     lastLine: /Saving to c1: .*Refunded order 7.*Order 7 is refunded/,
   },
@@ -61,9 +64,10 @@ beforeAll(async () => {
 it.concurrent.for(quickStarts)(
   "$page on $runtime finishes its work after a kill, without a request",
   { timeout: 300_000 },
-  async ({ page, command, finishedStep, lastLine, result }, { onTestFinished }) => {
-    const markdown = readFileSync(join(root, "docs", `${page}.md`), "utf8");
-    const cwd = writeProject(markdown);
+  async ({ page, bootPage, command, finishedStep, lastLine, result }, { onTestFinished }) => {
+    const markdown = readPage(page);
+    const boot = bootPage ? /^```ts [^\n]*?file=instrumentation\.ts\n.*?^```/ms.exec(readPage(bootPage))![0] : "";
+    const cwd = writeProject(`${markdown}\n${boot}`);
     onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
     const port = String(await freePort());
     const [submit, read] = readRequests(markdown, port);
@@ -93,6 +97,10 @@ it.concurrent.for(quickStarts)(
     expect(await second.stop(30_000)).toMatchObject({ code: 0 });
   },
 );
+
+function readPage(page: string): string {
+  return readFileSync(join(root, "docs", `${page}.md`), "utf8");
+}
 
 /** Writes the code blocks that are marked `file=` to a new project that has the page's dependencies. */
 function writeProject(markdown: string): string {
