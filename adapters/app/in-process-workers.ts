@@ -28,11 +28,13 @@ export class InProcessWorkers implements Dialer {
   }
 
   dial(address: string): RemoteWorker {
-    const { endpoint } = this.#byAddress.get(address)!.worker;
+    const { worker } = this.#byAddress.get(address)!;
+    const { endpoint } = worker;
     return {
       describe: (signal) => endpoint.describe(signal),
       link: (inbound, signal) => endpoint.link(inbound, signal),
       execute: (run, signal) => endpoint.execute(run, signal),
+      offerClaim: (graph) => worker.offerClaim(graph),
       close: async () => {},
     };
   }
