@@ -6,7 +6,7 @@ import { findFailingSeed, maxSeeds, readTable } from "./sim/planted-bug-report.t
 import { plantedBugs } from "./sim/planted-bugs.ts";
 
 const table = readTable();
-const page = "docs/internals/raft-proof.md";
+const page = "docs/internals/raft.md";
 
 test(`${page} lists every planted bug`, () => {
   const rows = [...table]

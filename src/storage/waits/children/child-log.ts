@@ -1,6 +1,6 @@
 /**
  * The append-only log of one parent's children. Writers compete for the next segment number, which gives all entries one order.
- * Concurrent appends share a segment, and a process applies each segment once. See docs/internals/child-runs.md.
+ * Concurrent appends share a segment, and a process applies each segment once. See docs/internals/replay.md.
  *
  * A failover can take the last segments away from a process that has applied them (P32). Each segment therefore names its
  * predecessor, and every read and append checks that the store still has what this copy builds on.

@@ -1,5 +1,5 @@
 // The known differences from version 3.4 of etcd's Raft library. Anything not handled here or in
-// test/simulation/raft/oracle must match. See docs/internals/raft-proof.md.
+// test/simulation/raft/oracle must match. See docs/internals/raft.md.
 import type { Message, Refusal, Status } from "../../../../src/cluster/raft/types.ts";
 import type { Member } from "../in-memory-member.ts";
 import type { Event } from "./event.ts";

@@ -1,5 +1,5 @@
 /**
- * Finds the first seed that detects each planted bug, and updates the table in docs/internals/raft-proof.md.
+ * Finds the first seed that detects each planted bug, and updates the table in docs/internals/raft.md.
  * Usage: `node test/simulation/raft/sim/planted-bug-report.ts [BUG...]`
  */
 import { spawn } from "node:child_process";
@@ -17,7 +17,7 @@ export interface Finding {
 
 /** The rarest bug is detected by one seed in a few thousand. */
 export const maxSeeds = 30_000;
-const page = join(import.meta.dirname, "../../../../docs/internals/raft-proof.md");
+const page = join(import.meta.dirname, "../../../../docs/internals/raft.md");
 const tableHeader = "| Bug | Rule it breaks | Seed |";
 
 /** Returns the first seed in the range that detects the bug. Throws if the patch is broken. */

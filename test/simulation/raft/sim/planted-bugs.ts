@@ -1,6 +1,6 @@
 /**
  * Source patches for bugs that other Raft implementations have had, or that this one could have. The simulation must
- * detect each. docs/internals/raft-proof.md lists the latest results.
+ * detect each. docs/internals/raft.md lists the latest results.
  */
 import type { Rule } from "../../cluster/planted-bugs.ts";
 
