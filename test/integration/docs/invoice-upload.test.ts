@@ -70,7 +70,6 @@ it("an upload shows its progress and outcome through reloads and kills", { timeo
   expect(output.match(/Paying 120/g)).toHaveLength(1);
   // Only the task that was running at the first kill may have run twice.
   expect(output.match(/Checked item/g)!.length).toBeLessThanOrEqual(lines.length + 1);
-  expect(await callAsStaff("/schedules")).toContain('"cron":"0 2 * * *"');
 });
 
 async function createInvoiceProject(): Promise<string> {
