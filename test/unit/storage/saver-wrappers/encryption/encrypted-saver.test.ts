@@ -268,6 +268,14 @@ describe("tampering with the store", () => {
 });
 
 describe("an encrypted saver", () => {
+  it("keeps the flag of a run that succeeded without changing anything", async () => {
+    const { saver } = openStore();
+    const holding = await admitAndClaim(saver, { runId: "skipped" });
+    const outcome = { checkpointId: null, skipped: true } as const;
+    await commitStep(saver, holding, { finish: { ...finishOf(holding), outcome } });
+    expect((await requireRun(saver, "skipped")).state.outcome).toEqual(outcome);
+  });
+
   it("rejects plaintext values, deltas, bodies, pending writes and run records", async () => {
     const { store, plain, saver } = openStore();
     const holding = await writeThread(plain, "plain");
