@@ -2,7 +2,7 @@
 import { packChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import { runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import { versionsJson } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
-import type { BulkAccess, StoreRows } from "../../../src/storage/store-copy/bulk-access-interface.ts";
+import { type BulkAccess, pageSize, type StoreRows } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import { encodeSources } from "../batching/statement-parameters.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
 import { byteLiteral } from "../sql/array-literals.ts";
@@ -17,17 +17,24 @@ const limitMs = 10 * 60 * 1000;
 /** An idle app or worker queries its store at least this often. */
 const idleQueryIntervalMs = 10_000;
 const watchIntervalMs = 100;
+/** A page of large rows would exceed the longest string that JavaScript allows. */
+const maxInsertChars = 8 * 1024 * 1024;
 
 export function createBulkAccess(store: StoreContext): BulkAccess {
   const { schema } = store;
   const run = (statement: string, ...parameters: Parameter[]) => store.client.run(statement, parameters, { limitMs });
   const scalar = async (query: string) => String((await run(query)).flat()[0]);
   // The server takes the columns and their types from the table. A retry after a lost response conflicts, and changes nothing.
-  const insert = async (table: string, rows: readonly object[]) =>
-    void (await run(
-      `INSERT INTO ${schema}.${table} SELECT * FROM json_populate_recordset(NULL::${schema}.${table}, $1::text::json) ON CONFLICT DO NOTHING`,
-      JSON.stringify(rows),
-    ));
+  const insert = async <Row>(table: string, rows: readonly Row[], toColumns: (row: Row) => object) => {
+    const statement = `INSERT INTO ${schema}.${table} SELECT * FROM json_populate_recordset(NULL::${schema}.${table}, $1::text::json) ON CONFLICT DO NOTHING`;
+    let json = "";
+    for (const [index, row] of rows.entries()) {
+      json += `${json && ","}${JSON.stringify(toColumns(row))}`;
+      if (json.length < maxInsertChars && index < rows.length - 1) continue;
+      await run(statement, `[${json}]`);
+      json = "";
+    }
+  };
   // Every write gives a row the ID of its transaction.
   const versionsOf = (table: string) =>
     `(SELECT concat(count(*), ' ', sum(xmin::text::bigint)) FROM ${schema}.${table})`;
@@ -36,34 +43,34 @@ export function createBulkAccess(store: StoreContext): BulkAccess {
     revision: () => scalar(`SELECT concat_ws(' ', ${["threads", "runs", "documents", "members"].map(versionsOf)})`),
     count: async (table) => Number(await scalar(`SELECT count(*) FROM ${schema}.${table}`)),
     list: {
-      async threads(after, limit) {
+      async threads(after) {
         const query = `SELECT row_to_json(t)::text FROM (SELECT thread_id AS "threadId", epoch, commit_id AS "commitId", seq,
           checkpoint_id AS "checkpointId", run_id AS "runId", active_run AS "activeRun", waiting, tickets, touched_ms AS "touchedMs",
-          touched_hour IS NULL AS "isDeleted" FROM ${schema}.threads WHERE thread_id > $1 ORDER BY thread_id LIMIT ${limit}) t`;
+          touched_hour IS NULL AS "isDeleted" FROM ${schema}.threads WHERE thread_id > $1 ORDER BY thread_id LIMIT ${pageSize}) t`;
         return (await run(query, after?.threadId ?? "")).map(([row]) => JSON.parse(String(row)));
       },
-      async writes(after, limit) {
+      async writes(after) {
         const { threadId = "", ns = "", checkpointId = "", taskId = "", kind = "" } = after ?? {};
         const key = "thread_id, ns, checkpoint_id, task_id, kind";
-        const query = `SELECT ${key}, path, data FROM ${schema}.writes WHERE (${key}) > ($1, $2, $3, $4, $5) ORDER BY ${key} LIMIT ${limit}`;
+        const query = `SELECT ${key}, path, data FROM ${schema}.writes WHERE (${key}) > ($1, $2, $3, $4, $5) ORDER BY ${key} LIMIT ${pageSize}`;
         return (await run(query, threadId, ns, checkpointId, taskId, kind)).map(
           ([threadId, ns, checkpointId, taskId, kind, path, data]) =>
             ({ threadId, ns, checkpointId, taskId, kind, path, data: bytes(data) }) as StoreRows["writes"],
         );
       },
-      async documents(after, limit) {
-        const query = `SELECT key, version, value, to_json(embedding)::text FROM ${schema}.documents WHERE key > $1 ORDER BY key LIMIT ${limit}`;
+      async documents(after) {
+        const query = `SELECT key, version, value, to_json(embedding)::text FROM ${schema}.documents WHERE key > $1 ORDER BY key LIMIT ${pageSize}`;
         return (await run(query, after?.key ?? "")).map((row) => ({ ...toDocument(row), ...toVectors(row.at(-1)) }));
       },
     },
     insert: {
-      threads: (rows) => insert("threads", rows.map(toThreadRow)),
+      threads: (rows) => insert("threads", rows, toThreadRow),
       async runs(rows) {
-        await insert("specs", rows.map(toSpecRow));
-        await insert("runs", rows.map(toRunRow));
+        await insert("specs", rows, toSpecRow);
+        await insert("runs", rows, toRunRow);
       },
-      checkpoints: (rows) => insert("checkpoints", rows.map(toCheckpointRow)),
-      writes: (rows) => insert("writes", rows.map(toWriteRow)),
+      checkpoints: (rows) => insert("checkpoints", rows, toCheckpointRow),
+      writes: (rows) => insert("writes", rows, toWriteRow),
     },
     async clear(keptKey) {
       await run(

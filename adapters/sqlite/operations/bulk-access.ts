@@ -4,7 +4,7 @@ import { isTerminal } from "../../../src/run/run-record.ts";
 import { packChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import { runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import { versionsJson } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
-import type { BulkAccess, StoreRows } from "../../../src/storage/store-copy/bulk-access-interface.ts";
+import { type BulkAccess, pageSize, type StoreRows } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import { openDatabase, type SqlValue } from "../connection/driver.ts";
 import { isBusy } from "../connection/errors.ts";
@@ -28,10 +28,10 @@ export function createBulkAccess(path: string, read: Transact, write: Transact):
       (await scalar(`SELECT count(*) FROM agentmatic_${table}`)) +
       (table === "checkpoints" ? await scalar("SELECT count(*) FROM agentmatic_remains") : 0),
     list: {
-      threads: (after, limit) => read((session) => listThreads(session, after?.threadId ?? "", limit)),
-      writes: (after, limit) => read((session) => listWrites(session, after, limit)),
-      documents: (after, limit) =>
-        read((session) => session.sql<StoreRows["documents"]>(selectDocuments).all(after?.key ?? "", limit)),
+      threads: (after) => read((session) => listThreads(session, after?.threadId ?? "")),
+      writes: (after) => read((session) => listWrites(session, after)),
+      documents: (after) =>
+        read((session) => session.sql<StoreRows["documents"]>(selectDocuments).all(after?.key ?? "", pageSize)),
     },
     insert: {
       threads: inserting(insertThread),
@@ -68,10 +68,10 @@ async function isOpenElsewhere(path: string): Promise<boolean> {
 
 const selectDocuments = "SELECT key, version, value FROM agentmatic_documents WHERE key > ? ORDER BY key LIMIT ?";
 
-function listThreads(session: SqliteSession, after: string, limit: number): StoreRows["threads"][] {
+function listThreads(session: SqliteSession, after: string): StoreRows["threads"][] {
   const query = `SELECT t.thread AS threadId, (SELECT count(*) FROM agentmatic_runs r WHERE r.thread = t.id AND r.live = 1) AS live
     FROM agentmatic_threads t WHERE t.thread > ? ORDER BY t.thread LIMIT ?`;
-  const rows = session.sql<{ threadId: string; live: number }>(query).all(after, limit);
+  const rows = session.sql<{ threadId: string; live: number }>(query).all(after, pageSize);
   return rows.map(({ threadId, live }) => {
     const row = findThread(session, threadId)!;
     const { epoch, active: activeRun, tickets, touched: touchedMs } = row;
@@ -80,17 +80,13 @@ function listThreads(session: SqliteSession, after: string, limit: number): Stor
   });
 }
 
-function listWrites(
-  session: SqliteSession,
-  after: StoreRows["writes"] | undefined,
-  limit: number,
-): StoreRows["writes"][] {
+function listWrites(session: SqliteSession, after: StoreRows["writes"] | undefined): StoreRows["writes"][] {
   const key = "w.thread, ns, w.checkpoint_id, task_id, kind";
   const query = `SELECT t.thread AS threadId, ns, w.checkpoint_id AS checkpointId, task_id AS taskId, kind, path, data
     FROM agentmatic_writes w CROSS JOIN agentmatic_threads t ON t.id = w.thread WHERE (${key}) > (?, ?, ?, ?, ?) ORDER BY ${key} LIMIT ?`;
   const { ns = "", checkpointId = "", taskId = "", kind = "" } = after ?? {};
   const thread = after ? findThread(session, after.threadId)!.id : -1;
-  return session.sql<StoreRows["writes"]>(query).all(thread, ns, checkpointId, taskId, kind, limit);
+  return session.sql<StoreRows["writes"]>(query).all(thread, ns, checkpointId, taskId, kind, pageSize);
 }
 
 function insertThread(session: SqliteSession, row: StoreRows["threads"]): void {

@@ -2,6 +2,7 @@
 import type { RunRecord } from "../../run/run-record.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
 import { eachDocument } from "../../run/store/document-scans-and-updates.ts";
+import { eachItem } from "../../util/each-page.ts";
 import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
 import { collectionPolicies } from "../retention/collections/collection-policies.ts";
 import { keyIdOf } from "../saver-wrappers/encryption/cipher.ts";
@@ -81,11 +82,6 @@ function eachRun(store: Saver): AsyncGenerator<RunRecord, void> {
 
 function eachThread(store: Saver): AsyncGenerator<string, void> {
   return eachItem((after) => store.threads({ limit: pageSize, ...(after !== undefined && { after }) }));
-}
-
-/** Only an empty page ends the listing, because a store may shorten a page of large items. */
-async function* eachItem<T>(readPage: (last: T | undefined) => Promise<readonly T[]>): AsyncGenerator<T, void> {
-  for (let page = await readPage(undefined); page.length > 0; page = await readPage(page.at(-1))) yield* page;
 }
 
 async function* take<T>(limit: number, items: AsyncIterable<T>): AsyncGenerator<T, void> {

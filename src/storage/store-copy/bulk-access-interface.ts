@@ -1,6 +1,7 @@
 /** What a store must offer beyond `Saver` to be copied as a whole. It bypasses the fence, so no other process may use the store. */
 import type { RunRecord } from "../../run/run-record.ts";
 import type { DocumentPut } from "../../run/store/document-store-interface.ts";
+import type { ReadPage } from "../../util/each-page.ts";
 import type { Saver, StoredCommit, TaskWrites, ThreadHead } from "../checkpoint/saver.ts";
 
 export interface ThreadState extends ThreadHead {
@@ -28,19 +29,17 @@ export type Table = keyof StoreRows;
 /** A thread must be inserted before its other rows. */
 export const tables: readonly Table[] = ["threads", "runs", "checkpoints", "writes", "documents"];
 
+/** Small enough to fit in memory when each row holds a few megabytes. */
+export const pageSize = 100;
+
 export interface BulkAccess {
   /** Whether another process uses the store, even an idle one. Call it before any other method of the saver. */
   isInUse(): Promise<boolean>;
   /** Returns a value that changes if another process writes. */
   revision(): Promise<string>;
   count(table: Table): Promise<number>;
-  /** Each function returns the page after a row, and an empty one at the end. `Saver` lists the other tables. */
-  readonly list: {
-    readonly [T in "threads" | "writes" | "documents"]: (
-      after: StoreRows[T] | undefined,
-      limit: number,
-    ) => Promise<readonly StoreRows[T][]>;
-  };
+  /** `Saver` lists the other tables. */
+  readonly list: { readonly [T in "threads" | "writes" | "documents"]: ReadPage<StoreRows[T]> };
   readonly insert: { readonly [T in Exclude<Table, "documents">]: (rows: readonly StoreRows[T][]) => Promise<void> };
   /** Deletes everything but one document. */
   clear(keptKey: string): Promise<void>;

@@ -7,10 +7,18 @@ import type { Zones } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import { type CollectionName, type DocumentKey, writeDocument } from "../../run/store/collections.ts";
 import { decodeCatalog } from "../../run/store/graph-version-catalog.ts";
+import { eachItem, eachPage } from "../../util/each-page.ts";
 import { collectionPolicies } from "../retention/collections/collection-policies.ts";
 import { type CollectionPolicy, isOwnedPolicy } from "../retention/collections/collection-policy.ts";
 import type { KeyRing } from "../saver-wrappers/encryption/key-ring.ts";
-import { type CopyableSaver, copyMarkerKey, type StoreRows, type Table, tables } from "./bulk-access-interface.ts";
+import {
+  type CopyableSaver,
+  copyMarkerKey,
+  pageSize,
+  type StoreRows,
+  type Table,
+  tables,
+} from "./bulk-access-interface.ts";
 import { RowRecoder } from "./row-recoder.ts";
 
 export interface StoreCopyOptions {
@@ -21,9 +29,6 @@ export interface StoreCopyOptions {
 }
 
 export type RowCounts = Readonly<Record<Table, number>>;
-
-/** Small enough to fit in memory when each row holds a megabyte. */
-const pageSize = 100;
 
 /**
  * Takes savers without wrappers, and returns the counts that both stores have. A copy that was interrupted starts over, because the
@@ -53,33 +58,24 @@ export async function copyStore(from: CopyableSaver, to: CopyableSaver, options:
   const copy = async <Row>(
     table: Table,
     pages: AsyncIterable<readonly Row[]>,
+    recode: (row: Row) => Row | Promise<Row>,
     insert: (rows: readonly Row[]) => Promise<unknown>,
   ) => {
     let copied = 0;
     for await (const page of pages) {
-      await insert(page);
+      await insert(await Promise.all(page.map(recode, recoder)));
       copied += page.length;
       options.onProgress(table, copied, totals[table]);
     }
   };
   const { list } = from.bulk;
   const { insert } = to.bulk;
-  await copy("threads", eachPage(list.threads), insert.threads);
-  await copy("runs", eachRunPage(from), async (rows) =>
-    insert.runs(await Promise.all(rows.map((row) => recoder.run(row)))),
-  );
-  await copy("checkpoints", eachCheckpointPage(from), async (rows) =>
-    insert.checkpoints(await Promise.all(rows.map((row) => recoder.checkpoint(row)))),
-  );
-  await copy("writes", eachPage(list.writes), async (rows) =>
-    insert.writes(await Promise.all(rows.map((row) => recoder.write(row)))),
-  );
-  await copy("documents", eachPage(list.documents), (rows) =>
-    Promise.all(
-      rows.map(async (row) =>
-        writeDocument(to, { ...(await recoder.document(row)), key: row.key as DocumentKey, expected: null }),
-      ),
-    ),
+  await copy("threads", eachPage(list.threads), (row) => row, insert.threads);
+  await copy("runs", eachRunPage(from), recoder.run, insert.runs);
+  await copy("checkpoints", eachCheckpointPage(from), recoder.checkpoint, insert.checkpoints);
+  await copy("writes", eachPage(list.writes), recoder.write, insert.writes);
+  await copy("documents", eachPage(list.documents), recoder.document, (rows) =>
+    Promise.all(rows.map((row) => writeDocument(to, { ...row, key: row.key as DocumentKey, expected: null }))),
   );
 
   if ((await from.bulk.revision()) !== revision)
@@ -114,43 +110,32 @@ async function countRows({ bulk }: CopyableSaver): Promise<RowCounts> {
 /** Yields the residency rules of all runs, threads, graphs and other documents. */
 async function* eachRule(store: CopyableSaver, recoder: RowRecoder): AsyncGenerator<ResidencyRule | undefined, void> {
   for await (const page of eachRunPage(store)) yield* page.map(({ spec }) => spec.residency);
-  for await (const page of eachPage(store.bulk.list.documents)) {
-    for (const stored of page) {
-      const collection = stored.key.slice(0, stored.key.indexOf("/")) as CollectionName;
-      const policy: CollectionPolicy | undefined = collectionPolicies[collection];
-      const document = await recoder.readDocument(stored);
-      if (collection === "graph") yield* decodeCatalog(document).map(({ residency }) => residency);
-      else if (stored.key.startsWith(threadRulePrefix)) yield decodeRule(document).rule;
-      else if (policy && isOwnedPolicy(policy)) yield policy.describe(document).residency;
-    }
+  for await (const stored of eachItem(store.bulk.list.documents)) {
+    const collection = stored.key.slice(0, stored.key.indexOf("/")) as CollectionName;
+    const policy: CollectionPolicy | undefined = collectionPolicies[collection];
+    const document = await recoder.readDocument(stored);
+    if (collection === "graph") yield* decodeCatalog(document).map(({ residency }) => residency);
+    else if (stored.key.startsWith(threadRulePrefix)) yield decodeRule(document).rule;
+    else if (policy && isOwnedPolicy(policy)) yield policy.describe(document).residency;
   }
 }
 
 function eachRunPage(store: CopyableSaver): AsyncGenerator<readonly StoreRows["runs"][], void> {
-  return eachPage((last, limit) => store.listRuns({ limit, ...(last && { after: last.spec.runId }) }));
+  return eachPage((last) => store.listRuns({ limit: pageSize, ...(last && { after: last.spec.runId }) }));
 }
 
 /** Most threads have few checkpoints, so a page holds those of several. */
 async function* eachCheckpointPage(store: CopyableSaver): AsyncGenerator<readonly StoreRows["checkpoints"][], void> {
   const rows: StoreRows["checkpoints"][] = [];
-  for await (const threads of eachPage(store.bulk.list.threads)) {
-    for (const { threadId, seq: headSeq } of threads) {
-      for (let afterSeq = 0; afterSeq < headSeq; ) {
-        const commits = await store.commits({ threadId, afterSeq, limit: pageSize });
-        rows.push(...commits.map((commit) => ({ ...commit, threadId })));
-        afterSeq = commits.at(-1)?.seq ?? headSeq;
-        if (rows.length >= pageSize) yield rows.splice(0);
-      }
+  for await (const { threadId, seq: headSeq } of eachItem(store.bulk.list.threads)) {
+    for (let afterSeq = 0; afterSeq < headSeq; ) {
+      const commits = await store.commits({ threadId, afterSeq, limit: pageSize });
+      rows.push(...commits.map((commit) => ({ ...commit, threadId })));
+      afterSeq = commits.at(-1)?.seq ?? headSeq;
+      if (rows.length >= pageSize) yield rows.splice(0);
     }
   }
   if (rows.length > 0) yield rows;
-}
-
-async function* eachPage<Row>(
-  list: (after: Row | undefined, limit: number) => Promise<readonly Row[]>,
-): AsyncGenerator<readonly Row[], void> {
-  for (let page = await list(undefined, pageSize); page.length > 0; page = await list(page.at(-1), pageSize))
-    yield page;
 }
 
 function refusal(text: string): AgentmaticError {

@@ -12,6 +12,7 @@ import { eachDocument } from "../../../src/run/store/document-scans-and-updates.
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { collectionPolicies } from "../../../src/storage/retention/collections/collection-policies.ts";
 import { compressed, encrypted, KeyRing } from "../../../src/storage/savers.ts";
+import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import { bundled } from "../../support/bundle.ts";
 import { collect } from "../../support/collect.ts";
 import { openDataApi } from "../../support/data-api.ts";
@@ -150,6 +151,15 @@ test("moves vectors between items and the index of Postgres", async () => {
     ]);
 }, 60_000);
 
+test("writes a page of rows that would not fit in one string to Postgres", async () => {
+  const target = open(await newPostgres()) as CopyableSaver;
+  await target.setup();
+  const data = new Uint8Array(2_700_000);
+  const write = { threadId: "t", ns: "", checkpointId: "c", kind: "done", path: "", data } as const;
+  await target.bulk.insert.writes(Array.from({ length: 100 }, (_, n) => ({ ...write, taskId: String(n) })));
+  expect(await target.bulk.count("writes")).toBe(100);
+}, 120_000);
+
 test("rescues a store that mixes plain and encrypted runs, on which nothing starts", async () => {
   const [mixedUrl, targetUrl] = [newSqlite(), newSqlite()];
   const { graphs } = defineGraphs();
@@ -236,6 +246,9 @@ test("copies restricted data only where its rules allow, and names what other st
   const source = open(url);
   const app = await inApp(defineGraphs().graphs, source, undefined, options);
   await (await app.graphs.job.submit("plain", { residency: "eu" })).result();
+  await (await app.graphs.job.submit("delayed", { residency: "eu", delayMs: 60_000 })).signal("early", 1);
+  await app.runs.putSchedule({ scheduleId: "daily", cron: "0 3 * * *", run: { graph: "job", input: "plain" } });
+  await openDataApi(source, { region }).putItem({ namespace: ["notes"], key: "a", value: {} });
   await app.close();
   await source.close();
   const outside = newSqlite("us-east-1");
