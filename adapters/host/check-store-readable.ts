@@ -6,16 +6,19 @@ import { isUnreadable } from "../../src/run/store/document-scans-and-updates.ts"
 import { eachRun, maxRunsPerQuery, type RunQuery } from "../../src/run/store/run-store-interface.ts";
 import { isInStoreZone, type ProcessLocation } from "../../src/server/runs-service/is-in-store-zone.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
+import type { SearchHit } from "../../src/storage/checkpoint/search-index-interface.ts";
 import { keyIdOf } from "../../src/storage/saver-wrappers/encryption/cipher.ts";
 import { encryptedStoreOf } from "../../src/storage/saver-wrappers/transform/content-transform-interface.ts";
+import { keepsThreadStatus } from "../../src/storage/search/scanning-index.ts";
 import { copyMarkerKey } from "../../src/storage/store-copy/bulk-access-interface.ts";
+import { eachItem, eachPage } from "../../src/util/each-page.ts";
 
 const sampleSize = 20;
 const copyCommand = '"agentmatic store copy --from URL --to NEW_URL"';
 
 /**
- * Samples the first runs of each store in this process's zone. Only if one is unreadable, or with `isThorough`, does it look for an
- * unfinished one among up to 1,000 queued, running and paused records.
+ * Samples the runs of each store in this process's zone. Only if one is unreadable, or with `isThorough`, does it look through all
+ * unfinished runs.
  *
  * @throws `FailedPrecondition` if a key was added, removed or replaced, or if a copy to the store has not finished.
  */
@@ -34,21 +37,25 @@ export async function checkStoreReadable(saver: Saver, location: ProcessLocation
 async function checkKeys(store: Saver, raw: Saver, isThorough: boolean): Promise<void> {
   // A corrupt record must not keep the other runs from continuing.
   const list = (query: RunQuery) => raw.listRuns({ ...query, omitInput: true }).catch(ifUnreadable([]));
+  // The newest run has the newest key, which a rollback of the configuration removes.
+  const [newest] = (await raw.searchIndex?.runs({ terms: [], limit: 1 }).catch(ifUnreadable([]))) ?? [];
+  const newestRun = newest && (await raw.getRun(newest.id, { omitInput: true }).catch(ifUnreadable(undefined)));
   const sample = [
     ...(await list({ limit: sampleSize })),
     ...(await list({ limit: sampleSize, statuses: ["queued", "running"] })),
+    ...(newestRun ? [newestRun] : []),
   ];
   if (!isThorough && (await findKeyProblems(store, sample)).size === 0) return;
-  const open = [
-    ...(await list({ limit: maxRunsPerQuery, statuses: ["queued", "running"] })),
-    ...(await list({ limit: maxRunsPerQuery, statuses: ["interrupted"] })),
-  ];
-  const problems = await findKeyProblems(store, [...sample, ...open]);
-  for (const run of open) {
-    const problem = problems.get(keyOf(run));
-    if (!problem || (await hasEndedSince(raw, run))) continue;
-    const text = `The store has unfinished runs that this process cannot read, such as ${run.spec.runId}: ${problem}`;
-    throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "unreadable-runs" } });
+  const waitingThreads = await listWaitingThreads(raw).catch(ifUnreadable(undefined));
+  const query = { limit: maxRunsPerQuery, statuses: ["queued", "running", "interrupted"] } as const;
+  for await (const page of eachPage<RunRecord>((last) => list({ ...query, ...(last && { after: last.spec.runId }) }))) {
+    const problems = await findKeyProblems(store, [...sample, ...page]);
+    for (const run of page) {
+      const problem = problems.get(keyOf(run));
+      if (!problem || (await hasEndedSince(raw, run, waitingThreads))) continue;
+      const text = `The store has unfinished runs that this process cannot read, such as ${run.spec.runId}: ${problem}`;
+      throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "unreadable-runs" } });
+    }
   }
 }
 
@@ -56,27 +63,18 @@ async function checkKeys(store: Saver, raw: Saver, isThorough: boolean): Promise
 async function findKeyProblems(store: Saver, runs: readonly RunRecord[]): Promise<Map<string, string>> {
   const keyIds = encryptedStoreOf(store)?.keyIds ?? [""];
   const problems = new Map<string, string>();
-  for (const key of new Set(runs.map(keyOf))) {
-    if (key === "" && !keyIds.includes(key))
-      problems.set(
-        key,
-        `they are not encrypted. Start without AGENTMATIC_ENCRYPTION_KEYS, or keep it set and encrypt the store with ${copyCommand}.`,
-      );
-    else if (!keyIds.includes(key))
-      problems.set(key, `they need encryption key ${key}. Add it to AGENTMATIC_ENCRYPTION_KEYS.`);
-    else if (
-      key !== "" &&
-      !(await canReadAny(
-        store,
-        runs.filter((run) => keyOf(run) === key),
-      ))
-    )
-      problems.set(
-        key,
-        `another key with the ID ${key} encrypted them. Restore that key in AGENTMATIC_ENCRYPTION_KEYS.`,
-      );
+  for (const [key, ofKey] of Map.groupBy(runs, keyOf)) {
+    if (keyIds.includes(key) && (key === "" || (await canReadAny(store, ofKey)))) continue;
+    problems.set(key, describeProblem(key, keyIds.includes(key)));
   }
   return problems;
+}
+
+function describeProblem(key: string, isKeySet: boolean): string {
+  if (key === "")
+    return `they are not encrypted. Start without AGENTMATIC_ENCRYPTION_KEYS, or keep it set and encrypt the store with ${copyCommand}.`;
+  if (!isKeySet) return `they need encryption key ${key}. Add it to AGENTMATIC_ENCRYPTION_KEYS.`;
+  return `another key with the ID ${key} encrypted them. Restore that key in AGENTMATIC_ENCRYPTION_KEYS.`;
 }
 
 async function canReadAny(store: Saver, runs: readonly RunRecord[]): Promise<boolean> {
@@ -85,17 +83,24 @@ async function canReadAny(store: Saver, runs: readonly RunRecord[]): Promise<boo
   return false;
 }
 
+/** Spares a query for each pause of a finished run. Returns undefined for a store without an index. */
+async function listWaitingThreads({ searchIndex }: Saver): Promise<ReadonlySet<string> | undefined> {
+  if (!searchIndex) return undefined;
+  const query = { terms: [], statuses: ["interrupted", "busy"], limit: maxRunsPerQuery } as const;
+  const threadIds = new Set<string>();
+  for await (const { id } of eachItem<SearchHit>((after) => searchIndex.threads({ ...query, after })))
+    threadIds.add(id);
+  return threadIds;
+}
+
 /** A finished run leaves an `interrupted` record for each of its pauses. */
-async function hasEndedSince(raw: Saver, { spec, state, ticket }: RunRecord): Promise<boolean> {
-  if (state.status !== "interrupted") return false;
+async function hasEndedSince(raw: Saver, run: RunRecord, waitingThreads?: ReadonlySet<string>): Promise<boolean> {
+  const { threadId } = run.spec;
+  if (run.state.status !== "interrupted") return false;
+  if (waitingThreads?.has(threadId) === false) return true;
   const statuses = ["succeeded", "failed", "cancelled", "dead"] as const;
-  for await (const other of eachRun(raw, {
-    threadId: spec.threadId,
-    statuses,
-    omitInput: true,
-    limit: maxRunsPerQuery,
-  }))
-    if (other.ticket > ticket) return true;
+  for await (const other of eachRun(raw, { threadId, statuses, omitInput: true, limit: maxRunsPerQuery }))
+    if (other.ticket > run.ticket && !keepsThreadStatus(other)) return true;
   return false;
 }
 
