@@ -1,78 +1,101 @@
-/** Runs the files and commands of docs/eu/residency.md. Only its hosts and secrets are replaced. */
+/** Runs the settings and commands of docs/eu/residency.md on the Hono quick start. Only addresses and secrets are replaced. */
 import { randomBytes } from "node:crypto";
-import { chmodSync, mkdirSync, readFileSync, symlinkSync } from "node:fs";
+import { mkdirSync, readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import { freeAddresses } from "../../support/free-port.ts";
+import { freePort } from "../../support/free-port.ts";
 import { root } from "../../support/imports.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { waitForWorker } from "../../support/readiness.ts";
-import { startRecordingServer } from "../../support/recording-server.ts";
-import { certificate } from "../../support/tls.ts";
+import { findBinary } from "../../support/runtimes.ts";
+import { requireTool } from "../../support/tools.ts";
+import { until } from "../../support/wait.ts";
 
-const page = readFileSync(join(root, "docs/eu/residency.md"), "utf8");
-const files = Object.fromEntries(
-  [...page.matchAll(/^```.* file=(\S+)\n([^`]*(?:`(?!``)[^`]*)*)```/gm)].map(([, name, text]) => [name, text!]),
-);
 const timeoutMs = 120_000;
+const files = readFiles("eu/residency.md");
 
-const backend = `
-  import "agentmatic/preload";
-  const { app } = await import("./app.ts");
-  await app.start();
-  await app.graphs.invoice.invoke("order 7", { threadId: "7", runId: "r", onWait: "return" });
-  console.log("sleeping");
-  console.log("result", await app.graphs.invoice.invoke("order 7", { threadId: "7", runId: "r" }));
-  await app.close();`;
+test("the page on workers opens with the same deployment", () => {
+  expect(readFiles("deploy/workers.md")).toEqual({ ".env": files[".env"], "start.sh": files["start.sh"] });
+});
 
-test("the documented configuration finishes a run through a kill, and passes its checks", {
-  timeout: 300_000,
-}, async () => {
-  await using collector = await startRecordingServer();
-  const [secret, addresses] = [randomBytes(32).toString("base64"), await freeAddresses(2)];
-  const env = files[".env"]!.replace(/postgres:.*&/, `${await createDatabase()}?`)
-    .replaceAll("SECRET", secret)
-    .replace(/worker-1.*/, addresses.join())
-    .replace(/otel\.internal(:4318)?/g, collector.host);
-  const command = (name: string) => `#!/bin/sh\nexec "${process.execPath}" "${join(root, "dist/bin", name)}.js" "$@"`;
-  const cwd = createProject({
-    ...files,
-    ".env": env,
-    "package.json": '{ "type": "module" }',
-    "backend.ts": backend,
-    tokens: `backend ${secret} read,run,work`,
-    "tls/ca.crt": readFileSync(certificate.authority, "utf8"),
-    "tls/tls.crt": readFileSync(certificate.worker.cert, "utf8"),
-    "tls/tls.key": readFileSync(certificate.worker.key, "utf8"),
-    "bin/agentmatic": command("agentmatic"),
-    "bin/agentmatic-worker": command("agentmatic-worker"),
-  });
-  for (const name of ["agentmatic", "agentmatic-worker"]) chmodSync(join(cwd, "bin", name), 0o755);
-  mkdirSync(join(cwd, "node_modules"));
-  symlinkSync(root, join(cwd, "node_modules/agentmatic"));
-  const options = { cwd, timeoutMs, env: { PATH: `${join(cwd, "bin")}:${process.env.PATH}` } };
-  const startWorker = async (address: string) => {
-    const script = files["worker.sh"]!.replace("0.0.0.0:9090", address).replace("0.0.0.0:9091", "127.0.0.1:0");
-    const worker = await start("sh", ["-c", script], options);
-    await waitForWorker(worker, { timeoutMs });
-    return worker;
+test("the job and the chat run on either worker, and the checks pass", { timeout: 300_000 }, async () => {
+  const [port, denoPort, bunPort] = [await freePort(), await freePort(), await freePort()];
+  const withPorts = (text: string) => text.replace(/909[02]/g, (shown) => `${shown === "9090" ? denoPort : bunPort}`);
+  const settings = withPorts(files[".env"]!).replace(/postgres:.*/, await createDatabase());
+  const keys = files["keys.env"]!.replaceAll("SECRET", randomBytes(32).toString("base64"));
+  const cwd = createQuickStart(settings + keys);
+  const [deno, bun, server] = withPorts(files["start.sh"]!).trim().split("\n").map(parseCommand);
+  const send = async (path: string, body?: object) => {
+    const request = body && {
+      method: "POST",
+      headers: { "content-type": "application/json" },
+      body: JSON.stringify(body),
+    };
+    return await (await fetch(`http://127.0.0.1:${port}${path}`, request)).text();
+  };
+  const sync = async () => {
+    const { id } = JSON.parse(await send("/accounts/acme/sync", {}));
+    const hasFinished = async () => (await send(`/api/runs/${id}/status`)).includes("Synced 3 rows of acme");
+    await until(hasFinished, { what: "the job", timeoutMs });
   };
 
-  await using first = await startWorker(addresses[0]!);
-  await using application = await start(process.execPath, ["backend.ts"], options);
-  await application.line(/^sleeping/, { timeoutMs });
+  await using first = await start(...deno!, { cwd, timeoutMs });
+  await waitForWorker(first, { timeoutMs });
+  await using _backend = await start(...server!, { cwd, timeoutMs, env: { PORT: `${port}` } });
+  await until(() => send("/").then(Boolean, () => false), { what: "the backend", timeoutMs });
+  await sync();
+  const question = { id: "m1", role: "user", parts: [{ type: "text", text: "Refund order 7" }] };
+  const [, id] = /"approvalId":"(.*?)"/.exec(await send("/api/chat", { id: "c1", message: question }))!;
+
   await first.kill();
-  await using _second = await startWorker(addresses[1]!);
-  await application.line(/^result order 7: 42$/, { timeoutMs });
+  await using second = await start(...bun!, { cwd, timeoutMs });
+  await waitForWorker(second, { timeoutMs });
+  await sync();
+  const approval = { role: "assistant", parts: [{ state: "approval-responded", approval: { id, approved: true } }] };
+  expect(await send("/api/chat", { id: "c1", message: approval })).toContain("Refunded order 7");
 
-  await using _restarted = await startWorker(addresses[0]!);
-  const { code, output } = await run("sh", ["-e", "checks.sh"], options);
-  expect(code, output).toBe(0);
-  expect(output).toMatch(/2 runs with a residency rule, 0 problems/);
-  expect(output).toMatch(/^2027-01 +current +1 /m);
+  await using restarted = await start(...deno!, { cwd, timeoutMs });
+  await waitForWorker(restarted, { timeoutMs });
+  let output = "";
+  for (const line of [...files["checks.sh"]!.trim().split("\n"), "bun --bun agentmatic keys status"]) {
+    const result = await run(...parseCommand(line), { cwd, timeoutMs });
+    expect(result.code, result.output).toBe(0);
+    output += result.output;
+  }
+  expect(output).toMatch(/4 runs with a residency rule, 0 problems/);
+  expect(output).toMatch(/^2027-01 +current +[1-9]/m);
 
-  const outside = await run("sh", ["-c", "AGENTMATIC_REGION=us-east-1 agentmatic keys rewrap"], options);
+  const env = { AGENTMATIC_REGION: "us-east-1" };
+  const outside = await run(...parseCommand("bun --bun agentmatic keys rewrap"), { cwd, timeoutMs, env });
   expect(outside).toMatchObject({ code: 1, output: expect.stringContaining("Run it in the store's zone") });
 });
+
+/** Returns the code blocks of a page that are marked `file=`, by name. */
+function readFiles(page: string): Record<string, string> {
+  const blocks = readFileSync(join(root, "docs", page), "utf8").matchAll(/^```[^\n]* file=(\S+)\n(.*?)^```/gms);
+  return Object.fromEntries([...blocks].map(([, name, text]) => [name, text]));
+}
+
+function parseCommand(line: string): [program: string, args: string[]] {
+  const [runtime, ...args] = line.split(" ");
+  return [requireTool("runtimes", () => findBinary(runtime as "deno" | "bun")), args];
+}
+
+function createQuickStart(env: string): string {
+  const quickStart = readFiles("backend/hono.md");
+  const dependencies = { "@hono/node-server": "*", agentmatic: "*", hono: "*", zod: "*" };
+  const cwd = createProject({
+    ...quickStart,
+    "agentmatic.config.ts": quickStart["agentmatic.config.ts"]!.replace(".llm(model)", '.llm(model, { region: "eu" })'),
+    ".env": env,
+    "package.json": JSON.stringify({ type: "module", dependencies }),
+  });
+  for (const folder of [".bin", "@hono"]) mkdirSync(join(cwd, "node_modules", folder), { recursive: true });
+  for (const name of Object.keys(dependencies))
+    symlinkSync(name === "agentmatic" ? root : join(root, "node_modules", name), join(cwd, "node_modules", name));
+  for (const name of ["agentmatic", "agentmatic-worker"])
+    symlinkSync(join(root, `dist/bin/${name}.js`), join(cwd, "node_modules/.bin", name));
+  return cwd;
+}
