@@ -95,7 +95,6 @@ function createQuickStart(env: string): string {
   for (const folder of [".bin", "@hono"]) mkdirSync(join(cwd, "node_modules", folder), { recursive: true });
   for (const name of Object.keys(dependencies))
     symlinkSync(name === "agentmatic" ? root : join(root, "node_modules", name), join(cwd, "node_modules", name));
-  for (const name of ["agentmatic", "agentmatic-worker"])
-    symlinkSync(join(root, `dist/bin/${name}.js`), join(cwd, "node_modules/.bin", name));
+  symlinkSync(join(root, "dist/bin/agentmatic.js"), join(cwd, "node_modules/.bin/agentmatic"));
   return cwd;
 }
