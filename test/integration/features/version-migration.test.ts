@@ -303,8 +303,17 @@ describe("without a migration", () => {
     expect(await now.invoke({}, { threadId: "t" })).toEqual({ kept: "kept", added: "default of added" });
   });
 
-  test("reads the state but fails to resume if a scheduled node was removed", async () => {
+  test("refuses to resume a thread of an earlier release after a channel was renamed", async () => {
     const graph = buildVersion3({ checkpointer: saver, migrate: undefined as never });
+    const refusal = { code: "FailedPrecondition", details: { reason: "channel-replaced" } };
+    await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toMatchObject(refusal);
+  });
+
+  test("reads the state but fails to resume if a scheduled node was removed", async () => {
+    const graph = new StateGraph({ title: Annotation<string> })
+      .addNode("release", () => ({}))
+      .addEdge(START, "release")
+      .compile({ name: "paper", version: "3", checkpointer: saver });
     expect((await graph.getState({ threadId: "before-publish" }))?.next).toEqual(["publish"]);
     await expect(graph.invoke(null, { threadId: "before-publish" })).rejects.toMatchObject({
       code: "FailedPrecondition",

@@ -149,7 +149,7 @@ test("every member of ctx is in a table above, or is listed here with its reason
   const makesCall = `task invoke interrupt sleep waitForSignal race patched continueAsNew runChild startChild waitForChild signalChild
     cancelChild submit`;
   const isInternal = `constructor callSpan taskAttempt approvals childStatus relayChildQuestions recordId chainLimits host outer isOver
-    isCutOff runFunction part partRetries useContextOf`;
+    isCutOff runFunction part partRetries useContextOf streamPaced`;
   const known = [describesRunOrNode, makesCall, isInternal].flatMap((names) => names.split(/\s+/));
   const tested = Object.keys({ ...members, ...nodeMembers });
   const all = Object.getOwnPropertyNames(TaskContext.prototype);
