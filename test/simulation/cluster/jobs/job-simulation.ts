@@ -178,7 +178,12 @@ export class JobSimulation {
     const request = { threadId, runId, answer: { [question.id]: true }, maxAttempts: 100 };
     void this.#continueRun(run, async (api) => {
       if (run.endStatus) return;
-      await api.resume(request);
+      await api.resume(request).catch(async (thrown: unknown) => {
+        // The run may have been replaced since the last poll. An answer that was never accepted then continues nothing.
+        const record = await this.#store.getRun(run.runId!);
+        const isCancelled = record && (await readRunStanding(this.#store, record)).status === "cancelled";
+        if (!isCancelled || (await this.#store.getRun(runId))) throw thrown;
+      });
     });
   }
 
