@@ -55,10 +55,10 @@ export class TaskRetries implements StoredRetries {
     return parent.options.scope.waits !== undefined && !parent.outermost.options.location.plan.isTurn;
   }
 
-  /** A pause repeats every function around the task, and a graph's node may have effects outside its tasks. */
+  /** A pause repeats every function around the task, and a graph's node or an enclosing task may have effects of its own. */
   get pausesByDefault(): boolean {
     for (let each: TaskAttempt | undefined = this.#options.parent; each; each = each.outer)
-      if (!each.options.location.plan.functional) return false;
+      if (each.options.within || !each.options.location.plan.functional) return false;
     return true;
   }
 

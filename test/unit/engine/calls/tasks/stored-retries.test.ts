@@ -140,6 +140,28 @@ describe("a retry that does not set pause", () => {
     expect([count("node"), count("send")]).toEqual([1, 2]);
   });
 
+  test("does not repeat the task that has called it", async () => {
+    const { failing, count, finish } = setup();
+    await finish((ctx) =>
+      ctx.task("charge", async () => {
+        failing("charge", 0)();
+        await ctx.task({ name: "send", retryPolicy: minute }, failing("send", 1));
+      }),
+    );
+    expect([count("charge"), count("send")]).toEqual([1, 2]);
+  });
+
+  test("pauses a workflow that another one has invoked, unless a task has", async () => {
+    for (const isInTask of [false, true]) {
+      const { thread, failing } = setup();
+      const send = workflow("send", (_: number, ctx) =>
+        ctx.task({ name: "send", retryPolicy: minute }, failing("send", 1)),
+      );
+      await thread.run((ctx) => (isInTask ? ctx.task("outer", () => send.invoke(0)) : send.invoke(0)));
+      expect(await thread.open()).toHaveLength(isInTask ? 0 : 1);
+    }
+  });
+
   test("waits in memory without a store, and in a cleanup handler", async () => {
     const { thread, failing, count, finish } = setup();
     const send = workflow({ name: "send", ports: thread.ports }, (_: number, ctx) =>
