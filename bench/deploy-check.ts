@@ -21,7 +21,7 @@ import { workflow } from "${dist("src/mod.js")}";
 import { createApp } from "${dist("adapters/app/mod.js")}";
 const order = workflow("order", async (id, ctx) => {
   for (const name of ["load", "price", "reserve", "charge", "mail"]) await ctx.task(name, () => ({ id, text: "x".repeat(200) }));
-  await ctx.sleep(1, { id: "settle" });
+  await ctx.sleep(1_000, { id: "settle" });
   await ctx.waitForSignal("packed");
 });
 export const app = createApp({ graphs: { order } });

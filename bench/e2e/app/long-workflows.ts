@@ -3,7 +3,7 @@ import type { Saver } from "../../../src/mod.ts";
 import type { Backend, Binding } from "./backend.ts";
 import { importBuilt } from "./built-package.ts";
 
-const { workflow } = await importBuilt("");
+const { raceWaits, workflow } = await importBuilt("");
 
 const result = "x".repeat(200);
 
@@ -19,7 +19,8 @@ export async function workflowsBackend({ checkpointer }: Binding): Promise<Backe
     }),
     rounds: workflow("rounds", async (left: number, ctx) => {
       await ctx.task("item", () => result);
-      await ctx.sleep(1, { id: "rest" });
+      // Each round must pause, and `ctx.sleep` would spend so short a time in memory.
+      await raceWaits(ctx, { rest: { sleep: 1 } });
       return left > 1 ? ctx.continueAsNew(left - 1) : undefined;
     }),
   };
