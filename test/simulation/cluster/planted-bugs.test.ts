@@ -1,7 +1,6 @@
 // @tier integration
 // Breaks each protocol rule in turn, to show that the simulation detects the violation.
 import { spawn } from "node:child_process";
-import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { text } from "node:stream/consumers";
 import { expect, test } from "vitest";
@@ -9,20 +8,13 @@ import { rules } from "./planted-bugs.ts";
 
 /** The rarest bug, P16, is found about once in a thousand seeds. */
 const maxSeeds = 2_000;
-/** The page lists the seed that last found each bug. If a code change invalidates it, the test searches from seed 1. */
-const page = readFileSync(join(import.meta.dirname, "../../../docs/internals/protocol.md"), "utf8");
-const knownSeeds = new Map(
-  Array.from(page.matchAll(/^\| (P\d+) \|.*?\| (\d+) \|/gm), ([, name, seed]) => [name, Number(seed)]),
-);
 
-test.each(rules)("detects a violation of $name: $invariant", { timeout: 600_000 }, async ({ name, invariant }) => {
-  const seed = knownSeeds.get(name);
-  const found =
-    (seed !== undefined && (await findFailingSeed(name, seed, seed))) || (await findFailingSeed(name, 1, maxSeeds));
+test.each(rules)("detects a violation of $name: $invariant", { timeout: 600_000 }, async ({ name, seed }) => {
+  const found = (await findFailingSeed(name, seed, seed)) || (await findFailingSeed(name, 1, maxSeeds));
   expect(found, `the bug was not detected in ${maxSeeds} seeds`).toMatch(/^\{"seed":\d+,"problem":/);
   const first = JSON.parse(found) as { seed: number; problem: string };
   if (first.seed !== seed)
-    console.log(`| ${name} | ${invariant} | ${first.seed} | ${first.problem.slice(0, 120).replaceAll("|", "/")} |`);
+    console.log(`Set the seed of ${name} in planted-bugs.ts to ${first.seed}: ${first.problem.slice(0, 120)}`);
 });
 
 /** Returns the first failing seed and its violation as JSON, or "" if all seeds pass. */

@@ -1,7 +1,4 @@
-/**
- * Source patches that each break one protocol rule, which the simulation must then detect. docs/internals/protocol.md
- * lists the latest results.
- */
+/** Source patches that each break one rule of docs/internals/protocol.md, which the simulation must then detect. */
 export interface Change {
   readonly file: string;
   /** Must occur exactly once in the file. */
@@ -13,6 +10,8 @@ export interface Rule {
   readonly name: string;
   /** The invariant that the patch breaks. */
   readonly invariant: string;
+  /** The seed that last detected the bug. A code change can alter what it does, and the test then searches from seed 1. */
+  readonly seed: number;
   readonly changes: readonly Change[];
 }
 
@@ -23,11 +22,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P1",
     invariant: "a claim must name the current attempt",
+    seed: 62,
     changes: [{ file: memoryStore, from: "if (run.state.attempt !== request.attempt) throw", to: "if (false) throw" }],
   },
   {
     name: "P2",
     invariant: "a fence must match the epoch and nonce of the current claim",
+    seed: 69,
     changes: [
       {
         file: "src/storage/checkpoint/memory/memory-thread.ts",
@@ -39,6 +40,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P3",
     invariant: "only the active run may change a busy thread",
+    seed: 5,
     changes: [
       { file: "src/storage/checkpoint/store-errors.ts", from: "if (activeRun === null) return;", to: "return;" },
     ],
@@ -46,6 +48,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P4",
     invariant: "takeover waits until the lease has not been renewed for the full timeout",
+    seed: 5,
     changes: [
       {
         file: "src/run/lifecycle/heartbeat-stall-detector.ts",
@@ -57,6 +60,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P5",
     invariant: "tasks need a fence check after two thirds of a lease or a pause",
+    seed: 64,
     changes: [
       {
         file: "src/engine/driver/lease-keeper.ts",
@@ -68,6 +72,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P6",
     invariant: "a commit checks the expected head",
+    seed: 19,
     changes: [
       {
         file: memory,
@@ -79,6 +84,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P7",
     invariant: "a commit is retried if its response is lost",
+    seed: 69,
     changes: [
       {
         file: "src/engine/journal/store-retry.ts",
@@ -90,6 +96,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P8",
     invariant: "a new owner resumes from the run's last commit",
+    seed: 2,
     changes: [
       {
         file: "src/engine/driver/native-graph-runtime.ts",
@@ -101,11 +108,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P9",
     invariant: "the final commit includes the run's status",
+    seed: 1,
     changes: [{ file: "src/engine/step/graph-loop.ts", from: "loopResult && this.isRoot ?", to: "false ?" }],
   },
   {
     name: "P10",
     invariant: "pending writes of finished tasks are reused",
+    seed: 1,
     changes: [
       {
         file: "src/engine/step/superstep.ts",
@@ -117,11 +126,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P11",
     invariant: "a run update checks the expected revision",
+    seed: 10,
     changes: [{ file: memory, from: "|| run.state.revision !== next.revision - 1) {", to: ") {" }],
   },
   {
     name: "P12",
     invariant: "a run is recovered if its admission response is lost",
+    seed: 1,
     changes: [
       {
         file: "src/cluster/coordinator/recovery/recovery-sweeper.ts",
@@ -133,6 +144,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P13",
     invariant: "a rejected dispatch is requeued",
+    seed: 63,
     changes: [
       {
         file: "src/cluster/coordinator/dispatch/dispatcher.ts",
@@ -144,6 +156,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P14",
     invariant: "only losing a worker without progress counts towards dead-lettering",
+    seed: 115,
     changes: [
       {
         file: "src/run/lifecycle/state-transitions.ts",
@@ -155,6 +168,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P15",
     invariant: "a thread's runs execute one at a time, in admission order",
+    seed: 3,
     changes: [
       { file: memoryStore, from: "if (thread.activeRun === null) thread.activeRun", to: "if (true) thread.activeRun" },
     ],
@@ -162,6 +176,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P16",
     invariant: "subscribers drop events from older epochs",
+    seed: 1028,
     changes: [
       {
         file: "src/storage/feed/run-event-stream.ts",
@@ -183,6 +198,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P29",
     invariant: "permits rotate if there are more coordinators than slots",
+    seed: 86,
     changes: [{ file: "src/cluster/worker/api/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
   },
 ];

@@ -1,5 +1,13 @@
 // The known differences from version 3.4 of etcd's Raft library. Anything not handled here or in
-// test/simulation/raft/oracle must match. See docs/internals/raft.md.
+// test/simulation/raft/oracle must match.
+//
+// - A removed leader steps down, and a former leader discards pending reads.
+// - Conflict search skips whole terms, and late rejections are ignored.
+// - Votes carry the commit index, and unapplied membership changes prevent campaigning.
+// - Premature membership changes are rejected without a log entry. Leaving a joint configuration is an ordinary proposal.
+// - Reads share heartbeat rounds.
+// - Followers limit forwarded proposals and drop requests addressed to them as leader.
+// - Snapshots are sent immediately, and also installed by outgoing and joining members.
 import type { Message, Refusal, Status } from "../../../../src/cluster/raft/types.ts";
 import type { Member } from "../in-memory-member.ts";
 import type { Event } from "./event.ts";

@@ -5,7 +5,7 @@ import (
 	pb "go.etcd.io/etcd/raft/raftpb"
 )
 
-// Delivers a message, emulating the behavior that etcd 3.4 lacks. See docs/internals/raft.md.
+// Delivers a message, emulating the behavior that etcd 3.4 lacks. See ../differential/known-differences.ts.
 func (m *member) deliver(message pb.Message, event input) {
 	status := m.node.BasicStatus()
 	isLeader := status.RaftState == raft.StateLeader

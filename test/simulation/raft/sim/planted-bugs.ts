@@ -1,6 +1,6 @@
 /**
  * Source patches for bugs that other Raft implementations have had, or that this one could have. The simulation must
- * detect each. docs/internals/raft.md lists the latest results.
+ * detect each.
  */
 import type { Rule } from "../../cluster/planted-bugs.ts";
 
@@ -10,6 +10,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "forgotten vote",
     invariant: "a vote is stored before it is sent",
+    seed: 39,
     changes: [
       {
         file: driver,
@@ -21,6 +22,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "forgotten term",
     invariant: "a term is stored before it is used",
+    seed: 24,
     changes: [
       {
         file: driver,
@@ -32,6 +34,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "send before sync",
     invariant: "the disk syncs before a message is sent",
+    seed: 1,
     changes: [
       { file: driver, from: "ready.mustSync ? this.#syncMs() : 0", to: "0" },
       {
@@ -44,6 +47,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "snapshot without membership",
     invariant: "a snapshot records the membership at its index",
+    seed: 64,
     changes: [
       {
         file: driver,
@@ -55,6 +59,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "repeated request",
     invariant: "a repeated request is applied once",
+    seed: 1,
     changes: [
       {
         file: "test/simulation/raft/sim/state-machine.ts",
@@ -66,6 +71,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "wiped member",
     invariant: "a member that lost its disk gets a new ID",
+    seed: 4,
     changes: [
       {
         file: "test/simulation/raft/sim/cluster.ts",
@@ -77,6 +83,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "old term counted",
     invariant: "only current-term entries commit by replica count",
+    seed: 3,
     changes: [
       {
         file: "src/cluster/raft/replication/leader-replication.ts",
@@ -88,6 +95,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "unconditional truncation",
     invariant: "an append truncates only on conflict",
+    seed: 1,
     changes: [
       {
         file: "src/cluster/raft/log/raft-log.ts",
@@ -99,6 +107,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "truncation below the commit",
     invariant: "committed entries are never replaced",
+    seed: 1,
     changes: [
       {
         file: "src/cluster/raft/follower.ts",
@@ -120,6 +129,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "unchecked append",
     invariant: "an append checks the previous index and term",
+    seed: 1,
     changes: [
       {
         file: "src/cluster/raft/log/raft-log.ts",
@@ -131,6 +141,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "heartbeat beyond the match",
     invariant: "a heartbeat commits only up to the match index",
+    seed: 26,
     changes: [
       {
         file: "src/cluster/raft/replication/leader-replication.ts",
@@ -147,6 +158,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "vote for a shorter log",
     invariant: "votes go only to up-to-date candidates",
+    seed: 3,
     changes: [
       {
         file: "src/cluster/raft/election.ts",
@@ -158,6 +170,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "length before term",
     invariant: "logs are compared by last term first",
+    seed: 407,
     changes: [
       {
         file: "src/cluster/raft/log/raft-log.ts",
@@ -169,6 +182,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "two votes",
     invariant: "a member votes once per term",
+    seed: 1,
     changes: [
       {
         file: "src/cluster/raft/election.ts",
@@ -180,6 +194,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "votes counted twice",
     invariant: "a duplicate response counts once",
+    seed: 79,
     changes: [
       {
         file: "src/cluster/raft/election.ts",
@@ -191,6 +206,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "learner counted",
     invariant: "learners do not count towards a quorum",
+    seed: 12,
     changes: [
       {
         file: "src/cluster/raft/replication/leader-replication.ts",
@@ -202,6 +218,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "single majority in joint consensus",
     invariant: "a joint configuration needs both majorities",
+    seed: 12,
     changes: [
       {
         file: "src/cluster/raft/quorum.ts",
@@ -218,6 +235,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "two changes at once",
     invariant: "a membership change waits for the previous one",
+    seed: 12,
     changes: [
       {
         file: "src/cluster/raft/proposal-handlers.ts",
@@ -229,6 +247,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "old membership at an election",
     invariant: "a candidate has applied all committed membership changes",
+    seed: 1153,
     changes: [
       {
         file: "src/cluster/raft/election.ts",
@@ -240,6 +259,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "snapshot membership overwritten",
     invariant: "older entries cannot change a snapshot's membership",
+    seed: 723,
     changes: [
       {
         file: "src/cluster/raft/ready-builder.ts",
@@ -256,6 +276,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "missing initial membership",
     invariant: "new members learn the initial membership",
+    seed: 12,
     changes: [
       {
         file: "src/cluster/raft/replication/leader-replication.ts",
@@ -267,6 +288,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "old snapshot",
     invariant: "a stale snapshot is not installed",
+    seed: 89,
     changes: [
       {
         file: "src/cluster/raft/follower.ts",
@@ -278,6 +300,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "applied during an installation",
     invariant: "nothing is applied while a snapshot is pending",
+    seed: 3,
     changes: [
       {
         file: "src/cluster/raft/log/raft-log.ts",
@@ -289,6 +312,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "stale match index",
     invariant: "a new leader resets its match indexes",
+    seed: 927,
     changes: [
       {
         file: "src/cluster/raft/replication/replica-progress.ts",
@@ -300,6 +324,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "early read",
     invariant: "reads wait for a commit in the current term",
+    seed: 510,
     changes: [
       {
         file: "src/cluster/raft/reads/read-index.ts",
@@ -311,6 +336,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "unconfirmed read",
     invariant: "reads wait for a quorum to confirm leadership",
+    seed: 117,
     changes: [
       {
         file: "src/cluster/raft/reads/pending-reads.ts",
@@ -322,6 +348,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "read before it is applied",
     invariant: "reads wait until their index is applied",
+    seed: 14,
     changes: [
       {
         file: driver,
@@ -333,6 +360,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "no empty entry",
     invariant: "a new leader appends an entry immediately",
+    seed: 2,
     changes: [
       {
         file: "src/cluster/raft/leader.ts",
@@ -344,6 +372,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "no pre-vote",
     invariant: "a candidate that cannot win does not raise the term",
+    seed: 1,
     changes: [
       {
         file: "src/cluster/raft/election.ts",
@@ -355,6 +384,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "no lease",
     invariant: "a member with a live leader rejects vote requests",
+    seed: 5,
     changes: [
       { file: "src/cluster/raft/message-dispatch.ts", from: "const hasLeader = ", to: "const hasLeader = false && " },
     ],
@@ -362,6 +392,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "no quorum check",
     invariant: "a leader without a quorum steps down",
+    seed: 9,
     changes: [
       { file: "src/cluster/raft/leader.ts", from: "if (state.settings.checkQuorum) checkQuorum(state);", to: "" },
     ],
@@ -369,6 +400,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "lost probe",
     invariant: "a lost message is resent",
+    seed: 1,
     changes: [
       {
         file: "src/cluster/raft/leader.ts",
@@ -380,6 +412,7 @@ export const plantedBugs: readonly Rule[] = [
   {
     name: "no transfer timeout",
     invariant: "a leadership transfer times out",
+    seed: 128,
     changes: [
       {
         file: "src/cluster/raft/leader.ts",
