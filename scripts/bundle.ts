@@ -58,7 +58,8 @@ export async function bundle(folder: string): Promise<void> {
   const input = Object.fromEntries(files.map((file) => [file.replace(/\.js$/, ""), join(folder, file)]));
   const main = join(folder, "src/mod.js");
   const light = lightFiles.map((file) => join(folder, file));
-  // Development dependencies are not installed for users, so they are bundled.
+  // Development dependencies are not installed for users, so they are bundled. The OpenTelemetry SDK is one of them: its
+  // versions 2 and 3 require conflicting versions of the API, so depending on either would break some applications.
   const packages = Object.keys({ ...manifest.dependencies, ...manifest.peerDependencies });
   const external = [/^node:/, ...packages.map((name) => new RegExp(`^${name}(/|$)`))];
   const build = await rolldown({

@@ -2,6 +2,8 @@
  * A worker thread that shows the process is alive while a graph node blocks the event loop. Coordinators that miss
  * heartbeats connect here and receive the blocked duration several times a second. Nothing is sent while the loop is
  * running, after it has been blocked for more than `busyMs`, or if the whole process is frozen or dead.
+ *
+ * The thread neither renews leases nor owns the main connection. It would need its own store client, or a copy of every event.
  */
 
 import type { Socket } from "node:net";

@@ -1,6 +1,7 @@
 /**
  * The shared port of `--processes`. Routes each connection to the child process it requests, or else to the least busy
- * one.
+ * one. A coordinator must reconnect to the process that has its runs, which `node:cluster` and `SO_REUSEPORT` cannot guarantee,
+ * and extra ports would complicate firewalls.
  */
 
 import type { Socket } from "node:net";

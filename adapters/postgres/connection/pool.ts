@@ -1,4 +1,9 @@
-/** A pool of connections to the primary. Each connection is verified before it is used. */
+/**
+ * A pool of connections to the primary. Each connection is verified before it is used, which takes two round trips.
+ *
+ * The driver's own pool has no hook for that. In version 3.4.9 it also selected standbys, stuck on unresponsive hosts, and could give
+ * queries each other's results after an encoding error.
+ */
 import type { Sql } from "postgres";
 import type { Ports } from "../../../src/ports.ts";
 import { nameRow } from "../sql/rows.ts";

@@ -1,6 +1,6 @@
 /**
  * A single connection that never reconnects. The driver's own reconnection has no backoff, carries errors over from the
- * previous connection, and never closes unresponsive sockets (docs/decisions/0025).
+ * previous connection, and never closes unresponsive sockets.
  */
 import type { Socket } from "node:net";
 import postgres, { type Sql } from "postgres";

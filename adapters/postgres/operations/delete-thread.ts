@@ -1,4 +1,4 @@
-/** Deletes whole threads, by ID or by age (docs/decisions/0026). */
+/** Deletes whole threads, by ID or by age. */
 
 import { AgentmaticError } from "../../../src/errors.ts";
 import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";

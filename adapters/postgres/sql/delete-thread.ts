@@ -1,4 +1,8 @@
-/** SQL that deletes a thread atomically, by ID or by age (docs/decisions/0026). */
+/**
+ * SQL that deletes a thread atomically, by ID or by age. Even a large thread takes one transaction, because batches would expose
+ * partial history, which corrupts a LangGraph.js `DeltaChannel`. A "deleting" flag would be ignored by older workers and would
+ * outlive a crash.
+ */
 import { Buffer } from "node:buffer";
 import { runsOf } from "./shared-fragments.ts";
 

@@ -122,7 +122,7 @@ const addDocuments: Migration = (schema) => `
 
 /**
  * Removes a new thread's ID from two of five indexes, since each random insert reads and logs a full page in a large
- * store (docs/decisions/0029). Two columns are renamed so that format 3 workers fail instead of querying runs without
+ * store. Two columns are renamed so that format 3 workers fail instead of querying runs without
  * an index.
  */
 const reduceIndexes: Migration = (schema) => `

@@ -1,6 +1,8 @@
 /**
  * Routes each call to the Redis Cluster node that owns its key, and follows redirects. Unlike with node-redis's cluster
  * client, each node's connections are independent, so losing one node does not affect calls to the others.
+ * In version 6.3.1, that client also hung on `ASK` targets, failed during some slot moves, leaked connections and reported bad
+ * passwords as outages.
  */
 
 import type { NotificationChannel } from "../../../src/storage/checkpoint/thread-notifier.ts";

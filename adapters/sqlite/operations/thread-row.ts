@@ -3,7 +3,7 @@
  *
  * An ordinary superstep skips updating this row, saving one page write in four. The head is then the latest checkpoint
  * row, which carries its commit ID. This applies only to root checkpoints with non-decreasing times. Other commits and
- * the end of a run sync the row, so it is always current for an idle thread (docs/decisions/0031).
+ * the end of a run sync the row, so it is always current for an idle thread.
  */
 
 import type { Fence, ThreadHead } from "../../../src/storage/checkpoint/saver.ts";

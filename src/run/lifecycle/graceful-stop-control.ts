@@ -5,7 +5,7 @@ export class RunControl {
 
   /**
    * Asks the run to stop after its current superstep. The request cannot be withdrawn, and only the first reason is
-   * kept.
+   * kept. A run in its caller's process has no worker to hand off to, so it ends there and frees its thread.
    */
   requestDrain(reason = "shutdown"): void {
     this.#reason ??= reason;

@@ -38,11 +38,7 @@ it("environment.md lists exactly the AGENTMATIC_ variables in the source", () =>
 });
 
 it("the manual's index or the contributor's guide lists every page", () => {
-  const index = [
-    read("docs/README.md"),
-    read("CONTRIBUTING.md").replaceAll("](docs/", "]("),
-    read("docs/decisions/README.md").replaceAll("](", "](decisions/"),
-  ].join("\n");
+  const index = [read("docs/README.md"), read("CONTRIBUTING.md").replaceAll("](docs/", "](")].join("\n");
   expect(filesIn("docs", ".md").filter((file) => file !== "README.md" && !index.includes(`](${file})`))).toEqual([]);
 });
 

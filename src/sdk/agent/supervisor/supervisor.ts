@@ -1,4 +1,9 @@
-/** The supervisor graph, in which a model delegates tasks to sub-agents and answers from their reports. */
+/**
+ * The supervisor graph, in which a model delegates tasks to sub-agents and answers from their reports.
+ *
+ * A sub-agent gets only its task. Sharing the conversation would grow every prompt and prevent parallel delegation, and providers
+ * reject messages between a tool call and its result.
+ */
 
 import { Send } from "../../../engine/graph/command.ts";
 import { defaultMaxSteps, END } from "../../../engine/graph/execution-plan.ts";

@@ -1,6 +1,7 @@
 /**
  * Size limits for request fields, enforced by `checkRequest`. `test/integration/rpc/request-field-limits.test.ts` fails if a field in `proto/`
- * has no limit. docs/decisions/0022 explains why protovalidate is not used.
+ * has no limit. The limits are a table because protovalidate's interpreter is slower and would enlarge edge bundles, and its
+ * annotations would burden generated clients.
  *
  * Responses are limited only in total size, so that a long error message cannot block a run's result.
  */
