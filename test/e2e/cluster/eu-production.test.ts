@@ -41,22 +41,22 @@ test("the job and the chat run on either worker, and the checks pass", { timeout
     await until(hasFinished, { what: "the job", timeoutMs });
   };
 
-  await using first = await start(...deno!, { cwd, timeoutMs });
+  await using first = await start(...deno!, { cwd });
   await waitForWorker(first, { timeoutMs });
-  await using _backend = await start(...server!, { cwd, timeoutMs, env: { PORT: `${port}` } });
+  await using _backend = await start(...server!, { cwd, env: { PORT: `${port}` } });
   await until(() => send("/").then(Boolean, () => false), { what: "the backend", timeoutMs });
   await sync();
   const question = { id: "m1", role: "user", parts: [{ type: "text", text: "Refund order 7" }] };
   const [, id] = /"approvalId":"(.*?)"/.exec(await send("/api/chat", { id: "c1", message: question }))!;
 
   await first.kill();
-  await using second = await start(...bun!, { cwd, timeoutMs });
+  await using second = await start(...bun!, { cwd });
   await waitForWorker(second, { timeoutMs });
   await sync();
   const approval = { role: "assistant", parts: [{ state: "approval-responded", approval: { id, approved: true } }] };
   expect(await send("/api/chat", { id: "c1", message: approval })).toContain("Refunded order 7");
 
-  await using restarted = await start(...deno!, { cwd, timeoutMs });
+  await using restarted = await start(...deno!, { cwd });
   await waitForWorker(restarted, { timeoutMs });
   let output = "";
   for (const line of [...files["checks.sh"]!.trim().split("\n"), "bun --bun agentmatic keys status"]) {
