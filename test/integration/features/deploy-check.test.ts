@@ -281,7 +281,16 @@ describe("app.checkDeploy", () => {
     for (const id of ["first", "behind"]) await site.submit(id);
     await site.ports.advance(120_000);
     expect(await site.findings(flow(body("charge")))).toEqual(["continues 1: same wait", "unchecked 1: running"]);
-    expect(await site.findings(flow(body("bill")))).toContain('new-call 1: new task "bill"');
+    expect(await site.findings(flow(body("bill")))).toContain('new-call 2: new task "bill"');
+  });
+
+  test("fails for an executing workflow that the deploy would halt", async () => {
+    const define = (name: string) =>
+      flow((ctx) => ctx.task(name, () => 1).then(() => ctx.sleep(5_000, { id: "rest" }).then(() => work(ctx, hourMs))));
+    const site = await siteWith(define("charge"));
+    await site.ports.advance(10_000);
+    expect(await site.findings(define("charge"))).toEqual(["unchecked 1: running"]);
+    expect(await site.check(define("bill"))).toMatchObject({ ok: false });
   });
 
   test("replays a run that was drained in the middle of a step, whose next task is not a new one", async () => {
@@ -334,7 +343,7 @@ describe("app.checkDeploy", () => {
     );
     expect(await findingOf({ input: team.extend({ locale: z.string() }) })).toBe("refused 1: input rejected");
     expect(await findingOf({ concurrency: { limit: 1, key: () => undefined } })).toBe(
-      "refused 1: concurrency key fails",
+      "refused 2: concurrency key fails",
     );
   });
 
