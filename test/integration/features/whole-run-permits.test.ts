@@ -6,6 +6,7 @@ import { type JobOptions, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import { writeDocument } from "../../../src/run/store/collections.ts";
+import { changeQuota } from "../../../src/run/store/quota-document.ts";
 import { workflowQuotaKey } from "../../../src/run/store/workflow-quota.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
@@ -136,6 +137,31 @@ describe("a permit", () => {
     const key = workflowQuotaKey("job", "");
     await writeDocument(openStore(), { key, value: new TextEncoder().encode(value), version: "1", expected: null });
     expect(await ports.settle((await a.graphs.job.submit({ id: "1" })).result(), { limitMs: 1_000 })).toBe("1");
+  });
+
+  it.each([
+    ["under the answer's ID, where a worker of release 0.6 leaves it", "answer", false],
+    ["after a refusal, which a worker of release 0.6 gives to a holder", "1", true],
+  ])("is found %s", async (_, holder, isRefused) => {
+    const { a, ports, openStore, seen } = await deploy();
+    const [store, key] = [openStore(), workflowQuotaKey("job", "")];
+    const givePermitTo = (runId: string) =>
+      changeQuota(store, ports.ids, key, async ({ permits }) => {
+        permits.clear();
+        permits.set(runId, 1);
+      });
+    await a.graphs.job.submit({ id: "1", wait: "question" }, { runId: "1", threadId: "t" });
+    await ports.advance(100);
+    if (isRefused) {
+      await givePermitTo("2");
+      await a.graphs.job.submit({ id: "2", wait: "signal" }, { runId: "2" });
+    } else await givePermitTo(holder);
+    const resumed = a.runs.resume({ threadId: "t", runId: "answer", answer: true });
+    await ports.advance(500);
+    if (isRefused) await givePermitTo(holder);
+    await ports.advance(10_000);
+    await resumed;
+    expect(seen()).toContain("-1");
   });
 
   it("has a holder that every replica names, but not to another tenant", async () => {
