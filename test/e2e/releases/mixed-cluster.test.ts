@@ -108,22 +108,6 @@ test.each(changes)("an application of %s uses a worker of %s", async (from, to) 
   expect(cluster.effects().slice(3)).toEqual([`refund on ${to}`]);
 });
 
-test.each(changes)("a wait and a schedule of %s continue under a coordinator of %s", async (from, to) => {
-  const cluster = await createCluster(from);
-  await cluster.startWorker(from, cluster.addresses[0]!);
-  const before = await cluster.startCoordinator(from, from);
-  await before.runs.submit({ ...order, graph: "reminder" });
-  await until(async () => (await before.runs.get("r")).status === "interrupted", { what: "the wait to begin" });
-  await before.runs.putSchedule({ scheduleId: "s", atMs: Date.now() + 2_000, run: { graph: "order", input: {} } });
-  await before.process.kill();
-
-  const { runs } = await cluster.startCoordinator(to, from);
-  await runs.signal({ threadId: "t", name: "name", payload: "Ada" });
-  await cluster.waitForEffect(`remind Ada on ${from}`);
-  await cluster.waitForEffect(`pack on ${from}`);
-  expect(cluster.effects()).toHaveLength(3);
-});
-
 test.each(isLong ? changes : [])("two peers of %s share a Raft group with one of %s", async (from, to) => {
   const cluster = await createCluster(from);
   const { addresses, folder, api } = cluster;

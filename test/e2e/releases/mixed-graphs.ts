@@ -28,15 +28,6 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
     .addEdge(["charge", "pack"], "ship")
     .compile({ name: "order" });
 
-  const reminder = new api.StateGraph(state)
-    .addNode("remind", async (_state, ctx) => {
-      const name = await ctx.waitForSignal<string>("name");
-      await ctx.sleep(100);
-      return perform(`remind ${name}`);
-    })
-    .addEdge(api.START, "remind")
-    .compile({ name: "reminder" });
-
   const refund = api.tool({
     name: "refund",
     description: "Refunds the order",
@@ -46,5 +37,5 @@ export function createGraphs(api: PublicApi, folder: string, label: string) {
   });
   const model = api.scriptedModel([api.toolCall("refund", {}), "It is refunded."], { by: "turn" });
 
-  return { order, reminder, agentBuilder: api.Agent.builder("shop").llm(model).tools([refund]) };
+  return { order, agentBuilder: api.Agent.builder("shop").llm(model).tools([refund]) };
 }

@@ -1,99 +1,91 @@
-// @isolate loads the package with Node's own loader
-/** Replaces a worker of the previous release in the middle of its runs. */
-import { readFileSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
-import { importFrom } from "../../integration/compatibility/checkout.ts";
-import { freeAddresses } from "../../support/free-port.ts";
-import { root } from "../../support/imports.ts";
-import { createDatabase } from "../../support/postgres.ts";
-import { start } from "../../support/process.ts";
-import { createProject } from "../../support/project.ts";
-import { checkoutRelease, previousRelease } from "../../support/releases.ts";
-import { sampled } from "../../support/seed.ts";
-import { until } from "../../support/wait.ts";
-import { createProgram } from "./unchanged-program.ts";
+/** Follows the changelog's upgrade steps under traffic, and then its rollback. */
+import { expect, onTestFailed, test, vi } from "vitest";
+import { replayable } from "../../support/seed.ts";
+import type { Effect } from "./shop-app.ts";
+import { appModule, createDeployment, type Deployment, timeoutMs } from "./shop-deployment.ts";
+import { kinds, Traffic } from "./shop-traffic.ts";
 
-const timeoutMs = 90_000;
+test.each([
+  ["two app replicas", []],
+  ["backends with a Deno and a Bun worker", ["deno", "bun"]],
+] as const)(
+  "an upgrade and a rollback of %s lose no run and repeat no finished task",
+  (_, workerRuntimes) =>
+    replayable(async (random) => {
+      const deployment = await createDeployment(workerRuntimes);
+      using traffic = new Traffic(deployment, random);
+      onTestFailed(() => console.error(JSON.stringify([...traffic.open]), deployment.logs()));
 
-test.each(sampled(["SIGKILL", "SIGTERM"] as const))(
-  "after %s, this release continues the task, retry and turn that the previous one began",
-  async (signal) => {
-    const { app, startWorker, effects, waitFor, finishSteps } = await startBackend();
-    const { order, flaky, turn } = app.graphs;
-    const replaced = await startWorker("previous");
-    const results = Promise.all([
-      order!.invoke({}, { threadId: "order" }),
-      // A short delay passes in the worker, and a long one may be stored as a wait.
-      ...[4_000, 12_000].map((delayMs) => flaky!.invoke(delayMs, { threadId: `flaky-${delayMs}` })),
-    ]);
-    // The signal breaks off this response, and the page then resumes it.
-    void (await turn!("Refund it.", { user: "ann", threadId: "chat" })).text().catch(() => undefined);
-    await waitFor("order: pack on previous", "turn: refund on previous");
-    await waitFor("flaky 4000: send on previous", "flaky 12000: send on previous");
-    await startWorker("current");
-    replaced.signal(signal);
-    await waitFor("turn: refund on current");
-    const resumed = await turn!.resume("chat", { user: "ann" });
-    finishSteps();
+      await upgrade(deployment, traffic);
+      await rollBackAndReturn(deployment, traffic);
 
-    expect(await results).toEqual([{ cents: 700, at: new Date(0) }, "sent", "sent"]);
-    expect(await resumed.text()).toMatch(/"toolName":"look".*"toolName":"refund".*"type":"finish"/s);
-    await waitFor("turn: save on current");
-    expect(effects("order")).toEqual(["charge on previous", "pack on previous", "pack on current"]);
-    for (const name of ["flaky 4000", "flaky 12000"]) {
-      expect(effects(name).filter((effect) => effect !== "send on previous")).toEqual([
-        "charge on previous",
-        "send on current",
-      ]);
-    }
-    expect(effects("turn")).toEqual([
-      ...["model 0", "look", "model 1", "refund"].map((step) => `${step} on previous`),
-      ...["refund", "model 2", "save"].map((step) => `${step} on current`),
-    ]);
-  },
-  240_000,
+      expectEachStepOnce(deployment, traffic);
+      expectNoOverlappingSyncs(deployment);
+      await vi.waitFor(() => expectOneRunPerTick(deployment), { timeout: 15_000 });
+    }),
+  4 * timeoutMs,
 );
 
-async function startBackend() {
-  const [store, folder, workers] = [await createDatabase(), createProject({ effects: "" }), await freeAddresses(2)];
-  const { createApp }: typeof import("../../../adapters/app/mod.ts") = await importFrom(root, "adapters/app/mod.ts");
-  const { ClusterConfig } = await importFrom(root, "adapters/cluster/mod.ts");
-  const cluster = new ClusterConfig({ topology: "coordinator-worker", workers });
-  const graphs = await createProgram(root, folder, "the backend");
-  const app = createApp({ name: folder, graphs, store, cluster, logger: { log() {} } });
-  onTestFinished(() => app.close({ drainMs: 0 }));
-  await app.start();
-  const lines = () => readFileSync(join(folder, "effects"), "utf8").split("\n");
-  return {
-    app,
-    effects: (name: string) => lines().flatMap((line) => (line.startsWith(`${name}: `) ? line.split(": ")[1]! : [])),
-    waitFor: (...wanted: string[]) =>
-      until(() => wanted.every((line) => lines().includes(line)), { what: () => `${wanted} in ${lines()}`, timeoutMs }),
-    finishSteps: () => writeFileSync(join(folder, "go"), ""),
-    async startWorker(version: "previous" | "current") {
-      const [checkout, address] =
-        version === "current" ? [root, workers[0]!] : [checkoutRelease(previousRelease), workers[1]!];
-      const flags = [
-        "--listen",
-        address,
-        "--store",
-        store,
-        "--graphs",
-        join(import.meta.dirname, "unchanged-program.ts"),
-      ];
-      const env = { CHECKOUT: checkout, FOLDER: folder, LABEL: version };
-      const worker = await start(
-        process.execPath,
-        [join(checkout, "bin/agentmatic-worker.ts"), ...flags, "--drain-ms", "200"],
-        {
-          cwd: folder,
-          env,
-        },
-      );
-      onTestFinished(() => worker[Symbol.asyncDispose]());
-      await worker.line(/listening on/, { timeoutMs });
-      return worker;
-    },
-  };
+async function upgrade(deployment: Deployment, traffic: Traffic): Promise<void> {
+  const { backends, workers, replace, runCommand } = deployment;
+  let isUpgraded = false;
+  await traffic.waitToBegin(traffic.startEach(() => isUpgraded));
+  expect(await runCommand("agentmatic", "check", appModule)).toMatchObject({ code: 0 });
+  expect(await runCommand("agentmatic-worker", "--migrate")).toMatchObject({ code: 0 });
+  for (const [first, second] of workers.length > 0 ? [backends, workers] : [backends]) {
+    // Each signal meets the newest runs in their first tasks and sleeps.
+    await traffic.waitToBegin(traffic.startEach());
+    await replace(first!, "current");
+    await traffic.waitToSucceed([...traffic.startEach(), ...traffic.startEach(), ...traffic.startEach()]);
+    await traffic.waitToBegin(traffic.startEach());
+    await replace(second!, "current", second === (workers[1] ?? backends[1]) ? "SIGKILL" : "SIGTERM");
+  }
+  isUpgraded = true;
+  await traffic.waitToSucceed([...traffic.open.keys()]);
+}
+
+async function rollBackAndReturn({ backends, workers, replace }: Deployment, traffic: Traffic): Promise<void> {
+  let isRolledBack = false;
+  const stranded = traffic.startEach(() => isRolledBack, ["order", "agent", "job"]);
+  await traffic.waitToBegin(stranded);
+  for (const slot of [...workers, ...backends]) await replace(slot, "previous");
+  isRolledBack = true;
+  await traffic.waitToSucceed(traffic.startEach());
+  expect([...traffic.open.keys()]).toEqual(stranded);
+
+  await Promise.all([backends[0]!, ...workers.slice(0, 1)].map((slot) => replace(slot, "current")));
+  await traffic.waitToSucceed(stranded);
+  const { lines } = await traffic.call("getLog", { runId: stranded[2] }, backends.slice(0, 1));
+  expect(lines.map(({ message }) => message)).toEqual(["Started", "Saving"]);
+}
+
+/** Omits each task that a kill has cut off: it is its run's last one in that process, and repeats with the same key. */
+function listFinishedTasks({ effects, killed }: Deployment): Effect[] {
+  return effects().filter(({ run, step, process, key }, index, all) => {
+    const next = all.slice(index + 1).find((later) => later.run === run);
+    return !(killed.has(process) && next?.step === step && next.key === key && next.process !== process);
+  });
+}
+
+function expectOneRunPerTick(deployment: Deployment): void {
+  const reports = listFinishedTasks(deployment).filter(({ step }) => step === "report");
+  const ticks = reports.map(({ run }) => Date.parse(run.split("@")[1]!)).sort();
+  expect(ticks).toEqual(ticks.map((_, index) => ticks[0]! + index * 2_000));
+}
+
+function expectNoOverlappingSyncs(deployment: Deployment): void {
+  const runs = listFinishedTasks(deployment).flatMap(({ run }) => (run.startsWith("sync") ? [run] : []));
+  expect(runs).toEqual([...new Set(runs)].flatMap((run) => [run, run]));
+}
+
+function expectEachStepOnce(deployment: Deployment, { succeeded }: Traffic): void {
+  const byRun = Map.groupBy(listFinishedTasks(deployment), ({ run }) => run);
+  for (const { kind, run, output } of succeeded) {
+    expect(output, run).toMatchObject(kinds[kind].output);
+    const finished = byRun.get(run)!;
+    expect(
+      finished.map(({ step }) => step),
+      JSON.stringify(byRun.get(run)),
+    ).toEqual(kinds[kind].steps);
+  }
 }

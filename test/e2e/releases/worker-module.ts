@@ -4,5 +4,5 @@ import { createGraphs } from "./mixed-graphs.ts";
 
 const { CHECKOUT = "", FOLDER = "", LABEL = "" } = process.env;
 const api = await loadPublicApi(CHECKOUT, [".", "./testing"]);
-const { order, reminder, agentBuilder } = createGraphs(api, FOLDER, LABEL);
-export const graphs = [order, reminder, agentBuilder.build()];
+const { order, agentBuilder } = createGraphs(api, FOLDER, LABEL);
+export const graphs = [order, agentBuilder.build()];
