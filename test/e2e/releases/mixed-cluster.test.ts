@@ -10,7 +10,7 @@ import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { checkoutRelease, previousRelease, type Release } from "../../support/releases.ts";
-import { isLong } from "../../support/seed.ts";
+import { isLong, sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { createGraphs, region } from "./mixed-graphs.ts";
 
@@ -22,7 +22,7 @@ const timeoutMs = 90_000;
 const order = { graph: "order", threadId: "t", runId: "r", input: {}, context: { residency: { regions: ["eu"] } } };
 const shipped = { output: { log: ["charge", "pack", "ship fast"] } };
 
-test.each([upgrade])(
+test.each(isLong ? [upgrade] : [])(
   "a run survives the replacement of a killed worker and coordinator: %s by %s",
   async (from, to) => {
     const cluster = await createCluster(from);
@@ -52,11 +52,13 @@ test.each([upgrade])(
   },
 );
 
-test.each([
+const killedRuns = [
+  ["exit", previousRelease],
   ["sync", previousRelease],
   ["sync", "current"],
-  ["exit", previousRelease],
-] as const)(
+] as const;
+
+test.each(sampled(killedRuns))(
   "the previous release's worker gets no run that a killed newer one began with %s durability, under a coordinator of %s",
   async (durability, coordinator) => {
     const cluster = await createCluster(coordinator);
