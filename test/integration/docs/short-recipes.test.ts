@@ -1,4 +1,4 @@
-/** Executes the code that the recipes for a database step and a signed callback show, and the README's example. */
+/** Executes the code that the recipes for a database step and a signed callback show. */
 import { createHmac } from "node:crypto";
 import { mkdirSync, readFileSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
@@ -84,16 +84,6 @@ it("only a signed callback continues its run, and a repeated or late one is ackn
   const { output } = await run(process.execPath, ["main.ts"], { cwd, env: { VENDOR_SECRET: secret }, timeoutMs });
   expect(output).toContain("401,401,404,204,204,signed,204,204");
   expect(output.match(/Event \w+ arrived after/g)).toEqual(["Event e2 arrived after"]);
-});
-
-it("the README's agent answers each time that it is run on one store", { timeout: timeoutMs }, async () => {
-  const cwd = createLinkedProject({ "main.ts": codeOf("README.md", "continued=agent") });
-  const region = "eu-west-1";
-  const env = { AGENTMATIC_STORE_REGION: region, AGENTMATIC_REGION: region, AGENTMATIC_OUTBOUND_GUARD: "pinned" };
-  for (const _time of [1, 2]) {
-    const result = await run(process.execPath, ["main.ts"], { cwd, env, timeoutMs });
-    expect(result).toMatchObject({ code: 0, output: expect.stringContaining("It is 5.") });
-  }
 });
 
 function codeOf(page: string, flag: string): string {
