@@ -59,9 +59,9 @@ export interface ClusterOptions {
   /** Signing and delivery settings, which runs with a `webhook` require. */
   readonly webhooks?: WebhookSettings;
   /**
-   * Called when a run succeeds, fails or is cancelled, and again when its retry does. Only the process that coordinated the run
-   * calls it, and only inside the run's regions. Its errors fail no run, and `close()` waits up to 10 seconds for it. A crash can
-   * lose a call, so use `webhooks` where that matters. Default: none.
+   * Called when a run succeeds, fails, is cancelled or is dead-lettered, and again when its retry does. It is called at least once,
+   * and only inside the run's regions, so recognize a repeat by its `reportId`. If it throws or its process dies, the report is
+   * repeated for about a day. Its errors fail no run, and `close()` waits up to 10 seconds for it. Default: none.
    */
   readonly onRunEnd?: OnRunEnd;
   /**
