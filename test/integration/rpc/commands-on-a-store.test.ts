@@ -103,8 +103,12 @@ test("repairs a run from a task, answers it and signals it, while only the app e
   await cli(`runs resume r true --store ${store}`);
   await reach(handle, "interrupted", "signal");
   expect((await cli(`runs show r --store ${store}`)).output).toMatch(/^Waiting for the signal paid\n/);
-  await cli(`runs signal r paid 40 --store ${store}`);
+  expect((await cli("runs search --waiting-for answer signal --app")).output).toMatch(/^r +interrupted/m);
+  expect((await cli("runs search --waiting-for answer --app")).output).not.toMatch(/^r /m);
+  await cli(`runs signal r paid 40 --run r --store ${store}`);
   expect(await handle.result()).toEqual([true, 40, "private-total"]);
+  const late = await cli(`runs signal r paid 41 --run r --store ${store}`);
+  expect(late).toMatchObject({ code: 1, output: expect.stringContaining("The run has ended") });
   const done = (await cli(`runs show r --store ${store}`)).output;
   expect(done).toMatch(/^Succeeded\noutput +\[true,40,"private-total"\]/);
   expect(done).toMatch(/received an answer .*\n.*received the signal paid .*40/);

@@ -76,7 +76,17 @@ export const fieldLimits: Readonly<Record<string, number>> = {
   ...limitFields(maxLongList, "embedding"),
   ...limitFields(maxHeaderLength, "address", "baggage", "problem", "tracestate", "webhook"),
   ...limitFields(maxPathLength, "after", "before", "cluster", "context", "ns"),
-  ...limitFields(maxShortList, "events", "statuses", "steps", "voters", "outgoing", "learners", "learners_next"),
+  ...limitFields(
+    maxShortList,
+    "events",
+    "statuses",
+    "waiting_for",
+    "steps",
+    "voters",
+    "outgoing",
+    "learners",
+    "learners_next",
+  ),
   ...limitFields(
     maxLongList,
     "entries",
