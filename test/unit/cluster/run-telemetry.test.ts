@@ -47,7 +47,7 @@ test("a run with a sleep and a rejected answer is counted once, and its spans ha
   expect([...runIds]).toEqual(["r"]);
 });
 
-test("a failure after a sleep is logged under the run's ID", async () => {
+test("a failure after a sleep is logged under the run's ID, and a rejected answer is not", async () => {
   const { start, ports } = createDeployment();
   const runIds: unknown[] = [];
   const log = (_level: string, message: string, fields?: Readonly<Record<string, unknown>>) => {
@@ -55,10 +55,14 @@ test("a failure after a sleep is logged under the run's ID", async () => {
   };
   const job = workflow("job", async (_: 0, ctx) => {
     await ctx.sleep(60_000);
+    ctx.interrupt("OK?", { schema: z.string() });
     throw new Error("planned");
   });
   const app = await start({ job }, { logger: { log } });
-  await app.graphs.job.submit(0, { runId: "r" });
+  await app.graphs.job.submit(0, { runId: "r", threadId: "r" });
   await ports.advance(70_000);
-  expect(runIds).toEqual(["r"]);
+  await expect(app.runs.resume({ threadId: "r", answer: 1 })).rejects.toEqual(errorWith("InvalidArgument"));
+  expect(runIds).toEqual([]);
+  await app.runs.resume({ threadId: "r", answer: "yes" });
+  await expect.poll(() => runIds).toEqual(["r"]);
 });

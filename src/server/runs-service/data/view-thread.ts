@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { ThreadStatus, ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
-import { isRejectedAnswer, submittedRunId } from "../../../run/chain-links.ts";
+import { isRefused, isRejectedAnswer, submittedRunId } from "../../../run/chain-links.ts";
 import { isPlaceholderRun } from "../../../run/lifecycle/claim-only-runs.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { loadThreadRecord } from "../../../run/store/thread-record.ts";
@@ -33,11 +33,6 @@ export async function viewThread(
     updatedAtMs: Math.max(createdAtMs, record?.updatedAtMs ?? 0, lastRun?.spec.createdAtMs ?? 0),
     ...(last && !isPlaceholderRun(last) ? { graph: last.graph.name, lastRunId: submittedRunId(last) } : {}),
   };
-}
-
-/** A refused answer, state update or fork has a record, but has left the thread to the run before it. */
-function isRefused(run: RunRecord): boolean {
-  return isRejectedAnswer(run) || (run.spec.kind === "update" && run.state.status === "failed");
 }
 
 /** The index derives a status from run records alone, which is wrong in two cases. */
