@@ -31,6 +31,15 @@ export function forgetProjectModules(entry: string): void {
   for (const file of Object.keys(cache)) if (isProjectFile(file)) delete cache[file];
 }
 
+/** Whether `importTranspiled` evaluates all of the project's files again. jiti leaves JavaScript to the runtime, which caches it. */
+export function isReloadable(entry: string): boolean {
+  const isTypeScript = (file: string) => /\.[cm]?tsx?$/.test(file);
+  return (
+    isTypeScript(entry) &&
+    resolveImports(entry).every(({ file }) => !file || !isProjectFile(file) || isTypeScript(file))
+  );
+}
+
 /** Transpiles the project's files in memory, keeping their line numbers. The runtime loads installed packages. */
 export async function importTranspiled(entry: string): Promise<Record<string, unknown>> {
   const nativeModules = { [serverOnly]: {} };

@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { RemoteGraph } from "@langchain/langgraph/remote";
 import { Client } from "@langchain/langgraph-sdk";
 import { expect, it, vi } from "vitest";
+import { connectRuns } from "../../../adapters/cluster/mod.ts";
 import { root } from "../../support/imports.ts";
 import { run } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
@@ -126,3 +127,26 @@ it("dev finds langgraph.json, and reloads both the workers and the graph descrip
   expect(await nodes()).toContain("after");
   expect(await client.runs.wait(null, "agent", { input: { name: "" } })).toEqual({ name: "after" });
 });
+
+it.each(["mts", "mjs"])(
+  "checks signals and schedules in dev, never against outdated schemas: .%s",
+  async (extension) => {
+    const file = `graphs.${extension}`;
+    const source = (field: string) => `import { workflow } from ${JSON.stringify(join(root, "src/mod.ts"))};
+    const validate = (value) => (value.${field} ? { value } : { issues: [{ path: ["${field}"], message: "is required" }] });
+    const schema = { "~standard": { version: 1, vendor: "test", validate } };
+    export const order = workflow({ name: "order", input: schema, signals: { paid: schema } }, (_, ctx) => ctx.sleep(3_600_000));`;
+    const cwd = createProject({ [file]: source("cents") });
+    const server = await startServer(cwd, ["dev", file, "--workers", "1"]);
+    await using child = server.child;
+    await using runs = connectRuns(new URL(server.apiUrl).host);
+    const { threadId } = await runs.submit({ graph: "order", input: { cents: 1 } });
+    await expect(runs.signal({ threadId, name: "paid", payload: {} })).rejects.toThrow("cents: is required");
+    writeFileSync(join(cwd, file), source("euros"));
+    await waitForReload(child, startupTimeout);
+    const schedule = { scheduleId: "daily", cron: "0 7 * * *", run: { graph: "order", input: { cents: 1 } } };
+    // The server cannot import JavaScript a second time.
+    if (extension === "mts") await expect(runs.putSchedule(schedule)).rejects.toThrow("run.input.euros: is required");
+    expect(await runs.signal({ threadId, name: "paid", payload: { euros: 1 } })).toEqual({ duplicate: false });
+  },
+);

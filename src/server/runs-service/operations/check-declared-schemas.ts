@@ -27,13 +27,12 @@ export async function checkDeclaredInput({ loadedPlans }: CoordinatorCore, reque
 
 /** Throws `InvalidArgument`, because such an input would fail the run of every tick. */
 export async function checkScheduledInput(
-  { loadedPlans }: CoordinatorCore,
+  coordinator: CoordinatorCore,
   { graph: name, version, input = {} }: ScheduleRequest["run"],
 ): Promise<void> {
+  const plans = await coordinator.loadPlans();
   const plan =
-    typeof version === "string"
-      ? findPlan(loadedPlans, { name, version })
-      : loadedPlans.find((plan) => plan.name === name);
+    typeof version === "string" ? findPlan(plans, { name, version }) : plans.find((plan) => plan.name === name);
   const schema = plan?.channels.get(START)?.schema;
   if (schema) await parseWithSchema(schema, input, "run.input");
 }
@@ -55,8 +54,10 @@ export async function checkDeclaredSignal(
   const catalog = await coordinator.catalog(graph.name, threadId);
   // The run wakes on the current version, which may declare more signals than its own.
   const entries = [catalog[indexOfVersion(catalog, graph.version)], defaultEntry(catalog)];
-  if (entries.every((entry) => entry?.signals))
-    checkSignalIsDeclared(graph.name, [...new Set(entries.flatMap((entry) => entry!.signals!))], name);
+  if (!entries.every((entry) => entry?.signals)) return;
+  checkSignalIsDeclared(graph.name, [...new Set(entries.flatMap((entry) => entry!.signals!))], name);
+  const imported = findPlan(await coordinator.loadPlans(), graph);
+  if (imported) await checkSignalPayload(imported, name, payload);
 }
 
 /** For a store without an index. A thread in a signal loop has too many runs to list for each signal. */
