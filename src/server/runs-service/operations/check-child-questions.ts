@@ -1,0 +1,53 @@
+/**
+ * A parent repeats its child's question until it wakes, even if the child has had an answer on its own thread. The parent would
+ * accept a second answer and then drop it, so its sender is told at once.
+ */
+
+import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { isChildQuestion } from "../../../run/child-ids.ts";
+import { checkId } from "../../../run/ids.ts";
+import { activeRun } from "../../../run/store/run-store-interface.ts";
+import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { ChildLog } from "../../../storage/waits/children/child-log.ts";
+import { breakpointPrefix } from "../../../storage/waits/children/child-log-entries.ts";
+import { raisedWaits } from "../../../storage/waits/pending-waits.ts";
+
+/** Throws `FailedPrecondition`, unless the request repeats an answer that was admitted as `runId`. */
+export async function checkChildQuestions(
+  coordinator: CoordinatorCore,
+  { threadId, runId }: { readonly threadId: string; readonly runId?: string | undefined },
+  interruptIds: readonly string[],
+): Promise<void> {
+  checkId("threadId", threadId);
+  for (const id of interruptIds.filter(isChildQuestion)) {
+    if ((await readQuestionStatus(coordinator, threadId, id)) !== "stale") continue;
+    if (runId !== undefined && (await coordinator.saver.getRun(runId, { omitInput: true }))) return;
+    const text = `resume.${id}: The child run that asked this has already had an answer, or no longer waits for one. See its timeline.`;
+    throw new AgentmaticError("FailedPrecondition", text, { details: { field: `resume.${id}` } });
+  }
+}
+
+/** A question is `stale` if it is pending on this thread, but not on that of the descendant that asked it. */
+async function readQuestionStatus(
+  coordinator: CoordinatorCore,
+  threadId: string,
+  id: string,
+): Promise<"open" | "closed" | "stale"> {
+  const { saver, enforcer, ports } = coordinator;
+  if (id.startsWith(breakpointPrefix) || !enforcer.isInside(await enforcer.threadRule(threadId))) return "open";
+  const [head, active] = await Promise.all([saver.get(threadId, ""), activeRun(saver, threadId)]);
+  const isPending = head && pendingInterrupts(head).some((each) => each.id === id);
+  if (!isPending || active?.spec.chain?.questions?.includes(id)) return "closed";
+  const awaited = raisedWaits(head).flatMap(({ wait }) => wait.children ?? []);
+  if (!isChildQuestion(id) || awaited.length === 0) return "open";
+  for (const { parentRunId, indexes } of awaited) {
+    const log = await ChildLog.open(saver, { threadId, runId: parentRunId }, ports);
+    for (const child of indexes.flatMap((index) => log.state.children[index] ?? [])) {
+      const asked = child.questions.find(({ key }) => id.endsWith(`/child-${key}!0`));
+      if (asked)
+        return (await readQuestionStatus(coordinator, log.idOf(child), asked.id)) === "open" ? "open" : "stale";
+    }
+  }
+  return "stale";
+}
