@@ -25,8 +25,6 @@ interface Actions {
   readonly send: (answer: Answer) => Promise<unknown>;
   /** Set while the questions may have changed. */
   readonly isOutdated: boolean;
-  /** Why the run's latest answer was rejected, whoever sent it. */
-  readonly rejection?: RunError | undefined;
 }
 
 /** The value of an interrupt that a timer or a signal ends. */
@@ -45,7 +43,15 @@ const cardsPerPage = 20;
 /** Longer than a double click, whose second click would otherwise answer the question that has moved under the pointer. */
 const settleMs = 600;
 
-export function InterruptCards({ interrupts, ...actions }: Actions & { interrupts: readonly Interrupt[] }): ReactNode {
+export function InterruptCards({
+  interrupts,
+  rejection,
+  ...actions
+}: Actions & {
+  interrupts: readonly Interrupt[];
+  /** Why the run's latest answer was rejected, whoever sent it. */
+  rejection?: RunError | undefined;
+}): ReactNode {
   const [limit, setLimit] = useState(cardsPerPage);
   const questions = interrupts.filter((interrupt) => !isChildWait(interrupt));
   const layout = actions.isOutdated ? undefined : questions.slice(0, limit).map(keyOf).join();
@@ -56,10 +62,19 @@ export function InterruptCards({ interrupts, ...actions }: Actions & { interrupt
     return () => clearTimeout(timer);
   }, [layout]);
   const isOutdated = actions.isOutdated || layout !== settledLayout;
+  const rejections = readChildRejections(interrupts);
+  const rejectionOf = ({ id }: Interrupt) =>
+    rejection?.field === `resume.${id}` ? withoutInterruptId(rejection.message, id) : rejections[id];
   return (
     <>
       {questions.slice(0, limit).map((interrupt) => (
-        <InterruptCard key={keyOf(interrupt)} interrupt={interrupt} {...actions} isOutdated={isOutdated} />
+        <InterruptCard
+          key={keyOf(interrupt)}
+          interrupt={interrupt}
+          rejection={rejectionOf(interrupt)}
+          {...actions}
+          isOutdated={isOutdated}
+        />
       ))}
       {questions.length > limit && (
         <button type="button" className="link" onClick={() => setLimit(limit + cardsPerPage)}>
@@ -70,12 +85,23 @@ export function InterruptCards({ interrupts, ...actions }: Actions & { interrupt
   );
 }
 
+/** A child checks an answer after its parent has accepted it. The parent then asks again, and its wait has the reasons by ID. */
+function readChildRejections(interrupts: readonly Interrupt[]): Record<string, string> {
+  const waits = interrupts.filter(isChildWait).map(({ value, valueJson }) => fromValue(value, valueJson));
+  return Object.assign({}, ...waits.filter(isObject).map(({ rejectedAnswers }) => rejectedAnswers));
+}
+
 /** LangGraph.js gives all interrupts of a task one ID. */
 function keyOf({ id, value, valueJson }: Interrupt): string {
   return JSON.stringify([id, fromValue(value, valueJson)]);
 }
 
-function InterruptCard({ interrupt, send, isOutdated, rejection }: Actions & { interrupt: Interrupt }): ReactNode {
+function InterruptCard({
+  interrupt,
+  send,
+  isOutdated,
+  rejection,
+}: Actions & { interrupt: Interrupt; rejection: string | undefined }): ReactNode {
   const value = fromValue(interrupt.value, interrupt.valueJson);
   const approval = toApproval(value);
   const wait = toWait(value);
@@ -111,9 +137,9 @@ function InterruptCard({ interrupt, send, isOutdated, rejection }: Actions & { i
           </details>
         )}
         <ActionError error={error} />
-        {!error && rejection?.field === `resume.${interrupt.id}` && (
+        {!error && rejection && (
           <Notice tone="bad" title="The last answer was rejected">
-            {withoutInterruptId(rejection.message, interrupt.id)}
+            {rejection}
           </Notice>
         )}
         {!mayWrite ? (

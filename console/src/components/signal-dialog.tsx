@@ -1,6 +1,7 @@
 import { type ReactNode, useId, useState } from "react";
 import { client, randomKey } from "../api/client.ts";
 import { fromValue, type Interrupt, isObject, RunStatus, toValue } from "../api/messages.ts";
+import { postOutcome } from "../api/outcomes.ts";
 import { useThreadState } from "../api/queries.ts";
 import { sendAnswer } from "../api/send-answer.ts";
 import { ActionDialog } from "./action-dialog.tsx";
@@ -13,15 +14,16 @@ export function SignalDialog({ threadId, runId }: { threadId: string; runId: str
     const open = isWaiting ? (await client.getState({ threadId })).state!.interrupts : [];
     const wait = open.find((interrupt) => signalOf(interrupt) === name);
     // Only the worker has the wait's schema, and it tells the sender of an answer what is wrong.
-    if (wait) await sendAnswer({ threadId, runId }, { interruptId: wait.id, value, title: `Signal ${name}` });
-    else await client.signal({ threadId, runId, name, payload: toValue(value), idempotencyKey });
+    if (wait)
+      return void (await sendAnswer({ threadId, runId }, { interruptId: wait.id, value, title: `Signal ${name}` }));
+    const { duplicate } = await client.signal({ threadId, runId, name, payload: toValue(value), idempotencyKey });
+    const title = duplicate ? `Your first try had already stored the signal ${name}` : `The signal ${name} is stored`;
+    const text = "When the run waits for it, the timeline says whether it was received, or discarded as invalid.";
+    postOutcome({ id: idempotencyKey!, runId, tone: "info", title, text });
   };
   return (
     <ActionDialog label="Signal" title="Send a signal" confirm="Send signal" disabled={!runId} action={send}>
-      <p>
-        The run keeps the signal until it waits for that name. If the payload then fails its schema, the signal is
-        discarded.
-      </p>
+      <p>The run keeps the signal until it waits for that name.</p>
       <SignalFields threadId={threadId} />
     </ActionDialog>
   );

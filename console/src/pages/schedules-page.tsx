@@ -147,6 +147,7 @@ function ScheduleFields(): ReactNode {
         </select>
       </label>
       <JsonField label="Input" name="input" />
+      <p className="muted">A server without the graph's code cannot check the input. Try it with "Run now".</p>
       <ContextFields />
     </>
   );

@@ -14,10 +14,12 @@ import { expectWarnings } from "../../support/warnings.ts";
 import { ConsolePage, desktop } from "./console-page.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
-expectWarnings("Run failed", "Discarded a signal");
+expectWarnings("Discarded a signal");
 
+const messages = [{ role: "user", content: "Refund me" }];
 const refunded: string[] = [];
 const slowBank = Promise.withResolvers<void>();
+const slowTransfer = Promise.withResolvers<void>();
 const refund = tool({
   name: "refund",
   description: "Refunds an order",
@@ -51,6 +53,12 @@ const hurried = workflow("hurried", (_input, ctx) =>
 );
 const nap = workflow("nap", (_input, ctx) => ctx.sleep(3_600_000));
 const sync = workflow({ name: "sync", concurrency: 1 }, (_input, ctx) => ctx.waitForSignal("done"));
+const reindex = workflow({ name: "reindex", key: () => "home" }, (_input, ctx) => ctx.sleep(3_600_000));
+const payout = workflow("payout", (_input, ctx) => {
+  const isApproved = ctx.interrupt("Pay out?");
+  return ctx.task("transfer", () => (isApproved === true ? slowTransfer.promise : undefined));
+});
+const manager = workflow("manager", ({ child }: { child: string }, ctx) => ctx.runChild(child, { messages }));
 const stepwise = new StateGraph({ done: Annotation<string>() })
   .addNode("pack", () => ({ done: "pack" }))
   .addNode("ship", () => ({ done: "ship" }))
@@ -76,11 +84,13 @@ let signIn: (subject: string) => Promise<ConsolePage>;
 beforeAll(async () => {
   expect(await buildConsole()).toMatchObject({ ok: true });
   const [listen, saver] = ["127.0.0.1:0", new MemorySaver()];
-  const graphs = [...agents, order, review, hurried, nap, sync, stepwise];
+  const graphs = [...agents, order, review, hurried, nap, sync, stepwise, reindex, payout, manager];
   const worker = closing(await serveWorker({ listen, store: saver, graphs, drainMs: 0 }));
   const workers = [formatAddress(worker.address)];
   const config = new ClusterConfig({ topology: "coordinator-worker", workers, heartbeatTimeoutMs: 600_000 });
-  const coordinator = closing(new Coordinator({ config, saver }));
+  const coordinator = closing(
+    new Coordinator({ config, saver, workflowKeys: new Map([["reindex", reindex.plan.key]]) }),
+  );
   const server = closing(await serveRuns({ listen, coordinator, access, console: true }));
   runs = coordinator.runs;
   const browser = closing(await openBrowser());
@@ -98,7 +108,7 @@ afterEach(() => expect([alice, bob].flatMap(({ errors }) => errors.splice(0))).t
 
 /** Starts a run on a thread with the same ID, and returns once it has paused. */
 async function pause(graph: string, runId: string): Promise<void> {
-  await runs.submit({ graph, runId, input: { messages: [{ role: "user", content: "Refund me" }] } });
+  await runs.submit({ graph, runId, input: { messages } });
   await runs.wait(runId, { records: "one" });
 }
 
@@ -133,6 +143,7 @@ it("refuses an invalid signal with its field, keeps the form, and takes a second
   await alice.press("Send signal");
   await alice.see("The run has ended", "dialog");
   await alice.press("Back");
+  await alice.page.waitForSelector("header:not(:has(button:text-is('Signal')))");
 });
 
 it("says that an action without a response may have taken effect", async () => {
@@ -158,6 +169,56 @@ it("says that a signal from a program was discarded", async () => {
   await dataApiOf(runs).signal({ threadId: "webhook", name: "paid", payload: { cents: 1 } });
   await alice.open("runs?id=webhook");
   await alice.see("Discarded the signal paid, which did not match its schema", ".waterfall-row");
+});
+
+it("says only that a signal is stored until the run waits for it", async () => {
+  await pause("nap", "early");
+  await alice.open("runs?id=early");
+  await alice.press("Signal");
+  await alice.fill({ name: "paid", payload: "1" });
+  await alice.press("Send signal");
+  await alice.see("whether it was received", ".outcomes:has-text('The signal paid is stored')");
+  await alice.press("Dismiss");
+});
+
+/** Returns the ID of the child, once its parent repeats its question. */
+async function pauseWithChild(child: string, runId: string): Promise<string> {
+  await runs.submit({ graph: "manager", runId, input: { child } });
+  await runs.wait(runId, { records: "one" });
+  return (await dataApiOf(runs).listChildren({ runId })).children[0]!.runId;
+}
+
+it("refuses an answer at a parent while its child acts on another", async () => {
+  const childId = await pauseWithChild("payout", "at-child");
+  await Promise.all([alice.open(`runs?id=${childId}`), bob.open("runs?id=at-child")]);
+  await bob.see("Pay out?", ".question");
+  await alice.press("Yes");
+  await alice.see("transfer", ".waterfall-row");
+  await bob.press("No");
+  await bob.see("already had an answer", ".outcomes:has-text('was not applied')");
+  expect(await bob.page.innerText(".outcomes")).not.toMatch(internalId);
+  await bob.press("Dismiss");
+  slowTransfer.resolve();
+  await bob.see("Succeeded", ".badge");
+});
+
+it("says who answered at the parent when an answer at its child comes too late", async () => {
+  const childId = await pauseWithChild("one", "at-parent");
+  await Promise.all([alice.open("runs?id=at-parent"), bob.open(`runs?id=${childId}`)]);
+  await bob.press("Reject");
+  await alice.press("Approve");
+  await alice.see("Succeeded", "header .badge");
+  await bob.press("Reject call");
+  await bob.see("alice approved it", "dialog");
+  await bob.press("Back", "Dismiss");
+});
+
+it("names the field of an answer that a child rejects", async () => {
+  await pauseWithChild("review", "relayed");
+  await alice.open("runs?id=relayed");
+  await alice.page.fill("label:has-text('iban') input", "FR76");
+  await alice.press("Resume");
+  await alice.see("iban: must be German", "[role=alert]");
 });
 
 it("keeps a refused answer's form in the Inbox, and a refused edit's dialog", async () => {
@@ -312,9 +373,9 @@ it("links to a limit's holder, filters runs by their waits, and keeps sleeping r
   await alice.see("oldest", "tbody:not(:has-text('nap'))");
 });
 
-it("links to the run that holds a thread, as the runs of one key do", async () => {
-  await pause("nap", "ahead");
-  await runs.submit({ graph: "nap", runId: "held", threadId: "ahead", whenBusy: "hold" });
+it("links to the run that holds a key", async () => {
+  await pause("reindex", "ahead");
+  await runs.submit({ graph: "reindex", runId: "held", input: {} });
   await alice.open("runs?id=held");
   await alice.see("Sleeping", ".notice:has(a[href='#/runs?id=ahead'])");
 });

@@ -84,6 +84,8 @@ it("follows a workflow's log through a kill and a question, under each task and 
 
   await ui.page.selectOption("[name=level]", "warn");
   await ui.see("3 of 7 lines");
+  await ui.page.click(".run-log");
+  await ui.audit("run-log-card");
   await ui.fill({ logText: "VENDOR.example" });
   await ui.see("1 of 7 lines");
   expect(await readMessages(".run-log")).toEqual(["The vendor answered <b>503</b>"]);

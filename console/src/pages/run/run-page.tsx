@@ -1,4 +1,5 @@
 import type { ReactNode } from "react";
+import { isUnfinished, RunStatus } from "../../api/messages.ts";
 import { useGraphs, useRun } from "../../api/queries.ts";
 import { RunBadge } from "../../components/labels.tsx";
 import { Page } from "../../components/page.tsx";
@@ -14,7 +15,9 @@ export function RunPage({ id }: { id: string }): ReactNode {
   const { data, dataUpdatedAt: nowMs } = query;
   const actions = data && (
     <>
-      <SignalDialog threadId={data.threadId} runId={data.runId} />
+      {(isUnfinished(data) || data.status === RunStatus.INTERRUPTED) && (
+        <SignalDialog threadId={data.threadId} runId={data.runId} />
+      )}
       <RunActions runs={[data]} onDone={() => void query.refetch()} />
     </>
   );
