@@ -102,7 +102,7 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
   },
   retryRun: {
     route: "POST /runs/{id}/retry",
-    summary: "Continue a failed, cancelled or dead run as a new run",
+    summary: "Continue a failed, cancelled or dead run",
     status: 201,
     response: "RunView",
   },

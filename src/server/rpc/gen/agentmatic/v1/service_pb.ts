@@ -5103,7 +5103,7 @@ export const RunService: GenService<{
     output: typeof CancelResponseSchema;
   },
   /**
-   * Continues a failed, cancelled or dead run as a new run. Rejected while the thread has another active run.
+   * Continues a failed, cancelled or dead run. Rejected while the thread has another active run.
    *
    * @generated from rpc agentmatic.v1.RunService.Retry
    */
