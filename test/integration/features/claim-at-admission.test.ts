@@ -80,6 +80,25 @@ describe("a run that is invoked in an app", () => {
     expect(started).toEqual([1]);
   });
 
+  it("starts at once if its repetition overtakes the response to its admission", async () => {
+    const { ports, admit, admitNow, started, invoke, stateOf } = await deploy();
+    admit.mockImplementationOnce((admission) => admitNow(admission).finally(() => sleep(ports.timers, 50)));
+    const results = Promise.all([invoke(1), sleep(ports.timers, 10).then(() => invoke(1))]);
+    await ports.advance(500);
+    expect(await stateOf(1)).toMatchObject({ status: "succeeded", poison: 0 });
+    expect(await ports.settle(results)).toEqual([1, 1]);
+    expect(started).toEqual([1]);
+  });
+
+  it("stops at once if it is cancelled before the response to its admission", async () => {
+    const { app, ports, admit, admitNow, invoke, stateOf } = await deploy();
+    admit.mockImplementationOnce((admission) => admitNow(admission).finally(() => sleep(ports.timers, 50)));
+    const invoked = invoke(1).catch(() => undefined);
+    await ports.advance(10);
+    await ports.settle(Promise.all([app.runs.cancel("r1"), invoked]));
+    expect((await stateOf(1)).status).toBe("cancelled");
+  });
+
   it("continues at another replica if its own closes during the admission", async () => {
     const { app, replica, ports, admit, admitNow, started, invoke, stateOf } = await deploy();
     admit.mockImplementationOnce((admission) => sleep(ports.timers, 50).then(() => admitNow(admission)));

@@ -32,13 +32,20 @@ export async function claimAtAdmission(
   request: BoundRequest,
   store: (claimer?: Claimer) => Promise<Admitted>,
 ): Promise<MaybeClaimed> {
+  // A repetition that found the run running at a worker that lacks it would count that attempt as lost (P14).
+  const earlier = placer.pendingClaims.get(spec.runId);
+  if (earlier) return await earlier.then(() => store());
   const workers = !placer.hasBacklog && mayStartAtOnce(spec, request, queue) ? fleet.views() : [];
   const link = workers.length === 1 ? fleet.healthyLink(workers[0]!.info.workerId) : undefined;
   const offer = link?.offerClaim(spec.graph.name);
   if (!link || !offer || findCandidates(workers, placer.placeable({ spec })).failed) return await store();
   const { sinceMs, ...claimer } = offer;
   const releaseSlot = link.reserve();
+  const pending = Promise.withResolvers<void>();
+  placer.pendingClaims.set(spec.runId, pending.promise);
   const release = () => {
+    placer.pendingClaims.delete(spec.runId);
+    pending.resolve();
     releaseSlot();
     placer.placeQueued();
   };
