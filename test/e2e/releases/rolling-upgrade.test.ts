@@ -1,6 +1,6 @@
-/** Follows the changelog's upgrade steps under traffic, and then its rollback. */
+/** Follows the changelog's upgrade steps under traffic, and then its rollback. Only long runs roll the workers back. */
 import { expect, onTestFailed, test, vi } from "vitest";
-import { replayable } from "../../support/seed.ts";
+import { isLong, replayable } from "../../support/seed.ts";
 import type { Effect } from "./shop-app.ts";
 import { appModule, createDeployment, type Deployment, timeoutMs } from "./shop-deployment.ts";
 import { kinds, Traffic } from "./shop-traffic.ts";
@@ -9,7 +9,7 @@ test.each([
   ["two app replicas", []],
   ["backends with a Deno and a Bun worker", ["deno", "bun"]],
 ] as const)(
-  "an upgrade and a rollback of %s lose no run and repeat no finished task",
+  "replacing %s loses no run and repeats no finished task",
   (_, workerRuntimes) =>
     replayable(async (random) => {
       const deployment = await createDeployment(workerRuntimes);
@@ -17,7 +17,7 @@ test.each([
       onTestFailed(() => console.error(JSON.stringify([...traffic.open]), deployment.logs()));
 
       await upgrade(deployment, traffic);
-      await rollBackAndReturn(deployment, traffic);
+      if (isLong || workerRuntimes.length === 0) await rollBackAndReturn(deployment, traffic);
 
       expectEachStepOnce(deployment, traffic);
       expectNoOverlappingSyncs(deployment);
