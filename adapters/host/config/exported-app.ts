@@ -1,5 +1,6 @@
 /** Finds the app that a module exports, so that commands can act on the same store and setup as the app. */
 
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import type { ZoneTable } from "../../../src/run/residency/zones.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
@@ -13,6 +14,8 @@ export const appDescriptionKey: unique symbol = Symbol.for("agentmatic.appDescri
 export interface AppDescription {
   /** The app's `store` option. */
   readonly store: Saver | string | undefined;
+  /** The plans of its graphs, whose schemas let a command reject a bad signal or input. */
+  readonly plans: readonly Plan[];
   /** Whether the app executes its runs itself, without separate workers. */
   readonly isInProcess: boolean;
   /** The app's region, or "". */

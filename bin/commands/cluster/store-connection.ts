@@ -52,6 +52,7 @@ export async function withStoreRuns<T>(command: Command, work: (runs: Required<R
       zones: new Zones(app?.zones ?? zonesFrom(env)),
       defaultRule: app?.defaultRule,
     });
+    coordinator.loadedPlans = app?.plans ?? [];
     const service = new RunsService(coordinator, { ownsThread: () => false });
     try {
       return await work(service.api);

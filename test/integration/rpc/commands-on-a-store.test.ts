@@ -146,6 +146,39 @@ test("cancels a waiting run, and manages schedules under the app's residency rul
   expect(await app.runs.schedules()).toMatchObject([{ run: { context: { residency: expect.anything() } } }]);
 }, 120_000);
 
+test("with --app, rejects a signal or a scheduled input that fails the workflow's schema", async () => {
+  const cwd = mkdtempSync(join(tmpdir(), "agentmatic-commands-"));
+  onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
+  const config = join(cwd, "agentmatic.config.mjs");
+  writeFileSync(
+    config,
+    `import { z } from ${JSON.stringify(import.meta.resolve("zod"))};
+    import { createApp } from ${moduleUrl("adapters/app/mod.ts")};
+    import { workflow } from ${moduleUrl("src/mod.ts")};
+    const options = { name: "order", version: "1", input: z.string(), signals: { paid: z.object({ amount: z.number() }) } };
+    const order = workflow(options, (_input, ctx) => ctx.waitForSignal("paid"));
+    export const app = createApp({ graphs: { order }, store: ${JSON.stringify(`sqlite:${join(cwd, "runs.db")}`)} });`,
+  );
+  const { app } = await import(config);
+  onTestFinished(() => app.close({ drainMs: 0 }));
+  await app.start();
+  const handle: SubmittedRun = await app.graphs.order.submit("in", { runId: "r" });
+  await reach(handle, "interrupted", "signal");
+  const cli = (args: string) =>
+    run(process.execPath, [bundled("bin/agentmatic.ts"), ...args.split(" "), "--app"], { cwd });
+
+  expect(await cli('runs signal r paid {"amount":"40"}')).toMatchObject({
+    code: 2,
+    output: expect.stringContaining("payload.amount"),
+  });
+  expect(await cli("schedules put later order --at 2999-01-01T00:00:00Z --input 7")).toMatchObject({
+    code: 2,
+    output: expect.stringContaining("expected string"),
+  });
+  expect((await cli('runs signal r paid {"amount":40}')).code).toBe(0);
+  expect(await handle.result()).toEqual({ amount: 40 });
+}, 120_000);
+
 test("shows no content outside a run's regions, from the store or from a handler at a server's root", async () => {
   const { store, world, start, cli } = createProject({ ...eu, logErrors: true });
   const app = await start();
