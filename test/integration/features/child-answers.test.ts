@@ -54,3 +54,15 @@ test("takes two answers in a row at the top, and a repetition of each", async ()
   }
   expect(await finish()).toEqual({ a: 0, b: 1 });
 });
+
+test("refuses an answer without an ID at the top once the only question has had an answer", async () => {
+  const { runs, askerId, findId, finish } = await startAsking();
+  await runs.resume({ threadId: "top", answer: { [await findId("top", "A?")]: "relayed" } });
+  const listQuestions = async (threadId: string) =>
+    (await runs.getState({ threadId })).interrupts.flatMap(({ value }) => (typeof value === "string" ? value : []));
+  for (const threadId of [askerId, "top"])
+    await expect.poll(() => listQuestions(threadId), { timeout: 20_000 }).toEqual(["B?"]);
+  await runs.resume({ threadId: askerId, answer: "direct" });
+  await expect(runs.resume({ threadId: "top", answer: "late" })).rejects.toEqual(errorWith("FailedPrecondition"));
+  expect(await finish()).toEqual({ a: "relayed", b: "direct" });
+});

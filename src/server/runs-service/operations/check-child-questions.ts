@@ -4,11 +4,13 @@
  */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import type { ResumeValues } from "../../../engine/records/requests/resume-values.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import { isChildQuestion } from "../../../run/child-ids.ts";
 import { checkId } from "../../../run/ids.ts";
 import { activeRun } from "../../../run/store/run-store-interface.ts";
 import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { findQuestions } from "../../../storage/waits/chain/answer-binding.ts";
 import { ChildLog } from "../../../storage/waits/children/child-log.ts";
 import { breakpointPrefix } from "../../../storage/waits/children/child-log-entries.ts";
 import { raisedWaits } from "../../../storage/waits/pending-waits.ts";
@@ -17,15 +19,25 @@ import { raisedWaits } from "../../../storage/waits/pending-waits.ts";
 export async function checkChildQuestions(
   coordinator: CoordinatorCore,
   { threadId, runId }: { readonly threadId: string; readonly runId?: string | undefined },
-  interruptIds: readonly string[],
+  answers: ResumeValues,
 ): Promise<void> {
+  if (answers.kind === "none") return;
   checkId("threadId", threadId);
+  const interruptIds =
+    answers.kind === "byId" ? Object.keys(answers.values) : await findOnlyQuestion(coordinator, threadId);
   for (const id of interruptIds.filter(isChildQuestion)) {
     if ((await readQuestionStatus(coordinator, threadId, id)) !== "stale") continue;
     if (runId !== undefined && (await coordinator.saver.getRun(runId, { omitInput: true }))) return;
     const text = `resume.${id}: The child run that asked this has already had an answer, or no longer waits for one. See its timeline.`;
     throw new AgentmaticError("FailedPrecondition", text, { details: { field: `resume.${id}` } });
   }
+}
+
+/** Returns the ID of the question that an answer without an ID would reach. The worker refuses that answer unless there is exactly one. */
+async function findOnlyQuestion({ saver, enforcer }: CoordinatorCore, threadId: string): Promise<string[]> {
+  if (!enforcer.isInside(await enforcer.threadRule(threadId))) return [];
+  const ids = findQuestions(await saver.get(threadId, ""), undefined);
+  return ids.length === 1 ? ids : [];
 }
 
 /** A question is `stale` if it is pending on this thread, but not on that of the descendant that asked it. */
