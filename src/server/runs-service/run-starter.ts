@@ -48,6 +48,14 @@ export class RunStarter {
     return head?.runId ? await this.#coordinator.saver.getRun(head.runId) : undefined;
   }
 
+  /** A run's thread has the run's ID unless the caller or a key has chosen it, so callers mistake one for the other. */
+  async #unknownThreadError(threadId: string): Promise<AgentmaticError> {
+    const run = await this.#coordinator.saver.getRun(threadId, { omitInput: true });
+    return run && run.spec.threadId !== threadId
+      ? invalid("threadId", `${threadId} is the ID of a run; pass "${run.spec.threadId}", the ID of its thread`)
+      : invalid("graph", `is required, because thread ${threadId} has no previous run`);
+  }
+
   /** Validates a request, chooses its graph version and accepts it. */
   async start(
     options: NewRunOptions & Partial<Pick<SubmitRequest, "graph" | "encoded">>,
@@ -59,8 +67,7 @@ export class RunStarter {
   ): Promise<RunRecord> {
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;
-    if (name === undefined)
-      throw invalid("graph", `is required, because thread ${runFields.threadId} has no previous run`);
+    if (name === undefined) throw await this.#unknownThreadError(runFields.threadId);
     checkId("threadId", runFields.threadId);
     // A remote runner also sends wake-ups and retries, and has checked the IDs that its own callers chose.
     if (!options.encoded) checkChosenRunId(options.runId);

@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { workflow } from "../../../src/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
 async function deploy(options: { debounceMs?: number } = {}) {
@@ -46,4 +47,17 @@ test("cancelling a key passes over the runs that a debounce has replaced", async
   await burst("replaced", "waiting");
   await burst("displaced", "held");
   expect(await ports.settle(job.cancel({ key: "k" }))).toEqual(["waiting", "held"]);
+});
+
+test("a resume that passes a run's ID as its thread is told the key's thread", async () => {
+  const { start, ports } = createDeployment();
+  const job = workflow({ name: "job", key: () => "k" }, (_: number, ctx) => ctx.interrupt("ok?"));
+  const { runs } = await start({ job });
+  const { runId, threadId } = await ports.settle(runs.submit({ graph: "job", input: 0 }));
+  await ports.advance(5_000);
+  await expect(ports.settle(runs.resume({ threadId: runId, answer: true }))).rejects.toEqual(
+    errorWith("InvalidArgument", { field: "threadId" }, `pass "${threadId}"`),
+  );
+  await ports.settle(runs.resume({ threadId, answer: true }));
+  expect((await ports.settle(runs.wait(runId))).output).toBe(true);
 });
