@@ -89,6 +89,8 @@ function hasCommitted({ spec, state, ticket }: RunRecord, runs: readonly RunReco
   // After a gap in the tickets, a run that retention has deleted may have made the change.
   const next = later.find((run, index) => startedFromHead(run) && run.ticket === ticket + index + 1);
   if (next && spec.fromCheckpointId === undefined) return next.state.base !== state.base;
+  // A fork's base was not the head, so only a later base that is named `RUN.STEP` after the fork shows its commit.
+  if (later.some((run) => run.state.base?.replace(/\.[^.]*$/, "") === spec.runId)) return true;
   return head?.runId === spec.runId && head.checkpointId !== state.base;
 }
 

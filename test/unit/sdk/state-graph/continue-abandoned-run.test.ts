@@ -51,3 +51,28 @@ describe.each(["failed", "cancelled"] as const)("a run that was marked %s after 
     expect(await ports.settle(order.invoke(null, thread))).toMatchObject({ note: "fixed", context: { shop: "a" } });
   });
 });
+
+test("with only a checkpointer, an abandoned fork keeps its context after a state update", async () => {
+  const checkpointer = new MemorySaver();
+  const startProcess = (seed: number) => {
+    const ports = virtualPorts({ seed });
+    const graph = new StateGraph({ note: Annotation<string>, context: Annotation<unknown> })
+      .addNode("prepare", () => ({}))
+      .addNode("pay", (_state, ctx) => sleep(ports.timers, 60_000).then(() => ({ context: ctx.context })))
+      .addEdge(START, "prepare")
+      .addEdge("prepare", "pay")
+      .compile({ checkpointer, ports });
+    return { ports, graph };
+  };
+  const before = startProcess(1);
+  await before.ports.settle(before.graph.invoke({}, { ...thread, context: { shop: "a" } }));
+  const history = [];
+  for await (const state of before.graph.getStateHistory(thread)) history.push(state);
+  const { config } = history.find(({ next }) => next[0] === "prepare")!;
+  void before.graph.invoke(null, { ...config, runId: "fork", context: { shop: "b" } });
+  await before.ports.advance(10_000);
+  await checkpointer.updateRun("fork", endState((await checkpointer.getRun("fork"))!, "cancelled"));
+  const { ports, graph } = startProcess(2);
+  await ports.settle(graph.updateState(thread, { note: "fixed" }));
+  expect(await ports.settle(graph.invoke(null, thread))).toEqual({ note: "fixed", context: { shop: "b" } });
+});
