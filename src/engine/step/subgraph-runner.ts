@@ -160,7 +160,8 @@ export class SubgraphRunner {
     const createLoop = (invocation: SubgraphInvocation) => new GraphLoop({ scope, plan, ns, trace, invocation });
     const last = this.#lastCalls.get(ns);
     if (last) {
-      const before = { caller: last.invocation.id, stored: last.invocation.stored, at: last.loop.snapshot };
+      const { id: caller, stored, storedInput } = last.invocation;
+      const before = { caller, stored, storedInput, at: last.loop.snapshot };
       const { resumes, invocation } = nextInvocation(call, before);
       const loop = createLoop(invocation);
       loop.continueFrom(last.loop);

@@ -7,7 +7,7 @@ import { slotOf } from "../../replay/identity/call-names.ts";
 import type { CallRequest } from "../../replay/identity/call-request.ts";
 import { makeCall } from "../../replay/make-call.ts";
 import { attemptEndedError } from "../../scope/cancellation-scope.ts";
-import type { ActivityListener } from "../../scope/run-scope.ts";
+import type { ActivityListener, SubgraphCall } from "../../scope/run-scope.ts";
 import type { TaskAttempt } from "../../scope/task-attempt.ts";
 import { checkpointIdPrefix } from "../../state/in-memory-snapshot.ts";
 import { subgraphNamespaces } from "../../state/namespaces.ts";
@@ -33,11 +33,16 @@ export function callSubgraph(
     context: overrides && "context" in overrides ? overrides.context : undefined,
     sharesState: state === "thread",
   };
-  return makeCall(request, (caller, call) =>
-    contextOwner.isAbandoned
-      ? Promise.reject(attemptEndedError())
-      : runSubgraph(caller, plan, state, input, { slot: slotOf(call), id, overrides }),
-  );
+  return makeCall(request, (caller, call) => {
+    if (contextOwner.isAbandoned) return Promise.reject(attemptEndedError());
+    const { argumentHash, retryCounts = [] } = call.fields;
+    const storedInput = argumentHash ? ([argumentHash, ...retryCounts] as const) : undefined;
+    return runSubgraph(caller, plan, state, input, { slot: slotOf(call), id, overrides, storedInput });
+  });
+}
+
+interface CallOptions extends Partial<Pick<SubgraphCall, "id" | "overrides" | "storedInput">> {
+  readonly slot: Slot;
 }
 
 /** Runs a subgraph node, or a graph passed to `ctx.invoke`. */
@@ -46,7 +51,7 @@ export function runSubgraph(
   plan: Plan,
   state: Nestable["subgraphState"],
   input: unknown,
-  { slot, id, overrides }: { slot: Slot; id?: string | undefined; overrides?: Nestable["own"] } = { slot: 0 },
+  { slot, id, overrides, storedInput }: CallOptions = { slot: 0 },
 ): Promise<unknown> {
   if (attempt.isAbandoned) return Promise.reject(attemptEndedError());
   const { scope, location, task, trace, retryAttempt, within } = attempt.options;
@@ -65,6 +70,7 @@ export function runSubgraph(
     input,
     overrides,
     id,
+    storedInput,
     // Without a checkpointer calls share no state, so each needs its own namespace.
     ...subgraphNamespaces(location, scope.journal.persists ? state : "call", node, task.index, position),
     caller: attempt.firstTaskId,

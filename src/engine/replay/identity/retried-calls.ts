@@ -1,6 +1,7 @@
 /** Compares a call with the one that another attempt of its function has stored. */
 
 import type { AgentmaticError } from "../../../errors.ts";
+import type { StoredCallInput } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import { defaultGraphName } from "../../graph/execution-plan.ts";
 import { type CallFields, hashArguments } from "../../records/calls/stored-call.ts";
 import type { CallRecord } from "./call-log.ts";
@@ -44,4 +45,20 @@ export function checkRetriedInput(
   const [reuse, repeat] = ['"once"', "String(ctx.retryAttempt)"].map((id) => exampleWithId(request, id));
   const text = `${describeCall(request)} has finished in an earlier attempt, and this retry gives it other input, or calls another graph of that name. To keep the first output, write ${reuse}. To run it in each attempt, write ${repeat}.`;
   return refusal("replay-input-changed", text);
+}
+
+/**
+ * Throws if a retry gives other input to a subgraph that would continue from its checkpoint, and so ignore that input. Its `context`
+ * may change, because the remaining nodes get the new one.
+ */
+export function checkResumedInput(
+  name: string,
+  [givenHash, ...givenCounts]: StoredCallInput,
+  [storedHash, ...storedCounts]: StoredCallInput,
+): void {
+  if (givenHash === storedHash || compareAttempts(givenCounts, storedCounts) <= 0) return;
+  const request = { kind: "subgraph", name, args: [] } as const;
+  const [resume, restart] = ['"once"', "String(ctx.retryAttempt)"].map((id) => exampleWithId(request, id));
+  const text = `${describeCall(request)} has started in an earlier attempt, and this retry gives it other input. To continue it with the first input, write ${resume}. To start it again in each attempt, write ${restart}.`;
+  throw refusal("replay-input-changed", text);
 }

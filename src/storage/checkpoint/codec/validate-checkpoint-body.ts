@@ -23,6 +23,7 @@ export function isCheckpointBody(value: unknown): boolean {
     (deferred === undefined || isNames(deferred)) &&
     (caller === undefined || typeof caller === "string") &&
     (call === undefined || isCall(call)) &&
+    (value.callInput === undefined || Array.isArray(value.callInput)) &&
     (value.receipts === undefined || isReceipts(value.receipts)) &&
     (atMs === undefined || typeof atMs === "number") &&
     (updates === null || (Array.isArray(updates) && updates.every(isUpdate)))

@@ -67,6 +67,9 @@ export type StoredCall = readonly [
   failureCountAtStart?: number | string,
 ];
 
+/** The hash of a subgraph's input, and the attempt that passed it. */
+export type StoredCallInput = readonly [argumentHash: string, ...retryCounts: number[]];
+
 /** How many of its parent's calls each child log held. */
 export type ChildCallCounts = readonly (readonly [parentRunId: string, count: number])[];
 
@@ -119,6 +122,8 @@ export interface CheckpointBody {
   readonly caller?: string;
   /** Set only in subgraph checkpoints. */
   readonly call?: StoredCall;
+  /** Set if the subgraph was called without an `id`. Absent before release 0.7. */
+  readonly callInput?: StoredCallInput | undefined;
   /** Absent if positional replay wrote it, as releases up to 0.6 did by default. `masked` is named replay with masked slots. */
   readonly replay?: "named" | "masked" | undefined;
   /** Set only in root checkpoints, in a store that can fail over. Absent before release 0.4. */

@@ -123,6 +123,75 @@ describe("a retry after a finished subgraph", () => {
   });
 });
 
+describe("a retry after a failed subgraph", () => {
+  const options = { retryPolicy };
+  const failingOnce = (thread: TestThread) =>
+    entrypoint("draft", async (input: number, ctx) => {
+      await thread.actFlakily("draft");
+      return [input, ctx.context.model];
+    });
+
+  test.each<[string, (body: Program) => Program, object]>([
+    ["a workflow", (body) => body, options],
+    ["a task", (body) => (ctx) => ctx.task({ name: "write", retryPolicy }, () => body(ctx)), {}],
+  ])("fails if %s gives it other input", async (_, wrap, given) => {
+    const thread = new TestThread();
+    const draft = failingOnce(thread);
+    const program = wrap((ctx) => ctx.invoke(draft, ctx.retryAttempt));
+    await expect(thread.run(program, "start", given)).rejects.toEqual(
+      refusedWith("replay-input-changed", '{ id: "once" }', "{ id: String(ctx.retryAttempt) }"),
+    );
+    expect(thread.effects).toEqual(["draft"]);
+  });
+
+  test("fails too if the first attempt has timed out", async () => {
+    const thread = new TestThread();
+    const slow = entrypoint("slow", (input: number) => thread.act(`slow ${input}`, 1_000));
+    const program: Program = (ctx) =>
+      ctx.task({ name: "write", retryPolicy, timeout: 100 }, () => ctx.invoke(slow, ctx.retryAttempt));
+    await expect(thread.run(program)).rejects.toEqual(refusedWith("replay-input-changed"));
+  });
+
+  test.each([
+    ["a constant id keeps the first input", () => "once", 1],
+    ["an id from the attempt takes the new input", (ctx: NodeRunContext) => String(ctx.retryAttempt), 2],
+  ])("%s", async (_, id, input) => {
+    const thread = new TestThread();
+    const draft = failingOnce(thread);
+    const program: Program = (ctx) => ctx.invoke(draft, ctx.retryAttempt, { id: id(ctx) });
+    expect(await thread.run(program, "start", options)).toEqual([input, undefined]);
+  });
+
+  test("continues it with another context", async () => {
+    const thread = new TestThread();
+    const draft = failingOnce(thread);
+    const program: Program = (ctx) => draft.invoke(0, { context: { model: ctx.retryAttempt } });
+    expect(await thread.run(program, "start", options)).toEqual([0, 2]);
+  });
+
+  test("starts it with the new input in a run that is not stored", async () => {
+    const thread = new TestThread();
+    const { ports } = thread;
+    const draft = failingOnce(thread);
+    const graph = entrypoint({ name: "once", ports, retryPolicy }, (_: number, ctx) =>
+      ctx.invoke(draft, ctx.retryAttempt),
+    );
+    expect(await ports.settle(graph.invoke(0))).toEqual([2, undefined]);
+  });
+
+  test("a replay after its pause is no retry", async () => {
+    const thread = new TestThread();
+    const ask = entrypoint("ask", (nowMs: number, ctx) => [nowMs, ctx.interrupt("ok?")]);
+    let nowMs = 0;
+    const program: Program = (ctx) => {
+      if (ctx.retryAttempt === 1) throw new Error("outage");
+      return ctx.invoke(ask, ++nowMs);
+    };
+    await thread.run(program, "start", options);
+    expect(await thread.answer(program, true, options)).toEqual([1, true]);
+  });
+});
+
 describe("a sleep that nothing waits for does not pause the run", () => {
   test.each<[string, (ctx: NodeRunContext) => unknown]>([
     ["one that has lost a race", (ctx) => Promise.race([ctx.task("quick", () => 1), ctx.sleep(30 * dayMs)])],
