@@ -87,7 +87,8 @@ export function putWrites(
   const thread = findThread(session, fence.threadId);
   if (!thread || !(unfenced || isFenceValid(thread, fence))) throw fencedOut(fence);
   for (const write of writes) insertWrite(session, thread.id, write);
-  if (document && documents.find(session, document.key)?.version === document.expected) documents.put(session, document);
+  if (document && documents.find(session, document.key)?.version === document.expected)
+    documents.put(session, document);
   return ok;
 }
 

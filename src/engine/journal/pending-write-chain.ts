@@ -149,7 +149,11 @@ export class PendingWriteChain {
     return this.#repair ?? this.#exclusiveRequest ?? (mayOvertake ? this.#repeatingCommit : undefined);
   }
 
-  async #sendOrRepair(writes: readonly TaskWrites[], afterWrites: readonly WriteKey[], replaceDocument?: DocumentPut): Promise<void> {
+  async #sendOrRepair(
+    writes: readonly TaskWrites[],
+    afterWrites: readonly WriteKey[],
+    replaceDocument?: DocumentPut,
+  ): Promise<void> {
     try {
       await this.#send({ writes, afterWrites, ...(replaceDocument && { replaceDocument }) });
     } catch (thrown) {

@@ -7,12 +7,12 @@ import type { Ports } from "../../ports.ts";
 import type { ScheduleRequest } from "../../run/api/runs-api.ts";
 import { zoned } from "../../run/ids.ts";
 import { tenantOf } from "../../run/owner.ts";
-import { routeByKey, type WorkflowKey } from "../../run/workflow-key.ts";
 import type { Json } from "../../run/request/json-types.ts";
 import { readDocumentVersion } from "../../run/store/document-scans-and-updates.ts";
 import { schedulePrefix } from "../../run/store/schedule-documents.ts";
-import { firstTickMs } from "./next-tick.ts";
+import { routeByKey, type WorkflowKey } from "../../run/workflow-key.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { firstTickMs } from "./next-tick.ts";
 
 /** Throws `InvalidArgument`, naming the workflow, so that an invalid declaration replaces none of the valid ones. */
 export async function checkDeclaredSchedule(plan: Plan, ports: Ports): Promise<void> {

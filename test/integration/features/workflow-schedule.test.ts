@@ -1,8 +1,8 @@
 /** The `schedule` option of a workflow. */
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
-import { warnAboutUnstartedSchedules } from "../../../src/server/runs-service/workflow-schedules.ts";
 import { type JobOptions, MemorySaver, workflow } from "../../../src/mod.ts";
+import { warnAboutUnstartedSchedules } from "../../../src/server/runs-service/workflow-schedules.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -122,7 +122,9 @@ describe("a declared schedule", () => {
   it("runs on demand, and applies overlap to that run in both directions", async () => {
     const { start, ports } = deploy();
     const schedule = { ...everyMinute, overlap: "skip" } as const;
-    const { runs } = await start({ sync: workflow({ name: "sync", schedule }, (_: unknown, ctx) => ctx.sleep(90_000)) });
+    const { runs } = await start({
+      sync: workflow({ name: "sync", schedule }, (_: unknown, ctx) => ctx.sleep(90_000)),
+    });
     const { runId } = await runs.runSchedule("workflow.sync");
     await ports.advance(minuteMs);
     await expect(runs.runSchedule("workflow.sync")).rejects.toEqual(errorWith("FailedPrecondition"));

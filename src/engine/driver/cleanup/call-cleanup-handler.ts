@@ -49,7 +49,11 @@ export async function callCleanupHandler(plan: Plan, runScope: RunScope, call: C
   } catch (thrown) {
     if (thrown instanceof InfrastructureError) throw thrown;
     const failure = AgentmaticError.from(thrown);
-    logger.log("error", "The cleanup handler failed", { runId: scope.submittedRunId, graph: plan.name, code: failure.code });
+    logger.log("error", "The cleanup handler failed", {
+      runId: scope.submittedRunId,
+      graph: plan.name,
+      code: failure.code,
+    });
     const { code, message, details, cause } = call.error;
     return new AgentmaticError(code, message, { cause, details: { ...details, cleanupError: failure.message } });
   } finally {

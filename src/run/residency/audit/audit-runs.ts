@@ -3,10 +3,11 @@
  */
 
 import { AgentmaticError } from "../../../errors.ts";
+import { baseRunId, groupIntoChains, submittedRunId } from "../../chain-links.ts";
 import { isPlaceholderRun } from "../../lifecycle/claim-only-runs.ts";
 import { isTerminal, type RunRecord, type RunStatus } from "../../run-record.ts";
 import type { DocumentStore } from "../../store/document-store-interface.ts";
-import type { RunStore } from "../../store/run-store-interface.ts";
+import { eachRun, maxRunsPerQuery, type RunStore } from "../../store/run-store-interface.ts";
 import { type GuardMode, guardModes } from "../outbound/outbound-settings.ts";
 import { allowsRegion, formatRegions } from "../rule.ts";
 import { type AuditEntry, type AuditRecord, claimReason, lateAdmission, verifyAuditRecord } from "./audit-record.ts";
@@ -56,52 +57,67 @@ export interface AuditFinding {
 /** The number of audit records that are read concurrently. */
 const pageSize = 50;
 
-/** Audits one run. Returns undefined if the run has no residency rule or does not exist. */
+/** Audits one run, through all of its waits, answers and retries. Returns undefined if it has no residency rule or does not exist. */
 export async function auditRun(
   store: AuditedStore,
   runId: string,
   key?: Uint8Array,
 ): Promise<AuditFinding | undefined> {
-  const record = await store.getRun(runId);
-  const { auditRecord, problem } = await tryLoadRecord(store, runId);
-  if (!auditRecord && !problem && !record?.spec.residency) return undefined;
-  return buildFinding(runId, record, auditRecord, problem ? [problem] : findProblems(record, auditRecord, key));
+  const named = await store.getRun(runId, { omitInput: true });
+  const firstId = named ? submittedRunId(named.spec) : deletedRunIdOf(runId);
+  const recordIds = new Set([firstId, runId]);
+  if (named) {
+    const query = { threadId: named.spec.threadId, limit: maxRunsPerQuery, omitInput: true };
+    for await (const { spec } of eachRun(store, query)) if (submittedRunId(spec) === firstId) recordIds.add(spec.runId);
+  }
+  // Retention deletes a run's earlier records, and keeps their audit records.
+  for await (const id of eachAuditedId(store, `${firstId}~`)) if (deletedRunIdOf(id) === firstId) recordIds.add(id);
+  return await auditRecords(store, firstId, [...recordIds], key);
 }
 
-/** Audits every run with a residency rule that was accepted since `sinceMs`, including runs of deleted threads. */
+/** Audits every run with a residency rule that was accepted or continued since `sinceMs`, including runs of deleted threads. */
 export async function* auditRuns(
   store: AuditedStore,
   sinceMs: number,
   key?: Uint8Array,
 ): AsyncGenerator<AuditFinding, void> {
-  const seen = new Set<string>();
-  for (let after: string | undefined, full = true; full; ) {
-    const page: readonly RunRecord[] = await store.listRuns({
-      limit: pageSize,
-      strict: true,
-      ...(after === undefined ? {} : { after }),
-    });
-    const restricted = page.filter(({ spec }) => spec.residency && !isPlaceholderRun(spec));
-    for (const { spec } of restricted) seen.add(spec.runId);
-    yield* await auditBatch(
-      store,
-      restricted.filter(({ spec }) => spec.createdAtMs >= sinceMs).map(({ spec }) => spec.runId),
-      key,
-    );
-    after = page.at(-1)?.spec.runId;
-    full = page.length === pageSize;
+  const [seen, recordIds] = [new Set<string>(), new Map<string, string[]>()];
+  const [recent, stored] = [new Set<string>(), new Set<string>()];
+  const add = (runId: string, recordId: string) => {
+    seen.add(recordId);
+    recordIds.set(runId, [...(recordIds.get(runId) ?? []), recordId]);
+  };
+  for await (const { spec } of eachRun(store, { limit: pageSize, strict: true })) {
+    if (!spec.residency || isPlaceholderRun(spec)) continue;
+    const runId = submittedRunId(spec);
+    add(runId, spec.runId);
+    (spec.createdAtMs >= sinceMs ? recent : stored).add(runId);
   }
-  for (let after: string | undefined, full = true; full; ) {
-    const query = { prefix: auditRecordPrefix, limit: pageSize, ...(after === undefined ? {} : { after }) };
-    const page = await store.listDocuments(query);
-    const others = page
-      .map(({ key: name }) => name.slice(auditRecordPrefix.length))
-      .filter((runId) => !seen.has(runId));
-    const findings = await auditBatch(store, others, key);
-    yield* findings.filter(({ entries }) => (entries[0]?.atMs ?? sinceMs) >= sinceMs);
-    after = page.at(-1)?.key;
-    full = page.length === pageSize;
+  for await (const id of eachAuditedId(store, "")) if (!seen.has(id)) add(deletedRunIdOf(id), id);
+  const selected = [...recordIds].filter(([runId]) => recent.has(runId) || !stored.has(runId));
+  for (let start = 0; start < selected.length; start += pageSize) {
+    const page = selected.slice(start, start + pageSize);
+    for (const finding of await Promise.all(page.map(([runId, ids]) => auditRecords(store, runId, ids, key)))) {
+      const admittedMs = finding?.entries.findLast(({ event }) => event === "admitted")?.atMs ?? sinceMs;
+      if (finding && (recent.has(finding.runId) || admittedMs >= sinceMs)) yield finding;
+    }
   }
+}
+
+/** Lists the records that have an audit record, among those whose ID extends `start`. */
+async function* eachAuditedId(store: AuditedStore, start: string): AsyncGenerator<string, void> {
+  for (let after = start && auditRecordPrefix + start, full = true; full; ) {
+    const page = await store.listDocuments({ prefix: auditRecordPrefix, limit: pageSize, ...(after && { after }) });
+    const ids = page.map(({ key }) => key.slice(auditRecordPrefix.length)).filter((id) => id.startsWith(start));
+    yield* ids;
+    after = page.at(-1)?.key ?? "";
+    full = ids.length === pageSize;
+  }
+}
+
+/** Once a record is deleted, only its ID tells its run. An answer whose caller chose the ID then counts as a run of its own. */
+function deletedRunIdOf(recordId: string): string {
+  return baseRunId(baseRunId(recordId).replace(/~answer-[^~]+$/, ""));
 }
 
 /** Deletes the audit records of deleted runs that have no entry since `sinceMs`. Returns the number deleted. */
@@ -126,13 +142,39 @@ export async function pruneAuditRecords(
   return deleted;
 }
 
-async function auditBatch(
+/** Each record of a run has its own signed audit record. This verifies them one by one, and joins them in order. */
+async function auditRecords(
   store: AuditedStore,
-  runIds: readonly string[],
+  runId: string,
+  recordIds: readonly string[],
   key?: Uint8Array,
-): Promise<readonly AuditFinding[]> {
-  const findings = await Promise.all(runIds.map((runId) => auditRun(store, runId, key)));
-  return findings.filter((finding) => finding !== undefined);
+): Promise<AuditFinding | undefined> {
+  const records: RunRecord[] = [];
+  const parts: { entries: readonly AuditEntry[]; problems: readonly AuditProblem[] }[] = [];
+  for (const id of recordIds) {
+    const record = await store.getRun(id, { omitInput: true });
+    const { auditRecord, problem } = await tryLoadRecord(store, id);
+    if (record) records.push(record);
+    if (!auditRecord && !problem && !record?.spec.residency) continue;
+    const problems = problem ? [problem] : findProblems(record, auditRecord, key);
+    parts.push({ entries: auditRecord?.entries ?? [], problems });
+  }
+  if (parts.length === 0) return undefined;
+  parts.sort((a, b) => (a.entries[0]?.atMs ?? 0) - (b.entries[0]?.atMs ?? 0));
+  const problems = parts.flatMap((part, index) =>
+    part.problems.map((problem) =>
+      parts.length > 1
+        ? { ...problem, message: `${problem.message} (in part ${index + 1} of ${parts.length})` }
+        : problem,
+    ),
+  );
+  const latest = groupIntoChains(records).at(-1)?.at(-1) ?? records.at(-1);
+  return buildFinding(
+    runId,
+    latest,
+    parts.flatMap(({ entries }) => entries),
+    problems,
+  );
 }
 
 /** Reports a corrupt record as a problem, so that it does not abort the audit. */
@@ -153,10 +195,9 @@ async function tryLoadRecord(
 function buildFinding(
   runId: string,
   record: RunRecord | undefined,
-  auditRecord: AuditRecord | undefined,
+  entries: readonly AuditEntry[],
   found: readonly AuditProblem[],
 ): AuditFinding {
-  const entries = auditRecord?.entries ?? [];
   const all = (wanted: AuditEntry["event"]) => entries.filter(({ event }) => event === wanted);
   const regions = [...new Set(all("claimed").map(({ region }) => region))];
   const [handoffs, refusals] = [all("handed-off").length, all("refused").length + all("blocked").length];

@@ -1,0 +1,38 @@
+/** An audit shows a submission as one run, with the entries of all of its parts. */
+import { expect, test } from "vitest";
+import { workflow } from "../../../src/mod.ts";
+import { auditRecordPrefix } from "../../../src/run/residency/audit/audit-record-store.ts";
+import { auditRun, auditRuns } from "../../../src/run/residency/audit/audit-runs.ts";
+import { createDeployment } from "./job-apps.ts";
+
+async function finishRun() {
+  const { start, ports, openStore } = createDeployment("eu-west-1");
+  const job = workflow("job", async (_: 0, ctx) => {
+    await ctx.sleep(5_000);
+    ctx.interrupt("Go?");
+    await ctx.sleep(5_000);
+  });
+  const { graphs } = await start({ job });
+  const run = await ports.settle(graphs.job.submit(0, { runId: "r", residency: "eu" }));
+  await ports.advance(10_000);
+  await ports.settle(run.answer((await run.get()).interrupts[0]!.id, true));
+  await ports.settle(run.result());
+  await ports.advance(1_000);
+  return openStore();
+}
+
+test.each(["succeeded", "gone"])("lists a run with two sleeps and an answer once, when it is %s", async (status) => {
+  const store = await finishRun();
+  if (status === "gone") await store.deleteThread("r");
+  const findings = await Array.fromAsync(auditRuns(store, 0));
+  expect(findings).toMatchObject([{ runId: "r", status, regions: ["eu-west-1"], problems: [] }]);
+  expect(findings[0]!.entries.filter(({ event }) => event === "claimed")).toHaveLength(4);
+  for (const id of ["r", "r~wake1"]) expect(await auditRun(store, id)).toEqual(findings[0]);
+});
+
+test("reports a problem in a later part for the run", async () => {
+  const store = await finishRun();
+  const { key, version } = (await store.getDocument(`${auditRecordPrefix}r~wake1`))!;
+  await store.deleteDocument(key, version);
+  expect(await auditRun(store, "r")).toMatchObject({ reasons: ["record-missing"] });
+});
