@@ -10,7 +10,7 @@ import { withRetryKey } from "../api/retry-keys.ts";
 import type { RunsApi, RunView, RunWait, ScheduleView, ThreadState } from "../api/runs-api.ts";
 import type { ThreadView } from "../api/thread-search-and-store-api.ts";
 import { isChildThread } from "../child-ids.ts";
-import { annotateForkError, mapErrorRunId } from "../errors/idempotent-retry-advice.ts";
+import { annotateForkError, mapErrorRunId, mapErrorThreadId } from "../errors/idempotent-retry-advice.ts";
 import { checkId, withoutZone, zoned, zoneOf } from "../ids.ts";
 import { checkTenant } from "../owner.ts";
 import { attributeRequest } from "./attribute-request.ts";
@@ -43,7 +43,7 @@ export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): Runs
     },
     error(thrown, { request: { newThreadId } }) {
       const advised = newThreadId ? annotateForkError(thrown, namespace.toTenantId(newThreadId)) : thrown;
-      return mapErrorRunId(advised, namespace.toTenantId);
+      return mapErrorThreadId(mapErrorRunId(advised, namespace.toTenantId), namespace.toTenantId);
     },
   });
 }

@@ -43,6 +43,17 @@ export function mapErrorRunId(thrown: unknown, toCallerId: (runId: string) => st
   return withIds(thrown, { runId }, message);
 }
 
+/** Like `mapErrorRunId`, for an error that tells the caller which `threadId` to pass. */
+export function mapErrorThreadId(thrown: unknown, toCallerId: (threadId: string) => string): unknown {
+  if (!AgentmaticError.is(thrown, "InvalidArgument") || typeof thrown.details.threadId !== "string") return thrown;
+  const threadId = toCallerId(thrown.details.threadId);
+  return withIds(
+    thrown,
+    { threadId },
+    thrown.message.replaceAll(thrown.details.threadId, () => threadId),
+  );
+}
+
 /** Advises the caller to retry with this run ID, because a retry without it would create a second run. */
 export function withRetryRunId(
   error: AgentmaticError,

@@ -51,9 +51,12 @@ export class RunStarter {
   /** A run's thread has the run's ID unless the caller or a key has chosen it, so callers mistake one for the other. */
   async #unknownThreadError(threadId: string): Promise<AgentmaticError> {
     const run = await this.#coordinator.saver.getRun(threadId, { omitInput: true });
-    return run && run.spec.threadId !== threadId
-      ? invalid("threadId", `${threadId} is the ID of a run; pass "${run.spec.threadId}", the ID of its thread`)
-      : invalid("graph", `is required, because thread ${threadId} has no previous run`);
+    if (!run || run.spec.threadId === threadId)
+      return invalid("graph", `is required, because thread ${threadId} has no previous run`);
+    const text = `threadId: is the ID of a run; pass "${run.spec.threadId}", the ID of its thread`;
+    return new AgentmaticError("InvalidArgument", text, {
+      details: { field: "threadId", threadId: run.spec.threadId },
+    });
   }
 
   /** Validates a request, chooses its graph version and accepts it. */

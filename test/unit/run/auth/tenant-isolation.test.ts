@@ -37,3 +37,10 @@ test("forks and retries of the longest IDs stay in the tenant's namespace", asyn
   expect(await runs.get(runId)).toMatchObject({ threadId: "t" });
   expect(await runs.retry(longId)).toMatchObject({ runId });
 });
+
+test("a tenant that passes a run ID as a thread is told its own ID of that thread", async () => {
+  await using stack = new AsyncDisposableStack();
+  const runs = scopeRunsToTenant((await startCluster(stack)).runs, "acme", systemPorts.ids);
+  await runs.submit({ graph: "g", threadId: "t", runId: "r", input: { text: "first" } });
+  await expect(runs.resume({ threadId: "r", answer: true })).rejects.toThrow('pass "t"');
+});
