@@ -1,5 +1,5 @@
 // @tier both
-/** A run of version 0.7.0 whose subgraph has failed with the input "first". */
+/** Runs of version 0.7.0 whose subgraph or child has failed with the input "first". */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
@@ -11,27 +11,27 @@ import { root } from "../../support/imports.ts";
 import { createProject } from "../../support/project.ts";
 
 /** Continues the run with code whose second attempt passes `topic`. */
-async function retryWith(topic: string) {
+async function retryWith(kind: string, topic: string) {
   const name = createProject();
   const path = join(name, "store.db");
-  writeFileSync(path, gunzipSync(readFileSync(join(root, "test/fixtures/subgraph-input/store.db.gz"))));
+  writeFileSync(path, gunzipSync(readFileSync(join(root, `test/fixtures/${kind}-input/store.db.gz`))));
   const draft = workflow("draft", (given: string) => given);
   const write = workflow({ name: "write", retryPolicy: { logWarning: false } }, (_input: object, ctx) => {
     if (ctx.retryAttempt === 1) throw new Error("outage");
-    return ctx.invoke(draft, topic);
+    return kind === "child" ? ctx.runChild(draft, topic) : ctx.invoke(draft, topic);
   });
   const ports = virtualPorts({ seed: 2, startAt: "2027-01-01T00:01:00.000Z" });
-  const app = createApp({ name, graphs: { write }, store: `sqlite://${path}`, ports });
+  const app = createApp({ name, graphs: { write, draft }, store: `sqlite://${path}`, ports });
   onTestFinished(() => ports.settle(app.close()));
   await app.start();
   await ports.settle(app.runs.retry("write"));
   return await ports.settle(app.graphs.write.run("write").result());
 }
 
-test("a retry with the stored input continues the subgraph", async () => {
-  expect(await retryWith("first")).toBe("first");
+test.each(["subgraph", "child"])("a retry with the stored input continues the %s", async (kind) => {
+  expect(await retryWith(kind, "first")).toBe("first");
 });
 
-test("a retry with other input is refused", async () => {
-  await expect(retryWith("second")).rejects.toThrow("replay-input-changed");
+test.each(["subgraph", "child"])("a retry with other input for the %s is refused", async (kind) => {
+  await expect(retryWith(kind, "second")).rejects.toThrow("replay-input-changed");
 });

@@ -1,10 +1,12 @@
 /** Starts subgraphs. That is recursion, so the floor above runs them, through `RunScope.runSubgraph`. */
+
 import { isPlainObject } from "../../../run/request/field-validators.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Nestable } from "../../graph/nodes/node-context.ts";
 import type { Slot } from "../../records/calls/slot.ts";
 import { slotOf } from "../../replay/identity/call-names.ts";
 import type { CallRequest } from "../../replay/identity/call-request.ts";
+import { toStoredInput } from "../../replay/identity/retried-calls.ts";
 import { makeCall } from "../../replay/make-call.ts";
 import { attemptEndedError } from "../../scope/cancellation-scope.ts";
 import type { ActivityListener, SubgraphCall } from "../../scope/run-scope.ts";
@@ -35,8 +37,7 @@ export function callSubgraph(
   };
   return makeCall(request, (caller, call) => {
     if (contextOwner.isAbandoned) return Promise.reject(attemptEndedError());
-    const { argumentHash, retryCounts = [] } = call.fields;
-    const storedInput = argumentHash ? ([argumentHash, ...retryCounts] as const) : undefined;
+    const storedInput = toStoredInput(call.fields);
     return runSubgraph(caller, plan, state, input, { slot: slotOf(call), id, overrides, storedInput });
   });
 }

@@ -47,17 +47,21 @@ export function checkRetriedInput(
   return refusal("replay-input-changed", text);
 }
 
+/** Returns what `checkResumedInput` compares. A call with an `id` has nothing. */
+export function toStoredInput({ argumentHash, retryCounts = [] }: CallFields): StoredCallInput | undefined {
+  return argumentHash ? [argumentHash, ...retryCounts] : undefined;
+}
+
 /**
- * Throws if a retry gives other input to a subgraph that would continue from its checkpoint, and so ignore that input. Its `context`
+ * Throws if a retry gives other input to a subgraph or child that would continue from its checkpoint, and so ignore that input. Its `context`
  * may change, because the remaining nodes get the new one.
  */
 export function checkResumedInput(
-  name: string,
+  request: Pick<CallRequest, "kind" | "name" | "args">,
   [givenHash, ...givenCounts]: StoredCallInput,
   [storedHash, ...storedCounts]: StoredCallInput,
 ): void {
   if (givenHash === storedHash || compareAttempts(givenCounts, storedCounts) <= 0) return;
-  const request = { kind: "subgraph", name, args: [] } as const;
   const [resume, restart] = ['"once"', "String(ctx.retryAttempt)"].map((id) => exampleWithId(request, id));
   const text = `${describeCall(request)} has started in an earlier attempt, and this retry gives it other input. To continue it with the first input, write ${resume}. To start it again in each attempt, write ${restart}.`;
   throw refusal("replay-input-changed", text);

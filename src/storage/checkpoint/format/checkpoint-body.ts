@@ -67,7 +67,7 @@ export type StoredCall = readonly [
   failureCountAtStart?: number | string,
 ];
 
-/** The hash of a subgraph's input, and the attempt that passed it. */
+/** The hash of a subgraph's or child's input, and the attempt that passed it. */
 export type StoredCallInput = readonly [argumentHash: string, ...retryCounts: number[]];
 
 /** How many of its parent's calls each child log held. */

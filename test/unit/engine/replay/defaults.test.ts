@@ -192,6 +192,26 @@ describe("a retry after a failed subgraph", () => {
   });
 });
 
+describe("a retry after a failed child", () => {
+  const run = (input: (ctx: NodeRunContext) => number, id?: (ctx: NodeRunContext) => string) => {
+    const thread = new TestThread();
+    const draft = entrypoint("draft", (given: number) => thread.actFlakily("draft").then(() => given));
+    thread.children = { draft };
+    return thread.run((ctx) => ctx.runChild(draft, input(ctx), id ? { id: id(ctx) } : {}), "start", { retryPolicy });
+  };
+  const attempt = (ctx: NodeRunContext) => ctx.retryAttempt;
+
+  test("fails if it gives other input", async () => {
+    await expect(run(attempt)).rejects.toEqual(refusedWith("replay-input-changed", '{ id: "once" }'));
+  });
+
+  test("continues it with the same input, or as an id says", async () => {
+    expect(await run(() => 7)).toBe(7);
+    expect(await run(attempt, () => "once")).toBe(1);
+    expect(await run(attempt, (ctx) => String(ctx.retryAttempt))).toBe(2);
+  });
+});
+
 describe("a sleep that nothing waits for does not pause the run", () => {
   test.each<[string, (ctx: NodeRunContext) => unknown]>([
     ["one that has lost a race", (ctx) => Promise.race([ctx.task("quick", () => 1), ctx.sleep(30 * dayMs)])],
