@@ -10,6 +10,7 @@ interface RuntimeGlobals {
     emitWarning?(message: string, type: string): void;
   };
   readonly Buffer?: { from(buffer: ArrayBufferLike): Uint8Array; isBuffer(value: unknown): boolean };
+  readonly navigator?: { readonly userAgent: string };
   readonly Bun?: object;
   readonly Deno?: { readonly permissions?: { querySync?(query: object): { readonly state: string } } };
 }
@@ -18,6 +19,11 @@ const globals = globalThis as RuntimeGlobals;
 
 export function findBuiltinModule<Module>(name: `node:${string}`): Module | undefined {
   return globals.process?.getBuiltinModule?.(name) as Module | undefined;
+}
+
+/** Like `findBuiltinModule`, but not on the runtimes that only imitate Node's modules. */
+export function findNodeModule<Module>(name: `node:${string}`): Module | undefined {
+  return globals.navigator?.userAgent.startsWith("Node.js") ? findBuiltinModule<Module>(name) : undefined;
 }
 
 /** Returns undefined if the variable is unset or blank, or if Deno would have to ask for permission to read it. */

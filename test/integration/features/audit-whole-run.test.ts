@@ -3,6 +3,7 @@ import { expect, test } from "vitest";
 import { workflow } from "../../../src/mod.ts";
 import { auditRecordPrefix } from "../../../src/run/residency/audit/audit-record-store.ts";
 import { auditRun, auditRuns } from "../../../src/run/residency/audit/audit-runs.ts";
+import { collect } from "../../support/collect.ts";
 import { createDeployment } from "./job-apps.ts";
 
 async function finishRun() {
@@ -24,7 +25,7 @@ async function finishRun() {
 test.each(["succeeded", "gone"])("lists a run with two sleeps and an answer once, when it is %s", async (status) => {
   const store = await finishRun();
   if (status === "gone") await store.deleteThread("r");
-  const findings = await Array.fromAsync(auditRuns(store, 0));
+  const findings = await collect(auditRuns(store, 0));
   expect(findings).toMatchObject([{ runId: "r", status, regions: ["eu-west-1"], problems: [] }]);
   expect(findings[0]!.entries.filter(({ event }) => event === "claimed")).toHaveLength(4);
   for (const id of ["r", "r~wake1"]) expect(await auditRun(store, id)).toEqual(findings[0]);

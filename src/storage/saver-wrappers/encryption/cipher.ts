@@ -8,9 +8,11 @@
  * Nonces are random, so one key may be used at most 2^32 times (NIST SP 800-38D, 8.3). Each cipher therefore derives
  * its own key from a random salt, and picks a new salt well before that limit.
  */
+
 import { AgentmaticError } from "../../../errors.ts";
-import { concatBytes, toHex, toUnsharedBytes } from "../transform/byte-utils.ts";
+import { concatBytes, toHex } from "../transform/byte-utils.ts";
 import type { ValueLocation } from "../transform/value-location.ts";
+import { AesKey, tagBytes } from "./aes-key.ts";
 import type { KeyRing } from "./key-ring.ts";
 
 const format = 0xe1;
@@ -18,7 +20,6 @@ const format = 0xe1;
 const lastReservedFormat = 0xef;
 const saltBytes = 16;
 const nonceBytes = 12;
-const tagBytes = 16;
 
 /** A quarter of the limit that NIST SP 800-38D sets for one key with random nonces. */
 export const maxEncryptionsPerKey: number = 2 ** 30;
@@ -28,14 +29,14 @@ export const maxCachedKeys = 1024;
 interface WriteKey {
   readonly keyId: string;
   readonly header: Uint8Array;
-  readonly key: Promise<CryptoKey>;
+  readonly key: Promise<AesKey>;
   uses: number;
 }
 
 export class Cipher {
   readonly #ring: KeyRing;
   readonly #maxEncryptions: number;
-  readonly #keyCache: Map<string, Promise<CryptoKey>> = new Map();
+  readonly #keyCache: Map<string, Promise<AesKey>> = new Map();
   #writeKey: WriteKey | undefined;
 
   constructor(ring: KeyRing, limit: number = maxEncryptionsPerKey) {
@@ -46,13 +47,11 @@ export class Cipher {
   async seal(plain: Uint8Array, location: ValueLocation): Promise<Uint8Array> {
     const { header, key } = this.#nextWriteKey();
     const nonce = crypto.getRandomValues(new Uint8Array(nonceBytes));
-    const additionalData = buildAdditionalData(header, location);
-    const sealed = await crypto.subtle.encrypt(
-      { name: "AES-GCM", iv: nonce, additionalData },
-      await key,
-      toUnsharedBytes(plain),
+    return concatBytes(
+      header,
+      nonce,
+      ...(await (await key).encrypt(plain, nonce, buildAdditionalData(header, location))),
     );
-    return concatBytes(header, nonce, new Uint8Array(sealed));
   }
 
   /**
@@ -63,10 +62,8 @@ export class Cipher {
   async open(sealed: Uint8Array, location: ValueLocation): Promise<Uint8Array> {
     const { header, keyId, salt, nonce, body } = parseEnvelope(sealed, location);
     const key = await this.#deriveKey(keyId, salt);
-    const additionalData = buildAdditionalData(header, location);
     try {
-      const params = { name: "AES-GCM", iv: toUnsharedBytes(nonce), additionalData };
-      return new Uint8Array(await crypto.subtle.decrypt(params, key, toUnsharedBytes(body)));
+      return await key.decrypt(body, nonce, buildAdditionalData(header, location));
     } catch {
       const text = `Cannot decrypt ${location.title} with key ${keyId}: the data was modified or moved, or it was encrypted by a different key with this ID.`;
       throw new AgentmaticError("DataLoss", text, { details: { key: keyId } });
@@ -85,10 +82,10 @@ export class Cipher {
     return this.#writeKey;
   }
 
-  #deriveKey(keyId: string, salt: Uint8Array): Promise<CryptoKey> {
+  #deriveKey(keyId: string, salt: Uint8Array): Promise<AesKey> {
     const name = `${keyId} ${toHex(salt)}`;
     const cached = this.#keyCache.get(name);
-    const key = cached ?? this.#ring.derive(keyId, "encrypt", salt);
+    const key = cached ?? AesKey.from((isExtractable) => this.#ring.derive(keyId, "encrypt", salt, isExtractable));
     // Reinsert the key, so that the map stays in least-recently-used order.
     this.#keyCache.delete(name);
     this.#keyCache.set(name, key);

@@ -76,11 +76,11 @@ export class KeyRing {
   }
 
   /**
-   * Derives a non-extractable key for one purpose and salt with HKDF-SHA-256 (RFC 5869).
+   * Derives a key for one purpose and salt with HKDF-SHA-256 (RFC 5869).
    *
    * @throws `FailedPrecondition` if the ID is not in the ring.
    */
-  async derive(id: string, use: "encrypt" | "hash", salt: Uint8Array): Promise<CryptoKey> {
+  async derive(id: string, use: "encrypt" | "hash", salt: Uint8Array, isExtractable = false): Promise<CryptoKey> {
     const key = this.#keys.get(id);
     if (!key) {
       const text = `Encryption key ${id} is not in the key ring (${this.ids.join(", ")}). Add it to read the data that it encrypted.`;
@@ -88,7 +88,10 @@ export class KeyRing {
     }
     const params = { name: "HKDF", hash: "SHA-256", salt: toUnsharedBytes(salt), info: hkdfLabels[use] };
     return use === "encrypt"
-      ? crypto.subtle.deriveKey(params, await key, { name: "AES-GCM", length: 256 }, false, ["encrypt", "decrypt"])
+      ? crypto.subtle.deriveKey(params, await key, { name: "AES-GCM", length: 256 }, isExtractable, [
+          "encrypt",
+          "decrypt",
+        ])
       : crypto.subtle.deriveKey(params, await key, { name: "HMAC", hash: "SHA-256", length: 256 }, false, ["sign"]);
   }
 }
