@@ -49,7 +49,7 @@ export function InterruptCards({
   ...actions
 }: Actions & {
   interrupts: readonly Interrupt[];
-  /** Why the run's latest answer was rejected, whoever sent it. */
+  /** Why the run's latest answer was rejected, for any sender. */
   rejection?: RunError | undefined;
 }): ReactNode {
   const [limit, setLimit] = useState(cardsPerPage);

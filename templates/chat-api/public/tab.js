@@ -18,7 +18,7 @@ export function followEnd(list) {
   function update() {
     if (list.scrollHeight - list.scrollTop - list.clientHeight < 8) isFollowing = true;
     else if (list.scrollTop < lastTop) isFollowing = false;
-    // Whoever sends a message wants to see its answer.
+    // The sender of a message wants to see its answer.
     const count = list.querySelectorAll(".user").length;
     if (count > questions) isFollowing = true;
     if (isFollowing) list.scrollTop = list.scrollHeight;

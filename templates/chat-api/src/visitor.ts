@@ -6,7 +6,7 @@ type Handler = (request: Request) => Promise<Response>;
 const secrets = new WeakMap<Request, string>();
 const yearSeconds = 365 * 24 * 60 * 60;
 
-/** The ID appears in the console and in logs. It is a hash, so that nobody who reads it can act as that user. */
+/** The ID appears in the console and in logs. It is a hash, so that a reader cannot act as that user. */
 export function visitorOf(request: Request): string {
   return `visitor-${createHash("sha256").update(secrets.get(request)!).digest("hex").slice(0, 24)}`;
 }

@@ -10,7 +10,7 @@ export interface ChatConversation {
   /** The results of finished tool calls whose siblings are still running or await approval. */
   readonly uncommitted: readonly AgentMessage[];
   readonly interrupts: readonly OpenInterrupt[];
-  /** The checkpoint's interrupts that nobody has answered, even if they were withdrawn. */
+  /** The checkpoint's unanswered interrupts, even if they were withdrawn. */
   readonly unanswered?: readonly OpenInterrupt[];
   /** The sleeps, signal waits and staff approvals that hold up the answer, which this client cannot end. */
   readonly waits?: readonly OpenInterrupt[];
