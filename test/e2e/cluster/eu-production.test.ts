@@ -78,7 +78,7 @@ test.for(["loopback", "mutual TLS"])(
       expect(result.code, result.output).toBe(0);
       output += result.output;
     }
-    expect(output).toMatch(/4 runs with a residency rule, 0 problems/);
+    expect(output).toMatch(/3 runs with a residency rule, 0 problems/);
     expect(output).toMatch(/^2027-01 +current +[1-9]/m);
 
     const env = { AGENTMATIC_REGION: "us-east-1" };

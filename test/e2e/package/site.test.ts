@@ -62,8 +62,8 @@ test("the index leads into the tutorial, and a name in a guide to the API refere
   await page.click(".pager-link.next");
   await page.waitForSelector(".vp-doc._start_tutorial");
   await page.goto(`${url}/guides/workflows.html`);
-  await page.click(".vp-doc a:has(code:text-is('workflow'))");
-  await page.waitForSelector(".tsd-page-title h1:has-text('Function workflow')");
+  await page.click(".vp-doc a:has(code:text-is('ctx.task'))");
+  await page.waitForSelector(".tsd-page-title h1:has-text('NodeContext')");
 });
 
 test("every link in the manual leads to a page, and a wrong address to the 404 page", async () => {
