@@ -55,12 +55,13 @@ test("a deploy that adds a task and changes a running child's input keeps that c
   expect(thread.effects).toEqual(["draft"]);
 });
 
-test("a task's retry continues the failed child, although it passes a later time", async () => {
+test("a task's retry continues the failed child of a constant id, although it passes a later time", async () => {
   const thread = new TestThread();
   const child = createChild(thread);
   const program: Program = async (ctx) => {
     await ctx.task("check", () => true);
-    const ship = () => ctx.runChild(child, { item: "flaky", atMs: ctx.ports.clock.wallMs() } as { item: string });
+    const ship = () =>
+      ctx.runChild(child, { item: "flaky", atMs: ctx.ports.clock.wallMs() } as { item: string }, { id: "once" });
     return await ctx.task({ name: "ship", retryPolicy }, ship);
   };
   const graph = await thread.deploy(program);
