@@ -67,7 +67,15 @@ export function generateScenario(random: () => number, driver: DriverName, engin
     const stages = Array.from({ length: 2 + Math.floor(random() * (maxStages - 1)) }, stage);
     if (random() < 0.3) stages.push([nest([pick(cancelPointNames)])]);
     const staffDriver = random() < 0.6 ? pick(driverNames) : undefined;
-    const scenario = { driver, staffDriver, engine, stages, cleanup: engine === "native" && random() < 0.5 };
+    // After a cleanup, a retry needs `afterCleanup`, which only this driver passes.
+    const mayCleanUp = driver === "app" || !stages.flat(2).includes("retry");
+    const scenario = {
+      driver,
+      staffDriver,
+      engine,
+      stages,
+      cleanup: engine === "native" && random() < 0.5 && mayCleanUp,
+    };
     if (!findObstacle(scenario)) return scenario;
   }
 }

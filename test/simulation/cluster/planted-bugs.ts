@@ -149,7 +149,7 @@ export const rules: readonly Rule[] = [
       {
         file: "src/cluster/coordinator/dispatch/dispatcher.ts",
         from: "this.placer.enqueue(tracked, placementBackoffMs(tracked));",
-        to: "",
+        to: "return;",
       },
     ],
   },

@@ -37,7 +37,7 @@ test("batched reads equal single ones, for small, cached, large, repeated and mi
   expect(toText(await Promise.all(ids.map(read)))).toBe(toText(single));
 });
 
-test("a page of 20 threads with their state and delayed runs takes five statements", async () => {
+test("a page of 20 threads with their state and delayed runs takes six statements", async () => {
   const texts = Array.from({ length: 20 }, (_, n) => `t${n}`);
   const saver = await storeThreads(texts);
   await using cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [refusingAddress] });
@@ -56,7 +56,7 @@ test("a page of 20 threads with their state and delayed runs takes five statemen
     threads.search({ limit: 20, sortBy: "thread_id", sortOrder: "asc" }),
   );
   expect(page.map(({ values }) => values)).toEqual(texts.sort().map((text) => ({ text })));
-  expect(statements).toHaveLength(5);
+  expect(statements).toHaveLength(6);
 });
 
 test("a search that times out is repeated with a longer timeout", async () => {

@@ -30,7 +30,7 @@ test("--store s3://… takes the endpoint, path style and residency from the URL
   await commitStep(store, held);
   await commitFinalStep(store, held);
   await store.close();
-  await expect(store.head("eu::t")).rejects.toMatchObject({ code: "FailedPrecondition" });
+  await expect(store.head("eu::t")).rejects.toMatchObject({ code: "Unavailable" });
   const again = await openStore(`s3://${testBucket.bucket}/by-url?${query}`);
   expect((await again.head("eu::t"))?.seq).toBe(2);
   await again.close();

@@ -57,7 +57,7 @@ export function callGraph(
       const resume = approveAll(ids);
       return call(isHosted ? new langgraph.Command({ resume }) : new Command({ resume }));
     },
-    retry: () => call(null),
+    retry: () => call(null, plan.cleanup ? { afterCleanup: true } : {}),
     rejoin: () => repeat(),
   };
 }
