@@ -1,7 +1,6 @@
 /**
  * SQL that deletes a thread atomically, by ID or by age. Even a large thread takes one transaction, because batches would expose
- * partial history, which corrupts a LangGraph.js `DeltaChannel`. A "deleting" flag would be ignored by older workers and would
- * outlive a crash.
+ * partial history, which corrupts a LangGraph.js `DeltaChannel`. A "deleting" flag would outlive a crash.
  */
 import { Buffer } from "node:buffer";
 import { runsOf } from "./shared-fragments.ts";

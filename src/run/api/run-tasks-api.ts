@@ -74,8 +74,8 @@ export interface TaskAttemptView extends Pick<TimelineTask, "status" | "startMs"
 export interface RunWaitView {
   readonly kind: "sleep" | "signal" | "question" | "start" | "retry" | "child";
   /**
-   * A wait is `stopped` if the run was cancelled or replaced, or went on without it. It is `invalid` if its signal failed the
-   * schema, after which the run waited for another.
+   * A wait is `stopped` if the run was cancelled or replaced, or stopped waiting for it. It is `invalid` if its signal failed
+   * the schema, after which the run waited for another.
    */
   readonly status: "waiting" | "ended" | "timed-out" | "stopped" | "invalid";
   /** The ID of its interrupt. */

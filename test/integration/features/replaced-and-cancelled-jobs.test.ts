@@ -133,3 +133,13 @@ it("names the run in a thread's state and history, after a wake-up and an answer
   const states = [await runs.getState({ threadId: "r" }), ...(await runs.getHistory({ threadId: "r" }))];
   expect(states.map(({ runId }) => runId)).toEqual(["r", "r", "r"]);
 });
+
+it("reads a thread's state and history although the record of its run is corrupt", async () => {
+  const { start, ports, openStore } = createDeployment();
+  const store = openStore();
+  const { runs, graphs } = await start({ job: workflow("job", async (_: 0) => "done") }, { store });
+  await ports.settle((await graphs.job.submit(0, { runId: "r", threadId: "t" })).result());
+  store.getRun = () => Promise.reject(new AgentmaticError("DataLoss", "The run's record is corrupt."));
+  const states = [await runs.getState({ threadId: "t" }), ...(await runs.getHistory({ threadId: "t" }))];
+  expect(new Set(states.map(({ runId }) => runId))).toEqual(new Set(["r"]));
+});

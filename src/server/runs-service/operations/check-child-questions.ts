@@ -1,6 +1,6 @@
 /**
  * A parent repeats its child's question until it wakes, even if the child has had an answer on its own thread. The parent would
- * accept a second answer and then drop it, so its sender is told at once.
+ * accept a second answer and then drop it, so that answer is refused when it is sent.
  */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";

@@ -7,6 +7,7 @@ import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-c
 import type { HistoryRequest, StateRequest, ThreadState } from "../../../run/api/runs-api.ts";
 import { baseRunId, submittedRunId } from "../../../run/chain-links.ts";
 import { zoneOf } from "../../../run/ids.ts";
+import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import {
@@ -60,13 +61,23 @@ export async function withRunIds(saver: Saver, states: readonly ThreadState[]): 
     if (!runIds.has(requestId)) {
       // A copied checkpoint can name a run of another zone.
       const isReadable = zoneOf(state.runId) === zoneOf(state.threadId);
-      const writer = isReadable ? await saver.getRun(state.runId, { omitInput: true }) : undefined;
+      const writer = isReadable ? await findWriter(saver, state.runId) : undefined;
       runIds.set(requestId, writer?.spec.threadId === state.threadId ? submittedRunId(writer.spec) : requestId);
     }
     const runId = runIds.get(requestId)!;
     named.push({ ...(runId !== requestId && { originalRunId: requestId }), ...state, runId });
   }
   return named;
+}
+
+/** An unreadable record counts as a missing one, so that it does not hide checkpoints that are intact. */
+async function findWriter(saver: Saver, recordId: string): ReturnType<Saver["getRun"]> {
+  try {
+    return await saver.getRun(recordId, { omitInput: true });
+  } catch (thrown) {
+    if (isUnreadable(thrown)) return undefined;
+    throw thrown;
+  }
 }
 
 async function readStoredState(
