@@ -4,8 +4,9 @@
  *
  * @module
  */
+
+import { installOutboundGuardIn, prepareChecksFor } from "../src/run/globals/outbound/outbound-guard.ts";
 import { regionFromEnvironment } from "../src/run/residency/environment-settings.ts";
-import { installOutboundGuardIn, prepareChecksFor } from "../src/run/residency/outbound/outbound-guard.ts";
 import { loadEnvFiles } from "./loader/env-files.ts";
 
 loadEnvFiles();

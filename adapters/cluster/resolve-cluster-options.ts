@@ -1,6 +1,6 @@
 import type { CoordinatorOptions } from "../../src/cluster/coordinator/options.ts";
+import { installOutboundGuardIn } from "../../src/run/globals/outbound/outbound-guard.ts";
 import { readDefaultRule } from "../../src/run/residency/environment-settings.ts";
-import { installOutboundGuardIn } from "../../src/run/residency/outbound/outbound-guard.ts";
 import { correctDeclaredRegion } from "../../src/run/residency/platform-location.ts";
 import type { ZoneTable } from "../../src/run/residency/zones.ts";
 import { auditKeyFrom } from "../host/config/audit-key.ts";

@@ -3,8 +3,8 @@
 import { readFileSync, realpathSync } from "node:fs";
 import nodeModule from "node:module";
 import { pathToFileURL } from "node:url";
+import { installOutboundGuardIn, prepareChecksFor } from "../../src/run/globals/outbound/outbound-guard.ts";
 import { regionFromEnvironment } from "../../src/run/residency/environment-settings.ts";
-import { installOutboundGuardIn, prepareChecksFor } from "../../src/run/residency/outbound/outbound-guard.ts";
 import { emptyServerOnly, serverOnly } from "./framework-modules.ts";
 import { hideTypelessPackageWarning } from "./hide-typeless-package-warning.ts";
 import { isProjectFile, readSource, resolveExactly, scanImports } from "./scan-imports.ts";

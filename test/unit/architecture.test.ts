@@ -154,7 +154,7 @@ describe("src", () => {
       );
     expect([...new Set(lazy)].toSorted()).toEqual([
       "src/engine/picture/drawable-graph.ts",
-      "src/run/residency/outbound/guard-shared-clients.ts",
+      "src/run/globals/outbound/guard-shared-clients.ts",
       "src/sdk/agent/mcp/mcp-tools.ts",
       "src/sdk/agent/remote/remote-agent.ts",
       "src/sdk/ai-sdk/chat-call-executor.ts",

@@ -16,6 +16,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/run": { folders: [...base], packages: ["@noble/hashes"] },
   "src/run/auth": { folders: ["src/run", ...base], packages: ["@noble/hashes"] },
   "src/run/residency": { folders: ["src/run/telemetry", "src/run", ...base], packages: ["@noble/hashes"] },
+  "src/run/globals": { folders: ["src/run/residency", "src/run", ...base] },
   "src/storage/checkpoint": { folders: ["src/run/residency", "src/run", ...base] },
   "src/storage/feed": { folders: ["src/storage/checkpoint", "src/run", ...base] },
   "src/storage/waits": {
@@ -71,6 +72,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/storage/model-calls",
       "src/storage/long-term-store",
       "src/storage/waits",
+      "src/run/globals",
       "src/run/residency",
       "src/engine/graph",
       "src/engine/policy",
@@ -141,6 +143,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/storage/retention",
       "src/storage/waits",
       "src/engine/local",
+      "src/run/globals",
       "src/run/residency",
       "src/engine/picture (types)",
       "src/engine/picture (dynamic)",
@@ -368,6 +371,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
     folders: [
       "src/sdk/run-handle (types)",
       "src/sdk/url-client",
+      "src/run/globals",
       "src/run/residency",
       "src/storage/long-term-store",
       "src/sdk/state-graph",

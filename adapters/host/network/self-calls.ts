@@ -14,6 +14,7 @@ import {
   checkSelfCallKey,
   signCallingRun,
 } from "../../../src/run/auth/calling-run.ts";
+import { keepUndiciContext } from "../../../src/run/globals/outbound/keep-undici-context.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import {
   type AmbientRun,
@@ -21,7 +22,6 @@ import {
   withAmbientRun,
   withoutAmbientRun,
 } from "../../../src/run/residency/ambient-run.ts";
-import { keepUndiciContext } from "../../../src/run/residency/outbound/keep-undici-context.ts";
 import { allowParentServer } from "../../../src/run/residency/outbound/own-hosts.ts";
 import { readEnvironmentVariable } from "../../../src/util/optional-runtime-apis.ts";
 import { splitList } from "../config/environment.ts";

@@ -4,7 +4,7 @@ import { BaseCallbackHandler } from "@langchain/core/callbacks/base";
 import { mergeConfigs, type RunnableConfig } from "@langchain/core/runnables";
 import { AsyncLocalStorageProviderSingleton } from "@langchain/core/singletons";
 import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
-import { checkEmbeddingRequests } from "../../../src/run/residency/langchain/check-langchain-calls.ts";
+import { checkEmbeddingRequests } from "../../../src/run/globals/langchain/check-langchain-calls.ts";
 import {
   checkLangChainModel,
   type ModelStart,

@@ -97,7 +97,7 @@ test("warns once about a host that a run's background sender cannot reach, and n
 
 test("does not take the diagnostics of Bun's fetch for an unrecognized copy of undici", async () => {
   vi.resetModules();
-  const { keepUndiciContext } = await import("../../../../src/run/residency/outbound/keep-undici-context.ts");
+  const { keepUndiciContext } = await import("../../../../src/run/globals/outbound/keep-undici-context.ts");
   const subscribe = vi.fn();
   const builtins = { "node:events": { init() {} }, "node:diagnostics_channel": { subscribe } };
   using _ = vi.spyOn(process, "getBuiltinModule").mockImplementation((name) => Reflect.get(builtins, name));

@@ -8,7 +8,7 @@ import { webhookNetwork } from "../../../../../adapters/cluster/transport/dns-pi
 import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
 import { systemPorts } from "../../../../../src/ports.ts";
 import type { RunResult, RunView } from "../../../../../src/run/api/runs-api.ts";
-import { configureOutbound } from "../../../../../src/run/residency/outbound/outbound-guard.ts";
+import { configureOutbound } from "../../../../../src/run/globals/outbound/outbound-guard.ts";
 import { storeWebhook } from "../../../../../src/run/store/webhook-documents.ts";
 import { RunsService } from "../../../../../src/server/runs-service/runs-service.ts";
 import { ChainWebhooks } from "../../../../../src/server/runs-service/webhooks/chain-webhooks.ts";

@@ -4,8 +4,8 @@
  */
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import { checkRequest, forCheckedRequest, isGuarded } from "./check-request.ts";
-import { socketUrl } from "./socket-url.ts";
+import { checkRequest, forCheckedRequest, isGuarded } from "../../residency/outbound/check-request.ts";
+import { socketUrl } from "../../residency/outbound/socket-url.ts";
 
 interface ClientRequest {
   readonly protocol: string;

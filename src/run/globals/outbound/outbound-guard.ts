@@ -2,18 +2,18 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import type { ResidencyRule } from "../../run-record.ts";
-import { withoutAmbientRun } from "../ambient-run.ts";
-import { isLangChainLoaded } from "../langchain/langchain-presence.ts";
-import { guardFetch } from "./guard-fetch.ts";
-import { guardNativeClients } from "./guard-native-clients.ts";
-import { guardSockets } from "./guard-sockets.ts";
+import { withoutAmbientRun } from "../../residency/ambient-run.ts";
 import {
   isGuardChosen,
   type OutboundOptions,
   outboundSettings,
   overrideOutboundSettings,
-} from "./outbound-settings.ts";
+} from "../../residency/outbound/outbound-settings.ts";
+import type { ResidencyRule } from "../../run-record.ts";
+import { isLangChainLoaded } from "../langchain/langchain-presence.ts";
+import { guardFetch } from "./guard-fetch.ts";
+import { guardNativeClients } from "./guard-native-clients.ts";
+import { guardSockets } from "./guard-sockets.ts";
 
 /**
  * Declares the regions of hosts and sets the outbound guard's mode, for this whole process. Call it before creating HTTP

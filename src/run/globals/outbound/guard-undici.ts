@@ -3,7 +3,7 @@
  * On Node, that includes references to the original `fetch`. See https://undici.nodejs.org/#/docs/api/DiagnosticsChannel.
  */
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
-import { checkRequest, isGuarded } from "./check-request.ts";
+import { checkRequest, isGuarded } from "../../residency/outbound/check-request.ts";
 import { isUndeclaredEmbedding } from "./guard-fetch.ts";
 
 interface UndiciRequest {

@@ -6,12 +6,12 @@ import {
   findNativeApis,
 } from "../../../util/optional-runtime-apis.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import { findRefusal } from "../outbound/check-request.ts";
+import { withLangChainScope } from "../../residency/langchain/langchain-scope.ts";
+import { findRefusal } from "../../residency/outbound/check-request.ts";
+import { isGuardEnforced } from "../../residency/outbound/outbound-settings.ts";
 import { guardFetch } from "../outbound/guard-fetch.ts";
-import { isGuardEnforced } from "../outbound/outbound-settings.ts";
 import { findInstalledPackages, type InstalledPackage } from "./find-installed-packages.ts";
 import { uncheckedVersions } from "./langchain-presence.ts";
-import { withLangChainScope } from "./langchain-scope.ts";
 
 type Callable = (...args: unknown[]) => Promise<unknown>;
 

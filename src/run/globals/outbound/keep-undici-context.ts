@@ -3,8 +3,8 @@
  * the context of whichever connection became free, which may be another run's. A retry or a redirect can do the same.
  */
 import { emitWarning, findBuiltinModule, replacesPackages } from "../../../util/optional-runtime-apis.ts";
-import { hasAmbientRuns } from "../ambient-run.ts";
-import { outboundSettings } from "./outbound-settings.ts";
+import { hasAmbientRuns } from "../../residency/ambient-run.ts";
+import { outboundSettings } from "../../residency/outbound/outbound-settings.ts";
 
 interface AsyncResource {
   runInAsyncScope<T>(body: () => T): T;

@@ -2,15 +2,15 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import { ambientRun, hasAmbientRuns } from "../ambient-run.ts";
-import { checkOutboundCall } from "../check-outbound-call.ts";
+import { ambientRun, hasAmbientRuns } from "../../residency/ambient-run.ts";
+import { checkOutboundCall } from "../../residency/check-outbound-call.ts";
+import type { ModelStart } from "../../residency/langchain/check-langchain-model.ts";
+import { checkLangChainModel } from "../../residency/langchain/check-langchain-model.ts";
+import { type LangChainScope, withLangChainScope } from "../../residency/langchain/langchain-scope.ts";
+import { isGuardEnforced } from "../../residency/outbound/outbound-settings.ts";
 import { guardFetch } from "../outbound/guard-fetch.ts";
 import { prepareOutboundChecks } from "../outbound/outbound-guard.ts";
-import { isGuardEnforced } from "../outbound/outbound-settings.ts";
-import type { ModelStart } from "./check-langchain-model.ts";
-import { checkLangChainModel } from "./check-langchain-model.ts";
 import { isLangChainLoaded, onLangChainLoad, uncheckedVersions } from "./langchain-presence.ts";
-import { type LangChainScope, withLangChainScope } from "./langchain-scope.ts";
 
 /** Throws `ResidencyViolation` if neither LangChain's callbacks nor the guard would check the node's model calls. */
 export function checkLangChainCalls<T>(node: () => T): T {

@@ -1,9 +1,9 @@
 /** Checks each request on an HTTP/2 session, which another run may have opened. */
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import { checkConnection, isGuarded } from "./check-request.ts";
+import { checkConnection, isGuarded } from "../../residency/outbound/check-request.ts";
+import { socketUrl } from "../../residency/outbound/socket-url.ts";
 import { destinationKey } from "./guard-sockets.ts";
-import { socketUrl } from "./socket-url.ts";
 
 interface Session {
   readonly socket?: { readonly [destinationKey]?: URL; readonly remoteAddress?: string; readonly remotePort?: number };

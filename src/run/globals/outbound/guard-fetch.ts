@@ -1,9 +1,9 @@
 /** Checks the requests of `fetch`. It follows redirects itself, because the runtime would send them unchecked. */
 
 import { readProperty } from "../../../util/read-property.ts";
-import { ambientRun } from "../ambient-run.ts";
-import { langChainScope } from "../langchain/langchain-scope.ts";
-import { checkAndRecordRequest, isGuarded } from "./check-request.ts";
+import { ambientRun } from "../../residency/ambient-run.ts";
+import { langChainScope } from "../../residency/langchain/langchain-scope.ts";
+import { checkAndRecordRequest, isGuarded } from "../../residency/outbound/check-request.ts";
 import { followRedirects } from "./follow-redirects.ts";
 
 type FetchInput = string | URL | Request;

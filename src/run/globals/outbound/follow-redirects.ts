@@ -1,5 +1,5 @@
 /** Follows redirects as https://fetch.spec.whatwg.org/#http-redirect-fetch describes, and checks each new request. */
-import { checkAndRecordRequest } from "./check-request.ts";
+import { checkAndRecordRequest } from "../../residency/outbound/check-request.ts";
 
 const maxRedirects = 20;
 const bodyHeaders = ["content-encoding", "content-language", "content-location", "content-type", "content-length"];

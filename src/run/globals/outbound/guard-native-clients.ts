@@ -8,10 +8,10 @@ import {
 } from "../../../util/optional-runtime-apis.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import { checkAndRecordRequest, checkConnection, isGuarded } from "./check-request.ts";
+import { checkAndRecordRequest, checkConnection, isGuarded } from "../../residency/outbound/check-request.ts";
+import { outboundSettings } from "../../residency/outbound/outbound-settings.ts";
+import { socketUrl } from "../../residency/outbound/socket-url.ts";
 import { guardFetch } from "./guard-fetch.ts";
-import { outboundSettings } from "./outbound-settings.ts";
-import { socketUrl } from "./socket-url.ts";
 
 type Members = Record<string, object>;
 

@@ -4,8 +4,8 @@
  */
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import { checkConnection } from "./check-request.ts";
-import { socketUrl } from "./socket-url.ts";
+import { checkConnection } from "../../residency/outbound/check-request.ts";
+import { socketUrl } from "../../residency/outbound/socket-url.ts";
 
 /** Holds a socket's destination as it was named, because `remoteAddress` has only the resolved address. */
 export const destinationKey: unique symbol = Symbol.for("agentmatic.destination");
