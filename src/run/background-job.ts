@@ -1,4 +1,6 @@
-/** The lifecycle and default intervals of the jobs that poll a store. Any number of processes may run a job at once. */
+/** The jobs that poll a store: their lifecycle, default intervals and behaviour in a preview. Any number of processes may run a job at once. */
+
+import { findPreview } from "./preview.ts";
 
 /**
  * How much background work a process does. Each role includes those before it.
@@ -53,3 +55,41 @@ export const standaloneJobIntervalsMs = {
   /** `ErasureWatcher`, which clears the caches of its process. */
   erasures: 5_000,
 } as const;
+
+/** Background work whose owner sets its pace. */
+type UnscheduledJobName = "recovery" | "abandonedClaims" | "runEndReports" | "indexRepair" | "appPresence";
+type AnyJobName = JobName | keyof typeof standaloneJobIntervalsMs | UnscheduledJobName;
+
+/**
+ * What each job does in a preview. A job that is missing here fails to compile.
+ *
+ * - `own`: it changes only what belongs to this process, or to a run that the coordinator's `RunScope` includes.
+ * - `off`: it acts on the whole store, and so is left to production.
+ */
+const previewPolicies: Readonly<Record<AnyJobName, "own" | "off">> = {
+  timers: "own",
+  heldRuns: "own",
+  waitRepair: "own",
+  webhooks: "own",
+  recovery: "own",
+  runEndReports: "own",
+  queueDepth: "own",
+  quotaUpdate: "own",
+  erasures: "own",
+  schedules: "off",
+  declaredSchedules: "off",
+  scheduleMarkers: "off",
+  threadExpiry: "off",
+  cleanup: "off",
+  threadRetention: "off",
+  runRetention: "off",
+  quotaSweep: "off",
+  abandonedClaims: "off",
+  indexRepair: "off",
+  appPresence: "off",
+};
+
+/** Whether this process may do the job's work. `startJobs` asks for its jobs, and the owner of any other asks before starting it. */
+export function mayRunJob(name: AnyJobName): boolean {
+  return previewPolicies[name] === "own" || findPreview() === undefined;
+}

@@ -11,8 +11,14 @@ interface RuntimeGlobals {
   };
   readonly Buffer?: { from(buffer: ArrayBufferLike): Uint8Array; isBuffer(value: unknown): boolean };
   readonly navigator?: { readonly userAgent: string };
+  readonly Netlify?: { readonly context?: NetlifyContext | null };
   readonly Bun?: object;
   readonly Deno?: { readonly permissions?: { querySync?(query: object): { readonly state: string } } };
+}
+
+interface NetlifyContext {
+  readonly deploy?: { readonly context: string; readonly id: string };
+  readonly url?: URL;
 }
 
 const globals = globalThis as RuntimeGlobals;
@@ -29,6 +35,11 @@ export function findNodeModule<Module>(name: `node:${string}`): Module | undefin
 /** Returns undefined if the variable is unset or blank, or if Deno would have to ask for permission to read it. */
 export function readEnvironmentVariable(variable: string): string | undefined {
   return (isGranted({ name: "env", variable }) && globals.process?.env?.[variable]?.trim()) || undefined;
+}
+
+/** Defined while a Netlify function handles a request. */
+export function findNetlifyContext(): NetlifyContext | undefined {
+  return globals.Netlify?.context ?? undefined;
 }
 
 /** False if Deno would have to ask for permission. */

@@ -80,6 +80,8 @@ export interface CatalogEntry {
   readonly signals?: readonly string[];
   /** That of the worker or app that served the version last. */
   readonly retention?: Retention;
+  /** Set if a preview has recorded the version. It then has no `retention`. */
+  readonly preview?: true;
   /** Set for a `durableTurn`, which end users must not call. */
   readonly isTurn?: true;
   /** Set if the channel `messages` has the built-in reducer, so that stopped text can be appended to it. */
@@ -175,6 +177,7 @@ export function isRetired(catalog: GraphCatalog, version: string): boolean {
  * Adds or updates a version, dropping the oldest others if the catalog is full. A version that is added goes last, unless
  * `isNewer` says that a recorded one has a higher number. A worker's entry becomes the current one but stays retired, so
  * that a restart does not undo the retirement. A `pending` entry only reinstates a version that workers have served.
+ * A preview's entry neither replaces one of production's nor becomes the current one in its place.
  */
 export function registerVersion(
   store: DocumentStore,
@@ -188,19 +191,23 @@ export function registerVersion(
     const index = catalog.findIndex(({ version }) => version === given.version);
     const { retired, ...recorded } = catalog[index] ?? given;
     if (given.pending && !recorded.pending) return linkEquivalents(catalog.with(index, recorded), equivalents);
-    const entry: CatalogEntry = given.pending
-      ? trimToFit(given)
-      : { ...trimToFit(given), current: true, ...(retired && { retired }) };
-    const versions: CatalogEntry[] = given.pending
-      ? [...catalog]
-      : catalog.map(({ current: _current, ...other }) => other);
+    if (given.preview && !recorded.preview) return catalog;
+    const isCurrent = !given.pending && !(given.preview && catalog.some(({ current, preview }) => current && !preview));
+    const entry: CatalogEntry = {
+      ...trimToFit(given),
+      ...(isCurrent && { current: true }),
+      ...(retired && !given.pending && { retired }),
+    };
+    const versions: CatalogEntry[] = isCurrent ? catalog.map(({ current: _current, ...other }) => other) : [...catalog];
     const firstNewer = versions.findIndex(({ version }) => isNewer(version));
     if (index >= 0) versions[index] = entry;
     else versions.splice(firstNewer < 0 ? versions.length : firstNewer, 0, entry);
     // Leaves room to retire and to link every version.
     const maxBytes = maxDocumentBytes - maxVersions * ',"retired":true,"normalizedVersion":"h-0123456789abcdef"'.length;
     while (versions.length > maxVersions || (versions.length > 1 && encode(versions).length > maxBytes)) {
-      versions.splice(versions[0] === entry ? 1 : 0, 1);
+      // The versions of previews go first, so that they do not displace production's.
+      const preview = versions.findIndex((other) => other.preview && other !== entry);
+      versions.splice(preview >= 0 ? preview : versions[0] === entry ? 1 : 0, 1);
     }
     return linkEquivalents(versions, equivalents);
   });

@@ -4,7 +4,13 @@
  * A process has one of the `processRoles`, and each role includes the work of those before it. For example, a process in the role
  * `recovery` fires timers and schedules, but leaves `cleanup` to a `server`.
  */
-import { type BackgroundJob, type JobName, type ProcessRole, processRoles } from "../../run/background-job.ts";
+import {
+  type BackgroundJob,
+  type JobName,
+  mayRunJob,
+  type ProcessRole,
+  processRoles,
+} from "../../run/background-job.ts";
 
 /** The lowest role that runs each job. */
 const minimumRoles = {
@@ -32,10 +38,10 @@ export type WorkerJobs = JobsOf<"worker">;
 export type ServiceJobs = JobsOf<Exclude<ProcessRole, "worker">>;
 type BackgroundJobs = Partial<JobsOf<ProcessRole>>;
 
-/** Starts the jobs that `role` includes. A process calls it again when it takes on a higher role. */
+/** Starts the jobs that `role` includes, except those that a preview leaves to production. A process calls it again when it takes on a higher role. */
 export function startJobs(jobs: BackgroundJobs, role: ProcessRole): void {
   for (const name of Object.keys(minimumRoles) as JobName[])
-    if (includesRole(role, minimumRoles[name])) jobs[name]?.start(role);
+    if (includesRole(role, minimumRoles[name]) && mayRunJob(name)) jobs[name]?.start(role);
 }
 
 export async function closeJobs(jobs: BackgroundJobs): Promise<void> {

@@ -3,6 +3,8 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { type Ports, silentLogger, systemPorts } from "../../../src/ports.ts";
+import { readCatalog } from "../../../src/run/store/graph-version-catalog.ts";
+import { collectionPolicies } from "../../../src/storage/retention/collections/collection-policies.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { createReplica } from "../../support/replica.ts";
@@ -132,6 +134,10 @@ test.each([
   [{ CONTEXT: "deploy-preview" }, true],
   [{ IS_PULL_REQUEST: "true" }, true],
   [{ HEROKU_PR_NUMBER: "7" }, true],
+  [{ HEROKU_BRANCH: "change" }, true],
+  [{ RAILWAY_ENVIRONMENT_NAME: "shop-pr-7" }, true],
+  [{ AGENTMATIC_PREVIEW: "change" }, true],
+  [{ RAILWAY_ENVIRONMENT_NAME: "production" }, false],
   [{ VERCEL_ENV: "production" }, false],
   [{ VERCEL_ENV: "preview", AGENTMATIC_BACKGROUND: "true" }, false],
 ])("with %j, an app finishes its own runs and leaves the copied ones: %s", async (env, isPreview) => {
@@ -155,6 +161,75 @@ test.each([
   await clock.advance(minuteMs);
   const copied = isPreview ? [] : ["delayed", "released", "scheduled", "sleeping"];
   expect(sent.sort()).toEqual([...copied, "tester"].map((to) => `app to ${to}`));
+});
+
+function stubPreview(env: Record<string, string>): void {
+  for (const [name, value] of Object.entries(env)) vi.stubEnv(name, value);
+  onTestFinished(() => void vi.unstubAllEnvs());
+}
+
+test.each([
+  [{ VERCEL_ENV: "preview" }, "VERCEL_GIT_COMMIT_REF", "VERCEL_URL"],
+  [{ IS_PULL_REQUEST: "true" }, "RENDER_GIT_BRANCH", "RENDER_SERVICE_ID"],
+  [{}, "HEROKU_BRANCH", "HEROKU_APP_NAME"],
+])("with %j and %s, a preview keeps its runs across a push, and leaves another preview's", async (env, branch, id) => {
+  const { clock, sent, notify, start, submit } = createSite();
+  let deployments = 0;
+  const deploy = (name: string) => {
+    stubPreview({ ...env, [branch]: name, [id]: `deployment-${++deployments}` });
+    return start({ graphs: { notify: notify(name) } });
+  };
+  const first = await deploy("one");
+  await submit(first, "sleeping");
+  await clock.advance(1_000);
+  await submit(first, "released");
+  await first.stop();
+  await deploy("two");
+  await clock.advance(2 * minuteMs);
+  expect(sent).toEqual([]);
+  await deploy("one");
+  await clock.advance(minuteMs);
+  expect(sent.sort()).toEqual(["one to released", "one to sleeping"]);
+});
+
+test("a preview with other code and short TTLs changes nothing that production has stored", async () => {
+  const { clock, store, notify, start, submit } = createSite();
+  const schedule = (cron: string) => ({ schedule: { cron, input: "scheduled" } });
+  const graphs = { notify: notify("app", { version: "1", ...schedule("0 0 1 1 *") }) };
+  const production = await start({ name: "shop", graphs });
+  await submit(production, "finished");
+  await clock.advance(minuteMs);
+  await submit(production, "sleeping");
+  await clock.advance(1_000);
+  await production.stop();
+  const read = async () => ({
+    runs: await store.listRuns({ limit: 10 }),
+    threads: await store.threads({ limit: 10 }),
+    versions: (await readCatalog(store, "notify")).filter(({ preview }) => !preview),
+    documents: (
+      await Array.fromAsync(Object.keys(collectionPolicies), (name) =>
+        store.listDocuments({ prefix: `${name}/`, limit: 100 }),
+      )
+    )
+      .flat()
+      .filter(({ key }) => !/^(graph|queue)\//.test(key)),
+  });
+  const before = await read();
+
+  stubPreview({ AGENTMATIC_PREVIEW: "short-ttls" });
+  const log = vi.fn();
+  const changed = { notify: notify("preview", { version: "2", ...schedule("* * * * *") }) };
+  const preview = await start({ name: "shop", graphs: changed, threadTtlMs: 5_000, runTtlMs: 5_000, logger: { log } });
+  await clock.advance(5 * minuteMs);
+  await preview.stop();
+  expect(await read()).toEqual(before);
+  expect(log.mock.calls.filter(([, text]) => text.includes("is a preview"))).toEqual([
+    [
+      "warn",
+      expect.stringContaining("AGENTMATIC_BACKGROUND=true"),
+      { preview: "short-ttls", recognizedBy: "AGENTMATIC_PREVIEW" },
+    ],
+  ]);
 });
 
 test("a run that an app starts for another's graph belongs to that one", async () => {

@@ -120,6 +120,7 @@ export class RunEndReporter {
     const [run, stored] = await Promise.all([saver.getRun(runId), this.#reports.get(runId)]);
     const { tries = 0, nextMs = 0, usage } = stored?.value ?? {};
     const nowMs = ports.clock.wallMs();
+    if (!run && !(await scope.includesRun(runId))) return undefined;
     if (!run) return void (stored && (tries > 0 || nextMs + orphanMs <= nowMs) && (await this.#reports.remove(stored)));
     // A command-line tool admits a record without a document, so its coordinator reports it anyway.
     const isDue = isOwnedBy(run, owner) && tries === 0 ? true : stored !== undefined && nextMs <= nowMs;

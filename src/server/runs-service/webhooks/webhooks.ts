@@ -153,7 +153,8 @@ export class Webhooks implements BackgroundJob {
   async #isDue(entry: DocumentEntry<Webhook>): Promise<boolean> {
     const { runId, nextMs } = entry.value;
     const run = await this.#findRun(runId);
-    if (!run && nextMs <= this.#options.ports.clock.wallMs()) await this.#collection.remove(entry);
+    const isOrphaned = !run && nextMs <= this.#options.ports.clock.wallMs();
+    if (isOrphaned && (await this.#options.scope?.includesRun(runId)) !== false) await this.#collection.remove(entry);
     return run !== undefined && terminalStatuses.has(run.status);
   }
 

@@ -1,4 +1,5 @@
 import type { Ports } from "../../../ports.ts";
+import { mayRunJob } from "../../../run/background-job.ts";
 import type { BackgroundReader } from "../../../run/residency/background-reader.ts";
 import { type CollectionName, documentName } from "../../../run/store/collections.ts";
 import {
@@ -41,7 +42,7 @@ export class DueDocuments {
       ...options,
       keyPrefix: dueKeyPrefix(`${collection}/`),
       fire: (entry) => this.#fire(entry),
-      ...(repair && { beforePoll: (store) => repair.step(store) }),
+      ...(repair && mayRunJob("indexRepair") && { beforePoll: (store) => repair.step(store) }),
     });
   }
 

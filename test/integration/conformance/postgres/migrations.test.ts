@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import postgres from "postgres";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { format } from "../../../../adapters/postgres/sql/migrations.ts";
 import { end } from "../../../../src/run/lifecycle/state-transitions.ts";
@@ -181,4 +181,13 @@ test("a migration may exceed the statement timeout", async () => {
   expect(await saver.identity()).toMatchObject({ format });
   await saver.close();
   await sql.end();
+});
+
+test("a preview does not migrate a store", async () => {
+  vi.stubEnv("AGENTMATIC_PREVIEW", "change");
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const saver = new PostgresSaver({ url: await restoreFormat(1) });
+  await expect(saver.setup()).rejects.toThrow(errorWith("FailedPrecondition", {}, "AGENTMATIC_PREVIEW"));
+  await expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { format: 1 }));
+  await saver.close();
 });

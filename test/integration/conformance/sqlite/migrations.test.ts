@@ -2,7 +2,7 @@
 import { copyFile, readdir, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { format, migrations } from "../../../../adapters/sqlite/sql/migrations.ts";
 import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
@@ -213,4 +213,12 @@ test("a new file omits the insert triggers that block format 1 processes", async
     [{ name: "agentmatic_thread_terms_outdated" }],
   );
   db.close();
+});
+
+test("a preview does not migrate a file", async () => {
+  vi.stubEnv("AGENTMATIC_PREVIEW", "change");
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const saver = await openSaver("format-1.db");
+  await expect(saver.setup()).rejects.toThrow(errorWith("FailedPrecondition", {}, "AGENTMATIC_PREVIEW"));
+  await expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { format: 1 }));
 });

@@ -1,0 +1,63 @@
+/** Recognizes a preview deployment. It runs unreleased code, often on production's store or on a copy of it. */
+
+import { AgentmaticError } from "../errors.ts";
+import type { Logger } from "../ports.ts";
+import { findNetlifyContext, readEnvironmentVariable as read } from "../util/optional-runtime-apis.ts";
+
+export interface Preview {
+  /** Marks the runs that the preview accepts. It is usually the branch, which all its processes share and a push does not change. */
+  readonly name: string;
+  /** The variable that shows that this is a preview. */
+  readonly recognizedBy: string;
+}
+
+const override = "If it is not a preview, or has a store of its own, set AGENTMATIC_BACKGROUND=true";
+const netlifyPreviewContext = /^(deploy-preview|branch-deploy)$/;
+const loggedNames: Set<string> = new Set();
+
+/** Returns undefined in any other process, and with `AGENTMATIC_BACKGROUND=true`. */
+export function findPreview(): Preview | undefined {
+  if (/^["']?(true|1|yes|on)\b/i.test(read("AGENTMATIC_BACKGROUND") ?? "")) return undefined;
+  return (
+    recognize("AGENTMATIC_PREVIEW", /^(?!(false|0|no|off)$)/i, "AGENTMATIC_PREVIEW") ??
+    recognize("VERCEL_ENV", /^preview$/, "VERCEL_GIT_COMMIT_REF", "VERCEL_URL") ??
+    recognize("IS_PULL_REQUEST", /^true$/, "RENDER_GIT_BRANCH", "RENDER_SERVICE_ID") ??
+    // A review app that was created by hand has no pull request number.
+    recognize("HEROKU_BRANCH", /./, "HEROKU_BRANCH") ??
+    recognize("HEROKU_PR_NUMBER", /./, "HEROKU_PR_NUMBER") ??
+    // Railway marks the environment of a pull request only by its name, such as `shop-pr-7` or `pr-1a2b3c-7`.
+    recognize("RAILWAY_ENVIRONMENT_NAME", /(^|-)pr-([\da-f]+-)?\d+$/, "RAILWAY_ENVIRONMENT_NAME") ??
+    recognize("CONTEXT", netlifyPreviewContext, "BRANCH") ??
+    recognizeNetlifyFunction()
+  );
+}
+
+/** Says once in each process that it is a preview. */
+export function logPreview(logger: Logger): void {
+  const preview = findPreview();
+  if (!preview || loggedNames.has(preview.name)) return;
+  loggedNames.add(preview.name);
+  const text = `This process is a preview, so it executes only its own runs, fires no schedules and expires nothing. ${override}`;
+  logger.log("warn", text, { preview: preview.name, recognizedBy: preview.recognizedBy });
+}
+
+/** Throws `FailedPrecondition` in a preview, because production could no longer open a store that it has migrated. */
+export function checkMayMigrate(store: string): void {
+  const preview = findPreview();
+  if (!preview) return;
+  const text = `${store} has an older format, and a preview (recognized by ${preview.recognizedBy}) does not migrate a store that production may use. ${override}.`;
+  throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "older-format" } });
+}
+
+function recognize(variable: string, pattern: RegExp, ...nameVariables: string[]): Preview | undefined {
+  const value = read(variable);
+  if (value === undefined || !pattern.test(value)) return undefined;
+  return { name: nameVariables.map(read).find(Boolean) ?? value, recognizedBy: variable };
+}
+
+/** Netlify's functions lack the variables of its builds. A preview's host starts with its name, as in `deploy-preview-7--shop`. */
+function recognizeNetlifyFunction(): Preview | undefined {
+  const { deploy, url } = findNetlifyContext() ?? {};
+  if (!deploy || !netlifyPreviewContext.test(deploy.context)) return undefined;
+  return { name: /^(.+)--/.exec(url?.hostname ?? "")?.[1] ?? deploy.id, recognizedBy: "Netlify.context" };
+}
