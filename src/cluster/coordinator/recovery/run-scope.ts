@@ -1,4 +1,4 @@
-import { isPreview } from "../../../run/is-preview.ts";
+import { findPreview } from "../../../run/preview.ts";
 import type { RunSpec } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { loadThreadRuns } from "../../../storage/retention/deletion/cleanup-eligibility.ts";
@@ -18,9 +18,10 @@ export interface NamedApp {
   isReserved(run: MarkedRun): boolean;
 }
 
-/** Keeps a coordinator's background work from the runs of other deployments: production's in a preview, and another app's. */
+/** Keeps a coordinator's background work from the runs of other deployments: in a preview all but its own, and another app's. */
 export class RunScope {
-  readonly isPreview: boolean = isPreview();
+  /** The name of this deployment, if it is a preview. */
+  readonly preview: string | undefined = findPreview()?.name;
   app: NamedApp | undefined;
   readonly #saver: Saver;
 
@@ -30,8 +31,8 @@ export class RunScope {
 
   /** Returns the spec with which this deployment admits a run. */
   mark(spec: RunSpec): RunSpec {
-    const [app, isPreview] = [this.appFor(spec.graph.name), this.isPreview];
-    return app || isPreview ? { ...spec, ...(app && { app }), ...(isPreview && { preview: true }) } : spec;
+    const [app, preview] = [this.appFor(spec.graph.name), this.preview];
+    return app || preview ? { ...spec, ...(app && { app }), ...(preview && { preview }) } : spec;
   }
 
   /** Returns the app's name if it lists the graph. It must not keep a run from the app that can execute it. */
@@ -40,20 +41,20 @@ export class RunScope {
   }
 
   includes(spec: RunSpec): boolean {
-    return (!this.isPreview || spec.preview === true) && !this.app?.isReserved(spec);
+    return (!this.preview || spec.preview === this.preview) && !this.app?.isReserved(spec);
   }
 
-  /** A missing run is included, so that what it has left behind is cleaned up. */
+  /** A missing run is included, so that what it has left behind is cleaned up. A preview cannot tell whose that is. */
   async includesRun(runId: string): Promise<boolean> {
-    if (!this.isPreview && !this.app) return true;
+    if (!this.preview && !this.app) return true;
     const run = await this.#saver.getRun(runId, { omitInput: true });
-    return !run || this.includes(run.spec);
+    return run ? this.includes(run.spec) : !this.preview;
   }
 
   /** A thread belongs to the deployment of its newest run. */
   async includesThread(threadId: string): Promise<boolean> {
-    if (!this.isPreview && !this.app?.sharesStore) return true;
+    if (!this.preview && !this.app?.sharesStore) return true;
     const [newest] = await loadThreadRuns(this.#saver, threadId);
-    return !newest || this.includes(newest.spec);
+    return newest ? this.includes(newest.spec) : !this.preview;
   }
 }
