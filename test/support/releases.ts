@@ -12,6 +12,7 @@ const commits = {
   "0.4.0": "0deed194c36e8a8bb4b52c22dda42905e75d4956",
   "0.5.0": "b830cb87109250b7b7e6e00869028b44fd538281",
   "0.6.0": "997f1282082f3fbb1a5ced17d3ded398111965d6",
+  "0.7.0": "315b734f7a72d346a78ca9611677681a173bb83a",
 } as const;
 
 export type Release = keyof typeof commits;

@@ -33,7 +33,7 @@ test.each(sampled(["postgres", "redis", "sqlite"]))(
   },
 );
 
-test("the previous release hands over a step that it began and this one has continued", async () => {
+test("the previous release finishes a step that it began, although this one has continued it", async () => {
   await using cleanup = new AsyncDisposableStack();
   const recorded = await leaveStepsInFlight(released, await rawStores.sqlite!(cleanup));
   const raw = await rawStores.sqlite!(cleanup);
@@ -47,10 +47,8 @@ test("the previous release hands over a step that it began and this one has cont
   const questions = await answerFirstQuestion();
 
   const old = cleanup.use(await startStepsApp(released, raw, false));
-  const { runId } = await old.answerAll(graph, questions);
-  await until(async () => (await old.store.getRun(runId))?.state.history.at(-1)?.needs, { what: "the hand-over" });
+  await old.answerAll(graph, questions);
 
-  const app = cleanup.use(await startStepsApp(current, raw, false));
-  expect((await app.runs.wait(graph)).run.status).toBe("succeeded");
-  expect([...old.effects, ...app.effects].filter((effect) => effect.graph === graph)).toEqual([]);
+  expect((await old.runs.wait(graph)).run.status).toBe("succeeded");
+  expect(old.effects.filter((effect) => effect.graph === graph)).toEqual([]);
 });

@@ -3,14 +3,7 @@
 import { expect } from "vitest";
 import { createReplica } from "../../support/replica.ts";
 import { region } from "./sample-app.ts";
-import {
-  type AppApi,
-  createStepGraphs,
-  type Effect,
-  killedGraphs,
-  type StepsInFlight,
-  throughWaits,
-} from "./steps-in-flight.ts";
+import { type AppApi, createStepGraphs, type Effect, killedGraphs, type StepsInFlight } from "./steps-in-flight.ts";
 import type { RawStore } from "./store-dumps.ts";
 
 export type StepsApp = Awaited<ReturnType<typeof startStepsApp>>;
@@ -61,7 +54,7 @@ export async function startStepsApp(api: AppApi, raw: RawStore, isPositional: bo
 
 /** The recorded questions must have been answered. */
 export async function expectToFinish(app: StepsApp, graph: string, recorded: StepsInFlight): Promise<void> {
-  const follow = () => app.runs.wait(graph, throughWaits);
+  const follow = () => app.runs.wait(graph);
   if (graph === "entrypoint")
     await app.answerAll(
       graph,

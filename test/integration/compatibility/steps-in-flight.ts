@@ -117,9 +117,6 @@ export function createStepGraphs(api: AppApi, effects: Effect[], { hangs = false
   };
 }
 
-/** Release 0.6 stops at a wait without this option, and later releases ignore it. */
-export const throughWaits: object = { follow: true };
-
 /** Dumps the store while the app still has its leases, so that the dump shows a crash. */
 export async function leaveStepsInFlight(api: AppApi, raw: RawStore): Promise<StepsInFlight> {
   await using cleanup = new AsyncDisposableStack();
@@ -134,7 +131,7 @@ export async function leaveStepsInFlight(api: AppApi, raw: RawStore): Promise<St
 
   const questions: Record<string, string[]> = {};
   for (const graph of ["interrupt", "entrypoint", "subgraph", "child", "agent"]) {
-    const { interrupts } = await app.runs.wait(graph, throughWaits);
+    const { interrupts } = await app.runs.wait(graph);
     questions[graph] = interrupts
       .filter(({ value }) => (value as { type?: string }).type !== "children")
       .map(({ id }) => id);

@@ -12,7 +12,9 @@ import { rawStores } from "./store-dumps.ts";
 
 const api = await loadAppApi(root);
 const fixtures = [
-  ...["sqlite", ...integrationOnly(["postgres", "redis"])].map((store) => ["release-0.6.0", store] as const),
+  ...["release-0.6.0", "release-0.7.0"].flatMap((folder) =>
+    ["sqlite", ...integrationOnly(["postgres", "redis"])].map((store) => [folder, store] as const),
+  ),
   ["masked-slots", "sqlite"] as const,
 ];
 

@@ -136,7 +136,7 @@ test("dispatches many runs whose fields are all at their limits", async () => {
   const arrived: unknown[] = [];
   const turn = () => new Promise<void>((resolve) => setImmediate(resolve));
   for await (const frames of batchFrames(many(), estimateFrameBytes, turn)) {
-    for (const sent of encodeLinkRequests(frames, true)) {
+    for (const sent of encodeLinkRequests(frames)) {
       const bytes = toBinary(LinkRequestSchema, sent);
       expect(bytes.length).toBeLessThan(maxMessageBytes);
       const message = fromBinary(LinkRequestSchema, bytes);

@@ -48,11 +48,11 @@ const peerFrames: readonly PeerFrame[] = [
 
 export function streamTargets(): Target[] {
   return [
-    protobufTarget("frames to workers", LinkRequestSchema, encodeLinkRequests(toWorker, true), decodeLinkRequests),
+    protobufTarget("frames to workers", LinkRequestSchema, encodeLinkRequests(toWorker), decodeLinkRequests),
     protobufTarget(
       "frames to coordinators",
       LinkResponseSchema,
-      encodeLinkResponses(toCoordinator, true),
+      encodeLinkResponses(toCoordinator),
       decodeLinkResponses,
     ),
     protobufTarget("frames between peers", ExchangeRequestSchema, peerFrames.map(frameToWire), frameFromWire),

@@ -74,16 +74,10 @@ export function workerClient(
 
     link(inbound: AsyncIterable<ToWorker>, signal: AbortSignal): AsyncIterable<ToCoordinator> {
       // The transport does not close the request iterator when the call ends, so `onEnd` does.
-      let supportsBatches = false;
       const codec = new EventBatchCodec();
-      codec.usesStateDeltas = true;
-      const write = (frames: readonly ToWorker[]) => encodeLinkRequests(frames, supportsBatches);
-      const read = (message: LinkResponse) => {
-        if (message.frame.case === "welcome") supportsBatches = message.frame.value.takesBatches;
-        return decodeLinkResponses(message, codec);
-      };
+      const read = (message: LinkResponse) => decodeLinkResponses(message, codec);
       const outbound = batchFrames(inbound, estimateFrameBytes, turn);
-      const iterator = flatMapAsync(outbound, write, (thrown) => thrown)[Symbol.asyncIterator]();
+      const iterator = flatMapAsync(outbound, encodeLinkRequests, (thrown) => thrown)[Symbol.asyncIterator]();
       const requests = { [Symbol.asyncIterator]: () => iterator };
       const onEnd = () => void iterator.return?.();
       return stream(signal, (combined) => client.link(requests, { signal: combined }), read, onEnd);

@@ -12,8 +12,6 @@ import { type EventBatch, EventBatchSchema } from "../gen/agentmatic/v1/worker_p
 import { StateDeltaCodec } from "./state-delta-codec.ts";
 
 export class EventBatchCodec {
-  /** A worker sets this once its coordinator has announced that it reads state deltas. */
-  usesStateDeltas = false;
   readonly states: StateDeltaCodec = new StateDeltaCodec();
   readonly #lastPacked: Map<string, RunEvent> = new Map();
 
@@ -60,11 +58,11 @@ export class EventBatchCodec {
 
   encodeState(state: Uint8Array, kind: EventKind = "values"): Uint8Array {
     // A hosted graph's own chunks may order the keys of a message differently from its commits.
-    return this.usesStateDeltas ? this.states.encode(state, kind === "custom" ? 1 : 0) : state;
+    return this.states.encode(state, kind === "custom" ? 1 : 0);
   }
 
   decodeState(encoded: Uint8Array): Uint8Array {
-    return this.usesStateDeltas ? this.states.decode(encoded) : encoded;
+    return this.states.decode(encoded);
   }
 
   /** Both ends call this at a run's `end` frame. */

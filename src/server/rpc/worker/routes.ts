@@ -54,19 +54,14 @@ export function workerRoutes(endpoint: WorkerEndpoint, options: WorkerRoutesOpti
 
     link: (requests, { method, signal }) =>
       mapStreamErrors(async function* () {
-        let supportsBatches = false;
         const codec = new EventBatchCodec();
         const read = (message: LinkRequest) => {
           checkRequest(method.input, message);
-          if (message.frame.case === "hello") {
-            supportsBatches = message.frame.value.takesBatches;
-            codec.usesStateDeltas = message.frame.value.takesStateDeltas;
-          }
           return decodeLinkRequests(message);
         };
         const inbound = flatMapAsync(requests, read, (thrown) => fromConnectError(thrown, signal));
         const outbound = batchFrames(endpoint.link(inbound, signal), estimateFrameBytes, options.turn);
-        for await (const frames of outbound) yield* encodeLinkResponses(frames, supportsBatches, codec);
+        for await (const frames of outbound) yield* encodeLinkResponses(frames, codec);
       }, mapError),
 
     async execute(request, context) {

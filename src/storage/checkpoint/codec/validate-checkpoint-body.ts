@@ -25,6 +25,7 @@ export function isCheckpointBody(value: unknown): boolean {
     (call === undefined || isCall(call)) &&
     (value.callInput === undefined || Array.isArray(value.callInput)) &&
     (value.receipts === undefined || isReceipts(value.receipts)) &&
+    (value.bodyStart === undefined || isBodyStart(value.bodyStart)) &&
     (atMs === undefined || typeof atMs === "number") &&
     (updates === null || (Array.isArray(updates) && updates.every(isUpdate)))
   );
@@ -35,6 +36,10 @@ function isMigrated(value: unknown): boolean {
   if (!Array.isArray(value)) return false;
   const [version, channels] = value as unknown[];
   return typeof version === "string" && isNames(channels);
+}
+
+function isBodyStart(value: unknown): boolean {
+  return isObject(value) && typeof value.seed === "string" && typeof value.atMs === "number";
 }
 
 function isReceipts(value: unknown): boolean {

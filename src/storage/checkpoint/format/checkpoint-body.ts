@@ -91,6 +91,14 @@ export interface StoredReceipts {
   readonly childCalls?: ChildCallCounts | undefined;
 }
 
+/** What a workflow's random values and its clock start from, in one round. */
+export interface BodyStart {
+  /** As secret as the thread's state. */
+  readonly seed: string;
+  /** When the round's checkpoint was created, in epoch milliseconds. */
+  readonly atMs: number;
+}
+
 export interface CheckpointBody {
   readonly source: CheckpointSource;
   /** The node that a state update wrote as. Copies and forks keep the last writer of their source. */
@@ -126,6 +134,10 @@ export interface CheckpointBody {
   readonly callInput?: StoredCallInput | undefined;
   /** Absent if positional replay wrote it, as releases up to 0.6 did by default. `masked` is named replay with masked slots. */
   readonly replay?: "named" | "masked" | undefined;
+  /** Set in root checkpoints from release 0.8 on, unless the step is derived from that of an earlier release. */
+  readonly replayRules?: 2 | undefined;
+  /** Set if a workflow's body is scheduled. Absent before release 0.8. */
+  readonly bodyStart?: BodyStart | undefined;
   /** Set only in root checkpoints, in a store that can fail over. Absent before release 0.4. */
   readonly receipts?: StoredReceipts | undefined;
   /** The creation time in epoch milliseconds, for display only. */

@@ -1,6 +1,7 @@
 /**
- * A masked slot is `id-HASH--N` instead of `id-HASH-N`, which hides it from release 0.6 (see `release-marker.ts`). Only the calls that
- * a node of the root graph makes itself have one. Namespaces never do, because a subgraph's state may outlive the step.
+ * A masked slot is `id-HASH--N` instead of `id-HASH-N`, by which release 0.7 hid it from release 0.6. A step whose checkpoint
+ * says `masked` keeps such slots until it ends. Only the calls that a node of the root graph makes itself have one. Namespaces never
+ * do, because a subgraph's state may outlive the step.
  */
 
 export function maskSlot(slot: string): string {

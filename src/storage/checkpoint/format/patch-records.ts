@@ -1,5 +1,5 @@
 /** The pending writes that `ctx.patched` stores. Coordinators read them too, to keep a run from workers that would ignore them. */
-import { releasePatchId } from "../../../run/versions/patch-needs.ts";
+import { releasePatchIds } from "../../../run/versions/patch-needs.ts";
 import { decodeValue } from "../codec/state-codec.ts";
 import { isDone } from "../commit-types.ts";
 import type { TaskWrites } from "../saver.ts";
@@ -26,7 +26,7 @@ export function listTakenPatches(writes: readonly TaskWrites[]): string[] {
   return writes
     .filter((write) => isPatchRecord(write) && isDone(write))
     .flatMap(({ data }) => readPatchId(decodeValue(data) as NamedResult))
-    .filter((id) => id !== releasePatchId);
+    .filter((id) => !releasePatchIds.includes(id));
 }
 
 export function isPatchRecord({ path }: TaskWrites): boolean {

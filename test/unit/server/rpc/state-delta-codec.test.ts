@@ -1,5 +1,4 @@
 import { expect, test } from "vitest";
-import { EventBatchCodec } from "../../../../src/server/rpc/worker/event-batch-codec.ts";
 import { StateDeltaCodec } from "../../../../src/server/rpc/worker/state-delta-codec.ts";
 import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 
@@ -21,11 +20,6 @@ test.each([
       expect(Buffer.compare(receiver.decode(sent), state)).toBe(0);
     }
   }
-});
-
-test("a coordinator that has not asked for deltas gets whole states", () => {
-  const state = stateOf(0, 10);
-  expect(new EventBatchCodec().encodeState(state)).toBe(state);
 });
 
 test("a delta without its base is rejected", () => {

@@ -123,7 +123,6 @@ test("states cross a link intact whenever its ends forget their bases, even if o
 
 test("a worker's next heartbeat makes its coordinator forget their states", () => {
   const [worker, coordinator] = [new EventBatchCodec(), new EventBatchCodec()];
-  worker.usesStateDeltas = coordinator.usesStateDeltas = true;
   const state = new Uint8Array(20_000).fill(1);
   coordinator.decodeState(worker.encodeState(state));
   const delta = worker.encodeState(state);
