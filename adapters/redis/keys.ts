@@ -14,7 +14,7 @@
  */
 export interface RedisKeys {
   thread(threadId: string): readonly string[];
-  /** The keys for all runs, live runs, pending admissions, threads, and the threads' last-used times. */
+  /** The keys for all runs, live runs, pending admissions, threads, their last-used times, and two for runs in lines. */
   readonly index: readonly string[];
   readonly members: readonly string[];
   /** The hash of documents and the sorted set of their keys. */
@@ -29,7 +29,7 @@ export function makeKeys(prefix: string): RedisKeys {
       const tagged = `${prefix}:{t:${tagOf(threadId)}}:`;
       return [`${tagged}head`, `${tagged}data`, `${tagged}order`];
     },
-    index: under("index", "runs", "live", "open", "threads", "touched"),
+    index: under("index", "runs", "live", "open", "threads", "touched", "inline", "relisted"),
     members: under("members", "beats", "turns"),
     documents: under("documents", "values", "order"),
     meta: [`${prefix}:{meta}`],

@@ -12,7 +12,7 @@ import type { Reply } from "./connection/transport-interface.ts";
 import type { Durability } from "./durability-levels.ts";
 import { makeKeys, type RedisKeys } from "./keys.ts";
 import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";
-import { releaseTokens, reserve } from "./lua/indexes.ts";
+import { moveEntries, releaseTokens, reserve } from "./lua/indexes.ts";
 import { createIdentity, readIdentity, setMissingRegion } from "./lua/store-identity.ts";
 import { FastPathCommitter } from "./operations/fast-path-committer.ts";
 import { RunThreadCache } from "./operations/run-thread-cache.ts";
@@ -52,6 +52,9 @@ export class StoreContext {
   );
   readonly tokenReleases: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
     this.onIndex(releaseTokens, args, { maxRetries: 1, weight }),
+  );
+  readonly entryMoves: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
+    this.onIndex(moveEntries, args, { weight }),
   );
   readonly stepCommitter: FastPathCommitter;
   readonly finalStepCommitter: FastPathCommitter;

@@ -57,19 +57,32 @@ export class S3Keys {
     return `${this.#prefix}live/`;
   }
 
-  liveRun(runId: string, token: string): string {
-    return `${this.live}${this.#toPath(runId)}${liveMark}${token}`;
+  /** A marker that is written when the run leaves a line also names the revision of its record. */
+  liveRun(runId: string, token: string, revision?: number): string {
+    return `${this.live}${this.#toPath(runId)}${liveMark}${token}${revision ? liveMark + revision : ""}`;
   }
 
-  /** Returns a cursor that sorts after this run's markers and before those of the next run. */
-  liveAfter(runId: string): string {
-    return `${this.live}${this.#toPath(runId)}${afterLiveMark}`;
+  /** The prefix of the markers of unfinished runs that have entered a line. */
+  get inLine(): string {
+    return `${this.#prefix}inline/`;
   }
 
-  /** Extracts the run object's key and the token from a marker's key. */
-  runOfLive(key: string): { readonly key: string; readonly token: string } {
-    const [id = "", token = ""] = key.slice(this.live.length).split(liveMark);
-    return { key: this.runs + id, token };
+  runInLine(runId: string, token: string): string {
+    return `${this.inLine}${this.#toPath(runId)}${liveMark}${token}`;
+  }
+
+  /** Returns a cursor that sorts after this run's markers under `prefix` and before those of the next run. */
+  markerAfter(prefix: string, runId: string): string {
+    return `${prefix}${this.#toPath(runId)}${afterLiveMark}`;
+  }
+
+  /** Extracts the run object's key, the token and the revision from the key of a marker under `prefix`. */
+  parseMarker(
+    prefix: string,
+    key: string,
+  ): { readonly key: string; readonly token: string; readonly revision: number } {
+    const [id = "", token = "", revision = 0] = key.slice(prefix.length).split(liveMark);
+    return { key: this.runs + id, token, revision: Number(revision) };
   }
 
   /** Returns the prefix of a thread's history pages and large payloads. */

@@ -74,6 +74,11 @@ export function tokenOf(reply: Reply): string {
   return (JSON.parse(state) as readonly string[])[stateField.token - 1] ?? "";
 }
 
+/** Whether the run was given to a line, and may therefore be missing from the index of live runs. */
+export function mayBeUnlisted(reply: Reply): boolean {
+  return (reply as readonly string[])[5] === "1";
+}
+
 function toSpec(stored: string): RunSpec {
   const end = stored.indexOf("\n");
   return runSpecFromJson(JSON.parse(stored.slice(0, end)), decodeBytes(stored.slice(end + 1)));

@@ -62,11 +62,11 @@ local function stateOf(run)
   return raw and decodeList(raw)
 end
 local function record(run)
-  local stored = redis.call('HMGET', DATA, 'spec:' .. run, 'state:' .. run, 'lease:' .. run, 'tip')
+  local stored = redis.call('HMGET', DATA, 'spec:' .. run, 'state:' .. run, 'lease:' .. run, 'tip', 'inline:' .. run)
   if not stored[2] then return false end
   local head = redis.call('HMGET', HEAD, 'active', 'seq')
   local _, tipSeq = readTip(stored[4])
-  return {stored[1], stored[2], stored[3] or '0', head[1] == run and '1' or '0', maxOf(head[2], tipSeq) or '0'}
+  return {stored[1], stored[2], stored[3] or '0', head[1] == run and '1' or '0', maxOf(head[2], tipSeq) or '0', stored[5] or '0'}
 end
 local function membersWithPrefix(prefix, from, count)
   local lo = from and '(' .. from or '[' .. prefix

@@ -1,5 +1,6 @@
 /**
- * Scripts for the store-wide indexes of runs and threads, which share one hash tag. KEYS: runs, live, open, threads, touched.
+ * Scripts for the store-wide indexes of runs and threads, which share one hash tag. KEYS: runs, live, open, threads, touched,
+ * inline, relisted.
  *
  * A run's index entry is written before its record, so every record has an entry; the record is the source of truth.
  * Each admission adds a token to `open`, stored as `<seconds>[!<mark>] <token> …`. The admission that created the
@@ -12,8 +13,13 @@ import { numberHelpers } from "./helpers.ts";
 export const maxPendingSeconds = 3_600;
 
 const indexPrelude = `${numberHelpers}
-local RUNS, LIVE, PENDING, THREADS, TOUCHED = unpack(KEYS)
+local RUNS, LIVE, PENDING, THREADS, TOUCHED, IN_LINE, RELISTED = unpack(KEYS)
 local function memberOf(run, thread) return run .. '\\0' .. thread end
+local function removeUnfinished(members)
+  redis.call('ZREM', LIVE, unpack(members))
+  redis.call('ZREM', IN_LINE, unpack(members))
+  redis.call('HDEL', RELISTED, unpack(members))
+end
 local function threadOf(run)
   local found = redis.call('ZRANGEBYLEX', RUNS, '[' .. run .. '\\0', '(' .. run .. '\\1', 'LIMIT', '0', '1')[1]
   return found and string.sub(found, #run + 2)
@@ -96,6 +102,9 @@ for i = 5, #ARGV do
       redis.call('HDEL', PENDING, run)
       redis.call('HSET', PENDING, run, since .. mark .. tokens)
     end
+  else
+    -- Release 0.7 leaves the entries for lines behind when it deletes a run.
+    removeUnfinished({memberOf(run, thread)})
   end
 end
 return marked
@@ -108,7 +117,7 @@ for i = 2, #ARGV, 2 do
   local run = ARGV[i]
   if string.match(redis.call('HGET', PENDING, run) or '', '^%d*(%S*)') == ARGV[i + 1] then
     redis.call('HDEL', PENDING, run)
-    redis.call('ZREM', LIVE, memberOf(run, ARGV[1]))
+    removeUnfinished({memberOf(run, ARGV[1])})
     count = count + redis.call('ZREM', RUNS, memberOf(run, ARGV[1]))
   end
 end
@@ -135,7 +144,31 @@ redis.call('HDEL', PENDING, unpack(runs))
 for _, run in ipairs(runs) do
   if pendingByRun[run] then redis.call('HSET', PENDING, run, pendingByRun[run]) end
 end
-if members[1] then redis.call('ZREM', LIVE, unpack(members)) end
+if members[1] then removeUnfinished(members) end
+return replies
+`;
+
+/**
+ * Moves entries between `live` and `inline`. ARGV, per run: run, thread, the record's revision, and its admission token to
+ * move it to `inline` or "" to move it back. A late move to `inline` does nothing after a move back for a later revision,
+ * or once the run ID belongs to another admission.
+ */
+export const moveEntries: string = `${indexPrelude}
+local replies = {}
+for i = 1, #ARGV, 4 do
+  local run, thread, revision, token = unpack(ARGV, i, i + 3)
+  local member = memberOf(run, thread)
+  if tonumber(revision) >= (tonumber(redis.call('HGET', RELISTED, member)) or 0) then
+    if token == '' and redis.call('ZSCORE', RUNS, member) then
+      redis.call('ZREM', IN_LINE, member)
+      redis.call('ZADD', LIVE, '0', member)
+      redis.call('HSET', RELISTED, member, revision)
+    elseif token ~= '' and string.find(redis.call('HGET', PENDING, run) or '', ' ' .. token, 1, true) then
+      if redis.call('ZREM', LIVE, member) == 1 then redis.call('ZADD', IN_LINE, '0', member) end
+    end
+  end
+  replies[#replies + 1] = 1
+end
 return replies
 `;
 
@@ -144,10 +177,13 @@ export const find: string = `${indexPrelude}
 return threadOf(ARGV[1]) or false
 `;
 
-/** ARGV: "live" or "all", run ID cursor or "", count. */
+/** ARGV: "all", "live", or "unfinished" to follow a page of `live` with one of `inline`; run ID cursor or ""; count. */
 export const listRuns: string = `${indexPrelude}
 local from = ARGV[2] == '' and '-' or '[' .. ARGV[2] .. '\\1'
-return redis.call('ZRANGEBYLEX', ARGV[1] == 'live' and LIVE or RUNS, from, '+', 'LIMIT', 0, ARGV[3])
+local function pageOf(key) return redis.call('ZRANGEBYLEX', key, from, '+', 'LIMIT', 0, ARGV[3]) end
+local members = pageOf(ARGV[1] == 'all' and RUNS or LIVE)
+for _, member in ipairs(ARGV[1] == 'unfinished' and pageOf(IN_LINE) or {}) do members[#members + 1] = member end
+return members
 `;
 
 /** ARGV: thread ID cursor or "", count. */

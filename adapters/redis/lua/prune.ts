@@ -28,7 +28,7 @@ for i = 7, #ARGV do
   end
 end
 if ARGV[6] ~= '' then
-  redis.call('HDEL', DATA, 'spec:' .. ARGV[6], 'state:' .. ARGV[6], 'lease:' .. ARGV[6])
+  redis.call('HDEL', DATA, 'spec:' .. ARGV[6], 'state:' .. ARGV[6], 'lease:' .. ARGV[6], 'inline:' .. ARGV[6])
   if redis.call('ZREM', ORDER, 'r' .. ARGV[6]) == 1 then addBarriers({ARGV[6]}) end
 end
 redis.call('HSET', HEAD, 'pruned', ARGV[5])

@@ -78,8 +78,9 @@ return found
 `;
 
 /**
- * Updates a run's state by compare-and-set. ARGV: run, revision, state. The lease counter is a separate field that only
- * its holder increments.
+ * Updates a run's state by compare-and-set. ARGV: run, revision, state, and "inline" if that state waits in a line or
+ * "relisted" if the caller has listed the run as live for it. The lease counter is a separate field that only its holder
+ * increments.
  */
 export const update: string = `${threadPrelude}${releaseHelper}
 local run = ARGV[1]
@@ -87,6 +88,11 @@ local runState = stateOf(run)
 if not runState then return {'none'} end
 if isTerminal(runState[${field.status}]) or int(tonumber(runState[${field.revision}]) + 1) ~= ARGV[2] then return {'conflict', record(run)} end
 local new = decodeList(ARGV[3])
+if ARGV[4] == 'inline' then redis.call('HSET', DATA, 'inline:' .. run, '1')
+elseif redis.call('HEXISTS', DATA, 'inline:' .. run) == 1 then
+  if not ARGV[4] and not isTerminal(new[${field.status}]) then return {'unlisted'} end
+  redis.call('HDEL', DATA, 'inline:' .. run)
+end
 new[${field.ticket}] = runState[${field.ticket}]
 new[${field.forkCheckpoint}] = runState[${field.forkCheckpoint}]
 new[${field.token}] = runState[${field.token}]

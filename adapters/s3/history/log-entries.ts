@@ -14,6 +14,8 @@ export interface HeadRun {
   readonly ticket: number;
   readonly from?: string;
   readonly state: RunState;
+  /** Absent until the run enters a line. Then null while it waits there, and otherwise the revision in its live marker's key. */
+  readonly liveMarker?: number | null | undefined;
 }
 
 /** Points to an object in the history tree: a page of entries or a node of further references. */

@@ -10,6 +10,7 @@ import type { StoreContext } from "../store-context.ts";
 import { listIdleThreads } from "./list-threads.ts";
 import { processPendingDeletes, withPendingDeletes } from "./pending-deletes-manifest.ts";
 import { retryOnConflict } from "./retry-on-conflict.ts";
+import { markersOf } from "./run-markers.ts";
 import { deleteUnderPrefix } from "./scan-prefix.ts";
 
 interface DeleteThreadOptions {
@@ -33,7 +34,7 @@ export function deleteThread(
     for await (const part of store.reader.scan(thread)) {
       for (const entry of part) if (entry.kind === "end") runs.push({ runId: entry.run.runId, token: entry.run.token });
     }
-    const markers = live.map(({ runId, token }) => store.keys.liveRun(runId, token));
+    const markers = thread.runs.flatMap((run) => markersOf(store, run.runId, run));
     const epoch = thread.epoch + 1;
     const emptied: Partial<ThreadHeadObject> = {
       activeRun: null,

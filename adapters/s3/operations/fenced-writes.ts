@@ -7,7 +7,7 @@ import { checkSizes } from "../../../src/storage/checkpoint/size-limits.ts";
 import { appendCommit, appendWrites } from "../head/head-changes.ts";
 import { prepareCommit, prepareWrites } from "../history/payloads.ts";
 import type { StoreContext } from "../store-context.ts";
-import { deleteLiveMarker } from "./runs.ts";
+import { deleteUnusedMarkers } from "./run-markers.ts";
 
 export async function putWrites(
   store: StoreContext,
@@ -36,7 +36,7 @@ export async function commit(store: StoreContext, batch: readonly Commit[]): Pro
       return async () => {
         const change = appendCommit(commit, entry, prepared, store.unfenced);
         const ended = await store.heads.change(fence.threadId, change);
-        if (finish && ended) deleteLiveMarker(store, finish.runId, ended);
+        if (finish && ended) deleteUnusedMarkers(store, finish.runId, ended);
       };
     },
   );

@@ -1,8 +1,9 @@
 /** Lists runs. LIST results are only hints, so each one is verified by a read. */
 
 import { isTerminal, type RunRecord, terminalStatuses } from "../../../src/run/run-record.ts";
+import { isInLine, skipsLines } from "../../../src/run/store/in-line.ts";
 import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
-import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
+import { compareCodePoints, pageOf } from "../../../src/storage/checkpoint/code-point-order.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
 import { findRunView, toRunView } from "../head/head-changes.ts";
 import type { ThreadHeadObject } from "../head/thread-head-object.ts";
@@ -17,16 +18,23 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
   if (query.statuses?.length === 0) return [];
   if (query.threadId !== undefined) return runsOfThread(store, query.threadId, query);
   const onlyLive = query.statuses?.every((status) => !terminalStatuses.has(status)) ?? false;
-  return onlyLive ? liveRuns(store, query) : allRuns(store, query);
+  if (!onlyLive) return allRuns(store, query);
+  const live = await markedRuns(store, store.keys.live, query);
+  if (skipsLines(query)) return live;
+  // A run keeps this marker until it ends, so one that enters or leaves a line between the two listings is not missed.
+  const inLine = await markedRuns(store, store.keys.inLine, query);
+  const byId = new Map([...live, ...inLine].map((record) => [record.spec.runId, record]));
+  return pageOf(byId.keys(), "", query.limit).map((runId) => byId.get(runId)!);
 }
 
-async function liveRuns(store: StoreContext, query: RunQuery): Promise<RunRecord[]> {
+async function markedRuns(store: StoreContext, prefix: string, query: RunQuery): Promise<RunRecord[]> {
   const { keys, runObjects } = store;
   const heads = new Map<string, Promise<ThreadHeadObject | undefined>>();
   const load = async ({ key: mark }: ListedObject): Promise<RunRecord | undefined> => {
-    const { key, token } = keys.runOfLive(mark);
+    const { key, token, revision } = keys.parseMarker(prefix, mark);
     if (!(await runObjects.mayBeOnThread(key, query.threadPrefix))) return undefined;
     const runObject = await runObjects.readAt(key, token);
+    if (runObject?.token === token && runObject.gone) store.runInBackground(() => store.client.delete([mark]));
     // The marker belongs to an admission that did not obtain the run ID, or to a deleted run.
     if (runObject?.token !== token || runObject.gone) return undefined;
     const { threadId, runId } = runObject.spec;
@@ -36,11 +44,13 @@ async function liveRuns(store: StoreContext, query: RunQuery): Promise<RunRecord
     const view = thread?.life === runObject.life ? findRunView(thread, runId, token) : undefined;
     const hasEnded = view ? isTerminal(view.state.status) : (await runObjects.readAt(key))?.end !== undefined;
     // Delete the marker only if the run is known to have ended. An unknown run may be in the middle of admission.
-    if (hasEnded) store.runInBackground(() => store.client.delete([mark]));
-    return view && !hasEnded ? toRecord(copySpec(runObject.spec), view) : undefined;
+    const isUnlisted = prefix === keys.live && view?.liveMarker === null && isInLine(view.state);
+    if (hasEnded || (isUnlisted && revision <= view.state.revision))
+      store.runInBackground(() => store.client.delete([mark]));
+    return view && !hasEnded && !isUnlisted ? toRecord(copySpec(runObject.spec), view) : undefined;
   };
-  const start = query.after === undefined ? undefined : keys.liveAfter(query.after);
-  return collectRuns(store, keys.live, start, query, load);
+  const start = query.after === undefined ? undefined : keys.markerAfter(prefix, query.after);
+  return collectRuns(store, prefix, start, query, load);
 }
 
 async function allRuns(store: StoreContext, query: RunQuery): Promise<RunRecord[]> {

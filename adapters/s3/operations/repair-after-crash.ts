@@ -5,6 +5,7 @@ import { epochOf } from "../keys.ts";
 import type { StoreContext } from "../store-context.ts";
 import { allThreads } from "./list-threads.ts";
 import { processPendingDeletes } from "./pending-deletes-manifest.ts";
+import { markersOf } from "./run-markers.ts";
 import { deleteUnderPrefix } from "./scan-prefix.ts";
 
 /** Options for `S3Saver.repair`. */
@@ -43,8 +44,7 @@ export async function repair(store: StoreContext, { after, limit }: RepairReques
 async function restoreMarkers(store: StoreContext, threadId: string): Promise<number> {
   const thread = await store.heads.read(threadId);
   let marked = 0;
-  for (const { runId, token } of thread?.runs ?? []) {
-    const key = store.keys.liveRun(runId, token);
+  for (const key of thread?.runs.flatMap((run) => markersOf(store, run.runId, run)) ?? []) {
     if (await store.client.get(key)) continue;
     await store.client.put(key, emptyBody);
     marked += 1;

@@ -1,3 +1,5 @@
+import { inLine } from "../../../src/run/store/in-line.ts";
+
 /**
  * Schema migrations: `migrations[n]` upgrades format n to n + 1.
  *
@@ -138,6 +140,14 @@ function formatGuardTrigger(table: string, column: string): string {
 export const dropFormatGuards = `
   DROP TRIGGER agentmatic_threads_format;
   DROP TRIGGER agentmatic_checkpoints_format;`;
+
+/** SQLite uses a partial index only for a query that repeats its condition. */
+export const isOutsideLines: string = `live = 1 AND (status <> 'queued' OR coordinator IS NOT '${inLine}')`;
+
+/** Indexes the runs that recovery reads. It is added without a new format. The last columns make the planner prefer it. */
+export const recoveryIndex: string = `
+  CREATE INDEX IF NOT EXISTS agentmatic_runs_outside_lines ON agentmatic_runs (status, run, coordinator, live)
+  WHERE ${isOutsideLines}`;
 
 export const format: number = migrations.length;
 

@@ -1,5 +1,7 @@
 /** The saver's SQL statements. The tables are defined in `migrations.ts`. */
 
+import { isOutsideLines } from "./migrations.ts";
+
 // Threads.
 
 /** Joins `c`, the latest commit not yet reflected in thread row `t` (see `operations/thread-row.ts`). */
@@ -100,6 +102,7 @@ export interface RunFilters {
   readonly statuses: number | undefined;
   /** Whether all requested statuses are non-terminal. */
   readonly live: boolean;
+  readonly skipsLines?: boolean;
 }
 
 /**
@@ -120,14 +123,14 @@ export function selectRuns(filters: RunFilters): string {
     const list = Array(filters.statuses).fill("?").join(", ");
     conditions.push(`${filters.thread ? "+" : ""}r.status IN (${list})`);
   }
-  if (filters.live) conditions.push("r.live = 1");
+  if (filters.live) conditions.push(filters.skipsLines ? isOutsideLines : "r.live = 1");
   const chosen = `SELECT r.id FROM agentmatic_runs r WHERE ${conditions.join(" AND ")} ORDER BY r.run LIMIT ?`;
   return `${selectRun} WHERE r.id IN (${chosen}) ORDER BY r.run`;
 }
 
 export const selectOwnedRunIds: string = `
-  SELECT run FROM agentmatic_runs INDEXED BY agentmatic_runs_live
-  WHERE live = 1 AND status IN ('queued', 'running') AND coordinator = ? AND run > ? ORDER BY run LIMIT ?`;
+  SELECT run FROM agentmatic_runs
+  WHERE ${isOutsideLines} AND status IN ('queued', 'running') AND coordinator = ? AND run > ? ORDER BY run LIMIT ?`;
 
 export const insertRun: string = `
   INSERT INTO agentmatic_runs (run, thread, ticket, live, status, coordinator, revision, lease, cancel, state)

@@ -13,6 +13,7 @@ import {
   maxDocumentsPerQuery,
   type StoredDocument,
 } from "../../../run/store/document-store-interface.ts";
+import { skipsLines } from "../../../run/store/in-line.ts";
 import {
   type Admission,
   type Admitted,
@@ -150,7 +151,8 @@ export class MemorySaver implements Saver {
 
   async listRuns(query: RunQuery): Promise<readonly RunRecord[]> {
     checkLimit(query.limit, maxRunsPerQuery);
-    return [...this.#store.runs.values()]
+    const { runs } = this.#store;
+    return [...(skipsLines(query) ? runs.range(query.after ?? "") : runs.values())]
       .filter((run) => matchesRunQuery(run, query))
       .sort((a, b) => compareCodePoints(a.spec.runId, b.spec.runId))
       .slice(0, query.limit)
@@ -165,7 +167,7 @@ export class MemorySaver implements Saver {
       throw revisionConflict(runId, run.state.revision);
     }
     // Keep the stored lease counter: the worker may have renewed it since the caller read the record.
-    run.state = { ...next, lease: run.state.lease };
+    this.#store.setState(run, { ...next, lease: run.state.lease });
     if (isTerminal(next.status)) this.#store.release(run, true);
     return recordOf(run);
   }
@@ -215,11 +217,12 @@ export class MemorySaver implements Saver {
   async listDocuments(query: DocumentsQuery): Promise<readonly StoredDocument[]> {
     checkLimit(query.limit, maxDocumentsPerQuery);
     const { from, after } = documentRange(query);
-    return [...this.#store.documents.values()]
-      .filter(({ key }) => key.startsWith(from) && compareCodePoints(key, after) > 0)
-      .sort((a, b) => compareCodePoints(a.key, b.key))
-      .slice(0, query.limit)
-      .map((found) => ({ ...found, value: query.omitValues ? new Uint8Array() : found.value.slice() }));
+    const page: StoredDocument[] = [];
+    for (const found of this.#store.documents.range(after, from)) {
+      page.push({ ...found, value: query.omitValues ? new Uint8Array() : found.value.slice() });
+      if (page.length === query.limit) break;
+    }
+    return page;
   }
 
   async claim(request: ClaimRequest): Promise<Claim> {

@@ -1,7 +1,8 @@
 /** Conformance cases for run records: compare-and-set, terminal states and queries (P11). */
 
 import { adopt, handOff } from "../../../run/lifecycle/state-transitions.ts";
-import type { RunState } from "../../../run/run-record.ts";
+import type { RunRecord, RunState } from "../../../run/run-record.ts";
+import { inLine, isInLine } from "../../../run/store/in-line.ts";
 import type { RunQuery } from "../../../run/store/run-store-interface.ts";
 import { assertFailed, assertOk, assertOutcomes, check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
@@ -266,6 +267,32 @@ const queries: ConformanceCase = {
   },
 };
 
+const runsInLines: ConformanceCase = {
+  description: "lists the runs that wait in a line as queued, and never skips one that has left its line",
+  name: "a run in a line is listed as queued, and skipQueuedBy leaves it out only while it waits there",
+  rules: ["P11", "P12"],
+  async run({ open }) {
+    const [saver, other] = [await open(), await open()];
+    const give = async (runId: string, coordinator: string) =>
+      await saver.updateRun(runId, adopt(await requireRun(saver, runId), coordinator));
+    for (const runId of ["a", "b", "c", "d", "e", "f"]) await admitRun(saver, { runId });
+    for (const runId of ["a", "c", "d", "e", "f"]) await give(runId, inLine);
+    for (const coordinator of ["next", inLine, "next"]) await give("c", coordinator);
+    await saver.claim(claimRequest(await requireRun(saver, "d")));
+    await saver.updateRun("f", endState(await requireRun(saver, "f"), "cancelled"));
+    const list = async (query: Partial<RunQuery>) =>
+      await other.listRuns({ statuses: ["queued", "running"], limit: 10, ...query });
+    const ids = (records: readonly RunRecord[]) => records.map(({ spec }) => spec.runId);
+    equal(ids(await list({})), ["a", "b", "c", "d", "e"], "unfinished runs");
+    equal(ids(await list({ after: "a", limit: 2 })), ["b", "c"], "a page of them");
+    equal(ids(await list({ coordinator: inLine, statuses: ["queued"] })), ["a", "e"], "runs in a line");
+    equal(ids(await list({ coordinator: "next" })), ["c"], "runs of a coordinator");
+    equal(ids(await list({ statuses: ["running"] })), ["d"], "running runs");
+    const recovered = (await list({ skipQueuedBy: [inLine] })).filter(({ state }) => !isInLine(state));
+    equal(ids(recovered), ["b", "c", "d"], "runs outside lines");
+  },
+};
+
 const limits: ConformanceCase = {
   description: "rejects a list limit that is not an integer from 1 to 1,000",
   name: "a limit of runs or checkpoints is a whole number from 1 to 1,000, and the error names it",
@@ -299,5 +326,6 @@ export const runCases: readonly ConformanceCase[] = [
   skipsCancelledQueuedRun,
   adoptedUnderClaim,
   queries,
+  runsInLines,
   limits,
 ];

@@ -24,13 +24,13 @@ import {
 import { RestProxy } from "../../../support/redis-rest.ts";
 import { RedisFixture } from "./fixture.ts";
 
-const indexNames = ["runs", "live", "open", "threads", "touched"];
+const indexNames = ["runs", "live", "open", "threads", "touched", "inline", "relisted"];
 const indexKeys = (fixture: RedisFixture) => indexNames.map((name) => `${fixture.prefix}:{index}:${name}`);
 
 /** Simulates a process that crashes between reserving the index entry and writing the run. */
 async function interruptAdmission(fixture: RedisFixture, runId: string, threadId: string): Promise<void> {
   const args = [runId, threadId, freshId("token"), "1", ""];
-  await fixture.command("EVAL", reserve, "5", ...indexKeys(fixture), ...args);
+  await fixture.command("EVAL", reserve, String(indexNames.length), ...indexKeys(fixture), ...args);
 }
 
 async function entries(fixture: RedisFixture, name: "runs" | "live" | "threads"): Promise<unknown> {
@@ -91,7 +91,7 @@ test.each([1, 60])("P12: %i interrupted admissions block neither their run ID no
 test("P12: a mark that arrives twice evicts no entry that was reserved in between", async () => {
   await using fixture = await RedisFixture.open();
   const evaluate = (script: string, ...args: string[]) =>
-    fixture.command("EVAL", script, "5", ...indexKeys(fixture), "thread", ...args);
+    fixture.command("EVAL", script, String(indexNames.length), ...indexKeys(fixture), "thread", ...args);
   const markBy = (id: string) => evaluate(mark, "bar", "", id, "run") as Promise<string[]>;
   await interruptAdmission(fixture, "run", "thread");
   const marked = await markBy("rival");

@@ -143,6 +143,8 @@ test("reading a thread takes a few GET requests, and only listing runs needs a L
   const all = await reader.count(() => reader.saver.list({ threadId, limit: 1_000 }));
   expect(Object.keys(all)).toEqual(["GetObject"]);
   expect(all.GetObject).toBeLessThanOrEqual(8);
-  const listed = await reader.count(() => reader.saver.listRuns({ statuses: ["queued", "running"], limit: 10 }));
+  const listed = await reader.count(() =>
+    reader.saver.listRuns({ statuses: ["queued", "running"], skipQueuedBy: ["line"], limit: 10 }),
+  );
   expect(listed.ListObjectsV2).toBe(1);
 }, 120_000);

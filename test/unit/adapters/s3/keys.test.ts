@@ -71,7 +71,7 @@ test("splits long IDs into valid file names, preserving the order of heads and l
     const ending = () => Array.from({ length: Math.floor(random() * 5) }, pick).join("");
     const ids = [...new Set(starts.flatMap((start) => Array.from({ length: 100 }, () => start + ending())))];
     ids.sort(compareCodePoints);
-    const markers = ids.flatMap((id) => [keys.liveRun(id, "t".repeat(22)), keys.liveAfter(id)]);
+    const markers = ids.flatMap((id) => [keys.liveRun(id, "t".repeat(22)), keys.markerAfter(keys.live, id)]);
     const [heads, folders] = [ids.map((id) => keys.head(id)), ids.map((id) => keys.thread(id))];
     for (const all of [markers, heads]) expect([...new Set(all)].sort()).toEqual(all);
     for (const part of [...markers, ...heads].flatMap((key) => key.split("/")))
@@ -80,16 +80,22 @@ test("splits long IDs into valid file names, preserving the order of heads and l
     expect(folders.filter((folder) => folders.some((other) => other !== folder && other.startsWith(folder)))).toEqual(
       [],
     );
-    expect(ids.map((id) => keys.runOfLive(keys.liveRun(id, "t")).key)).toEqual(ids.map((id) => keys.run(id)));
+    expect(ids.map((id) => keys.parseMarker(keys.live, keys.liveRun(id, "t")).key)).toEqual(
+      ids.map((id) => keys.run(id)),
+    );
   }));
 
-test("live-run markers sort by run ID, and liveAfter() skips all markers of a run", () => {
+test("live-run markers sort by run ID, and markerAfter() skips all markers of a run", () => {
   const keys = new S3Keys("");
   const markers = ["a", "a-1", "a0", "b"].map((id) => keys.liveRun(id, "zzz"));
   expect([...markers].sort()).toEqual(markers);
-  const after = markers.filter((marker) => marker > keys.liveAfter("a"));
+  const after = markers.filter((marker) => marker > keys.markerAfter(keys.live, "a"));
   expect(after).toEqual(markers.slice(1));
-  expect(keys.runOfLive(keys.liveRun("a/b", "t"))).toEqual({ key: keys.run("a/b"), token: "t" });
+  expect(keys.parseMarker(keys.live, keys.liveRun("a/b", "t"))).toEqual({
+    key: keys.run("a/b"),
+    token: "t",
+    revision: 0,
+  });
 });
 
 test("reads an object's epoch from its key", () => {
