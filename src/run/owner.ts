@@ -42,6 +42,18 @@ export function tenantOf({ caller, user, tenant }: Owned): string | undefined {
   return user && caller && isTenantName(caller) ? caller : undefined;
 }
 
+/** Whether a call that names `owner` may address the record. A user's name is unique only within a tenant. */
+export function belongsTo(record: Owned, owner: Owned): boolean {
+  const { user, tenant, caller } = owner;
+  if (user === undefined && tenant === undefined) return caller === undefined || caller === record.caller;
+  return tenantOf(record) === tenantOf(owner) && (user === undefined || user === record.user);
+}
+
+/** Returns what a repeated submission must have in common with the first, besides its input. */
+export function describeSubmitter(owner: Owned, start: unknown): string {
+  return JSON.stringify([tenantOf(owner), owner.user ?? owner.caller, start]);
+}
+
 export function isSameOwner(a: Owned, b: Owned): boolean {
   return (a.user ?? a.caller) === (b.user ?? b.caller) && tenantOf(a) === tenantOf(b);
 }

@@ -18,6 +18,8 @@ export interface SignalRequest extends Pick<SignalOptions, "idempotencyKey"> {
   readonly name: string;
   /** Default: null. */
   readonly payload?: Json | undefined;
+  /** Replaces `payload`, for clients that use the state codec. */
+  readonly encoded?: Uint8Array | undefined;
   /** The sender, and a residency rule for the payload, which narrows the thread's rule, as a run's does. */
   readonly context?: Pick<CallerContext, "residency" | keyof Owned>;
 }

@@ -34,9 +34,9 @@ export class DeployFollowingGraph extends CompiledGraph<AgentChannels> {
     return await super.start(...copies, ...rest);
   }
 
-  override async sendSignal(...args: Parameters<Graph["sendSignal"]>): ReturnType<Graph["sendSignal"]> {
+  override async signal(...args: Parameters<Graph["signal"]>): ReturnType<Graph["signal"]> {
     await this.#refresh();
-    return await super.sendSignal(...args);
+    return await super.signal(...args);
   }
 
   override async getState(...args: Parameters<Graph["getState"]>): ReturnType<Graph["getState"]> {

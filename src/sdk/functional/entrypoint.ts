@@ -64,7 +64,7 @@ type Overridden = "invoke" | "stream" | "start" | "getState" | "getStateHistory"
 
 /** A `CompiledGraph` whose input and output can be any serializable value. */
 export interface EntrypointGraph<Input, Output>
-  extends Omit<CompiledGraph, Overridden | "bindToApp" | "residencyOf" | "cancel" | "startRetry"> {
+  extends Omit<CompiledGraph, Overridden | "bindToApp" | "residencyOf" | "cancel"> {
   /**
    * Resolves with the function's return value, or with `{ __interrupt__ }` if the run is interrupted. See
    * `isInterrupted`.

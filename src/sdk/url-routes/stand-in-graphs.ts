@@ -1,5 +1,6 @@
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
+import type { RuledRuns, RunsApi } from "../../run/api/runs-api.ts";
 import { checkEndUserGraph } from "../../run/auth/check-end-user-graph.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { checkNoIdentity } from "../../run/request/reject-identity-keys.ts";
@@ -78,7 +79,7 @@ export class StandInGraphs {
       region,
       zones: zones.custom,
       defaultRule: rule,
-      runner: () => adaptRunner(runner, () => parsesContext, isEndUser),
+      runner: () => adaptRunner(withCallerRule(runner, rule), () => parsesContext, isEndUser),
     };
     const options = { cluster, checkpointer: saver, ports };
     const plan = await readPlan();
@@ -93,6 +94,11 @@ export class StandInGraphs {
     if (this.#graphs.size > maxCachedGraphs) this.#graphs.delete(this.#graphs.keys().next().value!);
     return standIn;
   }
+}
+
+function withCallerRule(runner: Runner, rule: ResidencyRule | undefined): Runner {
+  const runs = runner.runs as RunsApi | RuledRuns | undefined;
+  return rule && runs && "under" in runs ? overrideMethods<Runner>(runner, { runs: runs.under(rule) }) : runner;
 }
 
 function hasSameOutput(first: Plan, second: Plan): boolean {

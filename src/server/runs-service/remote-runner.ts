@@ -36,6 +36,10 @@ export class RemoteRunner implements Runner {
     this.#options = options;
   }
 
+  get runs(): RunsApi {
+    return this.#options.runs;
+  }
+
   async start(request: BoundRequest, signal?: AbortSignal): Promise<RunHandle> {
     // The service gives a wake run its link and webhook again.
     const { chain: _chain, webhook: _webhook, streams: _streams, ...remote } = request;

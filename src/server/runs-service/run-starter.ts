@@ -65,7 +65,15 @@ export class RunStarter {
     previousRun: RunRecord | undefined,
     runFields: Pick<
       BoundRequest,
-      "threadId" | "kind" | "input" | "fromCheckpointId" | "settings" | "within" | "subject" | "deletionMarkers"
+      | "threadId"
+      | "kind"
+      | "input"
+      | "fromCheckpointId"
+      | "settings"
+      | "within"
+      | "subject"
+      | "submitter"
+      | "deletionMarkers"
     >,
   ): Promise<RunRecord> {
     const { version, settings } = options;

@@ -98,7 +98,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     "messages",
     "questions",
   ),
-  ...limitFields(maxMessageBytes, "data", "input", "settings"),
+  ...limitFields(maxMessageBytes, "data", "input", "encoded", "settings"),
 };
 
 function limitFields(limit: number, ...fields: readonly string[]): Readonly<Record<string, number>> {

@@ -200,10 +200,10 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       const preview = await previewRetry(request.runId, retryOptionsFromWire(request));
       return { ...preview, discarded: [...preview.discarded] };
     }),
-    resume: unary(async ({ threadId, answer, graph, options: runOptions }, caller) => {
+    resume: unary(async ({ threadId, answer, encoded, graph, options: runOptions }, caller) => {
       const run = await runs.resume({
         threadId,
-        ...(answer ? { answer: jsonFromWire("answer", answer) } : {}),
+        ...(encoded.length > 0 ? { encoded } : answer && { answer: jsonFromWire("answer", answer) }),
         ...optionalString("graph", graph),
         ...resolveRunOptions(caller, runOptions),
       });

@@ -29,7 +29,9 @@ export async function checkChildQuestions(
     if ((await readQuestionStatus(coordinator, threadId, id)) !== "stale") continue;
     if (runId !== undefined && (await coordinator.saver.getRun(runId, { omitInput: true }))) return;
     const text = `resume.${id}: The child run that asked this has already had an answer, or no longer waits for one. See its timeline.`;
-    throw new AgentmaticError("FailedPrecondition", text, { details: { field: `resume.${id}` } });
+    throw new AgentmaticError("FailedPrecondition", text, {
+      details: { field: `resume.${id}`, reason: "stale-answer" },
+    });
   }
 }
 

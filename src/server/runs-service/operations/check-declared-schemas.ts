@@ -8,7 +8,6 @@ import { checkSignalIsDeclared, checkSignalPayload } from "../../../engine/graph
 import { type Plan, START } from "../../../engine/graph/execution-plan.ts";
 import { parseWithSchema } from "../../../engine/graph/standard-schema.ts";
 import type { ScheduleRequest } from "../../../run/api/runs-api.ts";
-import type { SignalRequest } from "../../../run/request/signal-request.ts";
 import { currentGraph, type RunRecord } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { defaultEntry, indexOfVersion } from "../../../run/store/graph-version-catalog.ts";
@@ -18,6 +17,7 @@ import type { GraphRef } from "../../../run/worker-protocol-types.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { readLastAdmitted } from "../../../storage/waits/chain/read-chain.ts";
+import type { OutgoingSignal } from "../../../storage/waits/send-signal.ts";
 
 /** Throws `InvalidArgument`. The run stores the raw input and parses it again, so that a transform applies once. */
 export async function checkDeclaredInput({ loadedPlans }: CoordinatorCore, request: BoundRequest): Promise<void> {
@@ -43,7 +43,7 @@ export async function checkScheduledInput(
  */
 export async function checkDeclaredSignal(
   coordinator: CoordinatorCore,
-  { threadId, name, payload }: SignalRequest,
+  { threadId, name, payload }: Pick<OutgoingSignal, "threadId" | "name" | "payload">,
 ): Promise<void> {
   const { loadedPlans, saver } = coordinator;
   const run = (await readLastAdmitted(saver, threadId)) ?? (await readWritingRun(saver, threadId));

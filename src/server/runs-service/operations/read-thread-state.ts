@@ -21,8 +21,7 @@ import {
 } from "../../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
 import { encodeNamespace } from "../../../storage/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
-import { closesQuestions } from "../../../storage/waits/chain/answer-binding.ts";
-import { readCurrentRun } from "../../../storage/waits/chain/read-chain.ts";
+import { withOpenQuestions } from "../../../storage/waits/chain/answer-binding.ts";
 import {
   addOriginalDetails,
   addWrapperState,
@@ -41,15 +40,9 @@ interface Companion extends CompanionToRead {
 /** Returns undefined if there is no such checkpoint. The caller must have checked the thread's residency rule. */
 export async function readThreadState(store: Store, request: StateRequest): Promise<ThreadState | undefined> {
   const state = await readStoredState(store, request);
-  if (!state?.interrupts.length || request.checkpointId !== undefined) return state;
-  // The checkpoint keeps the interrupts of cancelled work, but they can no longer be answered.
-  const current = await readCurrentRun(store.saver, request.threadId);
-  if (!current || !closesQuestions(current)) return state;
-  return {
-    ...state,
-    interrupts: [],
-    ...(state.tasks && { tasks: state.tasks.map((task) => ({ ...task, interrupts: [] })) }),
-  };
+  return state && request.checkpointId === undefined
+    ? await withOpenQuestions(store.saver, request.threadId, state)
+    : state;
 }
 
 /** A checkpoint names the record that wrote it. This names its run, and keeps the ID of an answer for the LangGraph API. */

@@ -8,6 +8,17 @@ import { checkNoIdentity } from "../../../run/request/reject-identity-keys.ts";
 import { checkSettings, type RunSettings } from "../../../run/request/run-settings.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 
+/** Decodes an answer or a signal's payload. Throws `InvalidArgument`. */
+export function decodeArgument(encoded: Uint8Array): unknown {
+  try {
+    checkValueCount("encoded", encoded);
+    return decodeValue(encoded);
+  } catch (thrown) {
+    if (AgentmaticError.is(thrown, "InvalidArgument")) throw thrown;
+    throw invalid("encoded", "cannot be decoded with the state codec");
+  }
+}
+
 /** Throws `InvalidArgument` at submission for input that would otherwise fail on a worker. */
 export function validateEncodedRun({ kind, input, settings }: EncodedRun): void {
   for (const [field, bytes] of Object.entries({ input, settings })) {

@@ -15,7 +15,7 @@ import {
   readResumeValues,
 } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Claim, Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
-import { currentRunOf, readThreadRuns } from "./read-chain.ts";
+import { currentRunOf, readCurrentRun, readThreadRuns } from "./read-chain.ts";
 
 /** Returns the IDs of the interrupts that a resume value names, or else of all open questions. */
 export function findQuestions(head: StoredCheckpoint | undefined, answer: unknown): string[] {
@@ -31,6 +31,20 @@ export function closesQuestions({ spec, state }: RunRecord): boolean {
   return (
     (state.status === "cancelled" || state.cancelRequested) && state.status !== "succeeded" && !isResumedByCaller(spec)
   );
+}
+
+/** Hides the interrupts of cancelled work in a view of a thread's latest state. The checkpoint keeps them, but they cannot be answered. */
+export async function withOpenQuestions<
+  State extends ShownInterrupts & { readonly tasks?: readonly ShownInterrupts[] },
+>(saver: Saver, threadId: string, state: State): Promise<State> {
+  const current = state.interrupts.length > 0 ? await readCurrentRun(saver, threadId) : undefined;
+  if (!current || !closesQuestions(current)) return state;
+  const tasks = state.tasks?.map((task) => ({ ...task, interrupts: [] }));
+  return { ...state, interrupts: [], ...(tasks && { tasks }) };
+}
+
+interface ShownInterrupts {
+  readonly interrupts: readonly unknown[];
 }
 
 export function cancelledError(cancelled: RunSpec): AgentmaticError {
@@ -71,6 +85,10 @@ export async function findStaleAnswer(saver: Saver, { record, head }: Claim): Pr
   for (const id of rivals.flatMap(({ spec }) => spec.chain?.questions ?? [])) pending.delete(id);
   const isOpen = questions.length > 0 && questions.every((id) => pending.has(id));
   if (isOpen && submittedRunId(current.spec) === chain.id) return undefined;
+  return staleAnswerError();
+}
+
+export function staleAnswerError(): AgentmaticError {
   const text =
     "Cannot resume: the interrupt was already answered or replaced, or did not exist yet. Read the thread's pending interrupts, and answer again.";
   return new AgentmaticError("FailedPrecondition", text, { details: { field: "resume", reason: "stale-answer" } });

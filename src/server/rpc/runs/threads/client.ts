@@ -6,7 +6,7 @@ import { jsonToWire, objectToWire } from "../../conversion/json.ts";
 import { optionalString } from "../../conversion/optional-fields.ts";
 import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
 import { unaryMethod } from "../../unary-call.ts";
-import { callerToWire } from "../submission-conversion.ts";
+import { callerToWire, toFallbackJson } from "../submission-conversion.ts";
 import { searchToWire, type ThreadMethod, threadFromWire } from "./proto-conversion.ts";
 
 export function threadClient(client: Client<typeof RunService>): Pick<DataApi, ThreadMethod> {
@@ -37,16 +37,19 @@ export function threadClient(client: Client<typeof RunService>): Pick<DataApi, T
     deleteThread: unaryMethod(async ({ threadId }, options) => {
       await client.deleteThread({ threadId }, options);
     }),
-    signal: unaryMethod(async ({ threadId, name, payload = null, idempotencyKey, context, runId }, options) => {
-      const message = {
-        threadId,
-        runId,
-        name,
-        idempotencyKey,
-        payload: jsonToWire("payload", payload),
-        context: callerToWire(context),
-      };
-      return { duplicate: (await client.signal(message, options)).duplicate };
-    }),
+    signal: unaryMethod(
+      async ({ threadId, name, payload = null, encoded, idempotencyKey, context, runId }, options) => {
+        const message = {
+          threadId,
+          runId,
+          name,
+          idempotencyKey,
+          payload: jsonToWire("payload", encoded ? toFallbackJson(encoded) : payload),
+          ...(encoded && { encoded }),
+          context: callerToWire(context),
+        };
+        return { duplicate: (await client.signal(message, options)).duplicate };
+      },
+    ),
   };
 }

@@ -37,13 +37,13 @@ export function threadHandlers(data: DataApi, unary: WrapUnary): Pick<ServiceImp
       await data.deleteThread({ threadId });
       return {};
     }),
-    signal: unary(({ threadId, name, payload, idempotencyKey, context, runId }, { known }) =>
+    signal: unary(({ threadId, name, payload, encoded, idempotencyKey, context, runId }, { known }) =>
       data.signal({
         threadId,
         runId,
         name,
         idempotencyKey,
-        payload: payload && jsonFromWire("payload", payload),
+        ...(encoded.length > 0 ? { encoded } : { payload: payload && jsonFromWire("payload", payload) }),
         context: { ...contextFromWire(context), ...known },
       }),
     ),
