@@ -1,0 +1,14 @@
+/** Tells the failures of calls from the engine's ways of stopping them. */
+import type { AgentmaticError } from "../../errors.ts";
+import { isControlFlowException, isHaltingRefusal, isReplayRefusal } from "../scope/control-flow-exceptions.ts";
+
+/** Whether this is an outcome of a call. */
+export function isFailure(thrown: unknown): boolean {
+  return !isControlFlowException(thrown) && !isRefusal(thrown);
+}
+
+/** The refusal of a child run is an ordinary failure for its parent, unless other code can continue the child. */
+export function isRefusal(thrown: unknown): boolean {
+  if (isHaltingRefusal(thrown)) return true;
+  return isReplayRefusal(thrown) && (thrown as AgentmaticError).details.childRunId === undefined;
+}
