@@ -4,6 +4,7 @@ import { Buffer } from "node:buffer";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { Admitted, TransactionalAdmission } from "../../../src/run/store/run-store-interface.ts";
 import { type AdmitEntry, admitParameters } from "../batching/statement-parameters.ts";
+import { admitTables } from "../sql/runs.ts";
 import type { StoreContext } from "../store-context.ts";
 
 /** The server joins these words. Some drivers quote the statement in every error, so it must not contain the joined text. */
@@ -38,15 +39,19 @@ export async function admitInTransaction(
  * The statement has no parameters and returns no rows, so it needs no code for any driver. It therefore raises an error unless the
  * run is stored, which also keeps the application's own writes from committing alone. A run that has no submission hash, such as one
  * from the runs API, is compared by its input.
+ *
+ * It is plain SQL, because `pg_stat_statements` would keep a `DO` block with all its values. Plain SQL cannot raise an error, so the
+ * statement casts the message to a number.
  */
 function buildStatement(
-  { statements, schema }: StoreContext,
+  { schema }: StoreContext,
   storeId: string,
   { documents, submissionHashes }: TransactionalAdmission,
   entry: AdmitEntry,
 ): string {
   const values = admitParameters([entry]) as (string | Uint8Array)[];
-  const declare = (value: string | Uint8Array) => `value_${values.push(value)}`;
+  const given = (number: number | string) => `(SELECT value_${number} FROM given)`;
+  const declare = (value: string | Uint8Array) => given(values.push(value));
   const runId = declare(entry.spec.runId);
   const specHas = (text: string) => `position(${declare(Buffer.from(text))} in s.spec) > 0`;
   const hasSameInput = `${specHas(entry.spec.inputHash)} AND NOT ${specHas('"submissionHash":')}`;
@@ -55,29 +60,32 @@ function buildStatement(
     : specHas(entry.spec.inputHash);
   // A residency rule or audit record outlives its thread, and must not be replaced by that of a run which reuses the ID.
   const writes = documents.map(
-    ({ key, version, value }) => `INSERT INTO ${schema}.documents (key, version, value)
-        VALUES (${[key, version, value].map(declare).join(", ")}) ON CONFLICT (key) DO NOTHING;`,
+    ({ key, version, value }, index) => `document_${index} AS (INSERT INTO ${schema}.documents (key, version, value)
+      SELECT ${[key, version, value].map(declare).join(", ")} FROM admitted ON CONFLICT (key) DO NOTHING)`,
   );
-  const body = `IF (SELECT store_id FROM (${statements.identity}) identity) IS DISTINCT FROM ${declare(storeId)} THEN
-      RAISE 'agentmatic: this transaction is not in the database of the app''s store';
-    END IF;
-    ${statements.admit.reject.replaceAll(/\$(\d+)/g, "value_$1")} INTO admitted_row;
-    IF admitted_row.tickets IS NOT NULL THEN
-      ${writes.join("\n      ")}
-    ELSIF NOT EXISTS (SELECT FROM ${schema}.specs s WHERE s.run_id = ${runId} AND (${isSame})) THEN
-      RAISE '${conflictWords[0]} %', '${conflictWords[1]}' USING ERRCODE = 'unique_violation';
-    END IF;`;
-  return `DO $$ DECLARE admitted_row record;
-    ${values.map((value, index) => `value_${index + 1} ${toConstant(value)};`).join("\n    ")}
-  BEGIN
-    ${body}
-  END $$`;
+  // The statement's snapshot lacks a run that was committed while it waited for the thread. Only an upsert can read that run.
+  // If there is none, the empty row matches nothing, and the error removes it.
+  const winner = `winner AS (INSERT INTO ${schema}.specs AS s (run_id, spec, input)
+      SELECT run_id, '', '' FROM entry WHERE NOT EXISTS (SELECT FROM admitted)
+      ON CONFLICT (run_id) DO UPDATE SET from_checkpoint_id = s.from_checkpoint_id RETURNING s.spec)`;
+  const verdict = `verdict AS MATERIALIZED (SELECT CASE
+      WHEN (SELECT store_id FROM ${schema}.meta) IS DISTINCT FROM ${declare(storeId)}
+        THEN 'agentmatic: this transaction is not in the database of the app''s store'
+      WHEN NOT EXISTS (SELECT FROM admitted) AND NOT EXISTS (
+        SELECT FROM (SELECT spec FROM ${schema}.specs WHERE run_id = ${runId} UNION ALL SELECT spec FROM winner) s
+        WHERE ${isSame})
+        THEN '${conflictWords[0]} ' || '${conflictWords[1]}' END AS problem)`;
+  const admission = admitTables(schema, false).replaceAll(/\$(\d+)/g, (_match, number: string) => given(number));
+  const constants = values.map((value, index) => `${toConstant(value)} AS value_${index + 1}`);
+  return `WITH given AS MATERIALIZED (SELECT ${constants.join(",\n      ")}),
+    ${[admission, ...writes, winner, verdict].join(",\n    ")}
+    SELECT problem::integer FROM verdict WHERE problem IS NOT NULL`;
 }
 
 /** Hexadecimal digits mean the same to every driver and under every server setting, so a value can never become SQL. */
 function toConstant(value: string | Uint8Array): string {
   const bytes = `decode('${Buffer.from(value).toString("hex")}', 'hex')`;
-  return typeof value === "string" ? `text := convert_from(${bytes}, 'UTF8')` : `bytea := ${bytes}`;
+  return typeof value === "string" ? `convert_from(${bytes}, 'UTF8')` : bytes;
 }
 
 /** An ORM wraps the driver's error in its own. */

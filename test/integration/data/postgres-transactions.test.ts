@@ -108,6 +108,29 @@ describe("a run that is submitted in a transaction", () => {
     }),
   );
 
+  it("has one query ID whatever its values, so pg_stat_statements keeps none of them", async () => {
+    const { graphs } = await start();
+    const queryIds: unknown[] = [];
+    await sql.begin(async (tx) => {
+      await tx`set local compute_query_id = on`;
+      const transaction = async (text: string) => {
+        const [row] = await tx.unsafe(`explain (analyze, verbose, format json) ${text}`);
+        queryIds.push(row!["QUERY PLAN"][0]["Query Identifier"]);
+      };
+      for (const user of ["mia", "benjamin"]) await graphs.echo.submit(`to ${user}`, { user, transaction });
+    });
+    expect(queryIds).toEqual([expect.any(Number), queryIds[0]]);
+  });
+
+  it("is refused if another run keeps the thread of its ID busy", async () => {
+    const { graphs } = await start();
+    await sql`insert into agentmatic.threads (thread_id, epoch, held_by, seq, active_run, waiting, tickets, touched_ms, touched_hour)
+      values ('busy', 0, '', 0, 'other', 0, 1, 0, 0)`;
+    const submitting = sql.begin((tx) => graphs.echo.submit("x", { runId: "busy", ...within(tx) }));
+    await expect(submitting).rejects.toEqual(errorWith("AlreadyExists"));
+    expect(await sql`select from agentmatic.specs where run_id = 'busy'`).toHaveLength(0);
+  });
+
   it("is adopted by another replica if its caller dies after the commit", async () => {
     const caller = await start();
     await sql.begin(async (tx) => {
