@@ -37,9 +37,12 @@ export class OpenCalls {
     return this.activeCount === 0 && !this.held;
   }
 
-  /** Gives a call its place in the order of outcomes, unless it has one. */
+  /** Gives a call its place in the order of outcomes, unless it has one, and its time. */
   takeSeq(call: Call): number {
     if (call.seq === undefined) this.queue.push(Object.assign(call, { seq: this.#log.nextSeq() }));
+    const { body, options } = this.#attempt;
+    if (body && !call.isReplayed && call.fields.atMs === undefined)
+      call.fields = { ...call.fields, atMs: call.fields.untilMs ?? options.scope.ports.clock.wallMs() };
     return call.seq!;
   }
 

@@ -1,0 +1,38 @@
+/** Tells a workflow's body, which is its code outside its tasks, from other code with the same `ctx`. It needs no second async context. */
+import { asyncContext, contextStorage, type NodeContext, runInContext } from "./node-context.ts";
+
+/** What the kernel of replay tells the body of a stored workflow. */
+export interface WorkflowBody {
+  /** Called before each durable call. An error closes the function instead. */
+  beforeCall(): Error | undefined;
+  /** Called before the function gets an outcome. `atMs` is when that was stored, and is undefined for an answer. */
+  onOutcome(slot: string, atMs: number | undefined): void;
+}
+
+/** What the async context holds instead of a bare context. */
+export interface ContextFrame {
+  readonly frameContext: NodeContext;
+  readonly body?: WorkflowBody | undefined;
+}
+
+/** Like `runInContext`, for the function of a workflow. */
+export function runInBody<T>(context: NodeContext, body: WorkflowBody, run: () => T): T {
+  const storage = asyncContext() && contextStorage();
+  const frame: ContextFrame = { frameContext: context, body };
+  return storage ? storage.run(frame, run) : runInContext(context, run);
+}
+
+export function currentBody(): WorkflowBody | undefined {
+  return currentFrame()?.body;
+}
+
+/** Calls `run` with the current context, but not as part of a body. */
+export function outsideBody<T>(run: () => T): T {
+  const frame = currentFrame();
+  return frame?.body ? runInContext(frame.frameContext, run) : run();
+}
+
+function currentFrame(): ContextFrame | undefined {
+  const value = contextStorage()?.getStore();
+  return value?.frameContext ? (value as ContextFrame) : undefined;
+}
