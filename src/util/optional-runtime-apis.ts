@@ -32,6 +32,12 @@ export function findNodeModule<Module>(name: `node:${string}`): Module | undefin
   return globals.navigator?.userAgent.startsWith("Node.js") ? findBuiltinModule<Module>(name) : undefined;
 }
 
+/** Returns undefined on workerd, whose `process.nextTick` only queues a microtask. */
+export function findNextTick(): ((run: () => void) => void) | undefined {
+  if (globals.navigator?.userAgent === "Cloudflare-Workers") return undefined;
+  return findBuiltinModule<{ nextTick(run: () => void): void }>("node:process")?.nextTick;
+}
+
 /** Returns undefined if the variable is unset or blank, or if Deno would have to ask for permission to read it. */
 export function readEnvironmentVariable(variable: string): string | undefined {
   return (isGranted({ name: "env", variable }) && globals.process?.env?.[variable]?.trim()) || undefined;
