@@ -179,6 +179,16 @@ export const pausingPrograms: Readonly<Record<string, PausingProgram>> = {
     effects: ["alice", "bob"],
   },
 
+  "a finished subgraph before a question": {
+    pauses: 1,
+    define({ api, effect }) {
+      const contract = api.entrypoint("contract", (name: string) => effect(name));
+      return async (ctx) => [await ctx.invoke(contract, "draft"), ctx.interrupt("sign")];
+    },
+    output: ["draft", "yes to sign"],
+    effects: ["draft"],
+  },
+
   "signals in a loop": {
     since: "0.2.0",
     pauses: 2,

@@ -16,6 +16,8 @@ export interface ThreadOptions {
   /** Receives the names of the side effects. */
   readonly effects: string[];
   readonly replay?: "strict" | undefined;
+  /** Receives the reasons of this checkout's warnings. */
+  readonly warnings?: unknown[];
 }
 
 /** The value of a wait's interrupt. The programs' questions are strings, which have neither field. */
@@ -28,7 +30,7 @@ const threadId = "thread";
 
 export async function openInRelease(release: Release, options: ThreadOptions) {
   const api = await loadPublicApi(checkoutRelease(release), [".", "./node", "./postgres", "./redis", "./sqlite"]);
-  (api as unknown as { install(): void }).install();
+  (api as unknown as { install?(): void }).install?.();
   const checkpointer = options.store.open(api);
   await checkpointer.setup();
   // A sleep that begins on this clock is over by the time this checkout looks at it. With `sync`, the store's clock is not used.
@@ -51,7 +53,7 @@ export async function openInApp(options: ThreadOptions) {
     graphs: defineGraphs(api, options),
     store,
     region,
-    logger: { log() {} },
+    logger: { log: (_level, _text, fields) => fields?.reason && options.warnings?.push(fields.reason) },
   });
   await app.start();
   return {

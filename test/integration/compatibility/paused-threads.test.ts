@@ -29,13 +29,14 @@ describe.each(releases)("a thread that release %s left paused", (release) => {
   );
 
   test.each(finishing)("finishes on $kind: $name, at pause $pause", async ({ kind, program, pause }) => {
-    const options = { store: await createStore(kind), program, effects: [] };
+    const options = { store: await createStore(kind), program, effects: [], warnings: [] };
     await leavePaused(release, options, pause);
 
     await using current = await openInApp(options);
     for (let ended = pause; ended <= program.pauses; ended++) await current.endPause();
     expect(await current.readOutput()).toEqual(program.output);
     expect(options.effects.toSorted()).toEqual(program.effects.toSorted());
+    expect(options.warnings).not.toContain("replay-call-skipped");
   });
 
   test.each(halting)("halts on $kind: $name, at pause $pause", async ({ kind, program, pause }) => {

@@ -1,7 +1,7 @@
 /** A parent stays in memory, without its slot, while its children are quick. */
 
 import { expect, onTestFinished, test, vi } from "vitest";
-import { CompiledGraph, entrypoint, type NodeRunContext } from "../../../src/mod.ts";
+import { CompiledGraph, entrypoint, MemorySaver, type NodeRunContext } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { maxChildren } from "../../../src/run/request/child-options.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
@@ -57,11 +57,26 @@ test("a node's timeout stops while it waits for a child", async () => {
   expect(await result).toBe(1);
 });
 
-test("a call beyond the limit of children fails at once", async () => {
-  const { result } = startParent((ctx) =>
-    Promise.all(range(maxChildren + 1).map((n) => ctx.runChild(slow, { n, ms: 1 }))),
-  );
+test("the calls beyond the limit of children share one error, so that a large table cannot exhaust the heap", async () => {
+  const { result } = startParent(async (ctx) => {
+    const calls = range(5 * maxChildren).map((n) => ctx.runChild(slow, { n, ms: 1 }));
+    const errors = new Set(await Promise.all(calls.slice(maxChildren).map((call) => call.catch((thrown) => thrown))));
+    throw errors.size === 1 ? [...errors][0] : new Error("Each call has its own error");
+  });
   await expect(result).rejects.toMatchObject({ cause: { code: "ResourceExhausted" } });
+});
+
+test("the requests to the store do not grow with the square of a function's failed calls", async () => {
+  const saver = new MemorySaver();
+  const putWrites = vi.spyOn(saver, "putWrites");
+  const count = 200;
+  const parent = entrypoint("parent", (_: unknown, ctx) =>
+    Promise.all(range(count).map((n) => ctx.runChild(slow, { n, ms: 1 }, { priority: "high" }))),
+  );
+  const app = await inApp({ parent, slow }, saver);
+  await expect(app.graphs.parent.invoke({}, { threadId: "t" })).rejects.toThrow("priority");
+  const named = putWrites.mock.calls.flatMap(([requests]) => requests.flatMap(({ afterWrites = [] }) => afterWrites));
+  expect(named.length).toBeLessThan(10 * count);
 });
 
 async function deploy(parent: { readonly plan: CompiledGraph["plan"] }, workers: number) {

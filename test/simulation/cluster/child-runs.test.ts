@@ -48,6 +48,7 @@ function start(seed: number) {
     graphs: [tree, branch, leaf, listener, endless, racer].map(({ plan }) => plan),
     slots: 1,
   });
+  cluster.checkAtRandomMoments(seed);
   const runs = () => [...cluster.world.store.runs.values()];
   return { sim, cluster, runs, saver: cluster.world.open(), chaos: cluster.runChaos() };
 }

@@ -56,6 +56,7 @@ const seeds = replayed === undefined ? Array.from({ length: isLong ? 100 : 10 },
 test.each(seeds)("every wait ends, and no signal is lost, repeated or reordered (seed %i)", async (seed) => {
   const sim = new Simulator(generator(seed));
   const cluster = new ChaoticCluster(sim, { graphs: [plan, jobs] });
+  cluster.checkAtRandomMoments(seed);
   const clients = threadIds.map(async (threadId) => {
     await cluster.call((api) => api.submit({ graph: "waits", runId: threadId, maxAttempts: 100 }));
     for (const payload of payloads) {
@@ -92,6 +93,7 @@ test.each(seeds)("every wait ends, and no signal is lost, repeated or reordered 
 test.each(seeds)("every run behind a sleep gets its turn, once and in order (seed %i)", async (seed) => {
   const sim = new Simulator(generator(seed));
   const cluster = new ChaoticCluster(sim, { graphs: [plan, jobs] });
+  cluster.checkAtRandomMoments(seed);
   const [threads, numbers] = [threadIds.slice(0, 2), [1, 2, 3, 4, 5]];
   const clients = threads.map(async (threadId) => {
     for (const job of numbers) {

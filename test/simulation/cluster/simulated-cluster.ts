@@ -298,7 +298,7 @@ export class InvariantChecker {
   #checkCommit({ fence, checkpoint, commitId, writes = [] }: Parameters<Saver["commit"]>[0][number]): void {
     for (const write of writes) if (write.kind === "done") this.#markStored(`${fence.threadId} ${write.taskId}`);
     if (!checkpoint) return;
-    const key = `${fence.threadId} ${checkpoint.checkpointId}`;
+    const key = `${fence.threadId} ${checkpoint.ns}${checkpoint.checkpointId}`;
     const other = this.#commits.get(key);
     if (other !== undefined && other !== commitId) this.#sim.reportProblem(`superstep ${key} was committed twice`);
     this.#commits.set(key, commitId);

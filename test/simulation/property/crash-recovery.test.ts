@@ -1,9 +1,10 @@
 // A run that crashes at any point and resumes must produce the same result as an undisturbed run.
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import type { Durability } from "../../../src/mod.ts";
+import type { Durability, Saver } from "../../../src/mod.ts";
 import { checkCrashes, type Question, virtualPorts } from "../../../src/testing/mod.ts";
-import { isLong, replayable } from "../../support/seed.ts";
+import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
+import { generator, isLong, replayable } from "../../support/seed.ts";
 import { EffectTracker } from "./effect-tracker.ts";
 import { build, type GraphDescription, graphArb, type NodeDescription } from "./random-graphs.ts";
 
@@ -13,8 +14,30 @@ function resumeValueFor(interrupts: readonly Question[]): unknown {
   return all.length === 1 ? all[0]![1] : Object.fromEntries(all);
 }
 
-async function check(description: GraphDescription, durability: Durability) {
+/** Starts the deploy check at some of the commits. It has its own copy of the graph, whose effects do not count. */
+function withDeployChecks(
+  open: () => Saver,
+  description: GraphDescription,
+  random: () => number,
+  checks: Promise<string[]>[],
+) {
+  return () => {
+    const saver = open();
+    const commit = saver.commit.bind(saver);
+    saver.commit = (...args) => {
+      if (random() < 0.03) {
+        const [{ plan }, ports] = [build(description, new EffectTracker()), virtualPorts()];
+        checks.push(ports.settle(checkUnchangedCode([plan], open(), ports)));
+      }
+      return commit(...args);
+    };
+    return saver;
+  };
+}
+
+async function check(description: GraphDescription, durability: Durability, random = generator(1)) {
   const tracker = new EffectTracker();
+  const deployChecks: Promise<string[]>[] = [];
   const report = await checkCrashes({
     // Each simulated process builds its own graph.
     graph: () => build(description, tracker),
@@ -22,10 +45,11 @@ async function check(description: GraphDescription, durability: Durability) {
     answers: resumeValueFor,
     durability,
     ports: () => virtualPorts({ seed: 1 }),
-    store: () => tracker.store(),
+    store: () => withDeployChecks(tracker.store(), description, random, deployChecks),
     reset: () => tracker.clear(),
     effects: () => tracker.effects(durability === "sync"),
   });
+  expect((await Promise.all(deployChecks)).flat()).toEqual([]);
   // Checking the last crash is enough, because `checkCrashes` requires the same effects from all of them.
   expect(tracker.effects(durability === "sync")).toMatchObject({ unstableKeys: [], ranAgain: [] });
   if (durability === "sync") expect(tracker.notStored).toEqual([]);
@@ -41,11 +65,11 @@ test.each<[Durability, number]>([
   "%s durability: %i random graphs recover from a crash before and after every write",
   { timeout: isLong ? 3_000_000 : 300_000 },
   async (durability, graphs) => {
-    await replayable(async (_random, seed) => {
+    await replayable(async (random, seed) => {
       const total = { graphs: 0, tasks: 0, writes: 0, kills: 0, begunAgain: 0 };
       const statuses: Record<string, number> = {};
       const property = fc.asyncProperty(graphArb(1), async (description) => {
-        const report = await check(description, durability);
+        const report = await check(description, durability, random);
         total.graphs++;
         total.kills += report.cuts;
         for (const key of ["tasks", "writes", "begunAgain"] as const) total[key] += report[key];
