@@ -199,6 +199,6 @@ function isWorkflowBody({ outer, options: { location } }: TaskAttempt): boolean 
 function replacedError({ request, missing }: Hold): AgentmaticError {
   const [finished] = missing.values();
   const name = request.series?.[0] === "child" ? request.series[1] : request.name;
-  const text = `${describeCall(request)} is new, and the code has not reached the finished call "${finished!.name}". If it replaces that call, its work would be done twice: put the change behind ctx.patched() or roll back. If it is an addition, set addedTasks: [${JSON.stringify(name)}]. Nothing is lost, and a retry then continues the run.`;
+  const text = `${describeCall(request)} has not run yet, and the code has not reached the finished call "${finished!.name}". If it replaces that call, its work would be done twice: put the change behind ctx.patched() or roll back. If it is an addition, or that call was removed, set addedTasks: [${JSON.stringify(name)}]. Nothing is lost, and a retry then continues the run.`;
   return refusal("replay-call-replaced", text);
 }
