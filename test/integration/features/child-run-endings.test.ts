@@ -20,16 +20,15 @@ describe("a retry while the cancelled child is still cleaning up", () => {
         return "shipped";
       },
     );
-    const order = workflow({ name: "order", cleanup: () => void events.push("refunded") }, (_: unknown, ctx) =>
-      body(ctx),
-    );
+    // A cleanup handler of the parent would wait for the child.
+    const order = workflow("order", (_: unknown, ctx) => body(ctx));
     const app = await inApp({ order, ship }, new MemorySaver(), ports);
     const run = await ports.settle(app.graphs.order.submit(1));
     await ports.advance(10_000);
     await ports.settle(run.cancel());
     await ports.settle(run.result()).catch(() => undefined);
     await ports.settle(run.retry({ afterCleanup: true }));
-    expect(events).toEqual(["refunded"]);
+    expect(events).toEqual([]);
     return { ports, events, run };
   }
   const startOnly = async (ctx: NodeRunContext) => {
@@ -43,13 +42,13 @@ describe("a retry while the cancelled child is still cleaning up", () => {
   ])("continues a child that the parent awaits %s", async (_how, cleanupMs) => {
     const { ports, events, run } = await cancelAndRetry(cleanupMs, (ctx) => ctx.runChild("ship", 1));
     expect(await ports.settle(run.result())).toBe("shipped");
-    expect(events).toEqual(["refunded", "voided", "sent"]);
+    expect(events).toEqual(["voided", "sent"]);
   });
 
   test("continues a child that the parent has only started", async () => {
     const { ports, events, run } = await cancelAndRetry(25_000, startOnly);
     await ports.settle(run.result());
-    expect(events).toEqual(["refunded", "voided", "sent"]);
+    expect(events).toEqual(["voided", "sent"]);
   });
 
   test("is withdrawn by a second cancellation", async () => {
@@ -57,7 +56,7 @@ describe("a retry while the cancelled child is still cleaning up", () => {
     await ports.advance(1_000);
     await ports.settle(run.cancel());
     await ports.advance(200_000);
-    expect(events).toEqual(["refunded", "refunded", "voided"]);
+    expect(events).toEqual(["voided"]);
   });
 });
 

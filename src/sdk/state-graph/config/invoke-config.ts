@@ -102,7 +102,9 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
 }
 
 /** Options for `submit`. Without a `threadId`, the run gets a thread of its own. A `runId` makes the call idempotent. */
-export interface SubmitOptions extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number]>, StartOptions {
+export interface SubmitOptions extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number] | "user">, StartOptions {
+  /** The person that the run acts for, or `null` for nobody. Default: the user of the run that makes the call, if any. */
+  user?: string | null | undefined;
   /**
    * Stores the run in your open transaction on the store's Postgres database, so that it exists only if that commits. The function
    * must execute one statement without parameters, as in `(text) => client.query(text)`. It cannot be combined with `threadId`.

@@ -3,6 +3,7 @@
 import { type Ports, sleep } from "../../../ports.ts";
 import { submittedRunId } from "../../../run/chain-links.ts";
 import type { ParentRef, RunRecord } from "../../../run/run-record.ts";
+import type { ZonedDocuments } from "../../../run/store/document-index.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { ChildLog } from "./child-log.ts";
 
@@ -17,15 +18,28 @@ export async function awaitDescendants(saver: Saver, { spec, state }: RunRecord,
   if (state.status !== "cancelled" && !state.cancelRequested) return;
   const untilMs = ports.clock.monotonicMs() + maxWaitMs;
   const hasTime = () => ports.clock.monotonicMs() < untilMs;
-  const awaitChildren = async (parent: ParentRef): Promise<void> => {
-    const log = await ChildLog.open(saver, parent, ports);
-    const attached = () => log.state.children.filter(({ start }) => !start.detached);
-    while (hasTime() && attached().some(({ end }) => !end)) {
-      await sleep(ports.timers, checkIntervalMs);
-      await log.refresh();
-    }
-    for (const child of attached())
-      if (child.cancelled && hasTime()) await awaitChildren({ threadId: log.idOf(child), runId: log.idOf(child) });
-  };
-  await awaitChildren({ threadId: spec.threadId, runId: submittedRunId(spec) }).catch(() => undefined);
+  const parent = { threadId: spec.threadId, runId: submittedRunId(spec) };
+  await awaitChildren(saver, parent, ports, hasTime).catch(() => undefined);
+}
+
+/** Polls the logs of a parent's attached descendants while `mayWait` allows it. Resolves with whether all have ended. */
+export async function awaitChildren(
+  store: ZonedDocuments,
+  parent: ParentRef,
+  ports: Ports,
+  mayWait: () => boolean,
+): Promise<boolean> {
+  const log = await ChildLog.open(store, parent, ports);
+  const attached = () => log.state.children.filter(({ start }) => !start.detached);
+  while (attached().some(({ end }) => !end)) {
+    if (!mayWait()) return false;
+    await sleep(ports.timers, checkIntervalMs);
+    await log.refresh();
+  }
+  // A halted child keeps its children.
+  for (const child of attached().filter(({ end }) => end?.status !== "succeeded" && end?.haltedAtMs === undefined)) {
+    const id = log.idOf(child);
+    if (!mayWait() || !(await awaitChildren(store, { threadId: id, runId: id }, ports, mayWait))) return false;
+  }
+  return true;
 }
