@@ -12,6 +12,7 @@ import { tenantOf } from "../../run/owner.ts";
 import { checkKinds, checkOneOf } from "../../run/request/field-validators.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
+import { timeOfScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
 import { pickRunOptions } from "../../run/request/run-options.ts";
 import { checkSettings } from "../../run/request/run-settings.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
@@ -20,6 +21,7 @@ import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts"
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
+import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
 import { checkDeclaredInput } from "./operations/check-declared-schemas.ts";
 import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
 import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
@@ -114,7 +116,9 @@ export class RunStarter {
     // A graph that encodes its own requests has checked its submissions, and also sends the wake runs of held input.
     if (request.kind === "input" && !options.encoded && request.fromCheckpointId === undefined)
       await this.#refuseWaitingThread(request);
-    return await this.accept(request);
+    if (!request.deletionMarkers) return await this.accept(request);
+    const tickSettings = { ...decodeSettings(request), scheduledAtMs: timeOfScheduledRun(runId!) };
+    return await this.accept({ ...request, settings: encodeValue(tickSettings, "settings") });
   }
 
   #refuseWaitingThread(request: BoundRequest): Promise<void> {
