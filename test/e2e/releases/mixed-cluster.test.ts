@@ -75,7 +75,7 @@ test.each(sampled(killedRuns))(
     await cluster.startWorker(previousRelease, second);
     await worker.kill();
 
-    const namesRelease = async () => /agentmatic-0\.7|release 0\.6/.test((await runs.get("r")).waiting?.message ?? "");
+    const namesRelease = async () => /agentmatic-0\.8|release 0\.7/.test((await runs.get("r")).waiting?.message ?? "");
     await until(namesRelease, { what: "the reason for the wait", timeoutMs });
     cluster.finishPacking();
     await cluster.startWorker("current", first);

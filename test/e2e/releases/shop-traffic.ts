@@ -57,10 +57,11 @@ export class Traffic {
   async call<Method extends keyof RunsApi>(method: Method, argument: unknown, backends = this.#deployment.backends) {
     const send = async () => {
       if (this.#isDisposed) throw new Error("The test has ended.");
-      const { address, label } = backends[Math.floor(this.#random() * backends.length)]!;
-      // Release 0.6 stays with a run through its pauses only if it is told to follow.
-      const args = method === "wait" && label!.startsWith("previous") ? [argument, { follow: true }] : [argument];
-      const reply = await fetch(`http://${address}/${String(method)}`, { method: "POST", body: JSON.stringify(args) })
+      const { address } = backends[Math.floor(this.#random() * backends.length)]!;
+      const reply = await fetch(`http://${address}/${String(method)}`, {
+        method: "POST",
+        body: JSON.stringify([argument]),
+      })
         .then((response) => response.json() as Promise<{ value?: unknown; error?: { code: string } }>)
         .catch(() => undefined);
       return reply?.error?.code !== "Unavailable" && reply;

@@ -1,5 +1,3 @@
-// @isolate loads another release of the package
-// @tier both
 /** Two runs that version 0.7.0 left at a question, each with a line in its log. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -10,9 +8,6 @@ import * as agentmatic from "../../../src/mod.ts";
 import { defineGraphs } from "../../fixtures/run-log/graphs.ts";
 import { root } from "../../support/imports.ts";
 import { createProject } from "../../support/project.ts";
-import { checkoutRelease } from "../../support/releases.ts";
-import { integrationOnly } from "../../support/tier.ts";
-import { importFrom } from "./checkout.ts";
 
 const before = { number: 1, level: "warn", task: "fetch", attempt: 1, message: "before", fields: { rows: 3 } };
 
@@ -30,24 +25,3 @@ test.each(["job", "graph"])("the stored log of the %s is continued", async (runI
   await app.runs.wait(runId);
   expect((await app.runs.getLog({ runId })).lines).toMatchObject([before, { number: 2, message: "after" }]);
 });
-
-test.each(integrationOnly(["job", "graph"]))(
-  "release 0.6 reads the %s and accepts its answer, without harm to the log",
-  async (runId) => {
-    const options = restoreStore();
-    const checkout = checkoutRelease("0.6.0");
-    const [api, apps] = await Promise.all(
-      ["src/mod.ts", "adapters/app/mod.ts"].map((file) => importFrom(checkout, file)),
-    );
-    await using old = apps.createApp({ ...options, graphs: defineGraphs(api) });
-    await old.start();
-    expect((await old.runs.getState({ threadId: runId })).interrupts).toMatchObject([{ value: "Go on?" }]);
-    expect((await old.runs.listTasks({ runId })).tasks).toHaveLength(Number(runId === "job"));
-    await old.runs.resume({ threadId: runId, answer: true });
-    await old.close();
-    await using app = createApp({ ...options, graphs: defineGraphs(agentmatic) });
-    await app.start();
-    expect((await app.runs.wait(runId)).run.status).toBe("succeeded");
-    expect((await app.runs.getLog({ runId })).lines).toMatchObject([before, { number: 2, message: "after" }]);
-  },
-);

@@ -16,7 +16,7 @@ import { PostgresFixture } from "./postgres/fixture.ts";
 const steps = 500;
 /** The limit on stored bytes per payload byte. */
 const maxRatio = 2;
-/** The limits on what each step's release marker takes, which keeps a process of release 0.6 away from the run. */
+/** The limits on what each step's release marker takes, which keeps a process of release 0.7 away from the run. */
 const markerBytes = { postgres: 500, s3: 150 };
 
 /** Returns the total payload size and each commit's size, in bytes. */

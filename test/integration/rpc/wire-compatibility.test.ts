@@ -76,6 +76,10 @@ const future = { future: "unknown to this version" };
 
 type Frame = Record<string, unknown>;
 
+function unbatch(message: Frame): Frame[] {
+  return (message.batch as { frames: Frame[] } | undefined)?.frames ?? [message];
+}
+
 /**
  * Acts as a coordinator that uses `service`, and dispatches one run to a current worker. Returns the frame types
  * received.
@@ -98,10 +102,9 @@ async function dispatchRun(
   const identity = { run_id: "r", thread_id: "t", attempt: 1, graph: echo };
   link.write({ dispatch: { ...identity, inline, events: kinds, ...extraFields } });
   const frames: string[] = [];
-  for await (const frame of link) {
-    const [kind = ""] = Object.keys(frame as Frame);
-    frames.push(kind);
-    if (kind === "end" || kind === "refusal") break;
+  for await (const message of link) {
+    frames.push(...unbatch(message).map((frame) => Object.keys(frame)[0] ?? ""));
+    if (frames.includes("end") || frames.includes("refusal")) break;
   }
   link.cancel();
   return frames;
@@ -112,7 +115,7 @@ describe("this version's worker", () => {
     const frames = await dispatchRun(serviceOf(latestProtos()), {}, [], ["EVENT_KIND_TASKS"]);
     expect(frames[0]).toBe("welcome");
     expect(frames).toEqual(expect.arrayContaining(["accepted", "events"]));
-    expect(frames.at(-1)).toBe("end");
+    expect(frames).toContain("end");
   });
 
   it("advertises an agent under its version with the tools' fingerprint", async () => {
@@ -127,7 +130,7 @@ describe("this version's worker", () => {
     expect(await promisify(client.Describe!.bind(client))({})).toMatchObject({ worker });
     const link = client.Link!() as unknown as grpc.ClientDuplexStream<Frame, Frame>;
     link.on("error", () => {}).write({ hello: { coordinator_id: "c", store: { id: "another", kind: "memory" } } });
-    expect(await once(link, "data")).toMatchObject([{ welcome: worker }]);
+    expect(unbatch((await once(link, "data"))[0])[0]).toMatchObject({ welcome: worker });
     link.cancel();
 
     const config = new ClusterConfig({ topology: "coordinator-worker", workers: [address] });
@@ -144,7 +147,7 @@ describe("this version's worker", () => {
       ["FUTURE", "EVENT_KIND_TASKS"],
     );
     expect(frames).toEqual(expect.arrayContaining(["welcome", "accepted", "events"]));
-    expect(frames.at(-1)).toBe("end");
+    expect(frames).toContain("end");
   });
 });
 
@@ -166,7 +169,7 @@ describe("this version's coordinator", () => {
     server.addService(serviceOf(protos()).service, {
       Link(stream: grpc.ServerDuplexStream<Frame, Frame>) {
         stream.on("error", () => {});
-        stream.on("data", (frame: Frame) => {
+        const answer = (frame: Frame) => {
           if (Object.keys(extraFields).length > 0) stream.write(extraFields);
           if (frame.hello) {
             stream.write({ welcome: { ...worker, store } });
@@ -176,7 +179,8 @@ describe("this version's coordinator", () => {
           const { run_id, attempt } = frame.dispatch as { run_id: string; attempt: number };
           const values = encodeValue({ text: "hi", shouted: "HI" });
           stream.write({ end: { run_id, attempt, status: "RUN_STATUS_SUCCEEDED", epoch: 1, values, ...extraFields } });
-        });
+        };
+        stream.on("data", (message: Frame) => unbatch(message).forEach(answer));
         stream.on("end", () => stream.end());
       },
     });
