@@ -8,6 +8,7 @@ import { bytesToHex } from "@noble/hashes/utils.js";
 import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import type { ResidencyRule } from "../run-record.ts";
+import { type EarlierReleases, readEarlierReleases } from "../versions/earlier-releases.ts";
 import { baseVersion, servesVersion, toolFingerprint, withFingerprint } from "../versions/graph-version.ts";
 import { type DocumentKey, writeDocument } from "./collections.ts";
 import { eachDocument, readVersionedDocument } from "./document-scans-and-updates.ts";
@@ -74,6 +75,8 @@ export interface CatalogEntry {
   readonly cleanup?: true;
   /** Absent only if a release before 0.7 has registered a graph with positional replay. */
   readonly namedReplay?: true;
+  /** Absent if a release before 0.8 has registered the version. Read it through `readEarlierReleases`. */
+  readonly earlierReleases?: EarlierReleases;
   /** Set for a workflow with a `key`, which only a process with its code can compute. */
   readonly hasKey?: true;
   /** The names in a workflow's `signals`. Absent if it takes any signal, and before release 0.7. */
@@ -195,6 +198,7 @@ export function registerVersion(
     const isCurrent = !given.pending && !(given.preview && catalog.some(({ current, preview }) => current && !preview));
     const entry: CatalogEntry = {
       ...trimToFit(given),
+      earlierReleases: readEarlierReleases(catalog),
       ...(isCurrent && { current: true }),
       ...(retired && !given.pending && { retired }),
     };
@@ -226,6 +230,16 @@ export async function retireVersions(
     return catalog.map((entry) => (matches.includes(entry) ? { ...entry, retired: true } : entry));
   });
   return matches.map((entry) => entry.version);
+}
+
+/** Ends the mixed mode of every graph in the store. */
+export async function markEarlierReleasesStopped(store: DocumentStore, ids: Ids): Promise<void> {
+  for await (const document of eachDocument(store, "graph/", { strict: true })) {
+    const catalog = decodeCatalog(document);
+    const name = catalog.find((entry) => entry.name)?.name;
+    if (name && readEarlierReleases(catalog) === "running")
+      await updateCatalog(store, ids, name, (all) => all.map((entry) => ({ ...entry, earlierReleases: "stopped" })));
+  }
 }
 
 /** Writes nothing if `change` leaves the catalog as it is. */
