@@ -157,7 +157,7 @@ export class AgentmaticError extends Error {
       }
       return new AgentmaticError(fallback, thrown.message || thrown.name, { cause: thrown });
     }
-    return new AgentmaticError(fallback, `a non-error was thrown: ${describe(thrown)}`, { cause: thrown });
+    return new AgentmaticError(fallback, describeNonError(thrown), { cause: thrown });
   }
 
   /** Tests for an `AgentmaticError` from any copy of this package, optionally with one of the given codes. */
@@ -187,6 +187,8 @@ export interface ErrorCause {
   readonly status?: number;
   /** At most 12 frames. */
   readonly stack?: string;
+  /** The classes and fields of what was thrown, in an opaque form from which the SDK rebuilds it. Tenants and end users do not get it. */
+  readonly encoded?: string;
   /** A chain has at most 8 errors. */
   readonly cause?: ErrorCause;
 }
@@ -235,7 +237,17 @@ function isErrorLike(value: unknown): value is Error & { code?: unknown } {
   return typeof value === "object" && value !== null && "message" in value && "name" in value;
 }
 
-function describe(value: unknown): string {
-  if (typeof value === "string") return JSON.stringify(value.slice(0, 200));
-  return value === null ? "null" : typeof value;
+/** Clients such as supabase-js return plain objects as errors. Their other fields may contain state, so only the usual ones are read. */
+function describeNonError(value: unknown): string {
+  if (typeof value === "function") return "a non-error was thrown: a function";
+  if (typeof value === "string") return `a non-error was thrown: ${JSON.stringify(value.slice(0, 2_000))}`;
+  if (typeof value !== "object" || value === null) return `a non-error was thrown: ${String(value)}`;
+  try {
+    const { message, error, code } = value as { message?: unknown; error?: { message?: unknown }; code?: unknown };
+    const text = [message, error?.message, error, code].find((each) => typeof each === "string" && each !== "");
+    if (text) return text as string;
+  } catch {
+    // A getter threw.
+  }
+  return "an object without a message was thrown";
 }

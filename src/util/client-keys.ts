@@ -24,10 +24,21 @@ export function findClientKeys(client: unknown): string[] {
 /** Edits a model's error, which may become the run's and reach its user. Shorter keys are placeholders, such as `none`. */
 export function withoutClientKeys(thrown: unknown, client: unknown): unknown {
   const keys = findClientKeys(client).filter(({ length }) => length >= 6);
-  if (thrown instanceof Error && keys.length > 0)
-    for (const field of ["stack", "message"] as const)
-      Reflect.set(thrown, field, removeKeys(thrown[field] ?? "", keys));
+  if (thrown instanceof Error && keys.length > 0) removeKeysInside(thrown, keys, new Set());
   return thrown;
+}
+
+/** The run's error has the fields and causes too, such as the body of the response. The request is never stored, and may still be in use. */
+function removeKeysInside(holder: object, keys: readonly string[], visited: Set<object>): void {
+  visited.add(holder);
+  for (const name of holder instanceof Error
+    ? ["stack", "message", "cause", ...Object.keys(holder)]
+    : Object.keys(holder)) {
+    const value = /^(?:request|config|options)/.test(name) ? undefined : readProperty(holder, name);
+    if (typeof value === "string") Reflect.set(holder, name, removeKeys(value, keys));
+    const isData = value instanceof Error || Array.isArray(value) || readProperty(value, "constructor") === Object;
+    if (isData && !visited.has(value as object)) removeKeysInside(value as object, keys, visited);
+  }
 }
 
 export function findEnvironmentKeys(): string[] {

@@ -8,3 +8,12 @@ export function readProperty(value: unknown, key: string): unknown {
     return undefined;
   }
 }
+
+/** Like `instanceof`, but returns false instead of throwing for a revoked proxy or a non-class. */
+export function isInstanceOf(thrown: unknown, kind: abstract new (...args: never[]) => unknown): boolean {
+  try {
+    return thrown instanceof kind;
+  } catch {
+    return false;
+  }
+}

@@ -1,12 +1,15 @@
 /** Keeps the latest `ctx.progress` of a stored run until a write takes it along, and recognizes the reports of a replay. */
 
 import { isAfter, type ProgressReport } from "../../run/events/progress-event.ts";
-import type { TaskWrites } from "../../storage/checkpoint/commit-types.ts";
+import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import {
+  buildProgressValueWrite,
   buildProgressWrite,
+  loadProgress,
   type ProgressMark,
-  readProgress,
 } from "../../storage/checkpoint/format/stored-progress.ts";
+import type { Commit, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import type { Journal } from "./checkpoint-journal.ts";
 
 /** The attempt of a node, task or tool. */
 export interface ProgressReporter {
@@ -25,11 +28,15 @@ interface LastReport {
 
 /** A replay repeats the reports of any further functions that are unfinished at once. */
 const maxStoredMarks = 100;
+/** A larger value is stored once, and later checkpoints refer to it. */
+const maxInlineChars = 4_096;
 
 export class ProgressRecorder {
   readonly #chainId: string;
   readonly #epoch: number;
   #latest: ProgressReport | undefined;
+  /** The latest value as JSON, and the checkpoint on which it has been stored by itself. */
+  #value: { readonly json: string; storedAt?: string | undefined } = { json: "" };
   #count = 0;
   #isUnstored = false;
   #isStoring = false;
@@ -44,9 +51,10 @@ export class ProgressRecorder {
   }
 
   /** Continues from the pending writes of the root checkpoint. */
-  restore(writes: readonly TaskWrites[]): void {
-    const stored = readProgress(writes, this.#chainId);
+  async restore(root: StoredCheckpoint, journal: Journal): Promise<void> {
+    const stored = await loadProgress(root, this.#chainId, (checkpointId) => journal.load("", checkpointId));
     if (!stored) return;
+    this.#value = { json: stringifyTagged(stored.value, "progress"), storedAt: stored.valueAt };
     this.#latest = { value: stored.value, position: stored.position };
     this.#lastReports = new Map(stored.marks.map(([taskId, mark]) => [taskId, { mark }]));
   }
@@ -63,7 +71,8 @@ export class ProgressRecorder {
     if (last && isReplayed(last) && !isAfter(mark, last.mark)) return undefined;
     this.#lastReports.set(taskId, { mark, reporter });
     this.#latest = { value, position: [this.#epoch, ++this.#count] };
-    this.#isUnstored = true;
+    const json = stringifyTagged(value, "progress");
+    if (json !== this.#value.json) [this.#value, this.#isUnstored] = [{ json }, true];
     return this.#latest;
   }
 
@@ -77,7 +86,7 @@ export class ProgressRecorder {
    *
    * @param role `checkpoint` if the request creates that checkpoint, and `finish` if it ends the run there.
    */
-  async attachTo<Request extends { readonly writes?: readonly TaskWrites[] }>(
+  async attachTo<Request extends Pick<Commit, "writes" | "finish">>(
     request: Request,
     rootId: string,
     role: "checkpoint" | "finish" | undefined,
@@ -86,11 +95,19 @@ export class ProgressRecorder {
     // Concurrent requests may be stored in any order, so an older report could replace a newer one.
     if (!role && (!this.#isUnstored || this.#isStoring)) return await send(request);
     const marks = this.#listMarks(role === "checkpoint");
-    const write = buildProgressWrite(rootId, { ...this.#latest!, chainId: this.#chainId, marks });
+    const [value, chainId] = [this.#value, this.#chainId];
+    const report = { ...this.#latest!, chainId, marks };
+    const isLarge = value.json.length > maxInlineChars;
+    // A run that pauses or ends takes the value along, because its earlier checkpoints may then be pruned.
+    const isValueStored = value.storedAt !== undefined && (value.storedAt === rootId || !request.finish);
+    const valueAt = isValueStored ? value.storedAt! : rootId;
+    const writes = [buildProgressWrite(rootId, isLarge ? { ...report, value: undefined, valueAt } : report)];
+    if (isLarge && !isValueStored) writes.push(buildProgressValueWrite(rootId, chainId, report.value));
     this.#isUnstored = false;
     this.#isStoring = true;
     try {
-      await send({ ...request, writes: [...(request.writes ?? []), write] });
+      await send({ ...request, writes: [...(request.writes ?? []), ...writes] });
+      if (isLarge && !isValueStored) value.storedAt = rootId;
     } finally {
       this.#isStoring = false;
     }

@@ -1,7 +1,8 @@
 /** Reads from an error how long its service wants the client to wait. */
+
+import { readResponseHeader } from "../../run/errors/http-status.ts";
 import { readProperty } from "../../util/read-property.ts";
 import { hasNoRequestsLeft, isSecondaryRateLimit, unwrapClientError } from "./error-classification.ts";
-import { readResponseHeader } from "./http-status.ts";
 
 /** GitHub asks for at least a minute if the response names no time. */
 const secondaryLimitDelayMs = 60_000;

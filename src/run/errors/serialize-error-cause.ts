@@ -1,6 +1,8 @@
 /** Carries what a node threw to the run's caller, through the store and over the network. */
+
 import { AgentmaticError, type ErrorCause, type ErrorValue, errorValue, isErrorCode } from "../../errors.ts";
 import { removeLikelyKeys } from "../../util/client-keys.ts";
+import { decodeThrown, encodeThrown, maxEncodedChars } from "./copy/encode-thrown.ts";
 
 /** A longer chain of causes is cut in the middle, keeping its outermost and innermost errors. */
 export const maxCauses = 8;
@@ -15,7 +17,7 @@ const maxLineChars = 400;
  */
 export function runErrorValue(error: AgentmaticError): ErrorValue {
   const isFromGraph = error.code === "NodeFailed" || error.code === "InvalidGraph" || "node" in error.details;
-  const cause = isFromGraph ? serializeCause(error.cause) : undefined;
+  const cause = isFromGraph ? serializeWithFields(error.cause) : undefined;
   return cause ? { ...errorValue(error), cause } : errorValue(error);
 }
 
@@ -59,32 +61,44 @@ export function chainCauses(causes: readonly ErrorCause[]): ErrorCause | undefin
   return causes.reduceRight<ErrorCause | undefined>((cause, outer) => (cause ? { ...outer, cause } : outer), undefined);
 }
 
-/** Removes the stack traces from a run's error. They show the server's files, so tenants and end users do not get them. */
+/** Removes stack traces and errors' own fields. They show the server's files and services, so tenants and end users do not get them. */
 export function withoutStacks<Run extends { readonly error?: ErrorValue; readonly rejection?: ErrorValue }>(
   run: Run,
 ): Run {
   const strip = (field: "error" | "rejection") => {
-    const cause = chainCauses(flattenCauses(run[field]?.cause).map(({ stack: _stack, ...fields }) => fields));
+    const causes = flattenCauses(run[field]?.cause);
+    const cause = chainCauses(causes.map(({ stack: _stack, encoded: _encoded, ...fields }) => fields));
     return cause && { [field]: { ...run[field], cause } };
   };
   return { ...run, ...strip("error"), ...strip("rejection") };
 }
 
-/** Copies a thrown value and its causes within fixed size limits. Never throws. */
+/** Describes a thrown value and its causes within fixed size limits. Never throws. */
 export function serializeCause(thrown: unknown): ErrorCause | undefined {
-  const causes: ErrorCause[] = [];
-  const visited = new Set<unknown>();
+  return chainCauses(listCauses(thrown).map(([, fields]) => fields));
+}
+
+/** The innermost errors get the room first, because the outer ones are mostly the engine's wrappers. */
+function serializeWithFields(thrown: unknown): ErrorCause | undefined {
+  let remainingChars = maxEncodedChars;
+  return listCauses(thrown).reduceRight<ErrorCause | undefined>((cause, [value, fields]) => {
+    const encoded = encodeThrown(value, remainingChars);
+    remainingChars -= encoded?.length ?? 0;
+    return { ...fields, ...(encoded && { encoded }), ...(cause && { cause }) };
+  }, undefined);
+}
+
+function listCauses(thrown: unknown): [value: unknown, fields: ErrorCause][] {
+  const causes = new Map<unknown, ErrorCause>();
   try {
     for (let next = thrown; next !== undefined && next !== null; next = (next as Error).cause) {
-      if (visited.has(next) || visited.size === maxVisitedCauses) break;
-      visited.add(next);
-      causes.push(copyFields(typeof next === "object" ? next : { message: String(next) }));
+      if (causes.has(next) || causes.size === maxVisitedCauses) break;
+      causes.set(next, copyFields(typeof next === "object" ? next : { message: String(next) }));
     }
   } catch {
     // A getter threw. The causes read so far are still useful.
   }
-  causes.splice(maxCauses / 2, causes.length - maxCauses);
-  return chainCauses(causes);
+  return [...causes].toSpliced(maxCauses / 2, causes.size - maxCauses);
 }
 
 /** Copies only well-known fields. The errors of HTTP clients also hold request headers, including API keys. */
@@ -116,15 +130,19 @@ function isStatus(value: unknown): value is number {
   return typeof value === "number" && Number.isInteger(value) && value >= 0 && value < 1_000;
 }
 
-function reviveCause(stored: ErrorCause | undefined): Error | undefined {
+function reviveCause(stored: ErrorCause | undefined): unknown {
   if (!stored) return undefined;
-  const { name, message, stack = formatStack(name, message, []), cause, ...fields } = stored;
-  const options = cause && { cause: reviveCause(cause) };
+  const { name, message, stack = formatStack(name, message, []), cause, encoded, ...fields } = stored;
+  const decoded = encoded === undefined ? undefined : decodeThrown(encoded, message);
   const error =
-    name === "AgentmaticError" && isErrorCode(fields.code)
-      ? new AgentmaticError(fields.code, message, options)
-      : new Error(message, options);
-  return Object.assign(error, { name, stack }, fields);
+    decoded ??
+    (name === "AgentmaticError" && isErrorCode(fields.code)
+      ? new AgentmaticError(fields.code, message)
+      : new Error(message));
+  if (!(error instanceof Error)) return error;
+  if (cause) Object.defineProperty(error, "cause", { value: reviveCause(cause), writable: true, configurable: true });
+  const missing = Object.entries({ name, ...fields }).filter(([key]) => !decoded || !(key in error));
+  return Object.assign(error, { stack }, Object.fromEntries(missing));
 }
 
 function formatStack(name: string, message: string, frames: readonly string[]): string {

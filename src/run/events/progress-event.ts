@@ -1,8 +1,8 @@
 /** What `ctx.progress` sends as a `custom` event. */
 import { isObject } from "../request/field-validators.ts";
 
-/** The largest encoded value of `ctx.progress`. Each checkpoint repeats the latest one. */
-export const maxProgressBytes = 4_096;
+/** The largest encoded value of `ctx.progress`. */
+export const maxProgressBytes = 262_144;
 
 export const progressEventType = "agentmatic:progress";
 

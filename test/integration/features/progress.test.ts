@@ -3,6 +3,7 @@ import { describe, expect, it, vi } from "vitest";
 import {
   Annotation,
   Command,
+  END,
   MemorySaver,
   type NodeRunContext,
   type ProgressContext,
@@ -10,9 +11,8 @@ import {
   StateGraph,
   workflow,
 } from "../../../src/mod.ts";
-import { readProgress } from "../../../src/storage/checkpoint/format/stored-progress.ts";
+import { loadProgress, readProgress } from "../../../src/storage/checkpoint/format/stored-progress.ts";
 import { collect } from "../../support/collect.ts";
-import { invalidField } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
 
 const config = { threadId: "t", streamMode: "custom" } as const;
@@ -135,9 +135,99 @@ describe("ctx.progress", () => {
     expect(readProgress([write], "another chain")).toBeUndefined();
   });
 
-  it("streams without a store, and refuses a large value", async () => {
-    const graph = build().compile();
-    expect(await reported(graph.stream({ value: 1 }, { streamMode: "custom" }))).toEqual([1]);
-    await expect(graph.invoke({ value: "x".repeat(5_000) })).rejects.toMatchObject({ cause: invalidField("progress") });
+  it("streams without a store", async () => {
+    expect(await reported(build().compile().stream({ value: 1 }, { streamMode: "custom" }))).toEqual([1]);
+  });
+});
+
+describe("a large value of ctx.progress", () => {
+  const large = "x".repeat(250_000);
+
+  /** Returns a store, and a function that counts the large values which it has been sent. */
+  function watchStore(): [MemorySaver, () => number] {
+    const saver = new MemorySaver();
+    const spies = [vi.spyOn(saver, "putWrites"), vi.spyOn(saver, "commit")];
+    const sent = () => spies.flatMap(({ mock }) => mock.calls.flat(2) as { writes?: { data: Uint8Array }[] }[]);
+    return [
+      saver,
+      () =>
+        sent()
+          .flatMap((request) => request?.writes ?? [])
+          .filter(({ data }) => data.length > large.length).length,
+    ];
+  }
+
+  it("is stored once while it stays the same, through a workflow's tasks and pauses", async () => {
+    const job = workflow("job", async (_: number, ctx) => {
+      for (let round = 0; round < 3; round++) {
+        for (const n of [1, 2]) await ctx.task("step", () => ctx.progress({ large }) ?? n);
+        ctx.interrupt(`go on after ${round}?`);
+      }
+      ctx.progress({ large, done: true });
+    });
+    const [saver, countStored] = watchStore();
+    const { graphs } = await inApp({ job }, saver);
+    await graphs.job.invoke(0, { threadId: "t", runId: "r" });
+    for (let round = 0; round < 3; round++) {
+      expect((await graphs.job.run("r").get()).progress).toEqual({ large });
+      expect(countStored()).toBe(1);
+      await graphs.job.invoke(resume, { threadId: "t" });
+    }
+    expect((await graphs.job.run("r").get()).progress).toEqual({ large, done: true });
+    expect(countStored()).toBe(2);
+  });
+
+  it("is not repeated by a graph's supersteps, and outlasts a restart and the pruning of its checkpoint", async () => {
+    const blocked = Promise.withResolvers<void>();
+    let isFirstProcess = true;
+    const graph = new StateGraph({ count: Annotation<number> })
+      .addNode("step", async ({ count }, ctx) => {
+        if (count === 0) ctx.progress(large);
+        if (count === 10 && isFirstProcess) await new Promise(() => blocked.resolve());
+        return { count: count + 1 };
+      })
+      .addEdge(START, "step")
+      .addConditionalEdges("step", ({ count }) => (count < 20 ? "step" : END))
+      .compile({ name: "graph" });
+    const [saver, countStored] = watchStore();
+    const first = await inApp({ graph }, saver);
+    const run = await first.graphs.graph.submit({ count: 0 }, { threadId: "t" });
+    await blocked.promise;
+    expect((await run.get()).progress).toBe(large);
+    expect(countStored()).toBe(1);
+    await first.close({ drainMs: 0 });
+    isFirstProcess = false;
+    const continued = (await inApp({ graph }, saver)).graphs.graph.run(run.id);
+    await continued.result();
+    await saver.prune({ threadId: "t" });
+    expect((await continued.get()).progress).toBe(large);
+    expect(countStored()).toBe(2);
+  });
+
+  it.each([270_000, 20_000_000])("is dropped with one line in the run's log at %i bytes", async (size) => {
+    const job = workflow("job", async (_: number, ctx) => {
+      ctx.progress("small");
+      for (const letter of "ab") await ctx.task("step", () => ctx.progress(letter.repeat(size)));
+      return "done";
+    });
+    const app = await inApp({ job });
+    const run = await app.graphs.job.submit(0);
+    await run.result();
+    expect(await run.get()).toMatchObject({ output: "done", progress: "small" });
+    expect((await app.runs.getLog({ runId: run.id })).lines).toMatchObject([
+      { level: "warn", message: expect.stringContaining("ctx.progress") },
+    ]);
+  });
+
+  it("is read as release 0.8 has stored it", async () => {
+    const read = (taskId: string, file: string) => {
+      const data = new Uint8Array(readFileSync(new URL(`../../fixtures/large-progress/${file}`, import.meta.url)));
+      return { checkpoint: { checkpointId: file }, writes: [{ taskId, data }] } as never;
+    };
+    const load = async (id: string) => (id === "c1" ? read("__progress_value__", "value.bin") : undefined);
+    expect(await loadProgress(read("__progress__", "report.bin"), "r", load)).toMatchObject({
+      value: "x".repeat(5_000),
+      position: [1, 3],
+    });
   });
 });

@@ -74,9 +74,14 @@ export async function runModelTurn(
   let stepDetails: StepDetails | undefined;
   const send = async (first: ModelRequestOptions, request: ModelRequest, stream: AssistantMessageStream) => {
     await usage.checkBudget(first.price);
-    usage.checkRunBudget(first.price);
     const others = fallbacks.map((fallback) => switchModel(first, fallback));
-    const response = await requestWithFallbacks([first, ...others], request, stream, context);
+    const response = await usage.send({
+      request,
+      models: [first, ...others],
+      signal: context.signal,
+      send: () => requestWithFallbacks([first, ...others], request, stream, context),
+      usageOf: ({ usage }) => usage,
+    });
     usage.record(stream.id, response.usage, response.result.usage);
     if (requestedChatDetails(context)?.steps) stepDetails = addToStep(stepDetails, response, first, context);
     return response;

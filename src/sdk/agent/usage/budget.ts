@@ -30,8 +30,10 @@ export function effectiveBudget(
 }
 
 /** Returns the least that is left of several budgets, which is infinite for a kind that none of them limits. */
-export function remainingBudget(...budgets: (readonly [Budget | undefined, UsageCounts])[]): Required<Budget> {
-  const left = (kind: keyof Budget, spent: (used: UsageCounts) => number) =>
+export function remainingBudget(
+  ...budgets: (readonly [Budget | undefined, Omit<UsageCounts, "runId">])[]
+): Required<Budget> {
+  const left = (kind: keyof Budget, spent: (used: Omit<UsageCounts, "runId">) => number) =>
     Math.min(...budgets.map(([budget, used]) => (budget?.[kind] ?? Number.POSITIVE_INFINITY) - spent(used)));
   return {
     tokens: left("tokens", ({ inputTokens, outputTokens }) => inputTokens + outputTokens),

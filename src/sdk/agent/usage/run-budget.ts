@@ -2,12 +2,9 @@
 import type { TaskContext } from "../../../engine/calls/task-context.ts";
 import type { Budget, NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import type { EarlierUsage, RunScope } from "../../../engine/scope/run-scope.ts";
-import { checkBudget, effectiveBudget } from "./budget.ts";
-import type { Price } from "./token-usage.ts";
+import { effectiveBudget } from "./budget.ts";
+import { BudgetAccount, noSpending, sumSpending } from "./budget-account.ts";
 
-type Usage = EarlierUsage["run"];
-
-const nothing: Usage = { calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
 const budgetsByAttempt: WeakMap<object, RunBudget> = new WeakMap();
 
 /** Returns undefined if neither the run nor `defaults` sets a limit. Only the first call that finds one applies `defaults`. */
@@ -25,40 +22,27 @@ export function findRunBudget(context: NodeContext, defaults?: Budget): RunBudge
 
 export class RunBudget {
   readonly #scope: RunScope;
-  readonly #limits: Budget | undefined;
-  readonly #chainLimits: Budget | undefined;
+  readonly #run: BudgetAccount | undefined;
+  readonly #chain: BudgetAccount | undefined;
   #reading: Promise<EarlierUsage | undefined> | undefined;
-  #earlier: EarlierUsage = { run: nothing, chain: nothing };
-  #children: Usage = nothing;
-  #spent: Usage = nothing;
 
   constructor(scope: RunScope, limits: Budget | undefined, chainLimits: Budget | undefined) {
     this.#scope = scope;
-    this.#limits = limits;
-    this.#chainLimits = chainLimits;
+    this.#run = limits && new BudgetAccount(limits);
+    this.#chain = chainLimits && new BudgetAccount(chainLimits, noSpending, "chainLimits.budget");
   }
 
-  /** Must precede each `check`. The first call reads the earlier usage, before this attempt has stored any of its own. */
-  async refresh(): Promise<void> {
+  /**
+   * Returns the accounts for a new request. A replayed one is already part of the earlier usage, which the first call reads before
+   * this attempt has stored any of its own.
+   */
+  async readAccounts(): Promise<BudgetAccount[]> {
     const scope = this.#scope;
     this.#reading ??= scope.readEarlierUsage?.();
-    this.#earlier = (await this.#reading) ?? this.#earlier;
-    this.#children = (await scope.childRuns?.readUncountedUsage())?.usage ?? nothing;
+    const earlier = await this.#reading;
+    const children = (await scope.childRuns?.readUncountedUsage())?.usage ?? noSpending;
+    if (this.#run) this.#run.otherUsage = sumSpending([earlier?.run ?? noSpending, children]);
+    if (this.#chain) this.#chain.otherUsage = sumSpending([earlier?.chain ?? noSpending, children]);
+    return [this.#chain, this.#run].filter((account) => account !== undefined);
   }
-
-  /** Throws `BudgetExceeded` if a new request would exceed a limit. A replayed one is already part of the earlier usage. */
-  check(price: Price | undefined, lastInputTokens = 0): void {
-    const used = (earlier: Usage) => ({ ...sumUsage([earlier, this.#spent, this.#children]), lastInputTokens });
-    if (this.#chainLimits) checkBudget(this.#chainLimits, used(this.#earlier.chain), price, "chainLimits.budget");
-    if (this.#limits) checkBudget(this.#limits, used(this.#earlier.run), price);
-  }
-
-  add(response: Usage): void {
-    this.#spent = sumUsage([this.#spent, response]);
-  }
-}
-
-function sumUsage(parts: readonly Usage[]): Usage {
-  const sum = (field: keyof Usage) => parts.reduce((total, part) => total + part[field], 0);
-  return { calls: sum("calls"), inputTokens: sum("inputTokens"), outputTokens: sum("outputTokens"), cost: sum("cost") };
 }

@@ -6,7 +6,7 @@ import { AgentmaticError, type ErrorValue } from "../../../errors.ts";
 import { submittedRunId } from "../../../run/chain-links.ts";
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
 import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import { readProgress } from "../../../storage/checkpoint/format/stored-progress.ts";
+import { loadProgress } from "../../../storage/checkpoint/format/stored-progress.ts";
 import { decodeOutput } from "../../../storage/checkpoint/read/load-run-result.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import type { RunStanding } from "../../../storage/waits/chain/run-standing.ts";
@@ -20,7 +20,7 @@ export async function readRunSnapshot(
 ): Promise<{ readonly snapshot: RunSnapshot; readonly report: ProgressReport | undefined }> {
   const checkpointId = state.outcome?.checkpointId ?? undefined;
   const stored = await saver.get(spec.threadId, "", checkpointId);
-  const report = stored && readProgress(stored.writes, submittedRunId(spec));
+  const report = stored && (await loadProgress(stored, submittedRunId(spec), (id) => saver.get(spec.threadId, "", id)));
   const snapshot: RunSnapshot = {
     status,
     ...(report && { progress: report.value }),

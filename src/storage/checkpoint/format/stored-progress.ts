@@ -1,10 +1,10 @@
 /**
  * A chain's latest progress is a pending write on its root checkpoint. It therefore costs no request of its own, and is
- * encrypted, pruned and erased with the state.
+ * encrypted, pruned and erased with the state. Each checkpoint repeats it, except for a large value, which has a write of its own.
  */
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
 import { decodeValue, encodeValue } from "../codec/state-codec.ts";
-import type { TaskWrites } from "../commit-types.ts";
+import type { StoredCheckpoint, TaskWrites } from "../saver.ts";
 
 /** Where a function made a report: after how many durable calls, and as which report since the last of them. */
 export type ProgressMark = readonly [calls: number, reports: number];
@@ -14,17 +14,45 @@ export interface StoredProgress extends ProgressReport {
   readonly chainId: string;
   /** The last report of each unfinished function that a replay would repeat, by task ID. */
   readonly marks: readonly (readonly [taskId: string, mark: ProgressMark])[];
+  /** From release 0.8 on, the checkpoint that has the value if that is large. */
+  readonly valueAt?: string;
 }
 
 const taskId = "__progress__";
+const valueTaskId = "__progress_value__";
 
 export function buildProgressWrite(checkpointId: string, progress: StoredProgress): TaskWrites {
-  // Writes of kind `error` are looked up by task ID, so no other reader sees this one.
-  return { ns: "", checkpointId, taskId, path: taskId, kind: "error", data: encodeValue(progress, "progress") };
+  return buildWrite(checkpointId, taskId, progress);
 }
 
-export function readProgress(writes: readonly TaskWrites[], chainId: string): StoredProgress | undefined {
-  const write = writes.find((candidate) => candidate.taskId === taskId);
+export function buildProgressValueWrite(checkpointId: string, chainId: string, value: unknown): TaskWrites {
+  return buildWrite(checkpointId, valueTaskId, { chainId, value });
+}
+
+/** Returns undefined if the chain has no report, or if its value has been pruned. `load` reads another root checkpoint. */
+export async function loadProgress(
+  { checkpoint, writes }: StoredCheckpoint,
+  chainId: string,
+  load: (checkpointId: string) => Promise<StoredCheckpoint | undefined>,
+): Promise<StoredProgress | undefined> {
+  const progress = readProgress(writes, chainId);
+  if (progress?.valueAt === undefined) return progress;
+  const others = progress.valueAt === checkpoint.checkpointId ? writes : (await load(progress.valueAt))?.writes;
+  const found = readProgress(others ?? [], chainId, valueTaskId);
+  return found && { ...progress, value: found.value };
+}
+
+export function readProgress(
+  writes: readonly TaskWrites[],
+  chainId: string,
+  key: string = taskId,
+): StoredProgress | undefined {
+  const write = writes.find((candidate) => candidate.taskId === key);
   const progress = write && (decodeValue(write.data) as StoredProgress);
   return progress?.chainId === chainId ? progress : undefined;
+}
+
+function buildWrite(checkpointId: string, key: string, content: object): TaskWrites {
+  // Writes of kind `error` are looked up by task ID, so no other reader sees this one.
+  return { ns: "", checkpointId, taskId: key, path: key, kind: "error", data: encodeValue(content, "progress") };
 }

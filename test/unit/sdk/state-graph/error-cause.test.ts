@@ -21,6 +21,7 @@ test("with a checkpointer, the cause is the original error and a copy is stored"
   expect((await checkpointer.getRun("r"))?.state.outcome?.error?.cause).toEqual({
     name: "Error",
     message: "no credit",
+    encoded: expect.any(String),
     status: 402,
     stack: expect.stringContaining("error-cause.test.ts:"),
   });

@@ -18,11 +18,14 @@ import { CallFollower } from "./call-follower.ts";
 import type { CallTarget } from "./call-target.ts";
 import { createStreamResult } from "./create-stream-result.ts";
 import { probeSdk } from "./probe-sdk.ts";
+import { streamingContexts } from "./streaming-contexts.ts";
 import { type Call, type Submission, toSubmission } from "./submit-call.ts";
 
 export async function callAgent(target: CallTarget, mode: CallRequest["mode"], given: Fields): Promise<unknown> {
   const { parameters, functions, config } = splitParameters(given);
   const call = { mode, parameters, callbacks: Object.keys(functions), config };
+  const context = currentContextOrNone();
+  if (context && mode !== "generate") streamingContexts.add(context);
   const sdk = await loadAiSdk();
   if (target.location === "memory") return await runCall(target, toUnstoredSubmission(call), functions, sdk);
   if (target.location === "remote" && functions.experimental_transform)

@@ -5,8 +5,8 @@ import { describe, expect, test } from "vitest";
 import { z } from "zod";
 import { z as z3 } from "zod/v3";
 import { retryable } from "../../../../../src/engine/policy/retry.ts";
-import { restoreError, storeError } from "../../../../../src/engine/records/calls/stored-error.ts";
 import { AgentmaticError } from "../../../../../src/errors.ts";
+import { restoreError, storeError } from "../../../../../src/run/errors/copy/store-error.ts";
 import { type Program, TestThread } from "../../replay/test-thread.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: each row reads the members of another class
@@ -136,7 +136,7 @@ describe("the hook on Error", () => {
         value(given) { return given === "mine" || ordinary.call(this, given); },
       });
       const first = replaceByStoredForm(new Declined());
-      const copy = await import("${source}error-classes.ts?copy");
+      const copy = await import("${source}../../../run/errors/copy/error-classes.ts?copy");
       const second = new Error();
       copy.restoreClasses(second, copy.storeClasses(first));
       print("mine" instanceof Error, first instanceof Declined, second instanceof Declined);`;

@@ -3,12 +3,8 @@ import { APICallError } from "ai";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { decodeFailure } from "../../../../../src/engine/records/calls/failure-tracker.ts";
-import {
-  isPartialError,
-  replaceByStoredForm,
-  restoreError,
-  storeError,
-} from "../../../../../src/engine/records/calls/stored-error.ts";
+import { isPartialError, replaceByStoredForm } from "../../../../../src/engine/records/calls/stored-error.ts";
+import { restoreError, storeError } from "../../../../../src/run/errors/copy/store-error.ts";
 import { decodeValue, encodeJson, encodeValue } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
 
 const secret = "madeUpCredential";

@@ -1,6 +1,6 @@
 import { Readable } from "node:stream";
 import { expect, test } from "vitest";
-import { restoreError, storeError } from "../../../../../src/engine/records/calls/stored-error.ts";
+import { restoreError, storeError } from "../../../../../src/run/errors/copy/store-error.ts";
 
 const fieldsWith = (response: object) => storeError(Object.assign(new Error("no"), { response })).fields;
 

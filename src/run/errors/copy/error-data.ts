@@ -1,9 +1,10 @@
 /** Copies the data that an error carries: the service's answer, within limits, and without the request and its credentials. */
-import { isObject, isPlainObject } from "../../../run/request/field-validators.ts";
+
 import { findEnvironmentKeys, keyName, removeLikelyKeys } from "../../../util/client-keys.ts";
 import { isCredential, isPublicName } from "../../../util/credential-names.ts";
+import { readExactNumber } from "../../../util/exact-number.ts";
 import { readProperty } from "../../../util/read-property.ts";
-import { readExactNumber } from "./exact-number.ts";
+import { isObject, isPlainObject } from "../../request/field-validators.ts";
 
 type Fields = Record<string, unknown>;
 

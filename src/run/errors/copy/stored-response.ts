@@ -4,7 +4,7 @@
  */
 import { isPublicName } from "../../../util/credential-names.ts";
 import { readProperty } from "../../../util/read-property.ts";
-import { findHttpStatuses } from "../../policy/http-status.ts";
+import { findHttpStatuses } from "../http-status.ts";
 import { copyShape, type ErrorDataCopier } from "./error-data.ts";
 
 type Fields = Record<string, unknown>;

@@ -1,4 +1,4 @@
-import { readProperty } from "../../../util/read-property.ts";
+import { readProperty } from "./read-property.ts";
 
 /**
  * Returns the digits of a BSON `Decimal128` or `Long`, or of the `Long` that gRPC clients return. Their fields hold only bits, and a

@@ -3,8 +3,7 @@
  * stored names, and a `Symbol.hasInstance` hook, which every subclass of `Error` inherits, compares the names.
  */
 import { AgentmaticError } from "../../../errors.ts";
-import { readProperty } from "../../../util/read-property.ts";
-import { isInstanceOf } from "../../policy/error-classification.ts";
+import { isInstanceOf, readProperty } from "../../../util/read-property.ts";
 
 /** Each member is absent before release 0.7, and if it would be empty. */
 export interface StoredClasses {
