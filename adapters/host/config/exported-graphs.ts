@@ -27,6 +27,7 @@ export function collectGraphs(graphs: Graphs, field: string): ExportedGraph[] {
     const names = Array.isArray(graphs) ? `a list of ${graphs.length}` : Object.keys(graphs).join(", ") || "nothing";
     throw invalidGraphs(field, `has no compiled graph among its exports (found: ${names})`);
   }
+  checkSharedLimits([...byPlan.keys()], field);
   const names = new Set<string>();
   for (const { name } of byPlan.keys()) {
     if (names.has(name))
@@ -79,4 +80,18 @@ function checkRelease(plan: Plan): void {
 
 function invalidGraphs(field: string, problem: string): AgentmaticError {
   return new AgentmaticError("InvalidArgument", `${field} ${problem}`, { details: { field } });
+}
+
+/** Each run obeys its own workflow's declaration, so one that differs would break the others' limit. */
+export function checkSharedLimits(plans: readonly Plan[], field: string): void {
+  const describe = ({ concurrency }: Plan) => {
+    const { limit, maxWaiting, spansWaits, keyOf } = concurrency!;
+    return `{ limit: ${limit}${keyOf ? ", key" : ""}${maxWaiting ? `, maxWaiting: ${maxWaiting}` : ""}${spansWaits ? "" : ", releaseWhileWaiting: true"} }`;
+  };
+  for (const [name, [first, ...others]] of Map.groupBy(plans, ({ concurrency }) => concurrency?.name)) {
+    const other = name !== undefined && others.find((plan) => describe(plan) !== describe(first!));
+    if (!other) continue;
+    const text = `"${first!.name}" declares the concurrency limit "${name}" as ${describe(first!)}, but "${other.name}" as ${describe(other)}; give both the same object`;
+    throw invalidGraphs(field, text);
+  }
 }

@@ -6,7 +6,6 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { ScheduleRequest } from "../../run/api/runs-api.ts";
 import { zoned } from "../../run/ids.ts";
-import { tenantOf } from "../../run/owner.ts";
 import type { Json } from "../../run/request/json-types.ts";
 import { readDocumentVersion } from "../../run/store/document-scans-and-updates.ts";
 import { schedulePrefix } from "../../run/store/schedule-documents.ts";
@@ -35,13 +34,13 @@ export async function buildScheduleRequest(plan: Plan, saver: Saver, ports: Port
   return await routeSchedule({ ...times, scheduleId: await scheduleIdOf(plan, saver), run }, plan.key);
 }
 
-/** Stores the thread of a workflow's `key` in the schedule, because a process without the code may fire its ticks. */
+/** Stores the address of a workflow's `key` in the schedule, because a process without the code may fire its ticks. */
 export async function routeSchedule(request: ScheduleRequest, key: WorkflowKey | undefined): Promise<ScheduleRequest> {
   if (!key) return request;
   const { run, scheduleId } = request;
   // A tick is due at its own time, and is not debounced.
   const options = { ...run, runId: scheduleId, delayMs: 0 };
-  const route = await routeByKey(key, run.input ?? {}, tenantOf(run.context ?? {}), options);
+  const route = await routeByKey(key, run.input ?? {}, run.context ?? {}, options);
   return { ...request, run: { ...run, ...route } };
 }
 

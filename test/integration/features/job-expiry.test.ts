@@ -14,7 +14,7 @@ it.each([
   ["thread", ThreadExpiry],
 ] as const)("%s expiry keeps a job that has failed after a long task for the whole TTL", async (_name, Expiry) => {
   const { start, ports, openStore } = createDeployment();
-  const job = workflow({ name: "job", key: () => "k" }, (isSlow: boolean, ctx) =>
+  const job = workflow("job", (isSlow: boolean, ctx) =>
     ctx.task("work", async () => {
       if (!isSlow) return;
       await sleep(ports.timers, 2 * ttlMs);
@@ -22,9 +22,9 @@ it.each([
     }),
   );
   const app = await start({ job });
-  const { id } = await app.graphs.job.submit(true);
+  const { id } = await app.graphs.job.submit(true, { threadId: "t" });
   // Run expiry spares a thread's newest run.
-  if (Expiry === RunExpiry) await app.graphs.job.submit(false);
+  if (Expiry === RunExpiry) await app.graphs.job.submit(false, { threadId: "t" });
   const expiry = new Expiry(openStore(), { ttlMs, ports });
 
   await ports.advance(2.5 * ttlMs);

@@ -1,7 +1,8 @@
-/** The runs of a key share a thread, but their callers address each by its own ID. */
+/** Callers address each run of a key by its own ID. */
 
 import { expect, test } from "vitest";
 import { workflow } from "../../../src/mod.ts";
+import { keyThreadId } from "../../../src/run/workflow-key.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -27,7 +28,7 @@ test("a signal's idempotency key belongs to one run", async () => {
   }
 });
 
-test("errors name the run that is in the way, also after it has woken", async () => {
+test("a refusal names the run that is in the way, and a retry waits behind it", async () => {
   const { ports, job } = await deploy();
   const failed = await job.submit(0);
   await ports.settle(failed.signal("go", "fail"));
@@ -35,7 +36,8 @@ test("errors name the run that is in the way, also after it has woken", async ()
   await job.submit(60_000, { runId: "next" });
   await ports.advance(70_000);
   await expect(ports.settle(job.submit(0, { whenBusy: "reject" }))).rejects.toThrow("Cancel run next, or");
-  await expect(ports.settle(failed.retry())).rejects.toThrow("run next has continued");
+  await ports.settle(failed.retry());
+  expect((await failed.get()).status).toBe("queued");
 });
 
 test("cancelling a key passes over the runs that a debounce has replaced", async () => {
@@ -49,15 +51,9 @@ test("cancelling a key passes over the runs that a debounce has replaced", async
   expect(await ports.settle(job.cancel({ key: "k" }))).toEqual(["waiting", "held"]);
 });
 
-test("a resume that passes a run's ID as its thread is told the key's thread", async () => {
-  const { start, ports } = createDeployment();
-  const job = workflow({ name: "job", key: () => "k" }, (_: number, ctx) => ctx.interrupt("ok?"));
-  const { runs } = await start({ job });
-  const { runId, threadId } = await ports.settle(runs.submit({ graph: "job", input: 0 }));
-  await ports.advance(5_000);
-  await expect(ports.settle(runs.resume({ threadId: runId, answer: true }))).rejects.toEqual(
-    errorWith("InvalidArgument", { field: "threadId" }, `pass "${threadId}"`),
+test("a signal to the key itself is refused", async () => {
+  const { job } = await deploy();
+  await expect(job.signal(keyThreadId("job", "k", undefined, ""), "go")).rejects.toEqual(
+    errorWith("InvalidArgument", { field: "threadId" }, "run(id).signal()"),
   );
-  await ports.settle(runs.resume({ threadId, answer: true }));
-  expect((await ports.settle(runs.wait(runId))).output).toBe(true);
 });

@@ -5,9 +5,6 @@ import { z } from "zod";
 import { type JobOptions, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
-import { writeDocument } from "../../../src/run/store/collections.ts";
-import { changeQuota } from "../../../src/run/store/quota-document.ts";
-import { workflowQuotaKey } from "../../../src/run/store/workflow-quota.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -122,48 +119,6 @@ describe("a permit", () => {
     expect(seen()).toBe(ids.map((id) => `+${id} -${id}`).join(" "));
   });
 
-  it("is not kept from new runs by a line that nobody renews", async () => {
-    const { a, ports, openStore } = await deploy();
-    const line = { newestMs: 1, untilMs: ports.clock.wallMs() + 5_000 };
-    const value = JSON.stringify({
-      format: 1,
-      permits: [],
-      waiting: [],
-      blocked: [],
-      fullMs: 0,
-      spansWaits: true,
-      line,
-    });
-    const key = workflowQuotaKey("job", "");
-    await writeDocument(openStore(), { key, value: new TextEncoder().encode(value), version: "1", expected: null });
-    expect(await ports.settle((await a.graphs.job.submit({ id: "1" })).result(), { limitMs: 1_000 })).toBe("1");
-  });
-
-  it.each([
-    ["under the answer's ID, where a worker of release 0.6 leaves it", "answer", false],
-    ["after a refusal, which a worker of release 0.6 gives to a holder", "1", true],
-  ])("is found %s", async (_, holder, isRefused) => {
-    const { a, ports, openStore, seen } = await deploy();
-    const [store, key] = [openStore(), workflowQuotaKey("job", "")];
-    const givePermitTo = (runId: string) =>
-      changeQuota(store, ports.ids, key, async ({ permits }) => {
-        permits.clear();
-        permits.set(runId, 1);
-      });
-    await a.graphs.job.submit({ id: "1", wait: "question" }, { runId: "1", threadId: "t" });
-    await ports.advance(100);
-    if (isRefused) {
-      await givePermitTo("2");
-      await a.graphs.job.submit({ id: "2", wait: "signal" }, { runId: "2" });
-    } else await givePermitTo(holder);
-    const resumed = a.runs.resume({ threadId: "t", runId: "answer", answer: true });
-    await ports.advance(500);
-    if (isRefused) await givePermitTo(holder);
-    await ports.advance(10_000);
-    await resumed;
-    expect(seen()).toContain("-1");
-  });
-
   it("has a holder that every replica names, but not to another tenant", async () => {
     const { a, b, ports } = await deploy();
     await a.graphs.job.submit({ id: "1", wait: "signal" }, { tenant: "x", runId: "x/1" });
@@ -187,19 +142,16 @@ describe("a permit", () => {
     expect(seen()).toBe("+1 +2 -2 -1");
   });
 
-  it("is reclaimed without reading its holder's input", async () => {
+  it("is inspected without reading its holder's input", async () => {
     const { start, graphs, ports, openStore, a } = await deploy();
     const holder = await a.graphs.job.submit({ id: "1", workMs: hourMs });
     await ports.advance(100);
     const store = openStore();
     const getRun = vi.spyOn(store, "getRun");
-    await (await start(graphs, { store })).graphs.job.submit({ id: "2" });
-    await ports.advance(10);
-    const holderReads = () => getRun.mock.calls.filter(([runId]) => runId === holder.id).map(([, options]) => options);
-    // The worker has refused the run by now, and only its coordinator's line reads the holder.
-    expect(holderReads()).toEqual([]);
+    await start(graphs, { store });
     await ports.advance(500);
-    expect(holderReads()).toEqual([{ omitInput: true }]);
+    const holderReads = getRun.mock.calls.filter(([runId]) => runId === holder.id).map(([, options]) => options);
+    expect(holderReads).toEqual([{ omitInput: true }]);
   });
 });
 

@@ -47,8 +47,13 @@ async function deploy(concurrency: NonNullable<JobOptions<Job>["concurrency"]>, 
   const parent = workflow("parent", (input: Job, ctx) => Promise.all([1, 2].map(() => ctx.runChild(job, input))));
   const graphs = { job, parent, other: workflow("other", () => "free") };
   const [a, b] = [await start(graphs, options), await start(graphs, options)];
-  const quotas = () => openStore().listDocuments({ prefix: "quota/", limit: 100 });
-  return { ...deployment, a, b, peaks, log, quotas };
+  const documents = async () =>
+    (
+      await Promise.all(
+        ["line/", "inline/", "linecheck/"].map((prefix) => openStore().listDocuments({ prefix, limit: 100 })),
+      )
+    ).flat();
+  return { ...deployment, a, b, peaks, log, documents };
 }
 
 describe("a workflow's concurrency", () => {
@@ -56,7 +61,7 @@ describe("a workflow's concurrency", () => {
     "holds for each key, however its runs start or continue (releaseWhileWaiting: %s)",
     (releaseWhileWaiting) =>
       replayable(async (random) => {
-        const { a, b, ports, peaks, log, quotas } = await deploy({ ...byKey(2), releaseWhileWaiting });
+        const { a, b, ports, peaks, log, documents } = await deploy({ ...byKey(2), releaseWhileWaiting });
         const paused = [];
         for (const first of ["fail", "signal", "ask"] as const)
           paused.push(await a.graphs.job.submit({ key: "x", id: first, first }));
@@ -76,7 +81,7 @@ describe("a workflow's concurrency", () => {
         await asking!.answer((await asking!.get()).interrupts[0]!.id, true);
         await b.runs.retry(failed!.id, { afterCleanup: true });
         await ports.advance(60_000);
-        expect([log.length, peaks, await quotas()]).toEqual([12 * 3 + 4 + 2 + 3, { x: 2, y: 2 }, []]);
+        expect([log.length, peaks, await documents()]).toEqual([12 * 3 + 4 + 2 + 3, { x: 2, y: 2 }, []]);
       }),
   );
 
@@ -87,20 +92,19 @@ describe("a workflow's concurrency", () => {
     for (let n = 0; n < 5; n++) waiting.push(await a.graphs.job.submit({}));
     await ports.advance(1_000);
     expect(await ports.settle(a.graphs.other.invoke(0, { threadId: "o" }), { limitMs: 100 })).toBe("free");
-    const message = 'Workflow "job" has reached its concurrency limit of 1.';
+    const message = '"job" has reached its concurrency limit of 1.';
     for (const { runs } of [a, b])
       expect(await runs.get(waiting[0]!.id)).toMatchObject({ status: "queued", waiting: { reason: "limit", message } });
-    expect([(await a.runs.workers()).queueDepth, peaks]).toEqual([5, { "": 1 }]);
+    expect([(await a.runs.workers()).queueDepth, peaks]).toEqual([0, { "": 1 }]);
   });
 
-  it("gives other tenants and replicas their turns during a backlog", async () => {
+  it("gives other tenants their turns during a backlog", async () => {
     const { a, b, ports, log } = await deploy(1);
     for (let n = 0; n < 40; n++) await a.graphs.job.submit({ id: "bulk", workMs: 500 }, { tenant: "bulk" });
     await ports.advance(1_000);
-    await a.graphs.job.submit({ id: "tenant" }, { tenant: "small" });
-    await b.graphs.job.submit({ id: "replica" }, { tenant: "bulk" });
-    await ports.advance(4_000);
-    expect(log).toEqual(expect.arrayContaining(["tenant", "replica"]));
+    await b.graphs.job.submit({ id: "tenant" }, { tenant: "small" });
+    await ports.advance(1_500);
+    expect(log).toContain("tenant");
   });
 
   it("does not count a waiting run against its tenant", async () => {
@@ -130,7 +134,7 @@ describe("a workflow's concurrency", () => {
     const fresh = await begin("fresh", { timeout: 2_000 });
     const delayed = await begin("delayed", { delayMs: 600_000 });
     await ports.advance(1_000);
-    expect((await delayed.get()).status).toBe("interrupted");
+    expect((await delayed.get()).status).toBe("queued");
     await here.cancel();
     await b.graphs.job.run(there.id).cancel();
     await ports.advance(5_000);
@@ -187,14 +191,16 @@ describe("a workflow's concurrency", () => {
   });
 
   it("stores no key, and frees an erased user's permit", async () => {
-    const { a, ports, log, quotas, openStore } = await deploy(byKey(1));
+    const { a, ports, log, documents, openStore } = await deploy(byKey(1));
     await a.graphs.job.submit({ key: "mia@example.com", workMs: 600_000 }, { user: "mia" });
     await a.graphs.job.submit({ key: "mia@example.com", id: "next" }, { user: "max" });
     await ports.advance(1_000);
-    expect((await quotas()).map(({ key, value }) => key + new TextDecoder().decode(value)).join()).not.toContain("mia");
+    expect((await documents()).map(({ key, value }) => key + new TextDecoder().decode(value)).join()).not.toContain(
+      "mia",
+    );
     await ports.settle(erase(openStore(), { user: "mia" }, { ports, cancel: true }));
-    await ports.advance(2_000);
-    expect([log.at(-1), await quotas()]).toEqual(["next", []]);
+    await ports.advance(20_000);
+    expect([log.at(-1), await documents()]).toEqual(["next", []]);
   });
 
   it("sweeps the quota that a dead process has left", async () => {
@@ -217,7 +223,9 @@ describe("a workflow's concurrency", () => {
 
   it.each([
     0,
-    501,
+    5_001,
+    { limit: 1, name: "" },
+    { limit: 1, maxWaiting: 0 },
     1.5,
     "5",
     { limit: 0 },

@@ -89,7 +89,7 @@ describe("a workflow's key", () => {
     await single.submit({ id: "1", wait: "question" });
     await expect(single.submit({ id: "2" })).rejects.toEqual(errorWith("ThreadBusy"));
     const relayed = await single.a.graphs.relay.submit({ id: "3" });
-    await expect(single.ports.settle(relayed.result())).rejects.toThrow(/is waiting/);
+    await expect(single.ports.settle(relayed.result())).rejects.toThrow(/has an unfinished run/);
     await post.submit({ id: "draft" }, { delayMs: hourMs });
     await post.submit({ id: "asks", wait: "question" });
     await post.submit({ id: "final" });
@@ -113,16 +113,12 @@ describe("a workflow's key", () => {
     expectTypeOf(b.graphs.relay).not.toHaveProperty("cancel");
   });
 
-  it("has one user, because erasure deletes all of its runs", async () => {
-    const { a, ports, submit } = await deploy();
+  it("is shared by users, whose runs each have their own thread", async () => {
+    const { a, submit, seen } = await deploy();
     await submit({ id: "1" }, { user: "ada" });
-    for (const options of [{ user: "bo" }, {}])
-      await expect(submit({ id: "2" }, options)).rejects.toThrow(/requestedBy: user/);
-    const racing = ["ada", "bo"].map((user) => a.graphs.job.submit({ id: user, key: "new", workMs: 100 }, { user }));
-    expect((await ports.settle(Promise.allSettled(racing))).map(({ status }) => status)).toEqual([
-      "fulfilled",
-      "rejected",
-    ]);
+    await submit({ id: "2" }, { user: "bo" });
+    await submit({ id: "3" });
+    expect([seen(), (await a.runs.get("2")).threadId]).toEqual(["+1 -1 +2 -2 +3 -3", "2"]);
   });
 
   it("cannot be bypassed", async () => {
@@ -130,9 +126,6 @@ describe("a workflow's key", () => {
     const input = { id: "1" };
     await expect(a.graphs.job.invoke(input, { threadId: "t" })).rejects.toEqual(bypass);
     await expect(a.graphs.job.submit(input, { threadId: "t" })).rejects.toEqual(invalidField("threadId"));
-    await expect(a.graphs.job.submit(input, { transaction: async () => 1 })).rejects.toEqual(
-      invalidField("transaction"),
-    );
     for (const byName of [false, true])
       await expect(ports.settle((await a.graphs.parent.submit(byName)).result())).rejects.toThrow(/has a key/);
     await expect(workflow("outer", (_: 0, ctx) => job.invoke(input, ctx)).invoke(0)).rejects.toThrow(/has a key/);

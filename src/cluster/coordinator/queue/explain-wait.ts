@@ -3,7 +3,6 @@
 import type { RunWait } from "../../../run/api/runs-api.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import type { RunSummary } from "../../../run/run-summary.ts";
-import { describeWorkflowLimit } from "../../../run/store/workflow-quota.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { acceptsRuns } from "../../placement/served-versions.ts";
 import { findCandidates } from "../../placement/worker-filters.ts";
@@ -16,8 +15,6 @@ export interface PlacementContext {
   readonly problems: readonly ConnectionProblem[];
   /** True if the run's queue key has reached its concurrency or rate limit. */
   readonly isThrottled: boolean;
-  /** The `concurrency` of the run's workflow, if the run waits for that. */
-  readonly workflowLimit?: number | undefined;
 }
 
 export interface WaitContext extends PlacementContext {
@@ -53,7 +50,7 @@ async function explainVersion(record: RunRecord, { run, planner }: WaitContext):
 /** Explains a wait from the workers' state alone, without reading the store. */
 export function explainPlacement(
   { spec }: RunSummary,
-  { run, workers, problems, isThrottled, workflowLimit }: PlacementContext,
+  { run, workers, problems, isThrottled }: PlacementContext,
 ): RunWait {
   const available = workers.filter(acceptsRuns);
   const { failed } = findCandidates(available, run);
@@ -65,7 +62,6 @@ export function explainPlacement(
         : `No available worker can execute the run: ${failed.explain(available, run)}.`;
     return { reason, message: problems.length === 0 ? summary : `${summary} ${describeProblems(problems, spec)}` };
   }
-  if (workflowLimit) return { reason: "limit", message: describeWorkflowLimit(run.graph.name, workflowLimit) };
   if (isThrottled)
     return { reason: "limit", message: "The run's queue key has reached its concurrency or rate limit." };
   if (failed) return { reason: "capacity", message: "All workers that could execute the run are busy." };

@@ -2,11 +2,11 @@
 
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { checkOwner, ownerOf, tenantOf } from "../../../run/owner.ts";
-import { checkObject } from "../../../run/request/field-validators.ts";
+import { checkObject, checkOneOf } from "../../../run/request/field-validators.ts";
 import { parseStartTime } from "../../../run/request/start-time.ts";
 import { ambientRun } from "../../../run/residency/ambient-run.ts";
 import { inheritOwner } from "../../../run/residency/inherit-owner.ts";
-import { type KeyRoute, routeByKey } from "../../../run/workflow-key.ts";
+import { type KeyRoute, keyStrategies, routeByKey } from "../../../run/workflow-key.ts";
 import { stringifyTagged } from "../../../storage/checkpoint/codec/state-codec.ts";
 import type { Submission } from "../../../storage/waits/children/child-log-entries.ts";
 import { START } from "../../graph/execution-plan.ts";
@@ -22,6 +22,7 @@ const optionNames: OptionNames<NestedSubmitOptions> = {
   metadata: true,
   startAt: true,
   delayMs: true,
+  whenBusy: true,
 };
 
 /** Throws `InvalidArgument` or `StateNotSerializable`. */
@@ -32,10 +33,12 @@ export async function parseSubmission(
   checkObject("options", options);
   checkNames("", options as NestedSubmitOptions, optionNames);
   if (typeof graph === "string") throw invalid("graph", "must be the workflow itself, not its name");
-  const { id, user, tenant, metadata, ...times } = options as NestedSubmitOptions;
+  const { id, user, tenant, metadata, whenBusy, ...times } = options as NestedSubmitOptions;
   const childOptions = { detached: true, ...(id !== undefined && { id }), ...(metadata && { metadata }) };
   const call = parseChildCall(scope, graph, input, childOptions);
   const { key, channels } = call.plan!;
+  checkOneOf("whenBusy", whenBusy, keyStrategies);
+  if (whenBusy && !key) throw invalid("whenBusy", `needs a key, which workflow "${call.plan!.name}" does not have`);
   const stated = { user: user ?? undefined, tenant };
   checkOwner(stated);
   const caller = (await ambientRun()?.resolveOwner()) ?? ownerOf(scope);
@@ -43,7 +46,7 @@ export async function parseSubmission(
   const schema = channels.get(START)?.schema;
   if (schema) await parseWithSchema(schema, input, "input");
   const { delayMs = times.delayMs, ...route }: Partial<KeyRoute> = key
-    ? await routeByKey(key, input, tenantOf(owner), { ...times, runId: scope.runId })
+    ? await routeByKey(key, input, owner, { ...times, whenBusy, runId: scope.runId })
     : {};
   const submission: Submission = { owner, ...route, start: parseStartTime({ ...times, delayMs }) };
   return { ...call, isSubmission: true, extras: stringifyTagged({ metadata, submission }, "options") };

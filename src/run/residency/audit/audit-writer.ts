@@ -172,13 +172,20 @@ export class AuditWriter {
   }
 
   /** Changes the run record by compare-and-set, first writing the end entry if the new status is terminal. */
-  change(runId: string, decide: (record: RunRecord) => RunState | undefined): Promise<RunRecord> {
+  change(
+    runId: string,
+    decide: (record: RunRecord) => RunState | undefined,
+    beforeEnd?: (record: RunRecord) => Promise<void>,
+  ): Promise<RunRecord> {
     const { store, ports } = this.#options;
     const decideWithTime = (record: RunRecord) => {
       const next = decide(record);
       return next && withEndTime(next, ports.clock.wallMs());
     };
-    return updateRunRecord(store, runId, decideWithTime, (record, next) => this.#beforeEnd(record, next));
+    return updateRunRecord(store, runId, decideWithTime, async (record, next) => {
+      if (beforeEnd && isTerminal(next.status)) await beforeEnd(record);
+      await this.#beforeEnd(record, next);
+    });
   }
 
   /** Waits for all pending audit writes. */

@@ -40,6 +40,7 @@ const whenBusyNumbers: Readonly<Record<WhenBusy, WireWhenBusy>> = {
   interrupt: WireWhenBusy.INTERRUPT,
   rollback: WireWhenBusy.ROLLBACK,
   hold: WireWhenBusy.HOLD,
+  join: WireWhenBusy.JOIN,
 };
 
 const whenBusyNames = byNumber(whenBusyNumbers);

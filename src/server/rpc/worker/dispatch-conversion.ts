@@ -30,6 +30,7 @@ export function dispatchToWire(dispatch: Dispatch): worker.Dispatch {
     ...(dispatch.leftMs === undefined ? {} : { leftMs: BigInt(dispatch.leftMs) }),
     ...(dispatch.coordinatorRegion !== undefined && { coordinatorRegion: dispatch.coordinatorRegion }),
     zones: Object.entries(dispatch.zones ?? {}).map(([name, regions]) => ({ name, regions: [...regions] })),
+    limitLine: dispatch.limitLine ?? "",
     hasConcurrencyLimit: dispatch.hasConcurrencyLimit ?? false,
     omitOutput: dispatch.omitOutput ?? false,
     epoch: BigInt(dispatch.epoch ?? 0),
@@ -55,6 +56,7 @@ export function dispatchFromWire(path: string, message: worker.Dispatch): Dispat
     ...(message.zones.length === 0
       ? {}
       : { zones: Object.fromEntries(message.zones.map(({ name, regions }) => [name, regions])) }),
+    ...(message.limitLine ? { limitLine: message.limitLine } : {}),
     ...(message.hasConcurrencyLimit ? { hasConcurrencyLimit: true } : {}),
     ...(message.omitOutput ? { omitOutput: true } : {}),
     ...(message.epoch === 0n ? {} : { epoch: toSafeInteger(`${path}.epoch`, message.epoch) }),

@@ -5,6 +5,7 @@ import { linkKindOf, submittedRunId } from "../../../run/chain-links.ts";
 import { fromRunErrorValue } from "../../../run/errors/serialize-error-cause.ts";
 import { type Owner, ownerOf } from "../../../run/owner.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
+import { isReplacedRun, replacedError } from "../../../run/run-places.ts";
 import { currentGraph, isEnding, type ResidencyRule, type RunRecord, type RunStatus } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { readUnreportedUsage, sinceLastEnding } from "../../../storage/model-calls/unreported-usage.ts";
@@ -41,7 +42,8 @@ export type OnRunEnd = (run: EndedRun) => unknown;
 export async function readEndedRuns(saver: Saver, run: RunRecord): Promise<EndedRun[]> {
   const { status, outcome } = run.state;
   const replaced = await readReplaced(saver, run);
-  const own = isEnding(status) ? await describe(saver, run, status, outcome?.error) : undefined;
+  const error = status === "cancelled" && isReplacedRun(run) ? replacedError : outcome?.error;
+  const own = isEnding(status) ? await describe(saver, run, status, error) : undefined;
   return [replaced, own].filter((report) => report !== undefined);
 }
 

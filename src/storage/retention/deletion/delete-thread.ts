@@ -12,6 +12,8 @@ import { checkId } from "../../../run/ids.ts";
 import { end } from "../../../run/lifecycle/state-transitions.ts";
 import { AuditRecordStore } from "../../../run/residency/audit/audit-record-store.ts";
 import { AuditWriter } from "../../../run/residency/audit/audit-writer.ts";
+import { placesOf } from "../../../run/run-places.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
 import { documentName, writeDocument } from "../../../run/store/collections.ts";
 import { threadKeyPrefix } from "../../../run/store/document-index.ts";
 import {
@@ -32,6 +34,7 @@ import {
 import { hasRunsOrState } from "../../checkpoint/read/has-runs-or-state.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { threadBusy } from "../../checkpoint/store-errors.ts";
+import { leaveLinesAround } from "../../waits/lines/leave-lines.ts";
 import type { OwnedPolicy } from "../collections/collection-policy.ts";
 import { isUnusedSince } from "../collections/collection-policy.ts";
 import {
@@ -97,7 +100,9 @@ export class ThreadDeletion {
     const [saver, threadId] = [this.#saver, this.#threadId];
     // Listed before the check, so that a run admitted after it keeps its documents.
     const runIds: string[] = [];
-    for await (const runId of listRunIds(saver, threadId)) runIds.push(runId);
+    const withPlaces: RunRecord[] = [];
+    const visit = (run: RunRecord) => placesOf(run).length > 0 && withPlaces.push(run);
+    for await (const runId of listRunIds(saver, threadId, visit)) runIds.push(runId);
     const companion = await findCompanionToDelete(saver, threadId, this.#options.includesCompanion);
     const threadIds = companion === undefined ? [threadId] : [threadId, companion];
     for (const id of threadIds) await this.#whenIdle(id, () => assertIdle(saver, id));
@@ -108,7 +113,9 @@ export class ThreadDeletion {
     for (let start = 0; start < runIds.length; start += concurrentRuns)
       await Promise.all(runIds.slice(start, start + concurrentRuns).map((runId) => deleteRunDocuments(saver, runId)));
     await this.#attributeAuditRecords();
-    for (const id of threadIds) await this.#whenIdle(id, () => saver.deleteThread(id));
+    await leaveLinesAround(saver, this.#ports, withPlaces, async () => {
+      for (const id of threadIds) await this.#whenIdle(id, () => saver.deleteThread(id));
+    });
     await deleteChildRuns(saver, { threadId }, this.#ports);
     await deleteThreadDocuments(saver, threadId, "after-thread");
     await deleteReusableDocuments(saver, threadId);

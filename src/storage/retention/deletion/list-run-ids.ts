@@ -1,13 +1,20 @@
+import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import type { RunQuery, RunStore } from "../../../run/store/run-store-interface.ts";
 
 const maxPageSize = 100;
 
-/** Yields the IDs of a thread's runs, including those that the store cannot decrypt or decompress. */
-export async function* listRunIds(store: RunStore, threadId: string): AsyncGenerator<string, void> {
+/** Yields the IDs of a thread's runs, including those that the store cannot decrypt or decompress. `visit` gets the others. */
+export async function* listRunIds(
+  store: RunStore,
+  threadId: string,
+  visit?: (run: RunRecord) => void,
+): AsyncGenerator<string, void> {
   for (let query: RunQuery = { threadId, limit: maxPageSize, strict: true }; ; ) {
     try {
-      const runIds = (await store.listRuns({ ...query, omitInput: true })).map(({ spec }) => spec.runId);
+      const runs = await store.listRuns({ ...query, omitInput: true });
+      for (const run of runs) visit?.(run);
+      const runIds = runs.map(({ spec }) => spec.runId);
       yield* runIds;
       if (runIds.length < query.limit) return;
       query = { ...query, after: runIds.at(-1)!, limit: Math.min(2 * query.limit, maxPageSize) };

@@ -1,0 +1,29 @@
+/**
+ * Processes poll the document that marks a run's webhook or `onRunEnd` as pending. A record that has to pass the gate gets these only
+ * when it does, or just before it is ended in its line, so that a backlog is never polled.
+ */
+
+import { AgentmaticError } from "../../../../errors.ts";
+import type { Ports } from "../../../../ports.ts";
+import type { RunSpec } from "../../../../run/run-record.ts";
+import { confirmWebhook } from "../../../../run/store/webhook-documents.ts";
+import type { Saver } from "../../../../storage/checkpoint/saver.ts";
+import { replaceDocument } from "../../../../storage/retention/collections/declared-documents.ts";
+
+/** How long a report is left to one process: at first to the run's coordinator, and then to the one that has begun it. */
+export const reportLeaseMs = 30_000;
+
+/** Does nothing for the documents that exist. Any coordinator may call it, also one without `onRunEnd`. */
+export async function registerEndReports(saver: Saver, spec: RunSpec, ports: Ports): Promise<void> {
+  if (!spec.places) return;
+  await confirmWebhook(saver, spec, ports);
+  if (!spec.reportsEnd) return;
+  const nowMs = ports.clock.wallMs();
+  const value = new TextEncoder().encode(
+    JSON.stringify({ format: 1, value: { tries: 0, nextMs: nowMs + reportLeaseMs } }),
+  );
+  const write = { key: `report/${spec.runId}`, version: ports.ids.next(), value } as const;
+  await replaceDocument(saver, undefined, write, nowMs).catch((thrown: unknown) => {
+    if (!AgentmaticError.is(thrown, "Conflict")) throw thrown;
+  });
+}

@@ -1,0 +1,30 @@
+/** Explains why a record waits in a line. */
+
+import type { Clock } from "../../../../ports.ts";
+import type { RunWait } from "../../../../run/api/runs-api.ts";
+import { submittedRunId } from "../../../../run/chain-links.ts";
+import { placesOf, startMsOf } from "../../../../run/run-places.ts";
+import type { Place, RunRecord } from "../../../../run/run-record.ts";
+import type { DocumentStore } from "../../../../run/store/document-store-interface.ts";
+import { readHolders } from "../../../../storage/waits/lines/line-documents.ts";
+
+export async function explainLineWait(store: DocumentStore, record: RunRecord, clock: Clock): Promise<RunWait> {
+  const untilMs = startMsOf(record);
+  if (untilMs > clock.wallMs())
+    return { reason: "start", message: `The run is delayed until ${new Date(untilMs).toISOString()}.`, untilMs };
+  const { isKey, name, limit } = (await findBlockingPlace(store, record)).place;
+  return isKey
+    ? { reason: "key", message: `An earlier run of workflow "${name}" with the same key has not finished.` }
+    : { reason: "limit", message: `"${name}" has reached its concurrency limit of ${limit}.` };
+}
+
+/** Returns the first of the record's lines whose permit it lacks, or else the last. */
+export async function findBlockingPlace(
+  store: DocumentStore,
+  record: RunRecord,
+): Promise<{ readonly place: Place; readonly holders: readonly string[] }> {
+  const [first, second] = placesOf(record);
+  const holders = await readHolders(store, first!.line);
+  const hasKey = second !== undefined && holders.includes(submittedRunId(record.spec));
+  return hasKey ? { place: second, holders: await readHolders(store, second.line) } : { place: first!, holders };
+}

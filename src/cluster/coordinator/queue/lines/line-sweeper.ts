@@ -1,0 +1,145 @@
+/** Acts on due reminders, which start delayed runs, time waiting runs out and repair what a crash has left of a hand-over. */
+
+import { AgentmaticError } from "../../../../errors.ts";
+import { standaloneJobIntervalsMs } from "../../../../run/background-job.ts";
+import { documentName, writeDocument } from "../../../../run/store/collections.ts";
+import { zoneStores } from "../../../../run/store/document-index.ts";
+import { type DocumentStore, headPrefix, type StoredDocument } from "../../../../run/store/document-store-interface.ts";
+import { dueTimeOf } from "../../../../run/store/timer-documents.ts";
+import { Line, type LineHost } from "../../../../storage/waits/lines/line.ts";
+import {
+  decodeHead,
+  decodeReminder,
+  encodeReminder,
+  onlyVersion,
+  reminderDelayMs,
+  reminderPrefix,
+} from "../../../../storage/waits/lines/line-documents.ts";
+import { Poller } from "../../../../util/poller.ts";
+import type { OpenLines } from "./open-lines.ts";
+
+export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
+  readonly open: OpenLines;
+  resume(runId: string, line?: string): Promise<boolean>;
+  /** Whether this process has a workflow with a key or a limit. */
+  readonly declaresLines: () => boolean;
+  /** False while this process should leave the store's reminders to others. */
+  readonly mayReadReminders: () => boolean;
+}
+
+const scanIntervalMs = 10_000;
+const remindersPerPage = 64;
+/** A scan covers lost reminders. It reads this many heads, and inspects this many holders of each. */
+const headsPerScan = 25;
+const holdersPerScan = 16;
+/** A reminder for more holders than this names none, and so covers all. */
+const maxNamedHolders = 200;
+
+export class LineSweeper {
+  readonly #options: LineSweeperOptions;
+  readonly #poller: Poller;
+  readonly #scanAfter: Map<DocumentStore, string | undefined> = new Map();
+  #nextScanMs = 0;
+  /** When the next sweep is planned, in wall-clock time. Infinite during a sweep, whose reads may miss a new reminder. */
+  #nextSweepMs = Number.POSITIVE_INFINITY;
+  /** Until a line has been seen, the store is read less often. */
+  #hasSeenLines = false;
+
+  constructor(options: LineSweeperOptions) {
+    this.#options = options;
+    const { timers } = options.ports;
+    const after = (delayMs: number, run: () => void) => timers.after(delayMs, run, { keepAlive: false });
+    const ports = { ...options.ports, timers: { ...timers, after } };
+    this.#poller = new Poller({ ports, intervalMs: scanIntervalMs, subject: "lines", poll: () => this.#sweep() });
+  }
+
+  start(): void {
+    this.#poller.start();
+  }
+
+  close(): Promise<void> {
+    return this.#poller.close();
+  }
+
+  /** Call this when the process begins to work on a line, or has stored a reminder for `dueMs`. */
+  expect(dueMs: number = Number.POSITIVE_INFINITY): void {
+    if (!this.#hasSeenLines || dueMs < this.#nextSweepMs) this.#poller.pollNow();
+    this.#hasSeenLines = true;
+  }
+
+  async #sweep(): Promise<number> {
+    const { saver, ports, open, declaresLines, mayReadReminders } = this.#options;
+    this.#nextSweepMs = Number.POSITIVE_INFINITY;
+    await open.renewAll();
+    const stores = mayReadReminders() ? zoneStores(saver) : [];
+    const isBusy = () => this.#hasSeenLines || declaresLines();
+    const scans = this.#nextScanMs === 0 || (isBusy() && ports.clock.monotonicMs() >= this.#nextScanMs);
+    if (scans) this.#nextScanMs = ports.clock.monotonicMs() + scanIntervalMs;
+    const sweepStore = async (store: DocumentStore) => {
+      if (scans) await this.#scan(store);
+      return await this.#fireDue(store);
+    };
+    const dueMs = Math.min(...(await Promise.all(stores.map(sweepStore))));
+    const intervalMs =
+      isBusy() && !ports.skipsPeriodicChecks ? standaloneJobIntervalsMs.lines : Number.POSITIVE_INFINITY;
+    this.#nextSweepMs = Math.min(dueMs, ports.clock.wallMs() + intervalMs);
+    return this.#nextSweepMs - ports.clock.wallMs();
+  }
+
+  /** Returns when the store's next reminder is due. */
+  async #fireDue(store: DocumentStore): Promise<number> {
+    const { clock } = this.#options.ports;
+    const list = (limit: number) => store.listDocuments({ prefix: reminderPrefix, limit, strict: false });
+    const [first] = await list(1);
+    if (!first) return Number.POSITIVE_INFINITY;
+    this.#hasSeenLines = true;
+    if (dueTimeOf(first.key) > clock.wallMs()) return dueTimeOf(first.key);
+    const due = (await list(remindersPerPage)).filter(({ key }) => dueTimeOf(key) <= clock.wallMs());
+    const fired = await Promise.all(due.map((document) => this.#logFailure(this.#fire(store, document))));
+    return clock.wallMs() + (fired.includes(true) ? 0 : standaloneJobIntervalsMs.lines);
+  }
+
+  async #fire(store: DocumentStore, document: StoredDocument): Promise<void> {
+    const reminder = decodeReminder(document);
+    if ("runId" in reminder) await this.#options.resume(reminder.runId);
+    else await this.#inspect(store, reminder.line, reminder.holders ?? "all");
+    await store.deleteDocument(document.key, onlyVersion);
+  }
+
+  /** The process that works for an active holder may be the one whose reminder this was, so the holder gets another. */
+  async #inspect(store: DocumentStore, line: string, suspects: readonly string[] | "all"): Promise<void> {
+    const { clock, ids } = this.#options.ports;
+    const { active } = await new Line(line, this.#options).advance({ suspects, looksAtEntries: true });
+    if (active.length === 0) return;
+    const holders = active.length <= maxNamedHolders ? active : undefined;
+    await writeDocument(store, encodeReminder({ line, holders }, clock.wallMs() + reminderDelayMs, ids));
+  }
+
+  async #scan(store: DocumentStore): Promise<void> {
+    const after = this.#scanAfter.get(store);
+    const query = { prefix: headPrefix, limit: headsPerScan, strict: false, ...(after && { after }) };
+    const heads = await store.listDocuments(query);
+    this.#scanAfter.set(store, heads[headsPerScan - 1]?.key);
+    this.#hasSeenLines ||= heads.length > 0;
+    const inspect = async (head: StoredDocument) => {
+      const { holders } = decodeHead(head);
+      const pages = Math.ceil(holders.length / holdersPerScan);
+      const from = (Math.floor(this.#nextScanMs / scanIntervalMs) % pages) * holdersPerScan;
+      const suspects = holders.slice(from, from + holdersPerScan);
+      await new Line(documentName(head.key), this.#options).advance({ suspects, looksAtEntries: true });
+    };
+    await Promise.all(heads.map((head) => this.#logFailure(inspect(head))));
+  }
+
+  /** One line's failure must not hold up the others. Resolves with whether the work succeeded. */
+  async #logFailure(work: Promise<void>): Promise<boolean> {
+    try {
+      await work;
+      return true;
+    } catch (thrown) {
+      const { code } = AgentmaticError.from(thrown);
+      this.#options.ports.logger.log("warn", "Failed to check a line of waiting runs; will retry", { code });
+      return false;
+    }
+  }
+}

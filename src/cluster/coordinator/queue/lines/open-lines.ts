@@ -1,0 +1,98 @@
+/**
+ * The lines that this process is working on. Each has a reminder in the store that stays ahead of its time, so that another process
+ * finishes the work only after a crash.
+ */
+
+import { writeDocument } from "../../../../run/store/collections.ts";
+import { Line, type LineHost, type LineOutcome, type LineRequest } from "../../../../storage/waits/lines/line.ts";
+import { encodeReminder, onlyVersion, reminderDelayMs } from "../../../../storage/waits/lines/line-documents.ts";
+
+interface OpenLine {
+  readonly line: Line;
+  /** The operations in progress, and the IDs of the holders' records that this process tracks. */
+  readonly users: Set<unknown>;
+  reminder: { readonly key: string; readonly dueMs: number; readonly stored: Promise<void> } | undefined;
+  cancelClosing?: () => void;
+}
+
+/** A line that is used again within this time keeps its reminder. */
+const idleMs = 500;
+
+export class OpenLines {
+  readonly #host: LineHost;
+  readonly #lines: Map<string, OpenLine> = new Map();
+  #closed = false;
+
+  constructor(host: LineHost) {
+    this.#host = host;
+  }
+
+  async advance(id: string, request: LineRequest): Promise<LineOutcome> {
+    try {
+      await this.enter(id, request);
+      const outcome = await this.#lines.get(id)!.line.advance(request);
+      this.leave(id, request);
+      return outcome;
+    } catch (thrown) {
+      this.leave(id, request, true);
+      throw thrown;
+    }
+  }
+
+  /** Resolves once the line's reminder is stored. It is renewed until every user has left. */
+  enter(id: string, user: unknown): Promise<void> {
+    const open = this.#lines.get(id) ?? { line: new Line(id, this.#host), users: new Set(), reminder: undefined };
+    this.#lines.set(id, open);
+    open.users.add(user);
+    open.cancelClosing?.();
+    return this.#renew(open);
+  }
+
+  /** With `isUnfinished`, the current reminder stays in the store, and so becomes due. */
+  leave(id: string, user: unknown, isUnfinished = false): void {
+    const open = this.#lines.get(id);
+    if (!open?.users.delete(user)) return;
+    if (isUnfinished) open.reminder = undefined;
+    if (open.users.size > 0 || this.#closed) return;
+    open.cancelClosing = this.#host.ports.timers.after(idleMs, () => void this.#forget(open), { keepAlive: false });
+  }
+
+  /** Call this more often than every five seconds. */
+  async renewAll(): Promise<void> {
+    await Promise.all([...this.#lines.values()].map((open) => open.users.size > 0 && this.#renew(open)));
+  }
+
+  /** The lines that are still in use keep their reminders. */
+  async close(): Promise<void> {
+    this.#closed = true;
+    await Promise.all([...this.#lines.values()].map((open) => open.users.size === 0 && this.#forget(open)));
+  }
+
+  #renew(open: OpenLine): Promise<void> {
+    const { saver, ports } = this.#host;
+    const { reminder: earlier } = open;
+    const dueMs = ports.clock.wallMs() + reminderDelayMs;
+    if (earlier && dueMs - earlier.dueMs < reminderDelayMs / 2) return earlier.stored;
+    const write = encodeReminder({ line: open.line.id }, dueMs, ports.ids);
+    const reminder = { key: write.key, dueMs, stored: writeDocument(saver, write) };
+    open.reminder = reminder;
+    reminder.stored.then(
+      () => earlier && this.#delete(earlier.key),
+      () => {
+        if (open.reminder === reminder) open.reminder = undefined;
+      },
+    );
+    return reminder.stored;
+  }
+
+  async #forget({ line, reminder, cancelClosing }: OpenLine): Promise<void> {
+    cancelClosing?.();
+    this.#lines.delete(line.id);
+    if (reminder) await this.#delete(reminder.key);
+  }
+
+  /** A reminder that stays only causes one inspection. */
+  #delete(key: string): Promise<void> {
+    return this.#host.saver.deleteDocument(key, onlyVersion).catch(() => undefined);
+  }
+}

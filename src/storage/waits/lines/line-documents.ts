@@ -1,0 +1,148 @@
+/**
+ * The stored form of a line: a head with the runs that hold its permits, an entry for each run that waits, and reminders. They hold
+ * only IDs, hashes and times, so a process in any region may work on them.
+ */
+
+import type { Ids } from "../../../ports.ts";
+import { submittedRunId } from "../../../run/chain-links.ts";
+import { zoned, zoneOf } from "../../../run/ids.ts";
+import { hashJson } from "../../../run/request/metadata.ts";
+import { keyOf, type Place, type Priority, priorities } from "../../../run/run-record.ts";
+import type { SpecSummary } from "../../../run/run-summary.ts";
+import type { DocumentKey, DocumentWrite } from "../../../run/store/collections.ts";
+import { eachDocumentPage, readVersionedDocument } from "../../../run/store/document-scans-and-updates.ts";
+import {
+  type DocumentStore,
+  headPrefix,
+  maxDocumentsPerQuery,
+  type StoredDocument,
+} from "../../../run/store/document-store-interface.ts";
+import { sortableTime } from "../../../run/store/timer-documents.ts";
+
+export interface LineHead {
+  /** The limit of the run that got the last permit. */
+  readonly limit: number;
+  /** Their submitted IDs, oldest first. */
+  readonly holders: readonly string[];
+  /** Set while a key's holder may not be stored yet. */
+  readonly reservedUntilMs?: number | undefined;
+  readonly rotation?: Rotation | undefined;
+}
+
+/** Whose turn it is in a limit's line. Both lists are by priority. */
+export interface Rotation {
+  /** How long each priority has to wait, in grants to the highest one. */
+  readonly delays: readonly number[];
+  /** The group that got each priority's last permit. */
+  readonly groups: readonly string[];
+}
+
+export interface LineEntry extends Pick<Place, "limit" | "position" | "ancestors"> {
+  readonly key: DocumentKey;
+  /** The submitted ID. */
+  readonly id: string;
+  /** The record that waits. */
+  readonly runId: string;
+}
+
+/** Asks for a look at a line's holders, by default all of them, or for a waiting run to pass the gate again. */
+export type Reminder =
+  | { readonly line: string; readonly holders?: readonly string[] | undefined }
+  | { readonly runId: string };
+
+export const entryPrefix = "inline/";
+export const reminderPrefix = "linecheck/";
+/** Entries and reminders never change, so any process can repeat a write or a deletion. */
+export const onlyVersion = "1";
+/** How long work on a line is left to the process that has begun it. */
+export const reminderDelayMs = 10_000;
+/** The only group of a key's line. */
+export const keyGroup = "k";
+/** The descendants of a limit's holders come first, in one group for each set of ancestors. */
+export const descendantClass = "0";
+const format = 1;
+const positionDigits = 19;
+const encoder = new TextEncoder();
+
+export function headKey(line: string): DocumentKey {
+  return `${headPrefix}${line}`;
+}
+
+export function entriesOf(line: string): DocumentKey {
+  return `${entryPrefix}${line}/`;
+}
+
+/** The groups of one priority start with this character. */
+export function classOf(priority: Priority): string {
+  return String(priorities.indexOf(priority) + 1);
+}
+
+export function queueGroup(spec: SpecSummary, priority: Priority = spec.priority ?? "normal"): string {
+  return classOf(priority) + hashJson(keyOf(spec), 12);
+}
+
+export function groupOf(entryKey: string): string {
+  return entryKey.split("/").at(-2)!;
+}
+
+export function sortablePosition(position: number): string {
+  return String(position).padStart(positionDigits, "0");
+}
+
+/** The key follows from the record, so that cancellation and deletion can find the entry. */
+export function entryOf(spec: SpecSummary, { line, limit, position, ancestors, isKey }: Place): LineEntry {
+  const group = isKey ? keyGroup : ancestors ? descendantClass + hashJson([...ancestors], 12) : queueGroup(spec);
+  const key: DocumentKey = `${entriesOf(line)}${group}/${sortablePosition(position)}-${hashJson(spec.runId, 12)}`;
+  return { key, id: submittedRunId(spec), runId: spec.runId, limit, position, ...(ancestors && { ancestors }) };
+}
+
+export function encodeEntry({ key, ...fields }: LineEntry): DocumentWrite {
+  return { key, version: onlyVersion, expected: null, value: encode(fields) };
+}
+
+export function decodeEntry(document: StoredDocument): LineEntry {
+  return { ...decode<LineEntry>(document), key: document.key as DocumentKey };
+}
+
+/** Lists a key's entries in order. Do not use it for a limit, whose backlog has no bound. */
+export async function listEntries(store: DocumentStore, line: string, after?: string): Promise<LineEntry[]> {
+  const entries: LineEntry[] = [];
+  const options = { limit: maxDocumentsPerQuery, ...(after && { after }) };
+  for await (const page of eachDocumentPage(store, entriesOf(line), options)) entries.push(...page.map(decodeEntry));
+  return entries;
+}
+
+export function encodeHead(line: string, head: LineHead, expected: string | null, ids: Ids): DocumentWrite {
+  return { key: headKey(line), version: ids.next(), expected, value: encode(head) };
+}
+
+export function decodeHead(document: StoredDocument | undefined): LineHead {
+  return document ? decode<LineHead>(document) : { limit: 0, holders: [] };
+}
+
+export async function readHolders(store: DocumentStore, line: string): Promise<readonly string[]> {
+  return decodeHead(await store.getDocument(headKey(line))).holders;
+}
+
+/** Returns how the keys begin of the reminders for one line or run at one time. */
+export function remindersAt(subject: string, dueMs: number): DocumentKey {
+  return `${reminderPrefix}${zoned(zoneOf(subject), sortableTime(Math.ceil(dueMs)))}.${hashJson(subject, 12)}.`;
+}
+
+export function encodeReminder(reminder: Reminder, dueMs: number, ids: Ids): DocumentWrite {
+  const prefix = remindersAt("line" in reminder ? reminder.line : reminder.runId, dueMs);
+  return { key: `${prefix}${ids.next()}`, version: onlyVersion, expected: null, value: encode(reminder) };
+}
+
+export function decodeReminder(document: StoredDocument): Reminder {
+  return decode<Reminder>(document);
+}
+
+function encode(fields: object): Uint8Array {
+  return encoder.encode(JSON.stringify({ format, ...fields }));
+}
+
+function decode<T>(document: StoredDocument): T {
+  const { format: _format, ...fields } = readVersionedDocument(document, format);
+  return fields as T;
+}

@@ -1,0 +1,183 @@
+/** Takes and hands on the permits of one line. The head's compare-and-set decides who holds them, so any number of processes may do this. */
+
+import type { Ports } from "../../../ports.ts";
+import { writeDocument } from "../../../run/store/collections.ts";
+import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
+import type { DocumentStore, StoredDocument } from "../../../run/store/document-store-interface.ts";
+import { EntryPicker } from "./entry-picker.ts";
+import { decodeHead, encodeHead, headKey, type LineEntry, type LineHead, onlyVersion } from "./line-documents.ts";
+
+/** `active`: some process works for the holder, and could die. `paused`: nothing happens until a record is admitted or a reminder is due. */
+export type HolderState = "active" | "paused" | "ended";
+
+export interface LineHost {
+  readonly saver: DocumentStore;
+  readonly ports: Ports;
+  inspect(holder: string, line: string): Promise<HolderState>;
+  /** Starts a run that has been given a permit. Resolves with false if its record has ended. It must not wait for this line. */
+  resume(runId: string, line: string): Promise<boolean>;
+}
+
+/** What one caller asks of the line. Every request also gives the free permits to waiting runs. */
+export interface LineRequest {
+  /** Gets a permit if one is free and no run waits. */
+  readonly arrival?: LineEntry;
+  /** Set if the arrival's run is not stored yet. */
+  readonly reservedUntilMs?: number;
+  /** Writes the head even if the arrival holds a permit, so that a release which has just read its run as ended fails. */
+  readonly confirms?: boolean;
+  /** A holder that loses its permit without an inspection. */
+  readonly released?: string;
+  /** Holders that may have ended. */
+  readonly suspects?: readonly string[] | "all";
+  /** A holder that loses its permit if it has only reserved it. */
+  readonly unreserves?: string;
+  /** Reads the first entries although the line looks full, because a crash may have cut a hand-over short. */
+  readonly looksAtEntries?: boolean;
+}
+
+export interface LineOutcome {
+  readonly holders: ReadonlySet<string>;
+  /** The holders that were inspected and are active. */
+  readonly active: readonly string[];
+}
+
+interface Decision extends LineOutcome {
+  readonly granted: readonly LineEntry[];
+  readonly mustRepeat: boolean;
+}
+
+/** The most runs that one round starts, or inspects at once. */
+const batchSize = 64;
+
+export class Line {
+  readonly id: string;
+  readonly #host: LineHost;
+  readonly #waiting: { readonly request: LineRequest; readonly result: PromiseWithResolvers<LineOutcome> }[] = [];
+  #isWorking = false;
+  /** The head as this process last read or wrote it. */
+  #known: { readonly stored: StoredDocument | undefined; readonly head: LineHead } | undefined;
+
+  constructor(id: string, host: LineHost) {
+    this.id = id;
+    this.#host = host;
+  }
+
+  /** Requests that arrive during a write share the next one. */
+  advance(request: LineRequest): Promise<LineOutcome> {
+    const result = Promise.withResolvers<LineOutcome>();
+    this.#waiting.push({ request, result });
+    if (!this.#isWorking) void this.#work();
+    return result.promise;
+  }
+
+  async #work(): Promise<void> {
+    this.#isWorking = true;
+    while (this.#waiting.length > 0) {
+      const batch = this.#waiting.splice(0);
+      try {
+        const outcome = await this.#serve(batch.map(({ request }) => request));
+        for (const { result } of batch) result.resolve(outcome);
+      } catch (thrown) {
+        for (const { result } of batch) result.reject(thrown);
+      }
+    }
+    this.#isWorking = false;
+  }
+
+  async #serve(requests: readonly LineRequest[]): Promise<LineOutcome> {
+    const active: string[] = [];
+    for (let round = requests; ; ) {
+      const decision = await retryOnConflict(() => this.#decide(round));
+      active.push(...decision.active);
+      const suspects: string[] = [];
+      const start = async ({ id, runId, key }: LineEntry) => {
+        if (!(await this.#host.resume(runId, this.id))) suspects.push(id);
+        await this.#host.saver.deleteDocument(key, onlyVersion);
+      };
+      await Promise.all(decision.granted.map(start));
+      if (suspects.length === 0 && !decision.mustRepeat) return { holders: decision.holders, active };
+      // A permit that an ended run has left may go to an arrival.
+      const arrivals = requests.filter(({ arrival }) => arrival && !decision.holders.has(arrival.id));
+      round = [{ suspects }, ...arrivals.map(({ suspects: _inspected, ...request }) => request)];
+    }
+  }
+
+  /** The head is read before the records and entries, so that the write fails if a decision rests on outdated ones. */
+  async #decide(requests: readonly LineRequest[]): Promise<Decision> {
+    const { saver, ports } = this.#host;
+    const { stored, head } = await this.#readHead(requests);
+    const holders = new Set(head.holders);
+    const active = await this.#removeEnded(holders, head, requests);
+    const freed = head.holders.length - holders.size;
+    let { limit } = head;
+    let reservedUntilMs = freed > 0 ? undefined : head.reservedUntilMs;
+    let mustWrite = freed > 0;
+    const hasRoom = (entry: LineEntry) =>
+      holders.has(entry.id) ||
+      holders.size - (entry.ancestors?.filter((id) => holders.has(id)).length ?? 0) < entry.limit;
+    const take = (entry: LineEntry) => {
+      holders.add(entry.id);
+      [limit, mustWrite] = [entry.limit, true];
+    };
+
+    const highestLimit = requests.reduce((most, { arrival }) => Math.max(most, arrival?.limit ?? 0), limit);
+    const pageSize = Math.min(batchSize, Math.max(1, highestLimit - holders.size)) + 1;
+    const picker = new EntryPicker(saver, this.id, head.rotation, pageSize);
+    const granted: LineEntry[] = [];
+    const mayGrant =
+      freed > 0 || holders.size < Math.max(1, highestLimit) || requests.some(({ looksAtEntries }) => looksAtEntries);
+    while (mayGrant && granted.length < batchSize) {
+      const entry = await picker.pick(hasRoom);
+      if (!entry) break;
+      take(entry);
+      granted.push(entry);
+    }
+    for (const { arrival, confirms, reservedUntilMs: untilMs } of requests) {
+      if (!arrival) continue;
+      const mayOvertake = picker.isEmpty || arrival.ancestors?.some((id) => holders.has(id));
+      const isConfirmed = untilMs === undefined && (confirms || reservedUntilMs !== undefined);
+      if (!(holders.has(arrival.id) ? isConfirmed : mayOvertake && hasRoom(arrival))) continue;
+      take(arrival);
+      reservedUntilMs = untilMs;
+    }
+
+    if (mustWrite && holders.size > 0) {
+      const next = { limit, holders: [...holders], reservedUntilMs, rotation: picker.rotation };
+      const write = encodeHead(this.id, next, stored?.version ?? null, ports.ids);
+      await writeDocument(saver, write);
+      this.#known = { stored: write, head: next };
+    } else if (mustWrite) await saver.deleteDocument(stored!.key, stored!.version);
+    else this.#known = { stored, head };
+    // A run may have stored its entry after the listing, and read the head before this write.
+    return { holders, active, granted, mustRepeat: freed > granted.length || granted.length === batchSize };
+  }
+
+  /** A release always writes, so it may try the head that this process knows. */
+  async #readHead(requests: readonly LineRequest[]): Promise<{ stored: StoredDocument | undefined; head: LineHead }> {
+    const known = this.#known;
+    this.#known = undefined;
+    if (known && requests.every(({ released }) => released && known.head.holders.includes(released))) return known;
+    const stored = await this.#host.saver.getDocument(headKey(this.id));
+    return known && known.stored?.version === stored?.version ? known : { stored, head: decodeHead(stored) };
+  }
+
+  /** Returns the inspected holders that are active. */
+  async #removeEnded(holders: Set<string>, head: LineHead, requests: readonly LineRequest[]): Promise<string[]> {
+    for (const { released, unreserves } of requests) {
+      if (released) holders.delete(released);
+      if (unreserves && head.reservedUntilMs) holders.delete(unreserves);
+    }
+    const named = new Set(requests.flatMap(({ suspects = [] }) => (suspects === "all" ? head.holders : suspects)));
+    const suspects = [...named].filter((id) => holders.has(id));
+    if ((head.reservedUntilMs ?? 0) > this.#host.ports.clock.wallMs()) return suspects;
+    const active: string[] = [];
+    const inspect = async (id: string) => {
+      const state = await this.#host.inspect(id, this.id);
+      if (state === "ended") holders.delete(id);
+      if (state === "active") active.push(id);
+    };
+    while (suspects.length > 0) await Promise.all(suspects.splice(0, batchSize).map(inspect));
+    return active;
+  }
+}
