@@ -52,6 +52,8 @@ export const standaloneJobIntervalsMs = {
   quotaSweep: 60_000,
   /** `DeclaredSchedules`, which renews the schedules of its app's workflows. */
   declaredSchedules: 10_000,
+  /** `LineSweeper`, which reads the first reminder of the lines. */
+  lines: 2_500,
   /** `ErasureWatcher`, which clears the caches of its process. */
   erasures: 5_000,
 } as const;
@@ -76,6 +78,7 @@ const previewPolicies: Readonly<Record<AnyJobName, "own" | "off">> = {
   queueDepth: "own",
   quotaUpdate: "own",
   erasures: "own",
+  lines: "own",
   schedules: "off",
   declaredSchedules: "off",
   scheduleMarkers: "off",

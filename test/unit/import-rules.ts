@@ -270,6 +270,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/sdk/functional": {
     folders: [
+      "src/engine/state",
       "src/sdk/run-handle (types)",
       "src/sdk/state-graph",
       "src/engine/graph",

@@ -1,4 +1,5 @@
 /** Checks that new code can read the input which a run was accepted with. */
+import type { Owned } from "../../run/owner.ts";
 import { isPlainObject } from "../../run/request/field-validators.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
@@ -24,7 +25,8 @@ export async function checkQueuedInput(plan: Plan, spec: RunSpec): Promise<findi
   const value = updates[0]![1];
   const keepsOutput = "acceptedInput" in decodeSettings(spec);
   return (
-    checkConcurrencyKey(plan, value) ?? (keepsOutput ? await checkShape(plan, value, { value: input }) : undefined)
+    checkConcurrencyKey(plan, value, spec) ??
+    (keepsOutput ? await checkShape(plan, value, { value: input }) : undefined)
   );
 }
 
@@ -42,12 +44,12 @@ export async function checkStoredInput(
   const isFirstRound = decodeBody(checkpoint).source === "input";
   const hasRawInput = isFirstRound && writer?.kind === "input";
   const raw = hasRawInput ? { value: decodeValue(writer.input) } : undefined;
-  return checkConcurrencyKey(plan, stored) ?? (await checkShape(plan, stored, raw));
+  return checkConcurrencyKey(plan, stored, writer ?? {}) ?? (await checkShape(plan, stored, raw));
 }
 
-function checkConcurrencyKey(plan: Plan, input: unknown): findings.DeployFinding | undefined {
+function checkConcurrencyKey(plan: Plan, input: unknown, owner: Owned): findings.DeployFinding | undefined {
   try {
-    plan.concurrency?.keyOf?.(input);
+    plan.concurrency?.keyOf?.(input, owner);
     return undefined;
   } catch {
     return findings.failedConcurrencyKey;

@@ -79,6 +79,7 @@ export interface CatalogEntry {
   readonly earlierReleases?: EarlierReleases;
   /** Set for a workflow with a `key`, which only a process with its code can compute. */
   readonly hasKey?: true;
+  readonly debounceMs?: number;
   /** The names in a workflow's `signals`. Absent if it takes any signal, and before release 0.7. */
   readonly signals?: readonly string[];
   /** That of the worker or app that served the version last. */

@@ -54,6 +54,19 @@ export class RemoteRunner implements Runner {
       encoded: { kind, input, ...(settings ? { settings } : {}) },
       ...(fromCheckpointId === undefined ? {} : { checkpointId: fromCheckpointId }),
     });
+    if (request.isUnattended && request.events.length === 0 && !signal) {
+      // Waiting for the run would make its coordinator track it while it is in a line.
+      const wait = () => this.#wait(runId, pickDelivery(request)).end;
+      let end: Promise<RunEnd> | undefined;
+      return {
+        runId,
+        events: noEvents(),
+        get end() {
+          end ??= wait();
+          return end;
+        },
+      };
+    }
     const followed = await this.join(runId, request.events, undefined, pickDelivery(request));
     const handle = {
       ...followed,

@@ -18,6 +18,7 @@ import { checkSettings } from "../../run/request/run-settings.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
+import { isKeyThread } from "../../run/workflow-key.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
@@ -179,9 +180,15 @@ export class RunStarter {
   async accept(request: BoundRequest): Promise<RunRecord> {
     // A retry repeats an input that was accepted before, perhaps through `invoke`, which has no such limit.
     if (!request.chain) checkValueCount("input", request.input);
-    const mayReplaceQuestion = this.#options.webhooks && request.kind === "input" && request.threadId !== request.runId;
+    const mayReplaceQuestion =
+      this.#options.webhooks &&
+      request.kind === "input" &&
+      request.threadId !== request.runId &&
+      !isKeyThread(request.threadId);
     const handle = await (mayReplaceQuestion ? this.#startReplacing(request) : this.#coordinator.start(request));
     const { record } = handle;
+    // The coordinator that takes the run out of its line reports its end.
+    if (handle.isUntracked) return record;
     if (request.events.length > 0) {
       if (handle.created) this.#options.feeds.record(toFeedRun(record.spec), request, handle);
       // This is a duplicate submission. Its unread subscription would block the run through backpressure.

@@ -4,6 +4,7 @@
  */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import { reportLeaseMs } from "../../../cluster/coordinator/queue/lines/end-reports.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import { jobIntervalsMs } from "../../../run/background-job.ts";
 import { anyone, type RunRecord, type RunSpec, terminalStatuses } from "../../../run/run-record.ts";
@@ -25,8 +26,6 @@ interface PendingReport {
   readonly usage?: Readonly<Record<string, EndedRun["usage"]>>;
 }
 
-/** How long a report is left to one process: at first to the run's coordinator, and then to the one that has begun it. */
-const leaseMs = 30_000;
 /** A document whose record was never accepted is deleted after this long. */
 const orphanMs = 3_600_000;
 /** Beyond this many unfinished reports, the others wait for a poll. */
@@ -76,7 +75,7 @@ export class RunEndReporter {
     if (await saver.getRun(runId)) return;
     await new DocumentCollection<PendingReport>(saver, ports, "report").put(
       runId,
-      { tries: 0, nextMs: ports.clock.wallMs() + leaseMs },
+      { tries: 0, nextMs: ports.clock.wallMs() + reportLeaseMs },
       null,
     );
     this.#due.onWritten();
@@ -131,7 +130,7 @@ export class RunEndReporter {
     if (reports.length === 0) return void (stored && (await this.#reports.remove(stored)));
     const attempt: PendingReport = {
       tries: tries + 1,
-      nextMs: nowMs + leaseMs + Math.ceil(backoffDelayMs(deliveryBackoff, tries, ports.random)),
+      nextMs: nowMs + reportLeaseMs + Math.ceil(backoffDelayMs(deliveryBackoff, tries, ports.random)),
       usage: { ...Object.fromEntries(reports.map((report) => [report.reportId, report.usage])), ...usage },
     };
     const entry = await this.#reports.put(runId, attempt, stored ?? null);
