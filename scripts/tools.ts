@@ -184,6 +184,7 @@ const tools: Record<string, Tool> = {
   },
   "network-clients": { label: "HTTP and model clients", isAvailable: () => hasPackages("network-clients") },
   libraries: { label: "API clients and data libraries", isAvailable: () => hasPackages("libraries") },
+  jest: { label: "Jest", isAvailable: () => hasPackages("jest") },
   mermaid: { label: "Mermaid", isAvailable: () => hasPackages("mermaid") },
   oidc: { label: "an OpenID Connect provider", isAvailable: () => hasPackages("oidc") },
   otlp: { label: "the OTLP protocol definitions", isAvailable: () => hasPackages("otlp") },

@@ -27,7 +27,8 @@ export async function openAppStore(settings: AppSettings, runtime: Pick<Runtime,
   const chosen = settings.options.store ?? storeUrlFromEnv(runtime.env, warn);
   if (chosen === undefined) checkDefaultStoreAllowed(runtime.env, defaultStoreFile());
   const store = chosen ?? sqliteUrl(defaultStoreFile());
-  const saver = await openWorkerStore(runtime, store);
+  const env = settings.isIsolated ? { ...runtime.env, AGENTMATIC_STORE_REGION: undefined } : runtime.env;
+  const saver = await openWorkerStore({ ...runtime, env }, store);
   const relativePath = typeof store === "string" ? /^sqlite:([^/?][^?]*)/.exec(store)?.[1] : undefined;
   const file = relativePath && resolve(decodeURIComponent(relativePath));
   if (file && standaloneFolder.test(file))

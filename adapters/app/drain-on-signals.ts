@@ -9,6 +9,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { AgentmaticError } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
 import type { AppLifecycle } from "./app-lifecycle.ts";
+import { countSignalListeners, type DenoProcess } from "./deno-signal-listeners.ts";
 import { HostRequests } from "./host-requests.ts";
 
 export interface HostedApp {
@@ -28,7 +29,7 @@ const pollMs = 50;
 
 /** On `globalThis`, because each bundle or reload may have its own copy of this module. */
 const shutdownKey = Symbol.for("agentmatic.shutdown");
-const globals = globalThis as { [shutdownKey]?: ProcessShutdown };
+const globals = globalThis as { Deno?: DenoProcess; [shutdownKey]?: ProcessShutdown };
 
 /** A later app of the same name replaces the earlier one. */
 export function drainOnSignals(app: HostedApp): void {
@@ -39,7 +40,7 @@ export function drainOnSignals(app: HostedApp): void {
 class ProcessShutdown {
   readonly apps: Map<string, HostedApp> = new Map();
   readonly #requests: HostRequests = new HostRequests();
-  readonly #exit: typeof process.exit = process.exit.bind(process);
+  #hostExit: ReturnType<typeof deferExit> | undefined;
   #signalledAtMs: number | undefined;
   /**
    * False once a signal has arrived that would have ended the process, were it not for this class. Vite and NestJS finish by
@@ -55,7 +56,7 @@ class ProcessShutdown {
 
   #onSignal(signal: StopSignal): void {
     const nowMs = systemPorts.clock.monotonicMs();
-    if (process.listenerCount(signal) <= 1 + countPassiveListeners()) this.#hostListens = false;
+    if (countSignalListeners(signal) <= 1 + countPassiveListeners()) this.#hostListens = false;
     if (this.#isClosed && !this.#hostListens) process.exit();
     if (this.#signalledAtMs === undefined) {
       this.#signalledAtMs = nowMs;
@@ -67,6 +68,7 @@ class ProcessShutdown {
     const apps = [...this.apps.values()];
     const drainMs = Math.max(...apps.map((app) => app.drainMs));
     const hostExit = deferExit(signal);
+    this.#hostExit = hostExit;
     // A connection pool of the host, or a store that does not answer, must not keep the process alive.
     setTimeout(() => this.#exit(hostExit.code ?? process.exitCode), drainMs + closeTimeoutMs).unref();
     const isIdle = new Promise<void>((resolve) => process.once("beforeExit", () => resolve()));
@@ -80,6 +82,11 @@ class ProcessShutdown {
     hostExit.restore();
     // The host's own listeners may still be cleaning up, and the process then ends by itself.
     if (!this.#hostListens || hostExit.isRequested) process.exit(hostExit.code ?? process.exitCode);
+  }
+
+  #exit(code: typeof process.exitCode): void {
+    this.#hostExit?.restore();
+    process.exit(code);
   }
 
   /** Resolves once the servers have stopped, unless the host handles the signal, since only it knows when its work is done. */
@@ -101,11 +108,11 @@ class ProcessShutdown {
 }
 
 /**
- * Next.js and Nuxt call `process.exit` as soon as their own requests have ended, which would cut off executing runs. This
- * postpones such a call. An exit that reports a failure still happens at once.
+ * Next.js and Nuxt call `process.exit` as soon as their own requests have ended, which would cut off executing runs. So does
+ * a Deno server with `Deno.exit`. This postpones such a call. An exit that reports a failure still happens at once.
  */
 function deferExit(signal: StopSignal) {
-  const original = process.exit;
+  const [original, denoExit] = [process.exit, globals.Deno?.exit];
   const { promise: requested, resolve } = Promise.withResolvers<void>();
   const deferred = {
     requested,
@@ -113,13 +120,18 @@ function deferExit(signal: StopSignal) {
     code: undefined as number | undefined,
     restore: () => {
       process.exit = original;
+      if (denoExit) globals.Deno!.exit = denoExit;
     },
   };
   process.exit = ((code = process.exitCode) => {
-    if (code && code !== exitCodeFor(signal)) original.call(process, code);
+    if (code && code !== exitCodeFor(signal)) {
+      deferred.restore();
+      process.exit(code);
+    }
     Object.assign(deferred, { isRequested: true, code: code ?? undefined });
     resolve();
   }) as typeof process.exit;
+  if (denoExit) globals.Deno!.exit = process.exit;
   return deferred;
 }
 

@@ -8,6 +8,7 @@ import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { listEnvironmentNames } from "../../src/util/optional-runtime-apis.ts";
 import { describeUnknownName, type EnvFile, parseEnvFile } from "../settings/parse-env-file.ts";
 import { findIntendedName } from "../settings/variable-names.ts";
+import { unloadBunEnvFiles } from "./bun-env-files.ts";
 
 type Variables = Record<string, string | undefined>;
 
@@ -28,7 +29,12 @@ export function envFileOption(): Option {
  * Loads `./.env`, if there is one, and then `files`. A later file overrides an earlier one, and the real environment
  * overrides them all. Throws `InvalidArgument` if one of `files` cannot be read, or if a file would lose a part of a setting.
  */
-export function loadEnvFiles(files: readonly string[] = [], { dotEnv = true }: { dotEnv?: boolean } = {}): void {
+export function loadEnvFiles(
+  files: readonly string[] = [],
+  { dotEnv = true, isBackend = false }: { dotEnv?: boolean; isBackend?: boolean } = {},
+): void {
+  // A backend may rely on the other files of Bun.
+  if (dotEnv) unloadBunEnvFiles({ allFiles: !isBackend });
   const defaults = dotEnv ? reportProblems(".env", parseDotEnv()) : {};
   const named: Variables = Object.assign({}, ...files.map(readEnvFile));
   const loaded = { ...defaults, ...named };
@@ -36,9 +42,7 @@ export function loadEnvFiles(files: readonly string[] = [], { dotEnv = true }: {
   for (const name of listEnvironmentNames())
     if (!(name in loaded) && findIntendedName(name)) warn(describeUnknownName(name));
   for (const [name, value] of Object.entries(loaded)) {
-    // Bun loads .env before any code runs, which makes its values look like the real environment.
-    const isFromDotEnv = "Bun" in globalThis && process.env[name] === defaults[name];
-    if (process.env[name] !== undefined && !isFromDotEnv) continue;
+    if (process.env[name] !== undefined) continue;
     process.env[name] = value;
     if (!(name in named)) dotEnvNames.add(name);
   }
@@ -64,7 +68,7 @@ export function isSetByProject(name: string): boolean {
   return projectEnvNames.has(name) || isSetByDotEnv(name);
 }
 
-/** Compares values, because Bun, `node --env-file` and task runners load `./.env` into the real environment. */
+/** Compares values, because `node --env-file` and task runners load `./.env` into the real environment. */
 export function isSetByDotEnv(name: string): boolean {
   return process.env[name] !== undefined && process.env[name] === readDotEnv()[name];
 }

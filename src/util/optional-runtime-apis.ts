@@ -58,6 +58,11 @@ export function findNativeApis(): object | undefined {
   return globals.Deno ?? globals.Bun;
 }
 
+/** Any other runtime counts as Node. */
+export function findRuntimeName(): "node" | "deno" | "bun" {
+  return globals.Deno ? "deno" : globals.Bun ? "bun" : "node";
+}
+
 /** True on Bun, which has its own versions of `node-fetch`, `undici` and `ws`. */
 export function replacesPackages(): boolean {
   return globals.Bun !== undefined;

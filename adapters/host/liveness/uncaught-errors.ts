@@ -6,7 +6,7 @@ import process from "node:process";
 import { asyncContext, type NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
-import { findAllowedError } from "../../../src/util/allowed-rejections.ts";
+import { findAllowedError } from "../../../src/run/globals/allowed-rejections.ts";
 import { codeFolder } from "../package-info.ts";
 
 export interface UncaughtErrorOptions {

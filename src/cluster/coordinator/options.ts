@@ -50,7 +50,7 @@ export interface CoordinatorOptions {
   /** Maps zone names such as `eu` to regions. Default: the regions of the major cloud providers. */
   readonly zones?: Zones;
   /** A residency rule for all runs, threads, schedules and memories. Default: `AGENTMATIC_RESIDENCY`. */
-  readonly defaultRule?: ResidencyRule | undefined;
+  readonly defaultRule?: ResidencyRule | null | undefined;
   /** For tests only: disables one residency enforcement point. */
   readonly unsafeSkipEnforcement?: EnforcementPoint | undefined;
   /** Set if this process is a peer: the consensus backend and the ID of its in-process worker. */

@@ -1,5 +1,7 @@
 /** Runtime validation of caller input. Each error names the invalid field. */
+
 import { invalid } from "../../errors.ts";
+import { localPrototypeOf } from "../../util/local-prototype.ts";
 import { type EventKind, eventKinds, isNotice } from "../events/run-event.ts";
 import { checkName } from "../ids.ts";
 import { checkOwner, ownerFields } from "../owner.ts";
@@ -101,6 +103,6 @@ export function isObject(value: unknown): value is Record<string, unknown> {
 /** True for object literals, and false for arrays and class instances. */
 export function isPlainObject(value: unknown): value is Record<string, unknown> {
   if (!isObject(value)) return false;
-  const prototype: unknown = Object.getPrototypeOf(value);
+  const prototype = localPrototypeOf(value);
   return prototype === null || prototype === Object.prototype;
 }

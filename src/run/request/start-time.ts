@@ -1,5 +1,7 @@
 /** The options that delay a run's first node. */
+
 import { invalid } from "../../errors.ts";
+import { isInstanceOf } from "../../util/local-prototype.ts";
 import { checkCount, checkObject } from "./field-validators.ts";
 
 /** When a submitted run begins. Set at most one of the two. Default: at once. */
@@ -36,7 +38,7 @@ export function checkStartTime(start: StartTime): void {
 
 function toUnixMs(time: unknown): number {
   let atMs = Number.NaN;
-  if (time instanceof Date) atMs = Math.max(0, time.getTime());
+  if (isInstanceOf(time, Date)) atMs = Math.max(0, time.getTime());
   else if (typeof time === "number" && time >= minUnixMs) atMs = Math.ceil(time);
   else if (typeof time === "string" && isoTimePattern.test(time)) atMs = Math.max(0, Date.parse(time));
   if (atMs <= maxStartMs) return atMs;

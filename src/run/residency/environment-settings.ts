@@ -23,6 +23,11 @@ export function zonesFromEnvironment(): ZoneTable | undefined {
   return text === undefined ? undefined : parseZones(text, "AGENTMATIC_ZONES");
 }
 
+/** Returns an owner's rule for all runs, or else `AGENTMATIC_RESIDENCY`. With null, the owner ignores that variable. */
+export function ruleOrDefault(rule: ResidencyRule | null | undefined): ResidencyRule | undefined {
+  return rule === null ? undefined : (rule ?? readDefaultRule());
+}
+
 /** Returns the rule for all of a process's runs: the option, or else `AGENTMATIC_RESIDENCY`. Throws `InvalidArgument`. */
 export function readDefaultRule(option?: string | readonly string[]): ResidencyRule | undefined {
   const setting = option ?? readEnvironmentVariable("AGENTMATIC_RESIDENCY");

@@ -13,7 +13,7 @@ export interface ClusterBinding {
   /** Maps zone names such as `eu` to regions, for graphs that set none. */
   readonly zones?: ZoneTable;
   /** The rule for all runs on the cluster, if it has one. */
-  readonly defaultRule?: ResidencyRule | undefined;
+  readonly defaultRule?: ResidencyRule | null | undefined;
   runner(options: { readonly saver: Saver; readonly graph: GraphRef }): Runner;
   /** @internal Set if `runner` and its requests accept `deployedVersion`. */
   readonly choosesVersions?: true;

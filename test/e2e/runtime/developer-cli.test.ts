@@ -76,6 +76,30 @@ it.each(runtimes())("on $name, the environment overrides --env-file, which overr
   expect(worker.output).toContain("real extra default");
 });
 
+it.each(runtimes())("on $name, a file's values are literal, and .env.local is not read", async ({ command }) => {
+  const values = {
+    A: "Xy7$kq2Lm",
+    B: "$2b$10$abc",
+    C: `\${A}/\${NONE:-x}$`,
+    D: "a\\$b",
+    E: "named",
+    F: "same",
+    G: "$-$$x",
+  };
+  const lines = Object.entries({ ...values, E: "default" }).map(([name, value]) => `${name}='${value}'`);
+  const cwd = createProject({
+    ".env": [...lines, "PORT=0", "AGENTMATIC_STORE=memory:"].join("\n"),
+    ".env.local": "A=local$x\nE=local\nH=local",
+    ".env.test": "H=test",
+    "extra.env": "E=named",
+    "agentmatic.config.mjs": `${graphModule("")} console.log(JSON.stringify([..."ABCDEFGH"].map((name) => process.env[name])));`,
+  });
+  const { cmd, args } = command([bundled("bin/agentmatic-worker.ts"), "--env-file", "extra.env"]);
+  await using worker = await start(cmd, args, { cwd, env: { PORT: undefined } });
+  await waitForWorker(worker, waitOptions);
+  expect(worker.output).toContain(JSON.stringify([...Object.values(values), null]));
+});
+
 it("dev prints node output, names a broken file and reloads imports from other folders", async () => {
   const cwd = createProject({
     "package.json": '{ "type": "module" }',

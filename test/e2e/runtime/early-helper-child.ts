@@ -12,6 +12,10 @@ if (scenario === "worker") {
   handleUncaughtErrors({ logger: { log }, region: "", fail: log, exit: process.exit });
 }
 
+// As many servers do.
+if (scenario === "strict application") process.on("unhandledRejection", () => process.exit(3));
+const ownListeners = process.listenerCount("unhandledRejection");
+
 const config = { threadId: "t" };
 const compile = (run: (ctx: NodeRunContext) => unknown, isStored = true) =>
   entrypoint({ name: "main", ...(isStored && { checkpointer: new MemorySaver() }) }, (_: number, ctx) => run(ctx));
@@ -19,7 +23,7 @@ const ask = entrypoint("ask", (_: number, ctx) => ctx.interrupt("Approve?"));
 const resume = new Command({ resume: "yes" });
 
 await compile(async (ctx) => [await ctx.task("load", () => 1), await ctx.task("save", () => 2)]).invoke(1, config);
-console.log(`listeners after a run without a pause: ${process.listenerCount("rejectionHandled")}`);
+console.log(`listeners after a run without a pause: ${process.listenerCount("unhandledRejection") - ownListeners}`);
 
 const pauses: Record<string, (ctx: NodeRunContext) => unknown> = {
   question: (ctx) => ctx.interrupt("Approve?"),

@@ -5,6 +5,7 @@ import { findLifecycle } from "../../../adapters/app/app-lifecycle.ts";
 import { type AppOptions, bootApp } from "../../../adapters/app/mod.ts";
 import { parseTokens, tokenAccess } from "../../../adapters/cluster/mod.ts";
 import { AgentmaticError, MemorySaver, workflow } from "../../../src/mod.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createReplica } from "../../support/replica.ts";
 import { until } from "../../support/wait.ts";
@@ -125,4 +126,19 @@ it("bootApp checks its arguments", async () => {
   await expect(bootApp(app, { drainMs: -1 })).rejects.toEqual(invalidField("drainMs"));
   await expect(bootApp(app, { closeServer: {} as never })).rejects.toEqual(invalidField("closeServer"));
   await expect(app.runs.get("a")).rejects.toEqual(errorWith("FailedPrecondition"));
+});
+
+it("an app with its own store and virtual ports takes no workers, region or residency from the environment", async () => {
+  const deployment = { WORKERS: "127.0.0.1:1", RESIDENCY: "eu", REGION: "eu-central-1", STORE_REGION: "eu-central-1" };
+  for (const [name, value] of Object.entries(deployment)) vi.stubEnv(`AGENTMATIC_${name}`, value);
+  const ports = virtualPorts();
+  const trial = workflow("trial", async (_user: string, ctx) => {
+    await ctx.sleep(3_600_000);
+    return ctx.residency?.regions ?? "anywhere";
+  });
+  for (const store of [new MemorySaver(), "memory:"]) {
+    await using app = createReplica({ graphs: { trial }, store, ports });
+    await app.start();
+    expect(await ports.settle(app.graphs.trial.submit("ada").then((run) => run.result()))).toBe("anywhere");
+  }
 });

@@ -207,8 +207,8 @@ test("a preview with other code and short TTLs changes nothing that production h
     threads: await store.threads({ limit: 10 }),
     versions: (await readCatalog(store, "notify")).filter(({ preview }) => !preview),
     documents: (
-      await Array.fromAsync(Object.keys(collectionPolicies), (name) =>
-        store.listDocuments({ prefix: `${name}/`, limit: 100 }),
+      await Promise.all(
+        Object.keys(collectionPolicies).map((name) => store.listDocuments({ prefix: `${name}/`, limit: 100 })),
       )
     )
       .flat()

@@ -1,6 +1,7 @@
 import { describe, expect, it } from "vitest";
 import { formatLogLine } from "../../../adapters/host/logging/format-log-line.ts";
 import { formatFrom, levelFrom } from "../../../adapters/host/logging/log-settings.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 
 describe("log lines", () => {
   const fields = {
@@ -68,7 +69,11 @@ describe("log lines", () => {
     expect([formatFrom({}, true), formatFrom({}, false)]).toEqual(["text", "json"]);
     expect(formatFrom({ AGENTMATIC_LOG_FORMAT: "JSON" }, true)).toBe("json");
     expect(formatFrom({ AGENTMATIC_LOG_FORMAT: "text" }, false)).toBe("text");
-    expect(formatFrom({ AGENTMATIC_LOG_FORMAT: "yaml" }, false)).toBe("json");
-    expect(levelFrom({ AGENTMATIC_LOG: "Warn" })).toBe("warn");
+    expect(levelFrom({ AGENTMATIC_LOG: '"Warn"' })).toBe("warn");
+  });
+
+  it("refuse an unknown level or format", () => {
+    expect(() => levelFrom({ AGENTMATIC_LOG: "verbose" })).toThrow(invalidField("AGENTMATIC_LOG"));
+    expect(() => formatFrom({ AGENTMATIC_LOG_FORMAT: "yaml" }, false)).toThrow(invalidField("AGENTMATIC_LOG_FORMAT"));
   });
 });

@@ -1,5 +1,7 @@
 /** The messages channel and its reducer. The exported names match LangGraph.js. */
+
 import { invalid } from "../../../errors.ts";
+import { localPrototypeOf } from "../../../util/local-prototype.ts";
 import { Annotation, type AnnotationRoot, type Channel } from "./channels.ts";
 
 /** The minimum shape of a message: an optional ID, by which updates replace it. */
@@ -132,7 +134,7 @@ export function hasMissingIds(update: unknown): boolean {
 function needsId(entry: unknown): entry is object {
   if (typeof entry !== "object" || entry === null || isRemoval(entry)) return false;
   const { id } = entry as WithId;
-  return (id === undefined || id === null) && Object.getPrototypeOf(entry) === Object.prototype;
+  return (id === undefined || id === null) && localPrototypeOf(entry) === Object.prototype;
 }
 
 // A registered symbol, because a globally installed worker runs graphs that import the project's copy of this package.

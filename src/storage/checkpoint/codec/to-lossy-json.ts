@@ -5,6 +5,7 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { Json } from "../../../run/request/json-types.ts";
+import { isInstanceOf, localPrototypeOf } from "../../../util/local-prototype.ts";
 import { toBase64 } from "./base64.ts";
 import { maxJsonDepth } from "./from-tagged-json.ts";
 import { decodeValue } from "./state-codec.ts";
@@ -26,8 +27,8 @@ export function toJson(value: unknown, depth = 0): Json {
   if (depth > maxJsonDepth)
     throw new AgentmaticError("DataLoss", "A stored value is corrupt: it is nested too deeply.");
   if (Array.isArray(value)) return arrayToJson(value, depth);
-  if (value instanceof Set) return [...value].map((item) => toJson(item, depth + 1));
-  if (value instanceof Map) return [...value].map((pair) => pair.map((item: unknown) => toJson(item, depth + 1)));
+  if (isInstanceOf(value, Set)) return [...value].map((item) => toJson(item, depth + 1));
+  if (isInstanceOf(value, Map)) return [...value].map((pair) => pair.map((item: unknown) => toJson(item, depth + 1)));
   return objectToJson(value, depth);
 }
 
@@ -57,14 +58,13 @@ export function isJson(value: unknown, depth = 0): value is Json {
   if (typeof value !== "object")
     return typeof value === "string" || typeof value === "boolean" || Number.isFinite(value);
   if (value === null) return true;
-  if (depth > maxJsonDepth || (!Array.isArray(value) && Object.getPrototypeOf(value) !== Object.prototype))
-    return false;
+  if (depth > maxJsonDepth || (!Array.isArray(value) && localPrototypeOf(value) !== Object.prototype)) return false;
   return Object.values(value).every((item) => isJson(item, depth + 1));
 }
 
 function asText(value: object): string | undefined {
-  if (value instanceof Date) return Number.isNaN(value.getTime()) ? "Invalid Date" : value.toISOString();
-  if (value instanceof Uint8Array) return toBase64(value);
-  if (value instanceof RegExp || value instanceof URL) return String(value);
+  if (isInstanceOf(value, Date)) return Number.isNaN(value.getTime()) ? "Invalid Date" : value.toISOString();
+  if (isInstanceOf(value, Uint8Array)) return toBase64(value);
+  if (isInstanceOf(value, RegExp) || value instanceof URL) return String(value);
   return undefined;
 }

@@ -159,6 +159,10 @@ describe("round-trips values that JSON would lose", () => {
   test("values from another realm", () => {
     expect(roundTrip(runInNewContext("({ a: [1, { b: 'c' }] })"))).toEqual({ a: [1, { b: "c" }] });
     expect(roundTrip(runInNewContext("new TypeError('x')"))).toBeInstanceOf(TypeError);
+    const builtIns = "[new Date(0), new Map([[1, new Set([/a/g])]]), new Uint8Array([1, 2])]";
+    expect(roundTrip(runInNewContext(builtIns))).toStrictEqual(new Function(`return ${builtIns}`)());
+    for (const imitation of ["new (class Map { [Symbol.toStringTag] = 'Map' })()", "new (class extends Set {})()"])
+      expect(() => roundTrip(runInNewContext(imitation))).toThrow("cannot be stored");
   });
 
   test("an own key __proto__, without touching any prototype", () => {
