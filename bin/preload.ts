@@ -9,6 +9,6 @@ import { installOutboundGuardIn, prepareChecksFor } from "../src/run/globals/out
 import { regionFromEnvironment } from "../src/run/residency/environment-settings.ts";
 import { loadEnvFiles } from "./loader/env-files.ts";
 
-loadEnvFiles();
+loadEnvFiles([], { isBackend: true });
 installOutboundGuardIn(regionFromEnvironment());
 await prepareChecksFor(undefined);

@@ -1,6 +1,6 @@
 /** Decides how a function ends. Once it returns, pauses or fails it is closed: its running calls finish, and no new one starts. */
 import { AgentmaticError } from "../../errors.ts";
-import { allowUnhandled } from "../../util/allowed-rejections.ts";
+import { allowUnhandled } from "../../run/globals/allowed-rejections.ts";
 import { GraphInterrupt, isGraphInterrupt } from "../graph/nodes/node-context.ts";
 import { originalError } from "../records/calls/stored-error.ts";
 import { InvalidResumeValue } from "../records/requests/resume-validation.ts";
