@@ -6,7 +6,7 @@ import { markCommandProcess } from "../adapters/host/config/startup-recovery-swi
 /** The command line: `agentmatic dev ./graphs.ts`, `agentmatic runs search`, … */
 import { escapeControls } from "../adapters/host/logging/escape-controls.ts";
 import { setProcessTitle } from "../adapters/host/processes/runtime-arguments.ts";
-import { AgentmaticError } from "../src/errors.ts";
+import { AgentmaticError, errorValue } from "../src/errors.ts";
 import { packageVersion } from "../src/util/package-version.ts";
 import { handleClosedPipes } from "./closed-pipes.ts";
 import { makeProgram } from "./commands/program.ts";
@@ -36,6 +36,8 @@ async function main(): Promise<void> {
   try {
     await program.parseAsync();
   } catch (thrown) {
+    if (program.opts().json && AgentmaticError.is(thrown))
+      process.stdout.write(`${escapeControls(JSON.stringify({ error: errorValue(thrown) }))}\n`);
     process.exitCode = exitCodeOf(thrown);
   }
   // Servers import the user's code, whose timers and connections would keep the process alive.

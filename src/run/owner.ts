@@ -42,6 +42,17 @@ export function tenantOf({ caller, user, tenant }: Owned): string | undefined {
   return user && caller && isTenantName(caller) ? caller : undefined;
 }
 
+/** Like `tenantOf`, but a `caller` that only repeats the `user` is that person, who may share a thread with others. */
+export function namedTenant(owner: Owned): string | undefined {
+  return owner.tenant === undefined && owner.caller === owner.user ? undefined : tenantOf(owner);
+}
+
+/** Whether both name a tenant, and not the same one. */
+export function isOtherTenant(owner: Owned | undefined, caller: Owned): boolean {
+  const [own, named] = [namedTenant(owner ?? {}), namedTenant(caller)];
+  return own !== undefined && named !== undefined && own !== named;
+}
+
 /** Whether a call that names `owner` may address the record. A user's name is unique only within a tenant. */
 export function belongsTo(record: Owned, owner: Owned): boolean {
   const { user, tenant, caller } = owner;

@@ -140,7 +140,7 @@ export interface ItemScope extends DataRequest {
   readonly accepts?: ((item: StoreItem, origin: ItemOrigin) => boolean) | undefined;
   /** @internal Rejects a shared item by its summary, like `accepts` but without loading it. A service may ignore this. */
   readonly mayAccept?: ((summary: { readonly terms: string }) => boolean) | undefined;
-  /** @internal Refuses a private item that would hide another writer's shared one. Set where no `memoryScope` is declared. */
+  /** @internal Refuses to hide another writer's shared item, and to read another user's old one. Set where no `memoryScope` is declared. */
   readonly protectsShared?: boolean | undefined;
   /** Restarts the TTL of the items that a read returns. Not for remote clients. Default: false. */
   readonly refreshTtl?: boolean | undefined;

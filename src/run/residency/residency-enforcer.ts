@@ -140,7 +140,11 @@ export class ResidencyEnforcer {
    * @throws `ResidencyViolation` if this process or the store is outside the rule, or if it would widen the thread's
    * rule.
    */
-  async bind(spec: RunSpec, within: readonly ResidencyRule[] = [], accept?: (spec: RunSpec) => void): Promise<RunSpec> {
+  async bind(
+    spec: RunSpec,
+    within: readonly ResidencyRule[] = [],
+    accept?: (spec: RunSpec) => unknown,
+  ): Promise<RunSpec> {
     const { regionChecker, zones, region, processLabel } = this.#options;
     const { region: storeRegion } = await this.#stores.locate(spec.threadId);
     if (!this.mayHaveRule(spec) && within.length === 0) return spec;
@@ -154,7 +158,7 @@ export class ResidencyEnforcer {
     // The requested rule is checked first, because reading the thread's rule reveals the thread ID to the store.
     const initial = requested ?? limit;
     check(initial);
-    if (initial) accept?.({ ...spec, residency: initial });
+    if (initial) await accept?.({ ...spec, residency: initial });
     const rule = await this.#narrowThreadRule(spec, requested, limit);
     check(rule);
     return rule ? { ...spec, residency: rule } : spec;

@@ -1,6 +1,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { ownerOf } from "../../run/owner.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
+import { checkThreadTenant } from "../../storage/admission/thread-tenant.ts";
 import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
 import type { CompiledGraph, OpenThread } from "../state-graph/compiled-graph.ts";
 import type { ChatConfig } from "./chat-agent.ts";
@@ -38,6 +39,7 @@ export class ChatThread {
     if (!thread.runner.join || !thread.runner.cancel)
       throw new AgentmaticError("Unsupported", "Chats need a cluster whose runner implements join() and cancel().");
     if (ownerOnly) await checkChatOwner(thread, { ...config, threadId }, { claim: action === "send" });
+    await checkThreadTenant(thread.saver, threadId, config);
     return new ChatThread(graph, { ...config, threadId }, thread, settings);
   }
 

@@ -9,6 +9,7 @@ import type {
   SearchItemsRequest,
   StoreItem,
 } from "../../run/api/thread-search-and-store-api.ts";
+import type { Owned } from "../../run/owner.ts";
 import { checkJsonObject } from "../../run/request/check-metadata.ts";
 import { checkCount } from "../../run/request/field-validators.ts";
 import { allowsRegion, intersectRules } from "../../run/residency/rule.ts";
@@ -67,6 +68,7 @@ export class DocumentBackedStore implements ItemsApi {
     for (const partition of readablePartitions(await findPartition(this.#saver, request))) {
       const document = await this.#loadOrReject(partition, request);
       const record = this.#visibility.open(partition, document);
+      if (record && !this.#visibility.mayShow(partition, record)) return null;
       if (record && request.refreshTtl) await this.#refreshTtl(partition, document!, record.item);
       if (record) return record.item;
     }
@@ -80,7 +82,8 @@ export class DocumentBackedStore implements ItemsApi {
     const { saver, zone, region, tenant, user } = partition;
     const documentKey = itemKey(zone, tenant, namespace, key, user);
     // A private item is its user's, even if the application wrote it.
-    const writer = user && tenant !== langgraphTenant ? { caller: tenant || user, user, tenant } : this.#access;
+    const writer =
+      user && tenant !== langgraphTenant ? { caller: tenant || user, user, tenant } : sharingWriter(this.#access, user);
     checkJsonObject("value", value, maxValueBytes);
     if (ttlMs !== undefined) checkCount("ttlMs", ttlMs, 1, maxTtlMs);
     if (ifUpdatedAtMs !== undefined) checkCount("ifUpdatedAtMs", ifUpdatedAtMs, 0, Number.MAX_SAFE_INTEGER);
@@ -224,7 +227,9 @@ export class DocumentBackedStore implements ItemsApi {
   async #findShared(partition: Partition, address: ItemAddress): Promise<ItemRecord | undefined> {
     const shared = sharedPartition(partition);
     if (!partition.user || (await this.#visibility.isExcluded(shared, keyOf(shared, address)))) return undefined;
-    return this.#visibility.visible(shared, await loadDocument(shared, address));
+    const record = this.#visibility.visible(shared, await loadDocument(shared, address));
+    // Without a declared scope, a write or a deletion has its own error for this item.
+    return record && (shared.protectsShared || this.#visibility.mayShow(shared, record)) ? record : undefined;
   }
 
   /** Throws `NotFound` if the item's summary shows that it is someone else's. */
@@ -233,6 +238,11 @@ export class DocumentBackedStore implements ItemsApi {
     if (await this.#visibility.isExcluded(partition, key)) throw itemNotFound();
     return await partition.saver.getDocument(key);
   }
+}
+
+/** Records that a person's item is shared on purpose, which tells it from a memory that an old release shared by default. */
+function sharingWriter(writer: Owned, privateUser: string | undefined): Owned {
+  return writer.user && !privateUser ? { ...writer, memoryScope: "tenant" } : writer;
 }
 
 function isSoleWriter({ tenant, user }: Partition, shared: ItemRecord): boolean {

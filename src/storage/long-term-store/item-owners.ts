@@ -57,6 +57,12 @@ export function peopleWhoWrote(record: ItemRecord, tenant: string): string[] {
   return writersOf(record).flatMap(({ user, caller }) => user ?? (caller && caller !== tenant ? caller : []));
 }
 
+/** Whether only other users wrote a shared item, and none chose to share it. Before release 0.7, runs shared their memories by default. */
+export function isOthersOldItem(record: ItemRecord, reader: string): boolean {
+  const users = writersOf(record).filter(({ user }) => user);
+  return users.length > 0 && users.every(({ user, memoryScope }) => user !== reader && memoryScope !== "tenant");
+}
+
 /** Returns the thread that an item is deleted with. Only the LangGraph API's record of a thread's cron has one. */
 export function threadOfItem(key: string, record: ItemRecord): string | undefined {
   const { tenant, threadId } = readCron(key, record) ?? {};

@@ -11,7 +11,9 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { decodeItemRecord, isPlaceholder, itemKey } from "./item-record.ts";
 
 /** The shared items of one tenant, or the private items of one of its users, in one zone's store. */
-export interface Partition extends Pick<ItemScope, "user" | "accepts" | "mayAccept"> {
+export interface Partition extends Pick<ItemScope, "user" | "accepts" | "mayAccept" | "protectsShared"> {
+  /** The user on whose behalf the shared items are read. */
+  readonly reader?: string | undefined;
   readonly saver: Saver;
   readonly zone: string;
   readonly region: string;
@@ -22,7 +24,7 @@ export type ItemAddress = Pick<ItemRequest, "namespace" | "key">;
 
 export async function findPartition(
   store: Saver,
-  { zone, tenant, user, accepts, mayAccept }: ItemScope,
+  { zone, tenant, user, accepts, mayAccept, protectsShared }: ItemScope,
 ): Promise<Partition> {
   checkContext({ user });
   if (tenant !== undefined && tenant !== langgraphTenant) checkTenant("tenant", tenant);
@@ -31,7 +33,16 @@ export async function findPartition(
   if (!saver) throw wrongZone([...zones!.keys()]);
   const location = await cachedIdentity(saver);
   if (zone !== undefined && zone !== location.zone) throw wrongZone([location.zone]);
-  return { saver, zone: location.zone, region: location.region, tenant: tenant ?? "", user, accepts, mayAccept };
+  return {
+    saver,
+    zone: location.zone,
+    region: location.region,
+    tenant: tenant ?? "",
+    user,
+    accepts,
+    mayAccept,
+    protectsShared,
+  };
 }
 
 /** Returns the partitions that a read covers, in order of precedence. */
@@ -40,7 +51,7 @@ export function readablePartitions(partition: Partition): Partition[] {
 }
 
 export function sharedPartition(partition: Partition): Partition {
-  return { ...partition, user: undefined };
+  return { ...partition, user: undefined, reader: partition.user };
 }
 
 export function keyOf({ zone, tenant, user }: Partition, { namespace, key }: ItemAddress): string {

@@ -79,7 +79,7 @@ export class ItemSearch {
     if (!embedding || !nearest) {
       for await (const candidate of this.#scan(partition, prefix)) {
         const { item, vectors } = candidate.record;
-        if (!isMatch(item)) continue;
+        if (!isMatch(item) || !this.#visibility.mayShow(candidate.source, candidate.record)) continue;
         const score =
           embedding &&
           (arePending(vectors) ? await this.#embedAndScore(candidate, request) : bestSimilarity(embedding, vectors));
@@ -96,6 +96,7 @@ export class ItemSearch {
         const { item } = candidate.record;
         if (!isMatch(item) || (source !== partition && this.#visibility.unexpired(await loadDocument(partition, item))))
           continue;
+        if (!this.#visibility.mayShow(source, candidate.record)) continue;
         const isPending = indexedScore === pendingScore;
         const score = isPending ? await this.#embedAndScore(candidate, request) : indexedScore;
         if (score !== undefined) found.push({ ...item, score });
@@ -145,11 +146,11 @@ export class ItemSearch {
     const literalPrefix = prefix.includes("*") ? prefix.slice(0, prefix.indexOf("*")) : prefix;
     // Labels have no control characters, so paths joined by NUL sort label by label.
     const paths = new Set<string>();
-    for await (const { record } of this.#scan(await findPartition(this.#saver, request), literalPrefix)) {
+    for await (const { source, record } of this.#scan(await findPartition(this.#saver, request), literalPrefix)) {
       const { namespace } = record.item;
       const matches =
         startsWithPattern(namespace, prefix) && startsWithPattern(namespace.toReversed(), suffix.toReversed());
-      if (matches) paths.add(namespace.slice(0, maxDepth).join("\0"));
+      if (matches && this.#visibility.mayShow(source, record)) paths.add(namespace.slice(0, maxDepth).join("\0"));
     }
     return [...paths]
       .sort(compareCodePoints)

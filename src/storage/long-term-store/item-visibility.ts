@@ -8,7 +8,8 @@ import { Zones } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import { findSummary } from "../../run/store/document-summaries.ts";
-import { peopleWhoWrote } from "./item-owners.ts";
+import { langgraphTenant } from "../../run/store/langgraph-thread-ids.ts";
+import { isOthersOldItem, peopleWhoWrote } from "./item-owners.ts";
 import type { Partition } from "./item-partitions.ts";
 import { decodeItemRecord, type ItemRecord, isExpired } from "./item-record.ts";
 import type { ItemSummary } from "./item-summary.ts";
@@ -60,6 +61,18 @@ export class ItemVisibility {
     const record = this.unexpired(document);
     const isAllowed = record && (!record.residency || this.#access.allows(record.residency));
     return isAllowed && isAccepted(partition, record) ? record : undefined;
+  }
+
+  /**
+   * False for another user's memory from before release 0.7. If no `memoryScope` is declared, this throws `FailedPrecondition`
+   * instead, because the graph may rely on sharing it. An authorization handler decides for itself.
+   */
+  mayShow({ reader, tenant, accepts, protectsShared }: Partition, record: ItemRecord): boolean {
+    if (!reader || accepts || tenant === langgraphTenant || !isOthersOldItem(record, reader)) return true;
+    if (!protectsShared) return false;
+    const text =
+      'memoryScope: this read would return a memory that another user wrote before release 0.7. Declare memoryScope: "user" on the graph to leave such items out, or "tenant" to share them.';
+    throw new AgentmaticError("FailedPrecondition", text, { details: { field: "memoryScope" } });
   }
 
   unexpired(document: StoredDocument | undefined): ItemRecord | undefined {

@@ -20,6 +20,7 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../../../run/store/thread-record.ts";
+import { claimThreadForTenant } from "../../../storage/admission/thread-tenant.ts";
 import { touchThread } from "../../../storage/checkpoint/langgraph/companion-thread.ts";
 import { replaceDocument } from "../../../storage/retention/collections/declared-documents.ts";
 import { deleteThread } from "../../../storage/retention/deletion/delete-thread.ts";
@@ -36,6 +37,7 @@ export async function createThread(options: DataOptions, request: CreateThreadRe
   const { residency, ...owner } = resolveWriter(options, request.context);
   const threadId = request.threadId ?? zoned((await cachedIdentity(options.saver)).zone, ids.next());
   await checkThreadAccess(options, { ...request, threadId });
+  await claimThreadForTenant(options.saver, threadId, owner, options.ports, "AlreadyExists");
   return await retryOnConflict(async () => {
     const existing = await findThread(options, threadId);
     if (existing && ifExists === "return") return await viewThread(options, existing);

@@ -1,0 +1,89 @@
+/**
+ * A thread belongs to the first tenant that uses it. A call that names another tenant is refused, and one that names none is the
+ * operator's. The owner is a document, so that only one of two tenants that start with the same ID at once gets the thread.
+ */
+
+import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { withoutZone } from "../../run/ids.ts";
+import { isOtherTenant, namedTenant, type Owned } from "../../run/owner.ts";
+import { putIfAbsent, readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
+import { damagedDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
+import { loadThreadRecord } from "../../run/store/thread-record.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { decodeInbox, inboxPrefix } from "../waits/signal-inbox.ts";
+
+const prefix = "tenant/";
+const format = 1;
+/** How many runs are read to find the tenant of a thread that has no document. */
+const sampledRuns = 20;
+
+export interface ThreadTenant {
+  readonly tenant: string;
+  readonly atMs: number;
+}
+
+/** Throws `NotFound` if `caller` names a tenant, and another one owns the thread. */
+export async function checkThreadTenant(saver: Saver, threadId: string, caller: Owned): Promise<void> {
+  if (namedTenant(caller) === undefined) return;
+  const owner = (await readStored(saver, threadId)) ?? (await findFirstTenant(saver, threadId, caller));
+  if (isOtherTenant(owner, caller)) throw otherTenantError("NotFound");
+}
+
+/** Makes the tenant that `caller` names the thread's owner. Throws `code` if another one owns it. */
+export async function claimThreadForTenant(
+  saver: Saver,
+  threadId: string,
+  caller: Owned,
+  { clock, ids }: Ports,
+  code: "AlreadyExists" | "NotFound",
+): Promise<void> {
+  const tenant = namedTenant(caller);
+  if (tenant === undefined) return;
+  let owner = (await readStored(saver, threadId)) ?? (await findFirstTenant(saver, threadId, caller));
+  if (!owner?.isStored && !isOtherTenant(owner, caller) && !hasOwnPrefix(threadId, caller)) {
+    const value = new TextEncoder().encode(JSON.stringify({ format, tenant, atMs: clock.wallMs() }));
+    const isFirst = await putIfAbsent(saver, { key: `${prefix}${threadId}`, version: ids.next(), value });
+    if (!isFirst) owner = await readStored(saver, threadId);
+  }
+  if (isOtherTenant(owner, caller)) throw otherTenantError(code);
+}
+
+/** Throws `DataLoss` if the document is corrupt. */
+export function decodeThreadTenant(document: StoredDocument): ThreadTenant {
+  const { tenant, atMs } = readVersionedDocument(document, format);
+  if (typeof tenant !== "string" || typeof atMs !== "number") throw damagedDocument(document.key);
+  return { tenant, atMs };
+}
+
+type FoundOwner = (Owned & { readonly isStored?: true }) | undefined;
+
+async function readStored(saver: Saver, threadId: string): Promise<FoundOwner> {
+  const document = await saver.getDocument(prefix + threadId);
+  return document && { tenant: decodeThreadTenant(document).tenant, isStored: true };
+}
+
+/** For threads from before release 0.8, imported ones, and those that needed no document. */
+async function findFirstTenant(saver: Saver, threadId: string, caller: Owned): Promise<FoundOwner> {
+  if (hasOwnPrefix(threadId, caller)) return undefined;
+  const [record, runs, inbox] = await Promise.all([
+    loadThreadRecord(saver, threadId),
+    saver.listRuns({ threadId, limit: sampledRuns, omitInput: true, strict: false }),
+    saver.getDocument(inboxPrefix + threadId),
+  ]);
+  const specs = runs.toSorted((a, b) => a.ticket - b.ticket).map(({ spec }) => spec);
+  return [record ?? {}, ...specs, ...decodeInbox(inbox).signals].find((owner) => namedTenant(owner) !== undefined);
+}
+
+/** Generated IDs and those of a tenant's token start with its name. Any other tenant that uses such an ID leaves a document. */
+function hasOwnPrefix(threadId: string, caller: Owned): boolean {
+  return withoutZone(threadId).startsWith(`${namedTenant(caller)}/`);
+}
+
+function otherTenantError(code: "AlreadyExists" | "NotFound"): AgentmaticError {
+  const text =
+    code === "NotFound"
+      ? "threadId: this tenant has no thread with this ID."
+      : "threadId: another tenant has a thread or a run with this ID. Make the ID unique among all tenants, for example with the tenant's name as a prefix.";
+  return new AgentmaticError(code, text, { details: { field: "threadId" } });
+}
