@@ -75,7 +75,8 @@ function buildStatement(
         SELECT FROM (SELECT spec FROM ${schema}.specs WHERE run_id = ${runId} UNION ALL SELECT spec FROM winner) s
         WHERE ${isSame})
         THEN '${conflictWords[0]} ' || '${conflictWords[1]}' END AS problem)`;
-  const admission = admitTables(schema, false).replaceAll(/\$(\d+)/g, (_match, number: string) => given(number));
+  // Nothing has read the thread, which might be another tenant's.
+  const admission = admitTables(schema, false, true).replaceAll(/\$(\d+)/g, (_match, number: string) => given(number));
   const constants = values.map((value, index) => `${toConstant(value)} AS value_${index + 1}`);
   return `WITH given AS MATERIALIZED (SELECT ${constants.join(",\n      ")}),
     ${[admission, ...writes, winner, verdict].join(",\n    ")}

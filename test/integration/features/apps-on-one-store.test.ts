@@ -1,6 +1,7 @@
 import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
+import { checkApps } from "../../../bin/commands/doctor/app-checks.ts";
 import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { type Ports, silentLogger, systemPorts } from "../../../src/ports.ts";
 import { readCatalog } from "../../../src/run/store/graph-version-catalog.ts";
@@ -67,22 +68,68 @@ test("refuses a different graph only while the other app is live, and a renamed 
   await submit(shop, "ada");
   await shop.stop();
   await start({ name: "market", graphs }).then(({ stop }) => stop());
-  await start({ name: "store", graphs: { notify: notify("store", { version: "1" }) } });
+  await start({ name: "store", formerNames: ["shop"], graphs: { notify: notify("store", { version: "1" }) } });
   await clock.advance(7 * minuteMs);
   expect(sent).toEqual(["store to ada"]);
 });
 
-test("a renamed app with the same graphs gets its runs within a minute", async () => {
-  const { clock, sent, notify, start, submit } = createSite();
+test("an app with the same graphs names formerNames, and gets a stopped app's runs only with it", async () => {
+  const { clock, store, sent, notify, start, submit } = createSite();
   const shop = await start({ name: "shop", graphs: { notify: notify("shop") } });
   await submit(shop, "ada");
+  await clock.advance(1_000);
   await shop.stop();
-  await start({ name: "store", graphs: { notify: notify("store") } });
-  await clock.advance(20_000);
+  const log = vi.fn();
+  const renamed = await start({ name: "store", graphs: { notify: notify("store") }, logger: { log } });
+  await clock.advance(10 * minuteMs);
+  const advice = expect.stringContaining('formerNames: ["shop"]');
   expect(sent).toEqual([]);
-  await clock.advance(40_000);
+  expect(log.mock.calls.filter(([level]) => level === "warn")).toEqual([["warn", advice, { app: "shop" }]]);
+  expect(await clock.settle(renamed.runs.get("ada"))).toMatchObject({ waiting: { message: advice } });
+  expect(await checkApps(store, clock)).toMatchObject([{ message: advice }]);
+  await renamed.stop();
+  await start({ name: "store", formerNames: ["shop"], graphs: { notify: notify("store") } });
+  expect(await checkApps(store, clock)).toEqual([]);
+  await clock.advance(minuteMs);
   expect(sent).toEqual(["store to ada"]);
 });
+
+test.each(["blog", undefined])(
+  "a run that the app %s answers, signals or retries stays its own app's",
+  async (name) => {
+    const { clock, sent, start } = createSite();
+    const define = (sender: string) => ({
+      notify: workflow("notify", async (how: string, ctx) => {
+        if (how === "answer") await ctx.interrupt("Send?");
+        if (how === "signal") await ctx.waitForSignal("send");
+        await ctx.task("send", () => {
+          if (how === "retry" && sent.push("failed") === 1) throw new Error("down");
+          sent.push(`${sender} after the ${how}`);
+        });
+      }),
+    });
+    const shop = await start({ name: "shop", graphs: define("shop") });
+    for (const how of ["answer", "signal", "retry"]) await clock.settle(shop.graphs.notify.submit(how, { runId: how }));
+    await clock.advance(1_000);
+    await shop.stop();
+    await start({ name: "bystander", graphs: define("bystander") });
+    // An app without a name would execute any run, so this one lacks the code, as the command line does.
+    const other = await start<object>(
+      name ? { name, graphs: define(name) } : { graphs: { other: workflow("other", () => 1) } },
+    );
+    await clock.settle(other.runs.resume({ threadId: "answer", answer: true }));
+    await clock.settle(other.runs.signal({ threadId: "signal", name: "send" }));
+    await clock.settle(other.runs.retry("retry"));
+    await clock.advance(minuteMs);
+    await other.stop();
+    await clock.advance(minuteMs);
+    expect(sent).toEqual(["failed"]);
+    await start({ name: "shop", graphs: define("shop") });
+    await clock.advance(minuteMs);
+    const finished = sent.filter((each) => each !== "failed").sort();
+    expect(finished).toEqual(["shop after the answer", "shop after the retry", "shop after the signal"]);
+  },
+);
 
 test("one definition in two apps of a process makes them replicas", async () => {
   const { clock, sent, notify, start, submit } = createSite();

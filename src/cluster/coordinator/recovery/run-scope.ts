@@ -4,17 +4,15 @@ import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { loadThreadRuns } from "../../../storage/retention/deletion/cleanup-eligibility.ts";
 
 /** A run, or the due tick of a schedule. */
-export interface MarkedRun extends Pick<RunSpec, "app" | "createdAtMs"> {
+export interface MarkedRun extends Pick<RunSpec, "app"> {
   readonly graph: { readonly name: string };
 }
 
 /** The app that a coordinator belongs to, if it has a name. */
 export interface NamedApp {
   readonly name: string;
-  /** Whether apps of other names have used the store lately. */
-  readonly sharesStore: boolean;
   lists(graphName: string): boolean;
-  /** Whether the run belongs to such an app. */
+  /** Whether the run belongs to another app. */
   isReserved(run: MarkedRun): boolean;
 }
 
@@ -29,9 +27,9 @@ export class RunScope {
     this.#saver = saver;
   }
 
-  /** Returns the spec with which this deployment admits a run. */
+  /** Returns the spec with which this deployment admits a run. One that continues another app's run stays that app's. */
   mark(spec: RunSpec): RunSpec {
-    const [app, preview] = [this.appFor(spec.graph.name), this.preview];
+    const [app, preview] = [this.app?.isReserved(spec) ? spec.app : this.appFor(spec.graph.name), this.preview];
     return app || preview ? { ...spec, ...(app && { app }), ...(preview && { preview }) } : spec;
   }
 
@@ -53,7 +51,7 @@ export class RunScope {
 
   /** A thread belongs to the deployment of its newest run. */
   async includesThread(threadId: string): Promise<boolean> {
-    if (!this.preview && !this.app?.sharesStore) return true;
+    if (!this.preview && !this.app) return true;
     const [newest] = await loadThreadRuns(this.#saver, threadId);
     return newest ? this.includes(newest.spec) : !this.preview;
   }

@@ -28,6 +28,8 @@ export interface Configurable {
 export interface ThreadConfig {
   /** The thread that holds the state and its history. Required if the graph has a checkpointer. */
   threadId?: string;
+  /** The tenant that the call acts for. Another tenant's thread is then refused. Default: none, which reaches every thread. */
+  readonly tenant?: string;
   /** The checkpoint to read or fork from. Defaults to the latest. */
   checkpointId?: string;
   /** LangGraph's form of the options, such as `{ thread_id }`. */
