@@ -103,6 +103,7 @@ export class ExitJournal extends StoreJournal {
   readonly #buffered: Map<string, UnwrittenCheckpoint> = new Map();
   readonly #writesOnStoredCheckpoints: Map<string, TaskWrites> = new Map();
   #count = 0;
+  #flushing: Promise<void> = Promise.resolve();
   #failure: { readonly thrown: unknown } | undefined;
 
   override async save(writes: readonly TaskWrites[]): Promise<void> {
@@ -131,6 +132,7 @@ export class ExitJournal extends StoreJournal {
   }
 
   async #finish(entry: JournalEntry): Promise<number> {
+    await this.#flushing;
     const root = await this.#flushSubgraphs();
     await this.enqueueCommit((seq) => {
       const last = entry.build(seq);
@@ -142,7 +144,13 @@ export class ExitJournal extends StoreJournal {
     return this.options.claim.head.seq + ++this.#count;
   }
 
-  override async flush(): Promise<void> {
+  /** A task with one attempt flushes while the run continues. Flushes take turns, since one may write on another's checkpoint. */
+  override flush(): Promise<void> {
+    this.#flushing = this.#flushing.then(() => this.#flush());
+    return this.#flushing;
+  }
+
+  async #flush(): Promise<void> {
     const root = await this.#flushSubgraphs();
     if (root) await this.enqueueCommit((seq) => withWrites(root.entry.build(seq), root.writes));
   }
@@ -152,12 +160,14 @@ export class ExitJournal extends StoreJournal {
    * the others.
    */
   async #flushSubgraphs(): Promise<UnwrittenCheckpoint | undefined> {
-    if (this.#writesOnStoredCheckpoints.size > 0) await super.save([...this.#writesOnStoredCheckpoints.values()]);
+    const writes = [...this.#writesOnStoredCheckpoints.values()];
+    this.#writesOnStoredCheckpoints.clear();
     const root = this.#buffered.get("");
     this.#buffered.delete("");
     const nested = [...this.#buffered.values()];
     // Build each entry only once: the checkpoint builder considers its values stored even if the store rejects them.
     this.#buffered.clear();
+    if (writes.length > 0) await super.save(writes);
     for (const { entry, writes } of nested) {
       await this.enqueueCommit((seq) => withWrites(entry.build(seq), writes));
     }

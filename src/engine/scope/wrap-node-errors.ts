@@ -5,7 +5,7 @@ import { isObject } from "../../run/request/field-validators.ts";
 import { unwrapBlockedRequest } from "../../run/residency/outbound/check-request.ts";
 import { removeLikelyKeys } from "../../util/client-keys.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import { isControlFlowException, isLostResult } from "./control-flow-exceptions.ts";
+import { isControlFlowException, isLostResult, isUnknownOutcome } from "./control-flow-exceptions.ts";
 
 /** Errors raised by subgraphs. The engine assigned their codes, so the codes are preserved. */
 const subgraphErrors: WeakSet<object> = new WeakSet();
@@ -62,6 +62,6 @@ export function wrapNodeError(plan: Plan, node: string, caught: unknown): Agentm
     return pointStackAtCause(wrapped);
   }
   const message = `${location}: ${removeLikelyKeys(AgentmaticError.from(thrown).message, thrown)}${hint}`;
-  const details = isLostResult(thrown) ? { ...thrown.details, ...origin } : origin;
+  const details = isLostResult(thrown) || isUnknownOutcome(thrown) ? { ...thrown.details, ...origin } : origin;
   return pointStackAtCause(new AgentmaticError("NodeFailed", message, { cause: thrown, details }));
 }

@@ -63,10 +63,18 @@ async function copyAll(ctx: NodeRunContext, { work }: Process): Promise<void> {
   for (;;) await ctx.task("copy", work);
 }
 
+const fail = () => Promise.reject(new Error("rejected"));
+
 const builder = () => new StateGraph({ n: Annotation<number>() });
 
 test.each<[string, Parameters<typeof countCrashes>[0]]>([
   ["a workflow's task", inWorkflow(copyAll)],
+  [
+    "a task with a failure that is caught",
+    inWorkflow(async (ctx, { work }) => {
+      for (;;) await ctx.task("copy", () => work().then(fail)).catch(() => undefined);
+    }),
+  ],
   ["a nested task", inWorkflow((ctx, process) => ctx.task("all", () => copyAll(ctx, process)))],
   [
     "a task after one with a random id",
@@ -105,6 +113,11 @@ test("finishing a node of a fan-out resets the count before it reaches maxAttemp
 
 test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
   ["a replayed task", (ctx) => ctx.task("load", () => 1)],
+  ["a replayed failure", (ctx) => ctx.task("load", fail).catch(() => undefined)],
+  [
+    "a failure with a random id",
+    (ctx) => ctx.task({ name: "load", id: crypto.randomUUID() }, fail).catch(() => undefined),
+  ],
   ["a task with a random id", (ctx) => ctx.task({ name: "load", id: crypto.randomUUID() }, () => 1)],
   [
     "a task inside one with a random id",
@@ -112,5 +125,15 @@ test.each<[string, (ctx: NodeRunContext) => Promise<unknown>]>([
   ],
 ])("crashes after %s count", async (_what, before) => {
   const define = inWorkflow((ctx, { crash }) => before(ctx).then(() => ctx.task("parse", crash)));
+  expect(await countCrashes(define)).toEqual([0, 1, 2, 3, 4]);
+});
+
+test("crashes after a failure that a retry repeats count", async () => {
+  const retryPolicy = { initialInterval: 0, logWarning: false };
+  const define = ({ crash }: Process) =>
+    builder()
+      .addNode("copy", (_, ctx) => (ctx.retryAttempt === 1 ? ctx.task("load", fail) : crash()), { retryPolicy })
+      .addEdge(START, "copy")
+      .compile();
   expect(await countCrashes(define)).toEqual([0, 1, 2, 3, 4]);
 });

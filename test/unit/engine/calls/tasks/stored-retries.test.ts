@@ -216,7 +216,7 @@ describe("taskDefaults", () => {
     const program: Program = async (ctx) => {
       const settle = (call: Promise<unknown>) => call.catch((error) => error.code);
       await ctx.task("flaky", failing("flaky", 2));
-      await settle(ctx.task({ name: "own", retryPolicy: { maxAttempts: 1 } }, failing("own")));
+      await settle(ctx.task({ name: "own", retryPolicy: [] }, failing("own")));
       await settle(ctx.task("outer", () => ctx.task("inner", failing("inner")).catch(failing("wrapper"))));
       await settle(
         ctx.task("permanent", () => {

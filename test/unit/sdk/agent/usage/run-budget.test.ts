@@ -84,3 +84,24 @@ describe.each(["agent", "durableCall"] as const)("a workflow with one %s after a
     expect(llm.calls).toHaveLength(2);
   });
 });
+
+test.each(["directly", "in a task"])(
+  "a larger budget continues a subgraph that is called %s, although a task in finally has followed it",
+  async (how) => {
+    const llm = scriptedModel(() => "Done.", { usage: { inputTokens: 2, outputTokens: 8 } });
+    const agent = createReactAgent({ name: "helper", llm, tools: [] });
+    let releases = 0;
+    const flow = workflow({ name: "flow", checkpointer: new MemorySaver() }, async (_: number, context) => {
+      const ask = (content: string) => context.invoke(agent, { messages: [{ role: "user", content }] });
+      try {
+        for (const text of ["one", "two"]) await (how === "directly" ? ask(text) : context.task("ask", ask, text));
+        return "finished";
+      } finally {
+        await context.task("release", () => ++releases);
+      }
+    });
+    await expect(flow.invoke(0, { threadId: "t", budget: { tokens: 10 } })).rejects.toEqual(exceeded);
+    expect(await flow.invoke(null, { threadId: "t", budget: { tokens: 100 } })).toBe("finished");
+    expect([llm.calls.length, releases]).toEqual([2, 1]);
+  },
+);
