@@ -33,6 +33,7 @@ const entries = [
   "test/e2e/console/logging-graphs.ts",
   "test/integration/conformance/sqlite/child-process.ts",
   "test/integration/features/durability-child.ts",
+  "test/integration/features/one-attempt-child.ts",
 ];
 const sources = ["{src,adapters,bin,test}/**/!(*.test).ts", "package-lock.json"];
 const cacheFolder = join(root, ".agentmatic", "test-bundle");
