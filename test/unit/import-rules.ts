@@ -62,7 +62,15 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
     ],
   },
   "src/engine/policy": { folders: ["src/run", ...base] },
-  "src/engine/graph": { folders: ["src/storage/long-term-store (types)", "src/run", "src/engine/policy", ...base] },
+  "src/engine/graph": {
+    folders: [
+      "src/run/globals (types)",
+      "src/storage/long-term-store (types)",
+      "src/run",
+      "src/engine/policy",
+      ...base,
+    ],
+  },
   "src/run/telemetry": {
     folders: ["src/run (types)", ...base],
     packages: ["@opentelemetry/api", "@opentelemetry/core"],

@@ -45,6 +45,10 @@ export interface LongTermStoreOptions extends Pick<ItemScope, "tenant" | "user" 
   readonly checkRegion?: (region: string | undefined) => void;
   /** Calls the embedding model in the async context of the run that owns this store. */
   readonly inRun?: (<T>(embed: () => T) => T) | undefined;
+  /** @internal Surrounds each call of a method, including its embeddings. `target` is the item or prefix that it is about. */
+  readonly aroundCall?:
+    | (<T>(method: string, target: readonly unknown[], call: () => Promise<T>) => Promise<T>)
+    | undefined;
 }
 
 /** Options for `LongTermStore.put`. */
@@ -103,11 +107,15 @@ export class LongTermStore {
 
   /** Resolves with null if the item does not exist or has expired. */
   get(namespace: readonly string[], key: string): Promise<StoreItem | null> {
-    return this.#items.getItem({ ...this.#scope, namespace, key });
+    return this.#call("get", [namespace, key], () => this.#items.getItem({ ...this.#scope, namespace, key }));
   }
 
   /** Creates or replaces an item. Throws `InvalidArgument` unless the value is a JSON object of at most 5 MB. */
-  async put(namespace: readonly string[], key: string, value: object, options: StorePutOptions = {}): Promise<void> {
+  put(namespace: readonly string[], key: string, value: object, options: StorePutOptions = {}): Promise<void> {
+    return this.#call("put", [namespace, key], () => this.#put(namespace, key, value, options));
+  }
+
+  async #put(namespace: readonly string[], key: string, value: object, options: StorePutOptions): Promise<void> {
     checkNames("", options, { ttlMs: true, index: true }, { ttl: "ttlMs" });
     const { index } = this.#options;
     const json = value as JsonObject;
@@ -121,7 +129,7 @@ export class LongTermStore {
 
   /** Does nothing if the item does not exist. */
   delete(namespace: readonly string[], key: string): Promise<void> {
-    return this.#items.deleteItem({ ...this.#scope, namespace, key });
+    return this.#call("delete", [namespace, key], () => this.#items.deleteItem({ ...this.#scope, namespace, key }));
   }
 
   /**
@@ -129,7 +137,11 @@ export class LongTermStore {
    *
    * @throws `Unsupported` for a `query` without an index.
    */
-  async search(prefix: readonly string[], { query, ...page }: StoreSearchOptions = {}): Promise<readonly StoreItem[]> {
+  search(prefix: readonly string[], options: StoreSearchOptions = {}): Promise<readonly StoreItem[]> {
+    return this.#call("search", [prefix], () => this.#search(prefix, options));
+  }
+
+  async #search(prefix: readonly string[], { query, ...page }: StoreSearchOptions): Promise<readonly StoreItem[]> {
     const [embedding] = query ? await this.#embed([query], "query") : [];
     const { fields = ["$"], separateFields, region } = this.#options.index ?? {};
     const embed = (texts: string[]) => this.#embed(texts, "document");
@@ -139,7 +151,11 @@ export class LongTermStore {
 
   /** Lists the namespaces that have items, in code-point order. */
   listNamespaces(options: Omit<ListNamespacesRequest, keyof ItemScope> = {}): Promise<readonly (readonly string[])[]> {
-    return this.#items.listNamespaces({ ...options, ...this.#scope });
+    return this.#call("listNamespaces", [], () => this.#items.listNamespaces({ ...options, ...this.#scope }));
+  }
+
+  #call<T>(method: string, target: readonly unknown[], call: () => Promise<T>): Promise<T> {
+    return this.#options.aroundCall?.(method, target, call) ?? call();
   }
 
   async #embed(texts: string[], purpose: "document" | "query"): Promise<number[][]> {

@@ -13,7 +13,7 @@ import { type Metrics, noMetrics } from "../../run/telemetry/metrics/metrics-int
 import type { Saver } from "../checkpoint/saver.ts";
 import { DocumentBackedStore } from "./document-backed-store.ts";
 import { findTenant, findWriter } from "./find-run-owner.ts";
-import { LongTermStore } from "./long-term-store.ts";
+import { LongTermStore, type LongTermStoreOptions } from "./long-term-store.ts";
 
 export interface StoreRun extends ScopedRun {
   /** Absent if the graph has no checkpointer. */
@@ -32,7 +32,7 @@ export function storeForRun(
   run: StoreRun,
   guard: StoreCallGuard = (call) => call(),
   checkWriter?: () => Promise<void>,
-  inRun?: <T>(embed: () => T) => T,
+  hooks?: Pick<LongTermStoreOptions, "inRun" | "aroundCall">,
 ): LongTermStore {
   const { saver, ports, threadId, residency, metrics = noMetrics } = run;
   // An item that a run reads can end up in its state, so its own rule must be at least as strict as the item's.
@@ -69,7 +69,7 @@ export function storeForRun(
     if (region === undefined && isGuardEnforced()) return;
     checkOutboundCall(residency, "The embedding model", region, metrics);
   };
-  return new LongTermStore(items, { zone: zoneOf(threadId), checkRegion, inRun });
+  return new LongTermStore(items, { zone: zoneOf(threadId), checkRegion, ...hooks });
 }
 
 function checkSharedWrite(run: StoreRun): void {
