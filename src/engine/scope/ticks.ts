@@ -14,12 +14,13 @@ const waiting: (() => void)[] = [];
 /** The number of the open tick, or else of the next one. */
 let current = 0;
 let isOpen = false;
+let outcomeTick: number | undefined;
 
 export const canSeeTicks: boolean = nextTick !== undefined;
 
-/** Whether any function is in a tick. */
-export function isTickOpen(): boolean {
-  return isOpen;
+/** Whether the kernel of any function has begun the open tick. No code in such a tick was woken by I/O. */
+export function isOutcomeTick(): boolean {
+  return isCurrentTick(outcomeTick);
 }
 
 export function isCurrentTick(tick: number | undefined): boolean {
@@ -42,7 +43,7 @@ export function joinTick(): number {
 export function inOwnTick(run: () => void): void {
   if (isOpen) void new Promise<void>((resolve) => waiting.push(resolve)).then(run);
   else {
-    joinTick();
+    outcomeTick = joinTick();
     run();
   }
 }
@@ -55,6 +56,6 @@ function endTick(): void {
   current++;
   isOpen = false;
   if (waiting.length === 0) return;
-  joinTick();
+  outcomeTick = joinTick();
   waiting.shift()!();
 }

@@ -1,12 +1,19 @@
 /** Tells a workflow's body, which is its code outside its tasks, from other code with the same `ctx`. It needs no second async context. */
+import type { BodyGlobals } from "../../../run/globals/body/body-globals-interface.ts";
 import { asyncContext, contextStorage, type NodeContext, runInContext } from "./node-context.ts";
 
-/** What the kernel of replay tells the body of a stored workflow. */
-export interface WorkflowBody {
-  /** Called before each durable call. An error closes the function instead. */
+/** What the kernel of replay and the SDK tell the body of a stored workflow. */
+export interface WorkflowBody extends BodyGlobals {
+  /** Called before each durable call, in its async context. An error closes the function instead. */
   beforeCall(): Error | undefined;
   /** Called before the function gets an outcome. `atMs` is when that was stored, and is undefined for an answer. */
   onOutcome(slot: string, atMs: number | undefined): void;
+  /** Notes that the body has changed another run, which halts it at its next durable call. `effect` completes "The workflow has". */
+  onEffect(effect: string): void;
+  /** Halts the run and throws, except in code that the finished body has left behind. */
+  refuseSubmit(): void;
+  /** Returns a promise like `work`, after which the body may make durable calls. */
+  watchRepeatable<T>(work: Promise<T>): Promise<T>;
 }
 
 /** What the async context holds instead of a bare context. */

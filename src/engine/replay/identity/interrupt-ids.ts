@@ -19,7 +19,7 @@ export interface InterruptLocation {
  * answer, although it restarts the task's durable calls. `offset` numbers the interrupts of one call.
  */
 export function locateInterrupt(
-  { contextOwner }: CallRequest,
+  { contextOwner }: Pick<CallRequest, "contextOwner">,
   caller: TaskAttempt,
   slot: Slot,
   offset = 0,
