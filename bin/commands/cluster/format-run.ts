@@ -1,6 +1,6 @@
 /** Formats runs, their events and their results for the terminal. */
 
-import { isQueueTransfer, labelRun } from "../../../src/run/api/run-labels.ts";
+import { isQueueTransfer, labelLine, labelRun } from "../../../src/run/api/run-labels.ts";
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
 import { isObject } from "../../../src/run/request/field-validators.ts";
@@ -26,6 +26,9 @@ export function formatPresent(
   const lines = [
     labelRun(run, Date.now()) + (task === undefined ? "" : ` in the task "${task}"`),
     waiting && waiting.reason !== "answer" && `reason  ${waiting.reason}: ${waiting.message}`,
+    waiting?.line &&
+      `line    ${labelLine(waiting.line)}${waiting.line.runAhead ? `, after ${waiting.line.runAhead}` : ""}`,
+    waiting?.input !== undefined && `input   ${previewJson(waiting.input, maxOutputChars)}`,
     ...(waiting?.blockedBy ?? []).map(({ runId, reason }) => `behind  ${runId} (${reason})`),
     run.rejection && `the last answer was rejected: ${run.rejection.message}`,
     ...questions.map(({ id, value }) => `asks ${id}: ${previewJson(value, maxQuestionChars)}`),

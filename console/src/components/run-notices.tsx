@@ -1,5 +1,5 @@
 import type { PropsWithChildren, ReactNode } from "react";
-import { labelRun } from "../../../src/run/api/run-labels.ts";
+import { labelLine, labelRun } from "../../../src/run/api/run-labels.ts";
 import { isHalted, type Run, type RunError, type RunWait } from "../api/messages.ts";
 import { formatCount } from "../format.ts";
 import { IdLink, Tags } from "./labels.tsx";
@@ -13,6 +13,21 @@ export function WaitNotice({ waiting }: { waiting: RunWait | undefined }): React
     waiting && (
       <Notice tone="info" title={labelRun({ status: "", waiting }, Date.now())}>
         {waiting.message}
+        {waiting.line && (
+          <div>
+            {labelLine(waiting.line)}
+            {waiting.line.runAhead && (
+              <>
+                , after <IdLink page="runs" id={waiting.line.runAhead} />
+              </>
+            )}
+          </div>
+        )}
+        {waiting.inputJson && (
+          <div>
+            Input: <code>{waiting.inputJson}</code>
+          </div>
+        )}
         {waiting.blockedBy.map(({ runId, reason }) => (
           <div key={runId}>
             Behind <IdLink page="runs" id={runId} />: {labelHolder(reason)}

@@ -31,6 +31,7 @@ const waits: Readonly<Record<string, string[]>> = {
   "a signal": ["signal"],
   "a time": ["sleep", "start", "retry"],
   children: ["child"],
+  "its key": ["key"],
   "a limit": ["limit"],
   "its thread": ["thread"],
   "a worker": ["no-worker", "capacity", "residency", "version"],

@@ -15,12 +15,20 @@ interface LabelledRun {
     | undefined;
 }
 
+interface LabelledLine {
+  readonly kind: string;
+  readonly name: string;
+  readonly value?: string | undefined;
+  readonly place?: number | undefined;
+}
+
 const queueLabels: Readonly<Record<string, string>> = {
   thread: "Waiting for an earlier run on its thread",
   "no-worker": "Waiting for a worker",
   moving: "Moving to another version",
   version: "Waiting for code that can continue it",
   residency: "Waiting for a worker in its region",
+  key: "Waiting for an earlier run of its key",
   limit: "Waiting for its limit",
   capacity: "Waiting for a free worker",
   consensus: "Waiting for a quorum",
@@ -51,6 +59,15 @@ export function labelRun({ status, waiting }: LabelledRun, nowMs: number): strin
     queueLabels[reason] ??
     labelWait({ ...wait, kind: reason === "deadline" || reason === "answer" ? "question" : reason }, nowMs)
   );
+}
+
+/** Returns, for example, `Place 3 for the key "acme" of sync`. */
+export function labelLine({ kind, name, value, place }: LabelledLine): string {
+  const subject =
+    kind === "key"
+      ? `the key${value === undefined ? "" : ` "${value}"`} of ${name}`
+      : `the limit ${name}${value === undefined ? "" : ` for "${value}"`}`;
+  return place === undefined ? `Needs ${subject}` : `Place ${place} for ${subject}`;
 }
 
 /** Describes a wait in the present tense while it lasts, and in the past tense afterwards. */

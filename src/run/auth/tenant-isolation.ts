@@ -7,6 +7,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import { type Call, type CallRequest, mapRunViews, type ResultMappers, withMiddleware } from "../api/middleware.ts";
 import { withRetryKey } from "../api/retry-keys.ts";
+import type { RunLine } from "../api/run-response-types.ts";
 import type { RunsApi, RunView, RunWait, ScheduleView, ThreadState } from "../api/runs-api.ts";
 import type { ThreadView } from "../api/thread-search-and-store-api.ts";
 import { isChildThread } from "../child-ids.ts";
@@ -165,14 +166,22 @@ export class TenantNamespace {
     runId: this.toTenantId(view.runId),
     ...(view.parentRunId === undefined ? {} : { parentRunId: this.toTenantId(view.parentRunId) }),
     threadId: this.toTenantId(view.threadId),
-    ...(view.waiting?.blockedBy && { waiting: this.#withOwnBlockers(view.waiting) }),
+    ...(view.waiting && { waiting: this.#withOwnBlockers(view.waiting) }),
   });
 
   /** A workflow's `concurrency` is shared with other tenants. */
-  #withOwnBlockers({ blockedBy = [], ...waiting }: RunWait): RunWait {
+  #withOwnBlockers({ blockedBy = [], line, ...waiting }: RunWait): RunWait {
     const own = blockedBy.filter(({ runId }) => this.has(runId));
     const renamed = own.map((run) => ({ ...run, runId: this.toTenantId(run.runId) }));
-    return own.length > 0 ? { ...waiting, blockedBy: renamed } : waiting;
+    return {
+      ...waiting,
+      ...(own.length > 0 && { blockedBy: renamed }),
+      ...(line && { line: this.#withOwnRunAhead(line) }),
+    };
+  }
+
+  #withOwnRunAhead({ runAhead, ...line }: RunLine): RunLine {
+    return runAhead !== undefined && this.has(runAhead) ? { ...line, runAhead: this.toTenantId(runAhead) } : line;
   }
 
   readonly thread = ({ lastRunId, ...view }: ThreadView): ThreadView => ({

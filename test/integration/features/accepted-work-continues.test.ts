@@ -14,7 +14,7 @@ const queues = [{ max: 5 }, { perKey: { waiting: 5 } }, { scope: "cluster", perK
 describe("a full queue", () => {
   it.each(queues)("admits repeated requests and the first answer to each question, under %j", async (queue) => {
     const { start, ports, openStore } = createDeployment();
-    const block = workflow({ name: "block", concurrency: 1 }, (_: 0, ctx) => ctx.sleep(hourMs));
+    const block = workflow("block", (_: 0, ctx) => ctx.task("block", () => sleep(ports.timers, hourMs)));
     const ask = workflow("ask", (_: 0, ctx) =>
       Promise.all(
         ["a", "b"].map((name) =>
@@ -31,7 +31,7 @@ describe("a full queue", () => {
     const submit = (runId: string) => ports.settle(graphs.ask.submit(0, { tenant: "t", runId }));
     const run = await submit("first");
     for (let n = 0; n <= 5; n++)
-      await ports.advance(200).then(() => ports.settle(graphs.block.submit(0, { tenant: "t" })));
+      await ports.advance(200).then(() => ports.settle(graphs.block.submit(0, { tenant: "t", threadId: "t/busy" })));
     await ports.advance(1_000);
     await expect(submit("second")).rejects.toEqual(errorWith("ResourceExhausted"));
     expect((await submit("first")).id).toBe("first");
@@ -46,23 +46,24 @@ describe("a full queue", () => {
     await answer("a", 0);
   });
 
-  it.each(queues)("admits wake-ups, answers, cancellations and a holder's children, under %j", async (queue) => {
+  it.each(queues)("admits wake-ups, answers and cancellations, under %j", async (queue) => {
     const { start, ports, openStore } = createDeployment();
-    const step = workflow("step", (n: number) => n);
+    const block = workflow("block", (_: 0, ctx) => ctx.task("block", () => sleep(ports.timers, hourMs)));
     const wait = workflow("wait", (_: 0, ctx) => ctx.sleep(hourMs));
     const job = workflow({ name: "job", concurrency: 1 }, async (n: number, ctx) => {
       await ctx.sleep(5_000);
       await ctx.waitForSignal("go");
       ctx.interrupt("Go?");
-      return await ctx.runChild(step, n);
+      return n;
     });
     const { graphs } = await start(
-      { job, step, wait },
+      { job, block, wait },
       { queue, store: Object.defineProperty(openStore(), "shared", { value: true }) },
     );
     const submit = (n: number) => ports.settle(graphs.job.submit(n, { tenant: "t" }));
     const [holder, unwanted] = [await submit(0), await ports.settle(graphs.wait.submit(0, { tenant: "t" }))];
-    for (let n = 1; n <= 5; n++) await ports.advance(200).then(() => submit(n));
+    for (let n = 0; n <= 5; n++)
+      await ports.advance(200).then(() => ports.settle(graphs.block.submit(0, { tenant: "t", threadId: "t/busy" })));
     await ports.advance(1_000);
     await expect(submit(6)).rejects.toEqual(errorWith("ResourceExhausted"));
     await ports.settle(unwanted.cancel());
@@ -74,15 +75,15 @@ describe("a full queue", () => {
   });
 });
 
-it("a key refuses its 501st waiting run, even before it holds the others", async () => {
+it("a thread refuses its 501st waiting run, even before it holds the others", async () => {
   const { start, ports } = createDeployment();
-  const job = workflow({ name: "job", key: () => "k" }, async (n: number, ctx) => {
+  const job = workflow("job", async (n: number, ctx) => {
     if (n > 0) return n;
     await ctx.task("work", () => sleep(ports.timers, 1_000));
     return await ctx.waitForSignal("go");
   });
   const { graphs } = await start({ job });
-  const submit = (n: number) => graphs.job.submit(n, { runId: `r${n}` });
+  const submit = (n: number) => graphs.job.submit(n, { runId: `r${n}`, threadId: "t", whenBusy: "hold" });
   for (let n = 0; n < maxHeldRuns; n++) await submit(n);
   await expect(submit(maxHeldRuns)).rejects.toEqual(errorWith("ResourceExhausted"));
   await ports.advance(2_000);

@@ -60,8 +60,8 @@ test.each(["postgres", "redis"] as const)(
 
     const edges = readEdges(folder).filter(({ account }) => account === "a");
     expect([peakOf(edges), edges.filter(({ isStart }) => !isStart).length]).toEqual([limit, runs.length]);
-    const quotas = () => cluster.saver.listDocuments({ prefix: "quota/", limit: 10 });
-    await until(async () => (await quotas()).length === 0, { what: "the quotas' removal", timeoutMs });
+    const heads = () => cluster.saver.listDocuments({ prefix: "line/", limit: 10 });
+    await until(async () => (await heads()).length === 0, { what: "the lines' removal", timeoutMs });
     await Promise.all(replicas.map((app) => app.close({ drainMs: 0 })));
   },
   3 * timeoutMs,

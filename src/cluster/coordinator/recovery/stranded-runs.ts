@@ -67,7 +67,7 @@ export class StrandedRuns {
     this.#adoptable = new Map(
       reports.flatMap(({ coordinatorId, stranded }) => {
         const classes = coordinatorId === self ? [] : stranded.map(toPlaceable).filter(hasWorkerFor);
-        return classes.length > 0 ? [[coordinatorId, new Set(classes.map(adoptionClass))] as const] : [];
+        return classes.length > 0 ? [[coordinatorId, new Set(classes.map(placementClass))] as const] : [];
       }),
     );
   }
@@ -81,11 +81,6 @@ export class StrandedRuns {
     const classes = status === "queued" && coordinator !== null ? this.#adoptable.get(coordinator) : undefined;
     if (!classes) return false;
     const run = this.#options.placeable(record);
-    return classes.has(adoptionClass(run)) && this.#options.hasWorkerFor(run);
+    return classes.has(placementClass(run)) && this.#options.hasWorkerFor(run);
   }
-}
-
-/** Leaves out the capabilities, because a coordinator of 0.6 publishes more of them than this one derives from the record. */
-function adoptionClass({ capabilities: _capabilities, ...run }: Placeable): string {
-  return placementClass(run);
 }

@@ -2,6 +2,7 @@
 
 import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
+import type { RunLine } from "../../../run/api/run-response-types.ts";
 import type {
   InterruptView,
   JoinedEvent,
@@ -51,7 +52,11 @@ export function runToWire(run: RunView): wire.Run {
     workerId: run.workerId ?? "",
     checkpointId: run.checkpointId ?? "",
     error: run.error && errorToWire(run.error),
-    waiting: run.waiting && { ...run.waiting, blockedBy: [...(run.waiting.blockedBy ?? [])] },
+    waiting: run.waiting && {
+      ...run.waiting,
+      blockedBy: [...(run.waiting.blockedBy ?? [])],
+      inputJson: JSON.stringify(run.waiting.input),
+    },
     rejection: run.rejection && errorToWire(run.rejection),
     after: run.after ?? "",
     isAnswerPending: run.isAnswerPending ?? false,
@@ -169,7 +174,7 @@ export function scopeFromWire({ followOnlyWaits, oneRecord }: WireScope): Pick<W
   return followOnlyWaits ? { records: "waits" } : oneRecord ? { records: "one" } : undefined;
 }
 
-function waitFromWire({ reason, message, untilMs, signal, blockedBy }: wire.RunWait): RunWait {
+function waitFromWire({ reason, message, untilMs, signal, blockedBy, line, inputJson }: wire.RunWait): RunWait {
   const blockers = blockedBy.map((run) => ({ runId: run.runId, reason: run.reason as WaitReason }));
   return {
     reason: reason as WaitReason,
@@ -177,6 +182,19 @@ function waitFromWire({ reason, message, untilMs, signal, blockedBy }: wire.RunW
     ...(untilMs === undefined ? {} : { untilMs }),
     ...(signal && { signal }),
     ...(blockers.length > 0 && { blockedBy: blockers }),
+    ...(line && { line: lineFromWire(line) }),
+    ...(inputJson !== undefined && { input: JSON.parse(inputJson) }),
+  };
+}
+
+function lineFromWire({ kind, name, value, limit, place, runAhead }: wire.RunLine): RunLine {
+  return {
+    kind: kind as RunLine["kind"],
+    name,
+    limit,
+    ...(value !== undefined && { value }),
+    ...(place !== undefined && { place }),
+    ...(runAhead !== undefined && { runAhead }),
   };
 }
 

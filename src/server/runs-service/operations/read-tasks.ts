@@ -323,7 +323,7 @@ function toView<T extends Entry>({ result, ...entry }: T): T & { readonly result
   return (result === undefined ? entry : { ...entry, result: toBoundedJson(result) }) as T & { readonly result?: Json };
 }
 
-function toBoundedJson(value: unknown): Json {
+export function toBoundedJson(value: unknown): Json {
   const json = toJson(value);
   const text = JSON.stringify(json);
   return text.length > maxValueChars ? `${text.slice(0, maxValueChars).toWellFormed()}…` : json;

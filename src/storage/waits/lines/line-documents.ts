@@ -10,7 +10,12 @@ import { hashJson } from "../../../run/request/metadata.ts";
 import { keyOf, type Place, type Priority, priorities } from "../../../run/run-record.ts";
 import type { SpecSummary } from "../../../run/run-summary.ts";
 import type { DocumentKey, DocumentWrite } from "../../../run/store/collections.ts";
-import { eachDocumentPage, readVersionedDocument } from "../../../run/store/document-scans-and-updates.ts";
+import {
+  deleteByKey,
+  deleteIfUnchanged,
+  eachDocumentPage,
+  readVersionedDocument,
+} from "../../../run/store/document-scans-and-updates.ts";
 import {
   type DocumentStore,
   headPrefix,
@@ -53,7 +58,7 @@ export type Reminder =
 export const entryPrefix = "inline/";
 export const reminderPrefix = "linecheck/";
 /** Entries and reminders never change, so any process can repeat a write or a deletion. */
-export const onlyVersion = "1";
+const onlyVersion = "1";
 /** How long work on a line is left to the process that has begun it. */
 export const reminderDelayMs = 10_000;
 /** The only group of a key's line. */
@@ -136,6 +141,11 @@ export function encodeReminder(reminder: Reminder, dueMs: number, ids: Ids): Doc
 
 export function decodeReminder(document: StoredDocument): Reminder {
   return decode<Reminder>(document);
+}
+
+/** Deletes an entry or reminder. Only a rotation of the encryption key gives it another version. */
+export async function deleteLineDocument(store: DocumentStore, key: string): Promise<void> {
+  if (!(await deleteIfUnchanged(store, { key, version: onlyVersion }))) await deleteByKey(store, key);
 }
 
 function encode(fields: object): Uint8Array {

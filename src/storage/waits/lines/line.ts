@@ -5,7 +5,14 @@ import { writeDocument } from "../../../run/store/collections.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import type { DocumentStore, StoredDocument } from "../../../run/store/document-store-interface.ts";
 import { EntryPicker } from "./entry-picker.ts";
-import { decodeHead, encodeHead, headKey, type LineEntry, type LineHead, onlyVersion } from "./line-documents.ts";
+import {
+  decodeHead,
+  deleteLineDocument,
+  encodeHead,
+  headKey,
+  type LineEntry,
+  type LineHead,
+} from "./line-documents.ts";
 
 /** `active`: some process works for the holder, and could die. `paused`: nothing happens until a record is admitted or a reminder is due. */
 export type HolderState = "active" | "paused" | "ended";
@@ -93,7 +100,7 @@ export class Line {
       const suspects: string[] = [];
       const start = async ({ id, runId, key }: LineEntry) => {
         if (!(await this.#host.resume(runId, this.id))) suspects.push(id);
-        await this.#host.saver.deleteDocument(key, onlyVersion);
+        await deleteLineDocument(this.#host.saver, key);
       };
       await Promise.all(decision.granted.map(start));
       if (suspects.length === 0 && !decision.mustRepeat) return { holders: decision.holders, active };

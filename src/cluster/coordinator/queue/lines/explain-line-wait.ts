@@ -18,13 +18,14 @@ export async function explainLineWait(store: DocumentStore, record: RunRecord, c
     : { reason: "limit", message: `"${name}" has reached its concurrency limit of ${limit}.` };
 }
 
-/** Returns the first of the record's lines whose permit it lacks, or else the last. */
+/** Returns the first of the record's lines whose permit it lacks, or else the last. A delayed run has yet to reach its second. */
 export async function findBlockingPlace(
   store: DocumentStore,
   record: RunRecord,
+  isDelayed = false,
 ): Promise<{ readonly place: Place; readonly holders: readonly string[] }> {
   const [first, second] = placesOf(record);
   const holders = await readHolders(store, first!.line);
-  const hasKey = second !== undefined && holders.includes(submittedRunId(record.spec));
+  const hasKey = second !== undefined && !isDelayed && holders.includes(submittedRunId(record.spec));
   return hasKey ? { place: second, holders: await readHolders(store, second.line) } : { place: first!, holders };
 }

@@ -10,8 +10,8 @@ import { Line, type LineHost } from "../../../../storage/waits/lines/line.ts";
 import {
   decodeHead,
   decodeReminder,
+  deleteLineDocument,
   encodeReminder,
-  onlyVersion,
   reminderDelayMs,
   reminderPrefix,
 } from "../../../../storage/waits/lines/line-documents.ts";
@@ -103,7 +103,7 @@ export class LineSweeper {
     const reminder = decodeReminder(document);
     if ("runId" in reminder) await this.#options.resume(reminder.runId);
     else await this.#inspect(store, reminder.line, reminder.holders ?? "all");
-    await store.deleteDocument(document.key, onlyVersion);
+    await deleteLineDocument(store, document.key);
   }
 
   /** The process that works for an active holder may be the one whose reminder this was, so the holder gets another. */

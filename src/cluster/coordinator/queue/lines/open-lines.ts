@@ -5,7 +5,7 @@
 
 import { writeDocument } from "../../../../run/store/collections.ts";
 import { Line, type LineHost, type LineOutcome, type LineRequest } from "../../../../storage/waits/lines/line.ts";
-import { encodeReminder, onlyVersion, reminderDelayMs } from "../../../../storage/waits/lines/line-documents.ts";
+import { deleteLineDocument, encodeReminder, reminderDelayMs } from "../../../../storage/waits/lines/line-documents.ts";
 
 interface OpenLine {
   readonly line: Line;
@@ -93,6 +93,6 @@ export class OpenLines {
 
   /** A reminder that stays only causes one inspection. */
   #delete(key: string): Promise<void> {
-    return this.#host.saver.deleteDocument(key, onlyVersion).catch(() => undefined);
+    return deleteLineDocument(this.#host.saver, key).catch(() => undefined);
   }
 }

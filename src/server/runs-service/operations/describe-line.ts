@@ -1,0 +1,55 @@
+/** Says where in its line a waiting run stands. */
+
+import type { RunWait } from "../../../run/api/runs-api.ts";
+import { submittedRunId } from "../../../run/chain-links.ts";
+import type { LineValues } from "../../../run/run-places.ts";
+import type { Place, RunRecord } from "../../../run/run-record.ts";
+import { eachDocumentPage } from "../../../run/store/document-scans-and-updates.ts";
+import { type DocumentStore, maxDocumentsPerQuery } from "../../../run/store/document-store-interface.ts";
+import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
+import { decodeEntry, entryOf } from "../../../storage/waits/lines/line-documents.ts";
+import { toBoundedJson } from "./read-tasks.ts";
+
+/** Finding a place lists the keys of the entries ahead. */
+const maxPlace = 10_000;
+
+/** The caller must have checked that this process may read the run. */
+export async function describeLine(
+  store: DocumentStore,
+  { spec: submitted }: RunRecord,
+  { spec }: RunRecord,
+  { place, holders }: { readonly place: Place; readonly holders: readonly string[] },
+): Promise<Required<Pick<RunWait, "line" | "input">>> {
+  const kind = place.isKey ? "key" : "limit";
+  // A later round may have moved the run to the line of another key.
+  const isAsSubmitted = submitted.places?.some(({ line }) => line === place.line);
+  const value = isAsSubmitted ? (decodeSettings(submitted) as LineValues).lineValues?.[kind] : undefined;
+  const isHolder = holders.includes(submittedRunId(spec));
+  const found = isHolder ? { place: 1 } : await findPlace(store, entryOf(spec, place).key);
+  const runAhead = found?.runAhead ?? (found && place.isKey && !isHolder ? holders[0] : undefined);
+  const line = {
+    kind,
+    name: place.name,
+    limit: place.limit,
+    ...(value !== undefined && { value }),
+    ...found,
+    ...(runAhead && { runAhead }),
+  } as const;
+  return { line, input: toBoundedJson(decodeValue(submitted.input)) };
+}
+
+async function findPlace(store: DocumentStore, key: string): Promise<{ place: number; runAhead?: string } | undefined> {
+  if (!(await store.getDocument(key))) return undefined;
+  const group = key.slice(0, key.lastIndexOf("/") + 1);
+  let [place, aheadKey]: [number, string | undefined] = [1, undefined];
+  for await (const page of eachDocumentPage(store, group, { limit: maxDocumentsPerQuery, omitValues: true })) {
+    const ahead = page.filter((entry) => entry.key < key);
+    place += ahead.length;
+    aheadKey = ahead.at(-1)?.key ?? aheadKey;
+    if (place > maxPlace) return undefined;
+    if (ahead.length < page.length) break;
+  }
+  const entry = aheadKey === undefined ? undefined : await store.getDocument(aheadKey);
+  return { place, ...(entry && { runAhead: decodeEntry(entry).id }) };
+}
