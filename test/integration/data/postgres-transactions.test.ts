@@ -196,6 +196,27 @@ describe("a run that is submitted in a transaction", () => {
       await expect(repeat(changed)).rejects.toEqual(errorWith("AlreadyExists"));
   });
 
+  it("keeps its key's order, and leaves nothing in the line after a rollback", async () => {
+    const url = await createDatabase();
+    const client = postgres(url);
+    const applied: number[] = [];
+    const apply = workflow({ name: "apply", key: () => "k" }, (n: number, ctx) =>
+      ctx.task("apply", () => applied.push(n)),
+    );
+    await using app = createApp({ graphs: { apply }, store: url });
+    await app.start();
+    const undone = client.begin((tx) =>
+      app.graphs.apply.submit(0, within(tx)).then(() => Promise.reject(new Error("planned"))),
+    );
+    await expect(undone).rejects.toThrow("planned");
+    await client.begin(async (tx) => {
+      for (const n of [1, 2, 3, 4]) await app.graphs.apply.submit(n, within(tx));
+    });
+    await (await app.graphs.apply.submit(5)).result();
+    expect(applied).toEqual([1, 2, 3, 4, 5]);
+    await client.end();
+  });
+
   it("needs no second connection behind a pooler", async () => {
     await using pooler = await startPgBouncer(await createDatabase(), { default_pool_size: 1 });
     const client = postgres(pooler.url, { prepare: false, fetch_types: false });
@@ -214,13 +235,17 @@ describe("a run that is submitted in a transaction", () => {
     const { graphs } = app;
     // The transaction holds the pooler's only connection, so a submission that used another would never return.
     const runs = await client.begin(async (tx) => {
-      await expect(graphs.keyed.submit("x", within(tx))).rejects.toEqual(invalidField("transaction"));
+      for (const whenBusy of ["reject", "join"] as const)
+        await expect(graphs.keyed.submit("x", { whenBusy, ...within(tx) })).rejects.toEqual(
+          invalidField("transaction"),
+        );
       const inRegion = { runId: "eu", user: "mia", residency: [region], ...within(tx) };
       await graphs.echo.submit("x", inRegion);
       return [
         await graphs.echo.submit("x", inRegion),
         await graphs.echo.submit("x", { delayMs: 10, ...within(tx) }),
         await graphs.limited.submit("x", within(tx)),
+        await graphs.keyed.submit("x", within(tx)),
       ];
     });
     const documents = await client`select key from agentmatic.documents where key in ('residency/eu', 'evidence/eu')`;
@@ -229,6 +254,7 @@ describe("a run that is submitted in a transaction", () => {
     expect(await Promise.all(runs.map((run) => run.result()))).toMatchObject([
       { regions: [region] },
       { input: "x" },
+      "x",
       "x",
     ]);
     await expect.poll(() => ended.size, { timeout: 30_000 }).toBe(runs.length);
