@@ -12,7 +12,7 @@ import type { RunsApi, RunWait } from "../../../src/run/api/runs-api.ts";
 import { correctDeclaredRegion } from "../../../src/run/residency/platform-location.ts";
 import { Zones } from "../../../src/run/residency/zones.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
-import { explainPatchNeed, listPatchNeeds } from "../../../src/run/versions/patch-needs.ts";
+import { explainPatchNeed, listPatchNeeds, waitsForCode } from "../../../src/run/versions/patch-needs.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { findAppStore, withStore } from "../../settings/configured-store.ts";
@@ -71,7 +71,7 @@ export function commandRegion(): string | undefined {
 class WorkerlessCoordinator extends CoordinatorCore {
   override async explainWait(record: RunRecord): Promise<RunWait> {
     const wait = await super.explainWait(record);
-    const need = listPatchNeeds(record.state).at(-1);
+    const need = waitsForCode(record) && listPatchNeeds(record.state).at(-1);
     const message = need
       ? `A worker has put the run back, because ${explainPatchNeed(record.spec.graph.name, need)}.`
       : "The run is stored, and waits for the app or a worker. Only a server can tell whether one is running.";
