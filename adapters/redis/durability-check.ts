@@ -29,14 +29,15 @@ export async function checkDurability(
   durability: Durability,
   logger: Logger,
 ): Promise<void> {
-  const info = readInfo(await client.run(infoScript, [key], ["everything"]).catch(ignoreForbidden));
+  const scriptInfo = readInfo(await client.run(infoScript, [key], ["everything"]).catch(ignoreForbidden));
+  const servers = await serversOf(client, scriptInfo);
+  const info = scriptInfo.size > 0 ? scriptInfo : servers[0]!.info;
   const version = Number.parseInt(info.get("redis_version") ?? "", 10);
   if (version < minVersion) {
     const found = `redis_version: the server is Redis ${info.get("redis_version")}`;
     throw new AgentmaticError("FailedPrecondition", `${found}; Redis ${minVersion} or Valkey is needed`);
   }
   checkRole(info, durability, logger);
-  const servers = await serversOf(client, info);
   const [problem] = servers.flatMap(({ settings, info }) =>
     findUnsafeSettings(new Map([...policyIn(info), ...settings]), replicasOf(settings, info), durability),
   );
@@ -45,7 +46,7 @@ export async function checkDurability(
     const advice = `set it to "${problem.wanted}", or accept the risk with ${describeOption(problem.level)}`;
     throw new AgentmaticError("FailedPrecondition", `${text}; ${advice}`, { details: { setting: problem.setting } });
   }
-  const hidden = servers.filter(({ settings }) => settings.size === 0).map(({ info }) => info);
+  const hidden = servers.filter(({ settings }) => !settings.has("appendonly")).map(({ info }) => info);
   if (hidden.length > 0) checkUnreadableSettings(hidden, durability, logger);
   // No setting makes replication synchronous: `min-replicas-to-write` only limits the lag.
   if (durability === "always" && servers.some(({ info }) => Number(info.get("connected_slaves")) > 0))
@@ -84,8 +85,8 @@ async function serversOf(
   scriptInfo: ServerFields,
 ): Promise<readonly { settings: ServerFields; info: ServerFields }[]> {
   const shown = (await client.command(["CONFIG", "GET", ...settingNames])).map(readSettings);
-  // A script sees only one cluster node, so query all of them directly.
-  const infos = shown.length === 1 ? [] : (await client.command(["INFO"])).map(readInfo);
+  // A script sees only one cluster node, and some services forbid INFO in scripts.
+  const infos = shown.length === 1 && scriptInfo.size > 0 ? [] : (await client.command(["INFO"])).map(readInfo);
   return Array.from({ length: Math.max(shown.length, infos.length, 1) }, (_, index) => ({
     settings: shown[index] ?? new Map(),
     info: infos[index] ?? scriptInfo,
@@ -98,7 +99,7 @@ function policyIn(info: ServerFields): ServerFields {
 
 /** Counts replicas only if the settings are readable, since `min-replicas-to-write` cannot be checked otherwise. */
 function replicasOf(settings: ServerFields, info: ServerFields): number {
-  return settings.size > 0 ? Number(info.get("connected_slaves") ?? 0) : 0;
+  return settings.has("min-replicas-to-write") ? Number(info.get("connected_slaves") ?? 0) : 0;
 }
 
 function checkUnreadableSettings(infos: readonly ServerFields[], durability: Durability, logger: Logger): void {
@@ -166,7 +167,8 @@ export function findUnsafeSettings(
 function readSettings(reply: unknown): ReadonlyMap<string, string> {
   if (!Array.isArray(reply)) return new Map();
   const settings = new Map<string, string>();
-  for (let at = 0; at + 1 < reply.length; at += 2) settings.set(String(reply[at]), String(reply[at + 1]));
+  for (let at = 0; at + 1 < reply.length; at += 2)
+    if (reply[at + 1]) settings.set(String(reply[at]), String(reply[at + 1]));
   return settings;
 }
 

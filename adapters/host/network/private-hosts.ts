@@ -12,6 +12,7 @@ const privateIpv4: readonly (readonly [network: string, bits: number])[] = [
   ["172.16.0.0", 12],
   ["192.0.0.0", 24],
   ["192.0.2.0", 24],
+  ["192.88.99.0", 24],
   ["192.168.0.0", 16],
   ["198.18.0.0", 15],
   ["198.51.100.0", 24],
@@ -33,6 +34,7 @@ for (const [network, bits] of privateIpv4) {
 // These are for protocols such as Teredo, for documentation, and for 6to4.
 reserved.addSubnet("2001::", 23, "ipv6");
 reserved.addSubnet("2001:db8::", 32, "ipv6");
+reserved.addSubnet("3fff::", 20, "ipv6");
 reserved.addSubnet("2002::", 16, "ipv6");
 
 /** Checks an IP address, or the `hostname` of a URL. It resolves no names, so it knows only `localhost` to be private. */

@@ -104,6 +104,8 @@ export class RetryingClient {
   #needsVerification = false;
   #mode: SessionMode;
   #needsPoolSize: boolean;
+  /** If set, every statement gets this timeout, whatever the role's is. */
+  raisedTimeoutMs: number | undefined;
   #maxConnections: number;
   /** Throws if a new connection reaches a different store from the one first seen. */
   verifyStore: (query: (statement: string) => Promise<Rows>) => Promise<void> = async () => {};
@@ -169,6 +171,8 @@ export class RetryingClient {
     const slots = timeoutFactor ? this.#largeReadSlots : options.longRunning ? this.#longRunningSlots : this.#slots;
     const send = (): Promise<Rows> => {
       if (this.#closing.signal.aborted) throw closedStoreError("Postgres");
+      if (this.raisedTimeoutMs && !options.longRunning)
+        return this.#sendInTransaction("BEGIN", this.raisedTimeoutMs, statement, parameters);
       if (timeoutFactor) return this.#sendLargeRead(statement, parameters, timeoutFactor);
       return options.longRunning
         ? this.#sendLongRunning(limitMs, statement, parameters, options.timeoutMs)
@@ -303,11 +307,24 @@ export class RetryingClient {
     }
   }
 
-  /** A transaction raises the timeouts, because a pooler allows no session settings. It is read-only, so it locks no row (P19). */
-  async #sendLargeRead(statement: string, parameters: readonly Parameter[], timeoutFactor: number): Promise<Rows> {
+  /** Its transaction is read-only, so it locks no row (P19). */
+  #sendLargeRead(statement: string, parameters: readonly Parameter[], timeoutFactor: number): Promise<Rows> {
+    const timeoutMs = Math.min(
+      timeoutFactor * (this.#mode.statementTimeoutMs || defaultStatementTimeoutMs),
+      maxLargeReadMs,
+    );
+    return this.#sendInTransaction("BEGIN READ ONLY", timeoutMs, statement, parameters);
+  }
+
+  /** A transaction raises the timeouts, because a pooler allows no session settings. */
+  async #sendInTransaction(
+    begin: string,
+    timeoutMs: number,
+    statement: string,
+    parameters: readonly Parameter[],
+  ): Promise<Rows> {
     const { ports } = this.#options;
-    const { statementTimeoutMs, responseTimeoutMs, prepare } = this.#mode;
-    const timeoutMs = Math.min(timeoutFactor * (statementTimeoutMs || defaultStatementTimeoutMs), maxLargeReadMs);
+    const { responseTimeoutMs, prepare } = this.#mode;
     const session = this.#pool.take() ?? (await this.#open());
     let hasTimedOut = false;
     const onTimeout = () => {
@@ -317,7 +334,7 @@ export class RetryingClient {
     const cancelTimeout =
       responseTimeoutMs > 0 ? ports.timers.after(timeoutMs + responseTimeoutMs, onTimeout) : undefined;
     try {
-      await session.sql.unsafe(`BEGIN READ ONLY; ${raiseLocalTimeoutsSql(timeoutMs)}`);
+      await session.sql.unsafe(`${begin}; ${raiseLocalTimeoutsSql(timeoutMs)}`);
       const text = this.#mayBeCached ? bypassQueryCache(statement) : statement;
       const rows = await executeQuery(session.sql, text, parameters, { prepare, isSharedPool: false });
       await session.sql.unsafe("COMMIT");

@@ -40,6 +40,7 @@ export function createBulkAccess(store: StoreContext): BulkAccess {
     `(SELECT concat(count(*), ' ', sum(xmin::text::bigint)) FROM ${schema}.${table})`;
   return {
     isInUse: () => isQueriedElsewhere(store),
+    raiseTimeout: () => store.raiseTimeout(limitMs),
     revision: () => scalar(`SELECT concat_ws(' ', ${["threads", "runs", "documents", "members"].map(versionsOf)})`),
     count: async (table) => Number(await scalar(`SELECT count(*) FROM ${schema}.${table}`)),
     list: {

@@ -3,6 +3,9 @@
 /** The most that one statement timeout must cover. Bytes travel as hex, so 2 s are enough at 9 Mbit/s. */
 export const bytesPerTimeout: number = 1024 * 1024;
 
+/** Reads leave a larger input out of its run's record. See `LargeInputs`. */
+export const maxInlineInputBytes: number = 128 * 1024;
+
 export interface ResultSize {
   /** An expression for the size of one row. */
   readonly rowBytes: string;
@@ -16,6 +19,6 @@ export const checkpointSize: ResultSize = {
   runId: "max(c) FILTER (WHERE part = 0)",
 };
 
-export const runSize: ResultSize = { rowBytes: "length(spec) + length(input)", runId: "$1::text" };
+export const runSize: ResultSize = { rowBytes: "length(spec) + coalesce(length(input), 0)", runId: "$1::text" };
 
 export const runListSize: ResultSize = { ...runSize, runId: "NULL::text" };

@@ -85,9 +85,13 @@ function checkGuard(where: string, mode: GuardMode, runtime: string): Check[] {
     return [warning("outbound", `The guard ${state} on ${where}, so nodes can send to any host. ${fix}`)];
   }
   const platform = 'let the platform enforce "agentmatic residency allow-list"';
-  const fix = `To cover more, ${mode === "pinned" ? "" : "use the mode pinned and "}${platform}.`;
+  const fix = `To cover more, ${mode === "pinned" ? "" : "execute runs on a pinned worker and "}${platform}.`;
+  const reach =
+    mode === "pinned"
+      ? "a pinned process, where it checks the connections of all code"
+      : "a shared process, where it checks only what a run sends itself";
   return [
-    ok("outbound", `the guard's mode is ${mode} on ${where}`),
+    ok("outbound", `the guard's mode is ${mode} on ${where}: ${reach}`),
     warning("outbound", `On ${where}, the guard does not see: ${listBlindSpots(mode, runtime).join(", ")}. ${fix}`),
   ];
 }

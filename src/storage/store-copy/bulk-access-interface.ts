@@ -35,6 +35,8 @@ export const pageSize = 100;
 export interface BulkAccess {
   /** Whether another process uses the store, even an idle one. Call it before any other method of the saver. */
   isInUse(): Promise<boolean>;
+  /** Gives all later statements of the saver time for whole tables, whatever timeout its database role has. */
+  raiseTimeout?(): void;
   /** Returns a value that changes if another process writes. */
   revision(): Promise<string>;
   count(table: Table): Promise<number>;

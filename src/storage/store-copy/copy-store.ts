@@ -39,6 +39,7 @@ export type RowCounts = Readonly<Record<Table, number>>;
  */
 export async function copyStore(from: CopyableSaver, to: CopyableSaver, options: StoreCopyOptions): Promise<RowCounts> {
   const recoder = new RowRecoder(options.keys, to);
+  for (const { bulk } of [from, to]) bulk.raiseTimeout?.();
   const revision = await from.bulk.revision();
   const [source, target] = await Promise.all([from.identity(), to.identity()]);
   if (source.id === target.id) throw refusal("The source and the target are the same store.");

@@ -1,4 +1,5 @@
 /** `agentmatic store copy`, and the check that keeps a process off a store that it cannot read. */
+
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -18,6 +19,7 @@ import { collect } from "../../support/collect.ts";
 import { openDataApi } from "../../support/data-api.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
+import { startPgBouncer } from "../../support/pgbouncer.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";
@@ -258,3 +260,25 @@ test("copies restricted data only where its rules allow, and names what other st
   expect(await copy(url, newSqlite("eu-central-1"))).toMatchObject(succeeded);
   expect((await copy("memory:", url)).output).toMatch(/leave these behind: run, timer, schedule, memory/);
 }, 60_000);
+
+test.each(["directly", "through PgBouncer"])("outlasts the statement timeout of its role %s", async (route) => {
+  const [source, database] = [newSqlite(), await createDatabase()];
+  const checkpointer = open(source);
+  await checkpointer.setup();
+  await workflow({ name: "job", checkpointer }, () => "done").invoke({}, { threadId: "t" });
+  await checkpointer.close();
+  const target = open(`${database}?agentmatic_region=${region}`);
+  await target.setup();
+  await target.close();
+  const sql = postgres(database, { max: 1 });
+  await sql.unsafe(`
+    create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(1.2); return null; end';
+    create trigger slow after insert on agentmatic.threads execute function slow();
+    create trigger slow after insert on agentmatic.documents execute function slow();
+    alter database "${new URL(database).pathname.slice(1)}" set statement_timeout = '1s'`);
+  await sql.end();
+  await using pooler = route === "directly" ? undefined : await startPgBouncer(database);
+  const url = new URL(pooler?.url ?? database);
+  url.searchParams.set("agentmatic_region", region);
+  expect(await copy(source, url.href)).toMatchObject(succeeded);
+});

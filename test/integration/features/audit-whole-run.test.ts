@@ -1,9 +1,11 @@
 /** An audit shows a submission as one run, with the entries of all of its parts. */
-import { expect, test } from "vitest";
-import { workflow } from "../../../src/mod.ts";
+
+import { expect, test, vi } from "vitest";
+import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { auditRecordPrefix } from "../../../src/run/residency/audit/audit-record-store.ts";
 import { auditRun, auditRuns } from "../../../src/run/residency/audit/audit-runs.ts";
 import { collect } from "../../support/collect.ts";
+import { createReplica } from "../../support/replica.ts";
 import { createDeployment } from "./job-apps.ts";
 
 async function finishRun() {
@@ -37,3 +39,27 @@ test("reports a problem in a later part for the run", async () => {
   await store.deleteDocument(key, version);
   expect(await auditRun(store, "r")).toMatchObject({ reasons: ["record-missing"] });
 });
+
+test.each(["removes", "fails to remove"])(
+  "raises no alarm if the repeated submission of a run from before pinning %s its entry",
+  async (cleanup) => {
+    const region = "eu-west-1";
+    const store = new MemorySaver({ region });
+    const graphs = { digest: workflow("digest", (_org: string, ctx) => ctx.waitForSignal("notice")) };
+    await using before = createReplica({ graphs, store });
+    await before.start();
+    for await (const { status } of (await before.graphs.digest.submit("acme", { runId: "r" })).watch())
+      if (status === "interrupted") break;
+    await before.close();
+
+    await using pinned = createReplica({ graphs, store, region, residency: "eu" });
+    await pinned.start();
+    if (cleanup !== "removes") vi.spyOn(store, "deleteDocument").mockResolvedValueOnce();
+    const run = await pinned.graphs.digest.submit("acme", { runId: "r" });
+    expect((await store.getDocument(`${auditRecordPrefix}r`)) === undefined).toBe(cleanup === "removes");
+    await run.signal("notice", "hello");
+    await run.result();
+    await pinned.close();
+    expect(await collect(auditRuns(store, 0))).toMatchObject([{ runId: "r", regions: [region], problems: [] }]);
+  },
+);

@@ -29,6 +29,16 @@ test("doctor names what the guard of each worker does not see", () => {
   expect(bun?.message).toEqual(mentioning("bun-worker", "child processes", "Bun.fetch", "background senders"));
 });
 
+test("doctor says whether runs execute in a shared or a pinned process", () => {
+  expect(checkOutbound(setup).map(({ message }) => message)).toEqual([
+    mentioning("a shared process"),
+    mentioning("busy pool", "pinned worker"),
+  ]);
+  expect(checkOutbound({ ...setup, workers: [workerOn("node 24.1.0", "pinned")] })[0]?.message).toEqual(
+    mentioning("a pinned process"),
+  );
+});
+
 test.each<[Partial<ObservedOutbound>, string[]]>([
   [{ env: { LANGSMITH_TRACING: "false" } }, []],
   [{ env: { LANGSMITH_TRACING: "true" } }, ["LANGSMITH_TRACING"]],

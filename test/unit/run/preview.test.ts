@@ -1,5 +1,10 @@
+import { readFileSync } from "node:fs";
 import { afterEach, expect, test, vi } from "vitest";
+import { RunScope } from "../../../src/cluster/coordinator/recovery/run-scope.ts";
+import { MemorySaver } from "../../../src/mod.ts";
 import { findPreview } from "../../../src/run/preview.ts";
+import { decodeCatalog } from "../../../src/run/store/graph-version-catalog.ts";
+import { runSpecFromJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 
 afterEach(() => void vi.unstubAllEnvs().unstubAllGlobals());
 
@@ -19,3 +24,18 @@ test.each([{ AGENTMATIC_PREVIEW: "false" }, { IS_PULL_REQUEST: "false" }, { HERO
     expect(findPreview()).toBeUndefined();
   },
 );
+
+test("reads the stored marks of a preview", () => {
+  const { spec, catalog } = JSON.parse(
+    readFileSync(new URL("../../fixtures/documents/preview.json", import.meta.url), "utf8"),
+  );
+  const isIncluded = (name: string, stored: object) => {
+    vi.stubEnv("AGENTMATIC_PREVIEW", name);
+    return new RunScope(new MemorySaver()).includes(runSpecFromJson(stored, new Uint8Array()));
+  };
+  expect(["change", "other", ""].map((name) => isIncluded(name, spec))).toEqual([true, false, true]);
+  // Release 0.7 stored no name.
+  expect(["change", ""].map((name) => isIncluded(name, { ...spec, preview: true }))).toEqual([false, true]);
+  const value = new TextEncoder().encode(JSON.stringify(catalog.value));
+  expect(decodeCatalog({ ...catalog, value })).toMatchObject([{ version: "1", preview: true }]);
+});

@@ -6,15 +6,17 @@ import { guardLangChain } from "../langchain/guard-langchain.ts";
 import { isLangChainLoaded } from "../langchain/langchain-presence.ts";
 import { guardHttp2 } from "./guard-http2.ts";
 import { guardNodeHttp } from "./guard-node-http.ts";
+import { guardSocketWrites } from "./guard-socket-writes.ts";
 import { guardUndici } from "./guard-undici.ts";
-import { keepUndiciContext } from "./keep-undici-context.ts";
+import { warnOfUnpatchedUndici } from "./keep-undici-context.ts";
 
 export async function guardSharedClients(isGuardOn: boolean): Promise<void> {
   guardUndici();
   if (isGuardOn) {
-    keepUndiciContext();
+    warnOfUnpatchedUndici();
     guardNodeHttp();
     guardHttp2();
+    guardSocketWrites();
   }
   await guardLangChain(isLangChainLoaded());
 }

@@ -10,6 +10,9 @@ import { socketUrl } from "../../residency/outbound/socket-url.ts";
 /** Holds a socket's destination as it was named, because `remoteAddress` has only the resolved address. */
 export const destinationKey: unique symbol = Symbol.for("agentmatic.destination");
 
+/** The sockets whose writes need no check: those that are refused already, and those whose requests are checked. */
+export const checkedSockets: WeakSet<object> = new WeakSet();
+
 interface Socket {
   connecting: boolean;
   [destinationKey]?: URL;
@@ -31,10 +34,12 @@ export function guardSockets(): void {
       function (...args) {
         const url = readDestination(args);
         if (url) this[destinationKey] = url;
+        checkedSockets.delete(this);
         const error = url && checkConnection(url);
         if (!error) return connect.apply(this, args);
         // Like a failed lookup: writes are buffered, and the caller has time to attach its error listener.
         this.connecting = true;
+        checkedSockets.add(this);
         setTimeout(() => this.destroy(error));
         return this;
       },

@@ -27,6 +27,7 @@ const senderKey = Symbol("sender");
 const patched: WeakSet<object> = new WeakSet();
 /** The number of patched `dispatch` calls on the stack. */
 let dispatchDepth = 0;
+let isWatching = false;
 let hasWarned = false;
 
 /**
@@ -42,8 +43,19 @@ export function keepUndiciContext(): void {
     if ("dispatch" in this && "destroy" in this) patchPrototypes(this);
     return Reflect.apply(init, this, args);
   });
+  // An earlier `fetch` has created the default dispatcher, and may have left a connection open.
+  for (const version of [1, 2]) {
+    const dispatcher: unknown = Reflect.get(globalThis, Symbol.for(`undici.globalDispatcher.${version}`));
+    if (typeof dispatcher === "object" && dispatcher) patchPrototypes(dispatcher);
+  }
+}
+
+/** Call this once a request's rule matters. */
+export function warnOfUnpatchedUndici(): void {
+  if (isWatching) return;
   // Since version 1.5, Bun's own `fetch` publishes on undici's channels, which says nothing about copies of undici.
   if (replacesPackages()) return;
+  isWatching = true;
   type Channels = { subscribe(name: string, listener: () => void): void };
   findBuiltinModule<Channels>("node:diagnostics_channel")?.subscribe("undici:request:create", warnIfUnpatched);
 }

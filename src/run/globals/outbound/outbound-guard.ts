@@ -14,6 +14,7 @@ import { isLangChainLoaded } from "../langchain/langchain-presence.ts";
 import { guardFetch } from "./guard-fetch.ts";
 import { guardNativeClients } from "./guard-native-clients.ts";
 import { guardSockets } from "./guard-sockets.ts";
+import { keepUndiciContext } from "./keep-undici-context.ts";
 
 /**
  * Declares the regions of hosts and sets the outbound guard's mode, for this whole process. Call it before creating HTTP
@@ -54,6 +55,8 @@ export function installOutboundGuard(): boolean {
   wrapMethodOnce(globalThis, "fetch", guardFetch);
   guardSockets();
   guardNativeClients();
+  // A pool that is created before the first run with a rule may never open another connection.
+  keepUndiciContext();
   return true;
 }
 

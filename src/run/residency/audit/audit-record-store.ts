@@ -90,11 +90,12 @@ export class AuditRecordStore {
     );
   }
 
-  /** Deletes the record of a run that was rejected or erased, unless a run with its ID exists. */
+  /** Deletes the record of a run that was rejected or erased, unless a run with its ID and a residency rule exists. */
   async discard(runId: string, version: string): Promise<void> {
     const store = this.#store;
     try {
-      if (!(await store.getRun(runId))) await store.deleteDocument(auditRecordPrefix + runId, version);
+      const run = await store.getRun(runId, { omitInput: true });
+      if (!run?.spec.residency) await store.deleteDocument(auditRecordPrefix + runId, version);
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
       this.#ports.logger.log("warn", "Failed to delete the residency record of a rejected run", { runId, code });

@@ -156,6 +156,7 @@ async function auditRecords(
     const { auditRecord, problem } = await tryLoadRecord(store, id);
     if (record) records.push(record);
     if (!auditRecord && !problem && !record?.spec.residency) continue;
+    if (auditRecord && record && isLeftByRepeat(record, auditRecord, key)) continue;
     const problems = problem ? [problem] : findProblems(record, auditRecord, key);
     parts.push({ entries: auditRecord?.entries ?? [], problems });
   }
@@ -175,6 +176,13 @@ async function auditRecords(
     parts.flatMap(({ entries }) => entries),
     problems,
   );
+}
+
+/** The admission is recorded first, so the repeated submission of a run from before its rule can leave that one entry. */
+function isLeftByRepeat({ spec }: RunRecord, auditRecord: AuditRecord, key?: Uint8Array): boolean {
+  const [first, ...rest] = auditRecord.entries;
+  const isLoneAdmission = first?.event === "admitted" && first.reason !== lateAdmission && rest.length === 0;
+  return !spec.residency && isLoneAdmission && first.atMs >= spec.createdAtMs && !verifyAuditRecord(auditRecord, key);
 }
 
 /** Reports a corrupt record as a problem, so that it does not abort the audit. */

@@ -4,7 +4,11 @@ import type { GuardMode } from "./outbound-settings.ts";
 const inEveryMode = ["child processes", "worker threads", "native addons", "DNS lookups", "what a host forwards"];
 
 const perRun = [
-  ...["background senders such as trace exporters", "queues and raw sockets that runs share"],
+  ...[
+    "background senders such as trace exporters",
+    "queries that wait in a busy pool or that a client sends again",
+    "queues that runs share",
+  ],
   "undeclared hosts after ctx.checkRegion",
   ...inEveryMode,
 ];

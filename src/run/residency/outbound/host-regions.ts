@@ -3,7 +3,7 @@ import { invalid } from "../../../errors.ts";
 import { isRegionName } from "../../../util/region-names.ts";
 import { isObject } from "../../request/field-validators.ts";
 import { globalEndpoints } from "./provider-routing.ts";
-import { portOf } from "./socket-url.ts";
+import { namesOfHost, portOf } from "./socket-url.ts";
 
 /** Maps `host`, `host:port` or `*.domain` to a region or a zone. */
 export type HostRegionTable = Readonly<Record<string, string>>;
@@ -46,9 +46,9 @@ export class HostRegions {
     const port = portOf(url);
     const maxSkipped = globalEndpoints.has(hostname) ? 0 : labels.length - 1;
     for (let skipped = 0; skipped <= maxSkipped; skipped++) {
-      const name = (skipped > 0 ? "*." : "") + labels.slice(skipped).join(".");
-      const region = this.#regions.get(`${name}:${port}`) ?? this.#regions.get(name);
-      if (region !== undefined) return region;
+      const names = skipped > 0 ? [`*.${labels.slice(skipped).join(".")}`] : namesOfHost(hostname);
+      const key = [...names.map((name) => `${name}:${port}`), ...names].find((each) => this.#regions.has(each));
+      if (key !== undefined) return this.#regions.get(key);
     }
     return undefined;
   }

@@ -10,3 +10,14 @@ export function socketUrl(host: string, port: unknown): URL {
 export function portOf({ port, protocol }: URL): string {
   return port || (protocol === "http:" || protocol === "ws:" ? "80" : "443");
 }
+
+const loopbackNames: readonly string[] = ["localhost", "127.0.0.1", "[::1]"];
+
+export function isLoopback(hostname: string): boolean {
+  return loopbackNames.includes(hostname);
+}
+
+/** Returns the name, followed by the other names of the same host. */
+export function namesOfHost(hostname: string): readonly string[] {
+  return isLoopback(hostname) ? [hostname, ...loopbackNames] : [hostname];
+}

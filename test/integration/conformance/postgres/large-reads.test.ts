@@ -19,6 +19,7 @@ const timeoutMs = 1_000;
 async function openSlowLink(target: string, stallMs: number) {
   const url = new URL(target);
   const [address, sockets] = [{ host: url.hostname, port: Number(url.port) }, [] as Socket[]];
+  let sentBytes = 0;
   const server = createServer((client) => {
     const upstream = connect(address);
     let bytes = 0;
@@ -29,6 +30,7 @@ async function openSlowLink(target: string, stallMs: number) {
       transform(chunk: Buffer, _encoding, done) {
         const stalls = bytes < mebibyte && bytes + chunk.length >= mebibyte;
         bytes += chunk.length;
+        sentBytes += chunk.length;
         if (stalls) setTimeout(done, stallMs, null, chunk).unref();
         else done(null, chunk);
       },
@@ -44,7 +46,7 @@ async function openSlowLink(target: string, stallMs: number) {
     for (const socket of sockets) socket.destroy();
     server.close();
   };
-  return { url: url.href, [Symbol.dispose]: close };
+  return { url: url.href, sentBytes: () => sentBytes, [Symbol.dispose]: close };
 }
 
 /** Stores a paused workflow whose tasks have each returned a mebibyte. */
@@ -106,6 +108,38 @@ test.concurrent("the writes that return a run get its large input from a large r
     [0, { status: "queued", attempt: 2 }],
   ]);
 });
+
+test.concurrent.each([0.5, 2])(
+  "an input of %d MiB crosses the link once, and is not taken for that of a later run",
+  async (size) => {
+    await using fixture = await PostgresFixture.open();
+    const writer = await fixture.saver({ statementTimeoutMs: 60_000 });
+    using link = await openSlowLink(fixture.url, 0);
+    const reader = await fixture.saver({ url: link.url, statementTimeoutMs: 60_000 });
+    for (const byte of [1, 2]) {
+      const input = new Uint8Array(size * mebibyte).fill(byte);
+      const fields = { runId: "r", threadId: "t", graph: { name: "scan", version: "1" }, maxSteps: 10, input };
+      await writer.admit({
+        spec: buildRunSpec({ ...fields, kind: "input" }, systemPorts),
+        coordinator: null,
+        whenBusy: "reject",
+      });
+      const records = await Promise.all([reader.getRun("r"), reader.getRun("r")]);
+      records.push(...(await reader.listRuns({ limit: 10 })), ...(await reader.listRuns({ threadId: "t", limit: 10 })));
+      const claimed = (
+        await reader.claim({ runId: "r", threadId: "t", attempt: 1, owner: "worker", nonce: `n${byte}` })
+      ).record;
+      records.push(
+        await reader.updateRun("r", { ...claimed.state, revision: claimed.state.revision + 1, status: "cancelled" }),
+        claimed,
+      );
+      expect(records.map((record) => Buffer.compare(record!.spec.input, input))).toEqual([0, 0, 0, 0, 0, 0]);
+      await writer.deleteThread("t");
+    }
+    // Two inputs, as hex.
+    expect(link.sentBytes()).toBeLessThan(4.5 * size * mebibyte);
+  },
+);
 
 test.concurrent("a large read that times out names its run and the fix, and delays no other statement", async () => {
   await using fixture = await PostgresFixture.open();

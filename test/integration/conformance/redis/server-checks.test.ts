@@ -2,7 +2,7 @@
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { findUnsafeSettings } from "../../../../adapters/redis/durability-check.ts";
+import { checkDurability, findUnsafeSettings } from "../../../../adapters/redis/durability-check.ts";
 import { type Durability, RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { type Logger, systemPorts } from "../../../../src/ports.ts";
 import {
@@ -135,6 +135,20 @@ test("P21: falls back to INFO without CONFIG, and rejects a server without a log
     expect(fields).toEqual([]);
   }
 });
+
+test.each([[[]], [["maxmemory-policy", "noeviction"]], [["appendonly", ""]]])(
+  "P21: asks for INFO directly if scripts may not, and CONFIG GET shows only %j",
+  async (shown) => {
+    const info = "redis_version:7.4.0\r\naof_enabled:0\r\nmaxmemory_policy:noeviction";
+    const client = {
+      run: () => Promise.reject(new Error("ERR This Redis command is not allowed from script")),
+      command: async ([name]: readonly string[]) => [name === "INFO" ? info : shown],
+    };
+    await expect(checkDurability(client as never, "key", "always", systemPorts.logger)).rejects.toThrow(
+      errorWith("FailedPrecondition", { setting: "appendonly" }),
+    );
+  },
+);
 
 test("P21: checks the INFO of every cluster master without CONFIG", async () => {
   await using cluster = await RedisCluster.start(2);

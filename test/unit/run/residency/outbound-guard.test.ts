@@ -62,6 +62,18 @@ test.each([
   expect(hosts.regionOf(new URL(url))).toBe(expected);
 });
 
+test.each([
+  ["localhost:1=a", "http://127.0.0.1:1", "a"],
+  ["127.0.0.1=a", "http://[::1]:2", "a"],
+  ["[::1]:1=a", "http://LOCALHOST.:1", "a"],
+  ["127.0.0.1=a,localhost:1=b", "http://127.0.0.1:1", "b"],
+  ["127.0.0.1=a,localhost=b", "http://localhost", "b"],
+  ["localhost:1=a", "http://127.0.0.1:2", undefined],
+  ["localhost=a", "http://localhost.example", undefined],
+])("the names of the loopback host are one host: %s places %s in %s", (table, url, expected) => {
+  expect(new HostRegions(table, "hosts").regionOf(new URL(url))).toBe(expected);
+});
+
 test("rejects invalid settings", () => {
   for (const text of ["a", "a=", "=eu", "*=eu", "https://a=eu", "a/v1=eu", "a:99999=eu", "a=eu=us", "a=eu,A=us"])
     expect(() => new HostRegions(text, "hosts"), text).toThrow(invalidField("hosts"));
@@ -97,16 +109,15 @@ test("warns once about a host that a run's background sender cannot reach, and n
 
 test("does not take the diagnostics of Bun's fetch for an unrecognized copy of undici", async () => {
   vi.resetModules();
-  const { keepUndiciContext } = await import("../../../../src/run/globals/outbound/keep-undici-context.ts");
+  const { warnOfUnpatchedUndici } = await import("../../../../src/run/globals/outbound/keep-undici-context.ts");
   const subscribe = vi.fn();
-  const builtins = { "node:events": { init() {} }, "node:diagnostics_channel": { subscribe } };
+  const builtins = { "node:diagnostics_channel": { subscribe } };
   using _ = vi.spyOn(process, "getBuiltinModule").mockImplementation((name) => Reflect.get(builtins, name));
   vi.stubGlobal("Bun", {});
-  keepUndiciContext();
+  warnOfUnpatchedUndici();
   vi.unstubAllGlobals();
   expect(subscribe).not.toHaveBeenCalled();
-  builtins["node:events"] = { init() {} };
-  keepUndiciContext();
+  warnOfUnpatchedUndici();
   expect(subscribe).toHaveBeenCalledOnce();
 });
 
