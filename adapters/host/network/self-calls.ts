@@ -14,7 +14,7 @@ import {
   checkSelfCallKey,
   signCallingRun,
 } from "../../../src/run/auth/calling-run.ts";
-import { keepUndiciContext } from "../../../src/run/globals/outbound/keep-undici-context.ts";
+import { keepUndiciContext, warnOfUnpatchedUndici } from "../../../src/run/globals/outbound/keep-undici-context.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import {
   type AmbientRun,
@@ -182,6 +182,7 @@ function sendRuleTo(urls: readonly URL[]): void {
     },
   });
   keepUndiciContext();
+  warnOfUnpatchedUndici();
   subscribe("undici:request:create", (message) => {
     const { request } = message as { request: UndiciRequest };
     const rule = ambientRun()?.residency;

@@ -96,7 +96,10 @@ export class AuditWriter {
     // The existing record belongs to a deleted or never-stored run with the same ID.
     if (version === undefined && !(await store.getRun(runId))) await this.#records.append(runId, [auditEvent]);
     try {
-      return await admit();
+      const admitted = await admit();
+      // The submission repeats a run from before its rule. The run stays as it was stored, and has no audit record.
+      if (version !== undefined && !admitted.record.spec.residency) await this.#records.discard(runId, version);
+      return admitted;
     } catch (thrown) {
       // Stores have no access to metrics, so their rejections are counted here.
       if (enforcementPointOf(thrown) === "store")
