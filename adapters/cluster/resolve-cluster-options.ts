@@ -21,7 +21,10 @@ export interface ResolvedClusterOptions {
  * Checks the options and the environment, and installs the outbound guard. With `isIsolated`, the region and the rule come only from
  * the options. Throws `InvalidArgument`.
  */
-export function resolveClusterOptions(options: ClusterOptions, { isIsolated = false } = {}): ResolvedClusterOptions {
+export function resolveClusterOptions(
+  options: ClusterOptions,
+  { isIsolated = false }: { readonly isIsolated?: boolean } = {},
+): ResolvedClusterOptions {
   checkClusterOptions(options);
   if (options.topology !== "p2p") warnAboutServerlessPlatform();
   const declaredRegion = options.region ?? (isIsolated ? "" : (environment().AGENTMATIC_REGION ?? ""));
