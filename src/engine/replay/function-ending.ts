@@ -7,6 +7,7 @@ import { InvalidResumeValue } from "../records/requests/resume-validation.ts";
 import { attemptEndedError } from "../scope/cancellation-scope.ts";
 import { isControlFlowException, isHaltingRefusal } from "../scope/control-flow-exceptions.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
+import { inOwnTick } from "../scope/ticks.ts";
 import { type Call, isNeeded } from "./call.ts";
 import { isFailure, isRefusal } from "./call-failures.ts";
 import { checkRaces, ignoresAnswers, mergeInterrupts, unusedAnswersError } from "./final-pause.ts";
@@ -36,6 +37,8 @@ export class FunctionEnding {
   /** Set if every branch was blocked when the function paused, so that the pause has kept it from no call. */
   #hasPausedIdle = false;
   #refusedCount = 0;
+  /** Set while a workflow has returned, but is open until its tasks have ended. It takes a failure of theirs instead of the result. */
+  #finishReturn: ((failure: Outcome | undefined) => void) | undefined;
 
   constructor(kernel: KernelState, endingOf: (attempt: TaskAttempt) => FunctionEnding) {
     this.#kernel = kernel;
@@ -45,6 +48,11 @@ export class FunctionEnding {
 
   get isClosed(): boolean {
     return this.#outcome !== undefined;
+  }
+
+  /** Whether a workflow has returned, and waits for its tasks. */
+  get isReturning(): boolean {
+    return this.#finishReturn !== undefined;
   }
 
   /** Whether the function is closed, and not because it has returned. */
@@ -89,6 +97,29 @@ export class FunctionEnding {
 
   /** Takes what the function returned or threw, and returns what counts as its outcome. */
   settle(outcome: Outcome): Outcome | Promise<Outcome> {
+    const { unawaited, scheduleTurn } = this.#kernel;
+    if (!unawaited || this.#outcome || "thrown" in outcome) return this.#settleNow(outcome);
+    unawaited.onReturn();
+    return new Promise((resolve) => {
+      this.#onEnded = resolve;
+      this.#finishReturn = (failure) => resolve(this.#settleNow(failure ?? outcome));
+      // The rest of this tick may start further tasks.
+      if (unawaited.hasRejections) scheduleTurn();
+      else inOwnTick(() => this.finishReturnIfDue() || scheduleTurn());
+    });
+  }
+
+  /** Closes a workflow that has returned, if its tasks have ended or one has failed. Returns whether it has. */
+  finishReturnIfDue(): boolean {
+    const { unawaited } = this.#kernel;
+    if (!this.#finishReturn) return false;
+    const failure = unawaited!.findFailure();
+    if (!failure && !unawaited!.areFinished) return false;
+    this.#finishReturn(failure);
+    return true;
+  }
+
+  #settleNow(outcome: Outcome): Outcome | Promise<Outcome> {
     const kernel = this.#kernel;
     if ("value" in outcome) this.#checkCutOff();
     // An agent turns a tool's error into a result, but must not do that with a refusal.
@@ -96,6 +127,7 @@ export class FunctionEnding {
     this.close("thrown" in outcome ? { thrown: originalError(outcome.thrown) } : outcome);
     if (!this.hasThrown && !kernel.children && !kernel.saving && !this.#mustOutlastReturn) {
       this.#phase = "ended";
+      kernel.unawaited?.stopWatching();
       return outcome;
     }
     return new Promise((resolve) => {
@@ -108,8 +140,9 @@ export class FunctionEnding {
   admitsCall(): boolean {
     this.#checkCutOff();
     if (this.isStopped) this.close({ thrown: this.stopReason });
-    if (!this.#outcome) return true;
+    if (!this.#outcome && this.#kernel.unawaited?.admitsCall !== false) return true;
     this.#refusedCount++;
+    if (!this.#outcome) return false;
     // That branch might have reached the missing calls.
     this.#kernel.replaced?.cancel(this.closedError);
     this.#onCallRefused?.();
@@ -118,7 +151,9 @@ export class FunctionEnding {
 
   /** Ends a call that was not admitted. */
   refuse(call: Call): void {
-    if (this.#refusedCount < maxRefusedCalls) this.rejectAsClosed(call);
+    if (this.#refusedCount >= maxRefusedCalls) return;
+    if (this.#outcome || call.request.kind === "wait") this.rejectAsClosed(call);
+    else call.promise.reject(this.#kernel.unawaited!.onDropped(call));
   }
 
   /** Call this before an admitted call starts. Returns whether it must not. */
@@ -148,7 +183,10 @@ export class FunctionEnding {
     const [first, thrown] = [this.thrown, "thrown" in outcome ? outcome.thrown : undefined];
     if (first instanceof InvalidResumeValue && thrown instanceof InvalidResumeValue) thrown.mergeInto(first.ids);
     if (this.#outcome && (this.#phase !== "running" || !takesPrecedence(thrown, first))) return;
+    if (!this.#outcome) this.#closedError = undefined;
     this.#outcome = outcome;
+    this.#finishReturn = undefined;
+    kernel.overtaking?.release();
     // A hold can itself cause a result or a failure, through a timer of the function's own, so it outlasts those.
     if (replaced?.isHolding && "thrown" in outcome && !isFailure(thrown)) replaced.cancel(this.closedError);
     if ("thrown" in outcome) for (const call of open.limiter?.clear() ?? []) this.refuseIfClosed(call);
@@ -171,11 +209,11 @@ export class FunctionEnding {
    * again, and a replay needs its time.
    */
   dropOrReject(call: Call): void {
-    const { open, checks } = this.#kernel;
+    const { open } = this.#kernel;
     call.cancelTimer?.();
     if (!isNeeded(call)) open.waitingForChild.delete(call);
     const isWithdrawn = isSleep(call.request) ? !open.canPause(call) : call.promise.hasLostRace;
-    if (isWithdrawn && open.paused.delete(call)) checks.checkLostWait(call);
+    if (isWithdrawn) open.paused.delete(call);
     this.rejectAsClosed(call);
   }
 
@@ -195,6 +233,7 @@ export class FunctionEnding {
     this.#cancelFailureWatch?.();
     const end = (outcome: Outcome) => {
       this.#phase = "ended";
+      this.#kernel.unawaited?.stopWatching();
       if (this.#onEnded) this.#onEnded(outcome);
       else if ("thrown" in outcome) attempt.suspend(outcome.thrown);
     };

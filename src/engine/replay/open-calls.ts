@@ -3,7 +3,6 @@ import { IndexedHeap } from "../../util/indexed-heap.ts";
 import type { Interrupt } from "../graph/nodes/node-context.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
 import { type Call, isNeeded } from "./call.ts";
-import type { CallLog } from "./identity/call-log.ts";
 import { isSleep } from "./identity/call-names.ts";
 import type { TaskLimiter } from "./task-limiter.ts";
 
@@ -21,11 +20,9 @@ export class OpenCalls {
   held: Map<Call, () => void> | undefined;
   limiter: TaskLimiter | undefined;
   readonly #attempt: TaskAttempt;
-  readonly #log: CallLog;
 
-  constructor(attempt: TaskAttempt, log: CallLog) {
+  constructor(attempt: TaskAttempt) {
     this.#attempt = attempt;
-    this.#log = log;
   }
 
   /** How many calls are running or about to be delivered. */
@@ -35,15 +32,6 @@ export class OpenCalls {
 
   get isIdle(): boolean {
     return this.activeCount === 0 && !this.held;
-  }
-
-  /** Gives a call its place in the order of outcomes, unless it has one, and its time. */
-  takeSeq(call: Call): number {
-    if (call.seq === undefined) this.queue.push(Object.assign(call, { seq: this.#log.nextSeq() }));
-    const { body, options } = this.#attempt;
-    if (body && !call.isReplayed && call.fields.atMs === undefined)
-      call.fields = { ...call.fields, atMs: call.fields.untilMs ?? options.scope.ports.clock.wallMs() };
-    return call.seq!;
   }
 
   releaseHeld(): void {

@@ -6,3 +6,8 @@ import { canSeeTicks } from "../scope/ticks.ts";
 export function followsTicks(attempt: TaskAttempt): boolean {
   return canSeeTicks && !isFromEarlierRelease(attempt);
 }
+
+/** Whether the function's return waits for the tasks that it has started. */
+export function awaitsStartedTasks(attempt: TaskAttempt): boolean {
+  return attempt.isWorkflowFunction && followsTicks(attempt);
+}

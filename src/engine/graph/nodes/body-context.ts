@@ -20,12 +20,14 @@ export interface WorkflowBody extends BodyGlobals {
 export interface ContextFrame {
   readonly frameContext: NodeContext;
   readonly body?: WorkflowBody | undefined;
+  /** See `enterBranch`. */
+  readonly branch?: object | undefined;
 }
 
 /** Like `runInContext`, for the function of a workflow. */
 export function runInBody<T>(context: NodeContext, body: WorkflowBody, run: () => T): T {
   const storage = asyncContext() && contextStorage();
-  const frame: ContextFrame = { frameContext: context, body };
+  const frame: ContextFrame = { frameContext: context, body, branch: undefined };
   return storage ? storage.run(frame, run) : runInContext(context, run);
 }
 
@@ -36,7 +38,18 @@ export function currentBody(): WorkflowBody | undefined {
 /** Calls `run` with the current context, but not as part of a body. */
 export function outsideBody<T>(run: () => T): T {
   const frame = currentFrame();
-  return frame?.body ? runInContext(frame.frameContext, run) : run();
+  return frame?.body ? contextStorage()!.run({ ...frame, body: undefined }, run) : run();
+}
+
+/** Marks the rest of the calling function, and what it starts, with a value. Other branches of the same node do not see it. */
+export function enterBranch(branch: object): void {
+  const storage = contextStorage();
+  const value = storage?.getStore() as ContextFrame | undefined;
+  if (value) storage!.enterWith({ frameContext: value.frameContext ?? value, body: value.body, branch });
+}
+
+export function currentBranch(): object | undefined {
+  return currentFrame()?.branch;
 }
 
 function currentFrame(): ContextFrame | undefined {

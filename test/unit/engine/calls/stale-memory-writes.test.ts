@@ -1,7 +1,7 @@
 /** Long-term memory is outside the thread's fence, so each write checks that its attempt is still current. */
 import { setImmediate } from "node:timers/promises";
 import { expect, test, vi } from "vitest";
-import { entrypoint, MemorySaver, type Saver } from "../../../../src/mod.ts";
+import { Annotation, entrypoint, MemorySaver, type Saver, START, StateGraph } from "../../../../src/mod.ts";
 import { longTermStore } from "../../../../src/storage/long-term-store/store-for-saver.ts";
 import { erase } from "../../../../src/storage/retention/erasure/erasure.ts";
 import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
@@ -122,10 +122,13 @@ test("a write that the node did not await is stored after the run has succeeded"
   const saver = new MemorySaver();
   const { stalled, release } = stallFirstRead(saver);
   let write: Promise<void> | undefined;
-  const graph = entrypoint({ name: "remember", checkpointer: saver }, async (_: unknown, { store }) => {
-    write = store.put(...address, {});
-    await stalled;
-  });
+  const graph = new StateGraph({ note: Annotation<string>() })
+    .addNode("remember", async (_state, { store }) => {
+      write = store.put(...address, {});
+      await stalled;
+    })
+    .addEdge(START, "remember")
+    .compile({ checkpointer: saver });
   await graph.invoke({}, { threadId: "t" });
   release();
   await write;

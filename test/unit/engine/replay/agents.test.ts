@@ -1,4 +1,6 @@
 /** Replay in the tools of the builder's agents and of `durable` agents. */
+
+import { setImmediate } from "node:timers/promises";
 import { tool as sdkTool, ToolLoopAgent } from "ai";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
@@ -57,7 +59,7 @@ describe.each(Object.entries(agents))("a tool of %s", (_, build) => {
 
   test("fails its run with a refusal, which the model does not get as a result", async () => {
     const graph = build(async ({ task }) => {
-      await task("load", () => 1);
+      await setImmediate();
       return await Promise.all([1, 2].map(async () => await task("pay", () => 1)));
     });
     await expect(graph.invoke(prompt, config)).rejects.toEqual(refusedWith("replay-needs-id"));
@@ -90,13 +92,13 @@ describe.each(Object.entries(agents))("a tool of %s", (_, build) => {
   });
 });
 
-test("concurrent calls of one agent are refused with a remedy that works", async () => {
+test("concurrent calls of one agent after plain I/O are refused with a remedy that works", async () => {
   const agent = Agent.builder("helper")
     .llm(scriptedModel(() => "Found.", { delayMs: 50 }))
     .build();
   const ask = async (topic: string) => (await agent.invoke(topic)).text;
-  const bare = workflow({ name: "research", checkpointer: new MemorySaver() }, (topics: string[], ctx) =>
-    Promise.all(topics.map(async (topic) => await ask(await ctx.task("refine", String, topic)))),
+  const bare = workflow({ name: "research", checkpointer: new MemorySaver() }, (topics: string[]) =>
+    Promise.all(topics.map(async (topic) => await ask(await setImmediate(topic)))),
   );
   await expect(bare.invoke(["a", "b"], config)).rejects.toEqual(refusedWith("replay-needs-id", "inside a task"));
   const inTasks = workflow("research", (topics: string[], ctx) =>

@@ -1,5 +1,6 @@
 import { describe, expect, test } from "vitest";
 import { Annotation, Command, END, isInterrupted, START, StateGraph, untracked } from "../../../../src/mod.ts";
+import { sleep } from "../../../../src/ports.ts";
 import { checkCrashes, virtualPorts } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
@@ -33,14 +34,15 @@ describe("identity", () => {
     ["child", (ctx) => ctx.runChild("order", 1), "ctx.runChild(…, { id:"],
   ];
   test.each(repeats)(
-    "a %s that two branches await is refused with an example, even if caught",
+    "a %s that two branches await after plain I/O is refused with an example, even if caught",
     async (_, call, example) => {
       const thread = Object.assign(new TestThread(), { children: {} });
-      // The second call follows an await, and the first is still open.
-      const program: Program = (ctx) =>
-        Promise.allSettled(
-          [Promise.resolve(), Promise.resolve().then().then()].map(async (turn) => await turn.then(() => call(ctx))),
-        );
+      const program: Program = async (ctx) => {
+        await thread.delay(1);
+        // The second call follows an await, and the first is still open.
+        const turns = [Promise.resolve(), Promise.resolve().then().then()];
+        return Promise.allSettled(turns.map(async (turn) => await turn.then(() => call(ctx))));
+      };
       await expect(thread.run(program)).rejects.toEqual(refusedWith("replay-needs-id", example));
     },
   );
@@ -91,7 +93,7 @@ describe("identity", () => {
   test("checkCrashes throws for a refused repeat behind an answer", async () => {
     const graph = new TestThread().graph((ctx) =>
       ctx.interrupt("ok?")
-        ? Promise.resolve().then(() => Promise.all([1, 2].map(async () => await ctx.task("pay", () => 1))))
+        ? Promise.all([1, 2].map((ms) => sleep(ctx.ports.timers, ms).then(() => ctx.task("pay", () => 1))))
         : "denied",
     );
     const check = (answer: boolean) => checkCrashes({ graph, input: 1, answers: [answer], ports: virtualPorts });

@@ -37,13 +37,11 @@ describe("a repeated call without an id", () => {
   });
 
   const inTwoSteps = (ctx: NodeRunContext) => {
-    const slowly = (item: number) => new Promise((resolve) => ctx.ports.timers.after(50, () => resolve(item)));
-    return Promise.all(
-      [1, 2].map(async (item) => await ctx.task("second", slowly, await ctx.task("first", Number, item))),
-    );
+    const slowly = (item: unknown) => new Promise((resolve) => ctx.ports.timers.after(50, () => resolve(item)));
+    return Promise.all([1, 2].map(async (item) => await ctx.task("second", slowly, await slowly(item))));
   };
 
-  test("is refused in branches that have awaited something else", async () => {
+  test("is refused in branches that have awaited plain I/O", async () => {
     await expect(new TestThread().run(inTwoSteps)).rejects.toEqual(refusedWith("replay-needs-id"));
   });
 

@@ -32,20 +32,6 @@ test("a random id warns, if the task is declared as added", async () => {
   expect(thread.warnings).toEqual(["replay-call-skipped"]);
 });
 
-test("a signal wait that races a running task warns, and one that races a sleep does not", async () => {
-  const race = async (rival: Program) => {
-    const thread = new TestThread();
-    await thread.run(async (ctx) => {
-      const slow = ctx.task("slow", thread.act, "slow", 100);
-      await Promise.race([rival(ctx), ctx.waitForSignal("cancel").then(() => "cancelled")]);
-      await slow;
-    });
-    return thread.warnings;
-  };
-  expect(await race((ctx) => ctx.task("render", () => 1))).toEqual(["replay-wait-outlasted"]);
-  expect(await race((ctx) => ctx.sleep(10))).toEqual([]);
-});
-
 test("a failure that waits ten seconds for a task names it", async () => {
   const thread = new TestThread();
   const program: Program = (ctx) =>

@@ -117,7 +117,7 @@ describe("a task", () => {
     });
   });
 
-  test("causes no unhandled rejection if it is not awaited", async () => {
+  test("fails the run, and causes no unhandled rejection, if it is not awaited", async () => {
     const fails = task("fails", async () => {
       throw new Error("no");
     });
@@ -126,7 +126,7 @@ describe("a task", () => {
       return 1;
     });
     // vitest fails on unhandled rejections.
-    expect(await graph.invoke(1)).toBe(1);
+    await expect(graph.invoke(1)).rejects.toMatchObject({ code: "NodeFailed", cause: { message: "no" } });
     await new Promise((resolve) => setImmediate(resolve));
   });
 

@@ -122,10 +122,10 @@ test("a converted result can go into state, and a library's own value is explain
   await expect(graph(false).invoke({}, { threadId: "t" })).rejects.toThrow("return only the fields");
 });
 
-test("nothing is converted without a store", async () => {
-  expect(await workflow("plain", (_: number, ctx) => ctx.task("load", () => new Order())).invoke(0)).toBeInstanceOf(
-    Order,
-  );
+test("a run without a store converts a result too, and keeps one that cannot be stored", async () => {
+  const load = (result: unknown) => workflow("plain", (_: number, ctx) => ctx.task("load", () => result)).invoke(0);
+  expect(await load(new Order())).toStrictEqual({ id: "o1", _id: 7, cents: 250 });
+  expect(await load(new Response())).toBeInstanceOf(Response);
 });
 
 describe("a lost result", () => {

@@ -1,0 +1,123 @@
+import { expect, test } from "vitest";
+import { type NodeRunContext, workflow } from "../../../../src/mod.ts";
+import { errorWith } from "../../../support/error-matchers.ts";
+import { dayMs, type Program, refusedWith, retryPolicy, TestThread } from "./test-thread.ts";
+
+const decline = () => Promise.reject(new Error("declined"));
+const declined = errorWith("NodeFailed", {}, "declined");
+
+function inTwoSteps(thread: TestThread, ctx: NodeRunContext) {
+  return async (user: string) => {
+    await ctx.task("load", () => thread.delay(20));
+    await ctx.task("mail", () => thread.delay(20).then(() => thread.act(user)));
+  };
+}
+
+test("a return waits for the callbacks of a forEach, through all of their tasks", async () => {
+  const thread = new TestThread();
+  const program: Program = (ctx) => {
+    ["a", "b"].forEach(inTwoSteps(thread, ctx));
+    return "sent";
+  };
+  expect(await thread.run(program)).toBe("sent");
+  expect(thread.effects).toEqual(["a", "b"]);
+});
+
+test("it waits for a first task that starts just after it, also without a store", async () => {
+  const sent: string[] = [];
+  const notify = workflow("notify", (user: string, ctx) => {
+    void Promise.resolve()
+      .then()
+      .then(() => ctx.task("mail", () => new Promise((resolve) => setImmediate(() => resolve(sent.push(user))))));
+  });
+  await notify.invoke("a");
+  expect(sent).toEqual(["a"]);
+});
+
+test("it pauses for a task's retry", async () => {
+  const thread = new TestThread();
+  const options = { name: "mail", retryPolicy: { ...retryPolicy, initialInterval: dayMs, pause: true } };
+  const program: Program = async (ctx) => {
+    void (async () => await ctx.task(options, thread.actFlakily, "mail"))();
+    return await ctx.task("save", () => thread.delay(20).then(() => "saved"));
+  };
+  expect(await thread.run(program)).toMatchObject({ __interrupt__: [{}] });
+  expect(await thread.answer(program)).toBe("saved");
+  expect(thread.effects).toEqual(["mail", "mail"]);
+});
+
+const forgotten: [string, (ctx: NodeRunContext) => unknown][] = [
+  ["a task without an await", (ctx) => ctx.task("pay", decline)],
+  ["a then without a catch", (ctx) => ctx.task("pay", decline).then(String)],
+  ["a forgotten callback", async (ctx) => await ctx.task("pay", decline)],
+];
+
+test.each(forgotten)("the failure of %s fails the run, before and after the return", async (_, start) => {
+  await expect(new TestThread().run((ctx) => void start(ctx))).rejects.toEqual(declined);
+  const thread = new TestThread();
+  const program: Program = (ctx) => {
+    start(ctx);
+    return ctx.task("save", () => thread.delay(20));
+  };
+  await expect(thread.run(program)).rejects.toEqual(declined);
+});
+
+test("a retry runs the failed task again", async () => {
+  const thread = new TestThread();
+  const program: Program = (ctx) => {
+    void ctx.task("mail", thread.actFlakily, "mail");
+    return "sent";
+  };
+  expect(await thread.run(program, 1, { retryPolicy })).toBe("sent");
+  expect(thread.effects).toEqual(["mail", "mail"]);
+});
+
+test("a failure that is caught, however late, does not fail it", async () => {
+  const thread = new TestThread();
+  const program: Program = async (ctx) => {
+    const late = [ctx.task("pay", decline), (async () => await ctx.task("book", decline))()];
+    await ctx.task("save", () => thread.delay(20));
+    void ctx.task("mail", decline).catch(() => ctx.task("report", thread.act, "report"));
+    return (await Promise.allSettled(late)).map(({ status }) => status);
+  };
+  expect(await thread.run(program)).toEqual(["rejected", "rejected"]);
+  expect(thread.effects).toEqual(["report"]);
+});
+
+test("it does not wait for a known loser of a race", async () => {
+  const thread = new TestThread();
+  const never = () => new Promise(() => undefined);
+  expect(await thread.run((ctx) => Promise.race([ctx.task("slow", never), ctx.task("fast", () => 1)]))).toBe(1);
+});
+
+test("a loser inside an async function ends its task, and starts no other", async () => {
+  const thread = new TestThread();
+  const program: Program = (ctx) => Promise.race([inTwoSteps(thread, ctx)("a"), ctx.task("fast", () => "fast")]);
+  expect(await thread.run(program)).toBe("fast");
+  expect(thread.effects).toEqual([]);
+});
+
+test("such a loser neither fails the run nor keeps it waiting for an answer", async () => {
+  const thread = new TestThread();
+  const losers = [() => thread.delay(20).then(decline), (ctx: NodeRunContext) => ctx.interrupt("ok?")];
+  const program: Program = (ctx) =>
+    Promise.race([
+      ...losers.map(async (loser) => await ctx.task("slow", () => loser(ctx))),
+      ctx.task("fast", () => thread.act("fast", 5)),
+    ]);
+  expect(await thread.run(program)).toBe("fast");
+});
+
+test("an earlier callback that still has a task to call halts the run, until it is awaited", async () => {
+  const thread = new TestThread();
+  const release =
+    (awaits: boolean): Program =>
+    async (ctx) => {
+      const sent = inTwoSteps(thread, ctx)("a");
+      await ctx.task("save", () => 1);
+      if (awaits) await sent;
+    };
+  await expect(thread.run(release(false))).rejects.toEqual(refusedWith("replay-task-dropped", 'task "mail"'));
+  await thread.run(release(true), null);
+  expect(thread.effects).toEqual(["a"]);
+});
