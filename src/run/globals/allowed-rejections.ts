@@ -25,6 +25,8 @@ interface Registry {
   readonly allowed: WeakMap<object, boolean>;
   /** Call this with each error that becomes allowed. */
   readonly hook: (error: object) => void;
+  /** What to call with each promise that leaves an allowed error unhandled. */
+  readonly watchers: WeakMap<object, (promise: object) => void>;
 }
 
 /** Copies of the package share one hook. */
@@ -39,9 +41,17 @@ export function allowUnhandled(error: unknown, { warns = true }: { readonly warn
   // With some compatibility dates, workerd has a `process` without events.
   if (typeof events?.listeners !== "function" || typeof error !== "object" || !error) return;
   const createHook = { node: createNodeHook, deno: createDenoHook, bun: createBunHook }[findRuntimeName()];
-  globals[registryKey] ??= { allowed: new WeakMap(), hook: createHook(events) };
+  globals[registryKey] ??= { allowed: new WeakMap(), watchers: new WeakMap(), hook: createHook(events) };
   globals[registryKey].allowed.set(error, warns);
   globals[registryKey].hook(error);
+}
+
+/** Like `allowUnhandled`, for a caller that acts on the rejection itself. The result gives later ones their usual effect again. */
+export function watchUnhandled(error: unknown, onUnhandled: (promise: object) => void): () => void {
+  allowUnhandled(error, { warns: false });
+  const registry = globals[registryKey];
+  if (registry?.allowed.has(error as object)) registry.watchers.set(error as object, onUnhandled);
+  return () => void registry?.allowed.delete(error as object);
 }
 
 /** Returns the allowed error that `thrown` is, or has among its causes. */
@@ -57,7 +67,7 @@ function createNodeHook(events: ProcessEvents): Registry["hook"] {
   const ignored = new WeakSet<object>();
   const wrap = (emit: ProcessEvents["emit"]): ProcessEvents["emit"] =>
     function (this: unknown, event, ...args) {
-      if (event === "unhandledRejection" && isIgnored(args[0])) return Boolean(ignored.add(Object(args[1])));
+      if (event === "unhandledRejection" && isIgnored(args[0], args[1])) return Boolean(ignored.add(Object(args[1])));
       // Otherwise Node would warn when the node awaits the helper after all.
       if (event === "rejectionHandled" && ignored.has(args[0] as object)) return true;
       return emit.call(this, event, ...args);
@@ -69,7 +79,7 @@ function createNodeHook(events: ProcessEvents): Registry["hook"] {
 /** A web listener changes nothing for the events that it does not cancel. */
 function createDenoHook(): Registry["hook"] {
   (globalThis as object as EventTarget).addEventListener("unhandledrejection", (event) => {
-    if (!isIgnored(readProperty(event, "reason"))) return;
+    if (!isIgnored(readProperty(event, "reason"), readProperty(event, "promise"))) return;
     event.preventDefault();
     event.stopImmediatePropagation();
   });
@@ -85,8 +95,8 @@ function createBunHook(events: ProcessEvents): Registry["hook"] {
   const listen = () => {
     if (reachable > 0 && !events.listeners(event).includes(listener)) events.prependListener(event, listener);
   };
-  const listener = (reason: unknown) => {
-    if (isIgnored(reason)) return;
+  const listener = (reason: unknown, promise?: unknown) => {
+    if (isIgnored(reason, promise)) return;
     // The host's listeners run next, and may count the others. Without any, the rejection is repeated for Bun's default. Bun would
     // lose it in a microtask if the program is about to end.
     const isAlone = events.listeners(event).length === 1;
@@ -105,8 +115,9 @@ function createBunHook(events: ProcessEvents): Registry["hook"] {
   };
 }
 
-function isIgnored(reason: unknown): boolean {
+function isIgnored(reason: unknown, promise: unknown): boolean {
   const error = findAllowedError(reason);
+  if (error) globals[registryKey]!.watchers.get(error)?.(Object(promise));
   if (error && !hasWarned && globals[registryKey]!.allowed.get(error)) {
     hasWarned = true;
     emitWarning("A node has ended without awaiting one of its promises, whose call has since been cancelled.");
