@@ -19,7 +19,7 @@ import {
 } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import type { StoredResumeValue } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
-import { maxPendingSignals, receiptOf } from "../../storage/waits/signal-inbox.ts";
+import { maxFrontSignals, receiptOf } from "../../storage/waits/signal-inbox.ts";
 
 interface ReceiptWrite {
   readonly childCalls?: ChildCallCounts;
@@ -82,7 +82,7 @@ export class ThreadReceipts {
       if (receipt!.count <= count) continue;
       // After time travel, another branch has consumed the signals in between.
       const earlier = receipt!.count === count + 1 ? latest : [];
-      this.consumed = { ...receipt!, latest: [...earlier, receiptOf(signalId!)].slice(-maxPendingSignals) };
+      this.consumed = { ...receipt!, latest: [...earlier, receiptOf(signalId!)].slice(-maxFrontSignals) };
     }
   }
 

@@ -251,7 +251,7 @@ export interface DataApi extends ItemsApi, InspectionApi {
   /**
    * Sends a signal to a thread, and resolves once it is stored. It is kept until `ctx.waitForSignal` consumes it.
    *
-   * @throws `ResourceExhausted` if the thread would have over 100 unconsumed signals, or over 48 KiB of them;
+   * @throws `ResourceExhausted` if the thread would have over 2,000 unconsumed signals, or over 2 MiB of them;
    * `InvalidArgument` if the workflow's `signals` do not allow it; `FailedPrecondition` if the run with `runId` has ended.
    */
   signal(request: SignalRequest, signal?: AbortSignal): Promise<SignalReceipt>;

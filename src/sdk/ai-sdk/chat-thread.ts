@@ -1,8 +1,8 @@
 import { AgentmaticError } from "../../errors.ts";
 import { ownerOf } from "../../run/owner.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
-import { checkThreadTenant } from "../../storage/admission/thread-tenant.ts";
 import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
+import { checkThreadTenant } from "../../storage/waits/thread-tenant.ts";
 import type { CompiledGraph, OpenThread } from "../state-graph/compiled-graph.ts";
 import type { ChatConfig } from "./chat-agent.ts";
 import { ChatLoadMarker } from "./chat-load-marker.ts";

@@ -8,7 +8,7 @@ import type { RunSnapshot } from "./submitted-run.ts";
 
 /** A graph that has not declared its `input` and `output` shows no output, which could be its whole state. */
 export function toPublicRun(
-  { output, error, ...snapshot }: RunSnapshot,
+  { output, error, unhandledSignals: _signals, ...snapshot }: RunSnapshot,
   plan: Pick<Plan, "functional" | "hasDeclaredInterface">,
   isAgent: boolean,
 ): RunSnapshot {

@@ -1,6 +1,6 @@
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
-import type { RuledRuns, RunsApi } from "../../run/api/runs-api.ts";
+import type { RunnerWithApi } from "../../run/api/runs-api.ts";
 import { checkEndUserGraph } from "../../run/auth/check-end-user-graph.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { checkNoIdentity } from "../../run/request/reject-identity-keys.ts";
@@ -96,9 +96,9 @@ export class StandInGraphs {
   }
 }
 
-function withCallerRule(runner: Runner, rule: ResidencyRule | undefined): Runner {
-  const runs = runner.runs as RunsApi | RuledRuns | undefined;
-  return rule && runs && "under" in runs ? overrideMethods<Runner>(runner, { runs: runs.under(rule) }) : runner;
+function withCallerRule(runner: RunnerWithApi, rule: ResidencyRule | undefined): Runner {
+  const { runs } = runner;
+  return rule && runs && "under" in runs ? overrideMethods<RunnerWithApi>(runner, { runs: runs.under(rule) }) : runner;
 }
 
 function hasSameOutput(first: Plan, second: Plan): boolean {

@@ -5,7 +5,7 @@ import { AgentmaticError } from "../../errors.ts";
 import type { RunResult, RunView, WaitOptions } from "../../run/api/runs-api.ts";
 import { linkKindOf } from "../../run/chain-links.ts";
 import { redactRun } from "../../run/residency/cross-zone/redacted-runs-api.ts";
-import { isTerminal, type RunRecord } from "../../run/run-record.ts";
+import { isEnding, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
@@ -21,6 +21,7 @@ import {
   readRunStanding,
   standingReader,
 } from "../../storage/waits/chain/run-standing.ts";
+import { readUnhandledSignals } from "../../storage/waits/unhandled-signals.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
 
 type Coordinator = Pick<CoordinatorCore, "saver" | "enforcer" | "explainWait">;
@@ -57,6 +58,16 @@ export class RunReader {
     });
   }
 
+  /** Adds the signals that the run has left, if it has ended. `record` is any of its records. */
+  async withUnhandledSignals(view: RunView, record?: RunRecord): Promise<RunView> {
+    const { saver, enforcer } = this.#coordinator;
+    if (!isEnding(view.status)) return view;
+    const run = record ?? (await saver.getRun(view.runId, { omitInput: true }));
+    return run && (await enforcer.mayReadRun(run.spec))
+      ? { ...view, ...(await readUnhandledSignals(saver, run)) }
+      : view;
+  }
+
   /** Returns one record as if it were a run. Only the LangGraph API, remote runners and webhook delivery may use this. */
   async viewRecord(record: RunRecord, explainsPause = false): Promise<RunView> {
     return await this.#redact(record, await this.#describe(record, explainsPause));
@@ -69,7 +80,8 @@ export class RunReader {
     if (!record) return result;
     const standing = await readRunStanding(reader, record);
     if (standing.latest.ticket !== record.ticket) return await this.underRunId(result);
-    const run = await this.viewStanding(await readFirstRecord(reader, record), standing, reader);
+    const view = await this.viewStanding(await readFirstRecord(reader, record), standing, reader);
+    const run = await this.withUnhandledSignals(view, record);
     return { ...result, run, ...(run.status === "cancelled" && { interrupts: [] }) };
   }
 

@@ -3,10 +3,12 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { deleteIfUnchanged, putIfAbsent } from "../../run/store/document-scans-and-updates.ts";
+import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import { decodeThreadRecord, inheritThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { EncodedValues, Saver, ThreadHead } from "../checkpoint/saver.ts";
 import { decodeInbox, inboxPrefix, SignalInbox } from "../waits/signal-inbox.ts";
+import { readWholeInbox } from "../waits/signal-overflow.ts";
 
 interface ImportTarget {
   readonly saver: Saver;
@@ -55,13 +57,20 @@ async function readThreadDocuments(saver: Saver, threadId: string): Promise<Enco
       const document = await saver.getDocument(prefix + threadId);
       if (!document) continue;
       decode(document);
-      documents = { ...documents, [name]: document.value };
+      const value = name === "inbox" ? await withoutPages(saver, threadId, document) : document.value;
+      documents = { ...documents, [name]: value };
     } catch (thrown) {
       // Skip a corrupt document, because copying is how a thread is rescued from a damaged store.
       if (!AgentmaticError.is(thrown, "DataLoss")) throw thrown;
     }
   }
   return documents;
+}
+
+/** An export has one document for all of a thread's signals. */
+async function withoutPages(saver: Saver, threadId: string, document: StoredDocument): Promise<Uint8Array> {
+  const inbox = decodeInbox(document);
+  return inbox.overflow ? encodeValue(await readWholeInbox(saver, threadId, inbox), "signal") : document.value;
 }
 
 /** The import's run ID is the version of the documents that it creates, so a retry or a rollback recognizes them. */

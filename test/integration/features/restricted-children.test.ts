@@ -8,6 +8,7 @@ import {
   isGraphInterrupt,
   MemorySaver,
   type NodeRunContext,
+  workflow,
 } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
@@ -119,3 +120,35 @@ test.each(integrationOnly(["result"]))("a parent with no worker inside the rule 
   await expect(app.invoke()).rejects.toMatchObject({ code: "ResidencyViolation" });
   expect(await ruleOf(app.saver)).toBeUndefined();
 });
+
+test.each([true, false])("a graph with a rule starts from an unpinned parent (which waits: %s)", async (waits) => {
+  const pinned = workflow({ name: "pinned", residency: "eu" }, (_: number, ctx) => ctx.residency !== undefined);
+  const parent = workflow("parent", async (_: number, ctx) => {
+    const child = await ctx.startChild(pinned, 0, { detached: !waits });
+    if (waits) await ctx.waitForChild(child);
+    return child.runId;
+  });
+  const saver = new MemorySaver({ region });
+  const app = await inApp({ parent, pinned }, saver, undefined, { region });
+  const childId = await app.graphs.parent.invoke(0, { threadId: "t" });
+  await until(() => saver.getRun(childId), { what: "the child's run" });
+  expect(await app.runs.wait(childId)).toMatchObject({ output: true });
+  expect((await ruleOf(saver)) !== undefined).toBe(waits);
+});
+
+test.each(integrationOnly(["us"]))(
+  "with a worker only in the %s, a started child is a failed run, and its parent can catch that",
+  async () => {
+    await using app = await deploy(
+      async (ctx) => {
+        const child = await ctx.startChild(source, "return", inEu);
+        return await ctx.waitForChild(child).catch(({ code }: AgentmaticError) => [code, child.runId]);
+      },
+      ["us"],
+    );
+    const [code, childId] = (await app.invoke()) as [string, string];
+    expect(code).toBe("ResidencyViolation");
+    expect(await app.saver.getRun(childId)).toMatchObject({ state: { status: "failed" } });
+    expect(await ruleOf(app.saver)).toBeUndefined();
+  },
+);

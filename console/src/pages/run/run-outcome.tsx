@@ -1,7 +1,9 @@
 /** The top of a run's page: what the run needs now, or how it has ended. */
+
 import type { JsonValue } from "@bufbuild/protobuf";
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
+import { describeUnhandledSignals } from "../../../../src/run/api/describe-unhandled-signals.ts";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
 import {
@@ -30,6 +32,19 @@ import { readTurnText } from "./turn-records.ts";
 const maxFailedTasks = 20;
 
 export function RunOutcome({ run }: { run: Run }): ReactNode {
+  return (
+    <>
+      {run.unhandledSignals.length > 0 && (
+        <Notice tone="warn" title="Unhandled signals">
+          {describeUnhandledSignals(run.unhandledSignals)}
+        </Notice>
+      )}
+      <Result run={run} />
+    </>
+  );
+}
+
+function Result({ run }: { run: Run }): ReactNode {
   if (run.status === RunStatus.SUCCEEDED) return <Output runId={run.runId} />;
   if (run.error?.reason === "replaced") return <Replaced />;
   const isWaiting = run.status === RunStatus.INTERRUPTED;

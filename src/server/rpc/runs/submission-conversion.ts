@@ -5,13 +5,10 @@ import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
 import type { EncodedRun, NewRunOptions, SubmitRequest } from "../../../run/api/runs-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../../../run/events/delivery-options.ts";
 import { type ChainLimits, checkChainLimits } from "../../../run/request/chain-limits.ts";
-import type { Json } from "../../../run/request/json-types.ts";
 import { type CallerContext, normalizeRunContext } from "../../../run/request/normalize-run-context.ts";
 import type { Durability, RunSettings } from "../../../run/request/run-settings.ts";
 import { parseStartTime } from "../../../run/request/start-time.ts";
 import type { Priority } from "../../../run/run-record.ts";
-import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
-import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import {
   contextFromWire,
   contextToWire,
@@ -110,11 +107,6 @@ export function submissionFromWire(message: wire.SubmitRequest): SubmitRequest {
     ...(startAt && { startAt: new Date(timestampMs(startAt)) }),
     ...optionalNumber("delayMs", toSafeInteger("delay_ms", delayMs)),
   };
-}
-
-/** A server of release 0.7 ignores an encoded answer or payload, so it is also sent as JSON. */
-export function toFallbackJson(encoded: Uint8Array): Json {
-  return toJson(decodeValue(encoded));
 }
 
 function encodedFromWire({ kind, input, settings }: wire.EncodedRun): EncodedRun {

@@ -20,10 +20,10 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../../../run/store/thread-record.ts";
-import { claimThreadForTenant } from "../../../storage/admission/thread-tenant.ts";
 import { touchThread } from "../../../storage/checkpoint/langgraph/companion-thread.ts";
 import { replaceDocument } from "../../../storage/retention/collections/declared-documents.ts";
 import { deleteThread } from "../../../storage/retention/deletion/delete-thread.ts";
+import { claimThreadForTenant } from "../../../storage/waits/thread-tenant.ts";
 import { checkThreadAccess, resolveWriter } from "./check-access.ts";
 import type { DataOptions } from "./data-options.ts";
 import { companionWithState, findThread, requireThread } from "./find-thread.ts";

@@ -1,10 +1,12 @@
-import type { LogLine, RunLog } from "../../../run/api/run-log-api.ts";
+import { describeUnhandledSignals } from "../../../run/api/describe-unhandled-signals.ts";
+import { type LogLine, maxLogChars, type RunLog } from "../../../run/api/run-log-api.ts";
 import { submittedRunId } from "../../../run/chain-links.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { readLogLines, type StoredLogLine } from "../../../storage/checkpoint/format/stored-log-lines.ts";
 import { findLogCheckpoint } from "../../../storage/checkpoint/read/find-log-checkpoint.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { readRunStanding, standingReader } from "../../../storage/waits/chain/run-standing.ts";
+import { readUnhandledSignals } from "../../../storage/waits/unhandled-signals.ts";
 
 /** `records` are the run's, in order. The caller must have checked their residency rules and that of their thread. */
 export async function readRunLog(saver: Saver, records: readonly RunRecord[], after: number): Promise<RunLog> {
@@ -18,7 +20,17 @@ export async function readRunLog(saver: Saver, records: readonly RunRecord[], af
   // Pruning a waiting run's history starts its log again.
   const start = after > cursor ? 0 : after;
   const lines = all.filter(({ number }) => number > start).map(toView);
-  return { lines, dropped: cursor - start - lines.length, cursor, hasEnded };
+  const warnings = hasEnded ? await warnOfSignals(saver, last, cursor + 1) : [];
+  return { lines: [...lines, ...warnings], dropped: cursor - start - lines.length, cursor, hasEnded };
+}
+
+/** This line is not stored, because a retry may yet take the signals. So it does not move the cursor either. */
+async function warnOfSignals(saver: Saver, run: RunRecord, number: number): Promise<LogLine[]> {
+  const { unhandledSignals } = await readUnhandledSignals(saver, run);
+  if (!unhandledSignals) return [];
+  const atMs = Math.max(...unhandledSignals.map(({ lastSentAtMs }) => lastSentAtMs));
+  const message = describeUnhandledSignals(unhandledSignals).slice(0, maxLogChars);
+  return [{ number, atMs, level: "warn", message, task: run.spec.graph.name, logKey: "", attempt: 1 }];
 }
 
 function toView({ fieldsJson, replayKey: _replayKey, ...line }: StoredLogLine): LogLine {

@@ -21,7 +21,7 @@ import { decodeItemRecord, isPlaceholder } from "../../long-term-store/item-reco
 import { decodeChildDocument, logKeyPrefix } from "../../waits/children/child-documents.ts";
 import { ChildLog } from "../../waits/children/child-log.ts";
 import type { ChildExtras, Payload } from "../../waits/children/child-log-entries.ts";
-import { decodeInbox } from "../../waits/signal-inbox.ts";
+import type { StoredSignal } from "../../waits/stored-inbox.ts";
 import type { ExportReader } from "../collections/collection-policy.ts";
 
 export function exportRun({ spec, state }: RunRecord, reader: ExportReader): object {
@@ -112,8 +112,8 @@ export function exportWebhook(document: StoredDocument, reader: ExportReader): o
   return { ...pick(value, "runId", "createdAtMs", "tries"), url: reader.showUrl(readProperty(value, "url")) };
 }
 
-export function exportSignals(document: StoredDocument): object {
-  return decodeInbox(document).signals.map((signal) => ({
+export function exportSignals(signals: readonly StoredSignal[]): object {
+  return signals.map((signal) => ({
     ...pick(signal, "id", "name", "payload", "sentAtMs"),
     ...ownerOf(signal),
   }));

@@ -35,7 +35,9 @@ interface OpenQuestion {
 export async function buildEndEntry(host: ChildHost, log: ChildLog, child: ChildTry, end: RunEnd): Promise<EndEntry> {
   const { runId, status } = end;
   const values = end.live?.values ?? (end.values ? decodeValue(end.values) : {});
-  const residency = await readStricterRule(host, log, child);
+  // A refused child has no data, and its parent may have no worker inside the rule either.
+  const wasRefused = end.checkpointId === null && end.error?.code === "ResidencyViolation";
+  const residency = wasRefused ? undefined : await readStricterRule(host, log, child);
   const fields = { runId, usage: await readChildUsage(host, log, child, end, values), residency };
   if (status !== "succeeded") return { ...(await buildUnsuccessfulEntry(host, log, child, end, residency)), ...fields };
   try {

@@ -6,7 +6,7 @@ import { jsonToWire, objectToWire } from "../../conversion/json.ts";
 import { optionalString } from "../../conversion/optional-fields.ts";
 import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
 import { unaryMethod } from "../../unary-call.ts";
-import { callerToWire, toFallbackJson } from "../submission-conversion.ts";
+import { callerToWire } from "../submission-conversion.ts";
 import { searchToWire, type ThreadMethod, threadFromWire } from "./proto-conversion.ts";
 
 export function threadClient(client: Client<typeof RunService>): Pick<DataApi, ThreadMethod> {
@@ -44,7 +44,7 @@ export function threadClient(client: Client<typeof RunService>): Pick<DataApi, T
           runId,
           name,
           idempotencyKey,
-          payload: jsonToWire("payload", encoded ? toFallbackJson(encoded) : payload),
+          payload: jsonToWire("payload", payload),
           ...(encoded && { encoded }),
           context: callerToWire(context),
         };

@@ -11,7 +11,7 @@ import { putIfAbsent, readVersionedDocument } from "../../run/store/document-sca
 import { damagedDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { loadThreadRecord } from "../../run/store/thread-record.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { decodeInbox, inboxPrefix } from "../waits/signal-inbox.ts";
+import { decodeInbox, inboxPrefix } from "./signal-inbox.ts";
 
 const prefix = "tenant/";
 const format = 1;

@@ -1,0 +1,111 @@
+/** A signal that a run cannot take any more is named wherever the run's end is reported. */
+import { expect, test, vi } from "vitest";
+import { formatPresent } from "../../../bin/commands/cluster/format-run.ts";
+import { MemorySaver, workflow } from "../../../src/mod.ts";
+import { runFromWire, runToWire } from "../../../src/server/rpc/runs/run-conversion.ts";
+import { virtualPorts } from "../../../src/testing/mod.ts";
+import { errorWith } from "../../support/error-matchers.ts";
+import { inApp } from "../../support/in-app.ts";
+import { until } from "../../support/wait.ts";
+
+/** Starts a run that is past its only wait, and ends when `finish` is called. */
+async function startLate(saver = new MemorySaver()) {
+  const [started, gate] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+  const contract = workflow("contract", async (_: number, ctx) => {
+    await ctx.waitForSignal("reply", { timeoutMs: 1 });
+    await ctx.task("tell", () => {
+      started.resolve();
+      return gate.promise;
+    });
+  });
+  const [onRunEnd, bodies] = [vi.fn(), [] as string[]];
+  const fetch = async (_url: unknown, init?: RequestInit) => {
+    bodies.push(String(init!.body));
+    return new Response();
+  };
+  const webhooks = { secret: `whsec_${btoa("s".repeat(32))}`, hosts: ["hooks.example"], fetch };
+  const app = await inApp({ contract }, saver, undefined, { onRunEnd, webhooks });
+  await app.runs.submit({ graph: "contract", runId: "c", input: 0, webhook: "https://hooks.example/" });
+  await started.promise;
+  const run = app.graphs.contract.run("c");
+  const finish = () => {
+    gate.resolve();
+    return run.result();
+  };
+  return { app, run, onRunEnd, bodies, finish };
+}
+
+test("the status, onRunEnd, the webhook, the log and the command line name it", async () => {
+  const { app, run, onRunEnd, bodies, finish } = await startLate();
+  await run.signal("reply", 1);
+  await run.signal("reply", 2);
+  await app.runs.signal({ threadId: "c", name: "other" });
+  expect(await run.get()).not.toHaveProperty("unhandledSignals");
+  await finish();
+  const named = {
+    unhandledSignals: [
+      { name: "reply", count: 2 },
+      { name: "other", count: 1 },
+    ],
+  };
+  const view = await app.runs.get("c");
+  const webhook = await until(() => bodies.find((body) => body.includes("run.succeeded")), { what: "the webhook" });
+  await until(() => onRunEnd.mock.calls.length, { what: "the report" });
+  const reports = [await run.get(), view, (await app.runs.wait("c")).run, runFromWire("run", runToWire(view))];
+  for (const report of [...reports, onRunEnd.mock.calls[0]![0], JSON.parse(webhook).data.run])
+    expect(report).toMatchObject(named);
+  const text = expect.stringContaining('"reply" (2 times), "other"');
+  expect(await app.runs.getLog({ runId: "c" })).toMatchObject({ lines: [{ level: "warn", message: text }] });
+  expect(formatPresent(view, undefined, "")).toEqual(text);
+});
+
+test("the sender is told if the run ends while its signal is being stored", async () => {
+  const saver = new MemorySaver();
+  const { run, finish } = await startLate(saver);
+  const put = saver.putDocument.bind(saver);
+  vi.spyOn(saver, "putDocument").mockImplementation(async (write) => {
+    if (write.key === "signal/c") await finish();
+    await put(write);
+  });
+  await expect(run.signal("reply")).rejects.toThrow(errorWith("FailedPrecondition"));
+});
+
+const digest = workflow("digest", async (_: number, ctx) => {
+  await ctx.waitForSignal("close");
+  const batch: unknown[] = [];
+  for (;;) {
+    const next = await ctx.waitForSignal("notice", { timeoutMs: 1 });
+    if (next === undefined) return batch;
+    batch.push(next);
+  }
+});
+
+test("a run gets a signal from behind a burst, then the whole burst in order, and leaves none", async () => {
+  const ports = virtualPorts();
+  const { graphs } = await inApp({ digest }, new MemorySaver(), ports);
+  const run = await ports.settle(graphs.digest.submit(0));
+  const notices = Array.from({ length: 60 }, (_, index) => `${index}`.padEnd(2_000));
+  for (const notice of notices) await ports.settle(run.signal("notice", notice));
+  await ports.settle(run.signal("close"));
+  expect(await ports.settle(run.result())).toEqual(notices);
+  expect(await ports.settle(run.get())).not.toHaveProperty("unhandledSignals");
+});
+
+test("a burst is refused while release 0.7 may be running", async () => {
+  const saver = new MemorySaver();
+  const { graphs } = await inApp({ digest }, saver);
+  const run = await graphs.digest.submit(0);
+  const [catalog] = await saver.listDocuments({ prefix: "graph/", limit: 1 });
+  const text = new TextDecoder()
+    .decode(catalog!.value)
+    .replace('"earlierReleases":"none"', '"earlierReleases":"running"');
+  await saver.putDocument({
+    key: catalog!.key,
+    version: "old",
+    expected: catalog!.version,
+    value: new TextEncoder().encode(text),
+  });
+  const send = () => run.signal("notice", "x".repeat(30_000));
+  await send();
+  await expect(send()).rejects.toThrow(errorWith("ResourceExhausted", { limit: "signals" }, "--migrate --finish"));
+});
