@@ -1,5 +1,6 @@
 /** Formats runs, their events and their results for the terminal. */
 
+import { describeUnhandledSignals } from "../../../src/run/api/describe-unhandled-signals.ts";
 import { isQueueTransfer, labelLine, labelRun } from "../../../src/run/api/run-labels.ts";
 import type { JoinFrame, RunResult, RunView } from "../../../src/run/api/runs-api.ts";
 import { flattenCauses } from "../../../src/run/errors/serialize-error-cause.ts";
@@ -37,6 +38,7 @@ export function formatPresent(
     error && `${error.code}: ${error.message}`,
     ...formatCauses(run),
     error && !run.superseded && suggest("preview a retry", "retry --dry-run", run.runId),
+    run.unhandledSignals && describeUnhandledSignals(run.unhandledSignals),
     output !== null && `output  ${previewJson(output, maxOutputChars)}`,
   ];
   return lines.filter(Boolean).join("\n");

@@ -101,15 +101,17 @@ describe("a started child that cannot be admitted", () => {
     expect(await ports.settle(after.runs.wait(run.id))).toMatchObject({ output: "receipt for 7" });
   });
 
-  test("is logged if it must not have a run", async () => {
-    const [ports, log] = [virtualPorts(), vi.fn()];
-    const sync = workflow({ name: "sync", key: (account: string) => account }, (account: string) => account);
-    const checkout = workflow("checkout", (order: string, ctx) => ctx.startChild("sync", order, { detached: true }));
-    const app = await inApp({ checkout, sync }, new MemorySaver(), { ...ports, logger: { log } });
-    const { runId } = await ports.settle(app.graphs.checkout.invoke("7", { threadId: "t" }));
-    await ports.advance(1_000);
-    const fields = expect.objectContaining({ runId, graph: "sync", code: "InvalidArgument" });
-    expect(log).toHaveBeenCalledWith("error", expect.stringContaining("A started child could not run"), fields);
+  test.each([
+    ["has a key", { key: (account: string) => account }, {}, "InvalidArgument"],
+    ["has a rule that excludes the store", {}, { residency: "eu" }, "ResidencyViolation"],
+    ["gets too large a context", {}, { context: { text: "x".repeat(2 ** 20) } }, "InvalidArgument"],
+  ])("makes startChild throw if it %s, and so cannot have a run", async (_why, declared, options, code) => {
+    const sync = workflow({ name: "sync", ...declared }, (account: string) => account);
+    const checkout = workflow("checkout", (order: string, ctx) =>
+      ctx.startChild("sync", order, { detached: true, ...options }).catch((error: { code: string }) => error.code),
+    );
+    const app = await inApp({ checkout, sync });
+    expect(await app.graphs.checkout.invoke("7", { threadId: "t" })).toBe(code);
   });
 });
 

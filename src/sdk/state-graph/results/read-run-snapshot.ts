@@ -10,14 +10,17 @@ import { loadProgress } from "../../../storage/checkpoint/format/stored-progress
 import { decodeOutput } from "../../../storage/checkpoint/read/load-run-result.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import type { RunStanding } from "../../../storage/waits/chain/run-standing.ts";
+import { readUnhandledSignals } from "../../../storage/waits/unhandled-signals.ts";
 import { hasEnded, type RunInterrupt, type RunSnapshot } from "../../run-handle/submitted-run.ts";
 
 /** Also returns the stored report, with its position. Throws `NotFound` if the output has been pruned. */
 export async function readRunSnapshot(
   plan: Plan,
   saver: Saver,
-  { latest: { spec, state }, status, error, rejection }: RunStanding,
+  { latest, status, error, rejection }: RunStanding,
+  onlyResult = false,
 ): Promise<{ readonly snapshot: RunSnapshot; readonly report: ProgressReport | undefined }> {
+  const { spec, state } = latest;
   const checkpointId = state.outcome?.checkpointId ?? undefined;
   const stored = await saver.get(spec.threadId, "", checkpointId);
   const report = stored && (await loadProgress(stored, submittedRunId(spec), (id) => saver.get(spec.threadId, "", id)));
@@ -26,6 +29,7 @@ export async function readRunSnapshot(
     ...(report && { progress: report.value }),
     interrupts: stored && status === "interrupted" ? listInterrupts(stored, rejection) : [],
     ...(hasEnded(status) && error && { error }),
+    ...(hasEnded(status) && !onlyResult && (await readUnhandledSignals(saver, latest))),
   };
   if (status !== "succeeded" || checkpointId === undefined) return { snapshot, report };
   if (!stored) throw new AgentmaticError("NotFound", "The run has succeeded, but its output has been pruned since.");

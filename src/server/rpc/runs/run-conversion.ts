@@ -65,11 +65,21 @@ export function runToWire(run: RunView): wire.Run {
     answer: run.answer && answerToWire(run.answer),
     metadata: run.metadata && objectToWire("metadata", run.metadata),
     history: run.history.map(pastAttemptToWire),
+    unhandledSignals: (run.unhandledSignals ?? []).map(({ name, count, lastSentAtMs }) => ({
+      name,
+      count,
+      lastSentAt: timestampFromMs(lastSentAtMs),
+    })),
   });
 }
 
 export function runFromWire(path: string, message: wire.Run | undefined): RunView {
   const run = requireField(path, message);
+  const unhandledSignals = run.unhandledSignals.map(({ name, count, lastSentAt }) => ({
+    name,
+    count,
+    lastSentAtMs: msOf(lastSentAt),
+  }));
   return {
     runId: run.runId,
     threadId: run.threadId,
@@ -94,6 +104,7 @@ export function runFromWire(path: string, message: wire.Run | undefined): RunVie
     ...optionalString("parentRunId", run.parentRunId),
     ...(run.answer ? { answer: answerFromWire(run.answer) } : {}),
     history: run.history.map(pastAttemptFromWire),
+    ...(unhandledSignals.length > 0 && { unhandledSignals }),
   };
 }
 

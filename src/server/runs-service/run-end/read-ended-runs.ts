@@ -1,6 +1,7 @@
 /** Builds the reports of `onRunEnd` from a record that has ended. */
 
 import type { AgentmaticError, ErrorValue } from "../../../errors.ts";
+import type { UnhandledSignal } from "../../../run/api/run-response-types.ts";
 import { linkKindOf, submittedRunId } from "../../../run/chain-links.ts";
 import { fromRunErrorValue } from "../../../run/errors/serialize-error-cause.ts";
 import { type Owner, ownerOf } from "../../../run/owner.ts";
@@ -11,6 +12,7 @@ import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { readUnreportedUsage, sinceLastEnding } from "../../../storage/model-calls/unreported-usage.ts";
 import { mayChangeThread, readChain } from "../../../storage/waits/chain/read-chain.ts";
 import { readRunStanding } from "../../../storage/waits/chain/run-standing.ts";
+import { readUnhandledSignals } from "../../../storage/waits/unhandled-signals.ts";
 
 /** The argument of `onRunEnd`. */
 export interface EndedRun {
@@ -34,6 +36,8 @@ export interface EndedRun {
   /** If present, send the error only to services in these regions, because it may quote the run's data. */
   readonly residency?: ResidencyRule;
   readonly parentRunId?: string;
+  /** The signals that the run was sent, and has ended without taking. */
+  readonly unhandledSignals?: readonly UnhandledSignal[];
 }
 
 export type OnRunEnd = (run: EndedRun) => unknown;
@@ -80,6 +84,7 @@ async function describe(
     usage: await readUnreportedUsage(saver, runs),
     ...(spec.residency && { residency: spec.residency }),
     ...(spec.parent && { parentRunId: spec.parent.runId }),
+    ...(await readUnhandledSignals(saver, run)),
   };
 }
 
