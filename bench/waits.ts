@@ -13,11 +13,12 @@ import { formatAddress } from "../adapters/host/network/address.ts";
 import { serveWorker } from "../adapters/node/mod.ts";
 import { PostgresSaver } from "../adapters/postgres/mod.ts";
 import { LocalRunner } from "../src/engine/local/local-runner.ts";
-import { Annotation, type Saver, START, StateGraph } from "../src/mod.ts";
+import { Annotation, START, StateGraph } from "../src/mod.ts";
 import { systemPorts } from "../src/ports.ts";
 import { encodeValue } from "../src/storage/checkpoint/codec/state-codec.ts";
 import { startPostgres } from "../test/support/postgres.ts";
 import { retainedMemory } from "../test/support/retained-memory.ts";
+import { countStoreCalls } from "./count-store-calls.ts";
 
 const { values: flags } = parseArgs({
   options: { runs: { type: "string", default: "100000" }, "idle-seconds": { type: "string", default: "15" } },
@@ -39,11 +40,11 @@ const graph = new StateGraph({ wakeMs: Annotation<number>() })
 
 const postgres = await startPostgres();
 const store = new PostgresSaver({ url: postgres.url, connections: 16 });
-let storeCalls = 0;
+const counted = countStoreCalls(store);
 let sleeping = 0;
 const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [graph], store, slots: 64, drainMs: 0 });
 const cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [formatAddress(worker.address)] });
-const coordinator = cluster.coordinator(countCalls(store));
+const coordinator = cluster.coordinator(counted.saver);
 try {
   await coordinator.connect();
   console.log(
@@ -63,9 +64,9 @@ async function measureIdle(runs: number): Promise<void> {
   const startedMs = performance.now();
   await addSleepingRuns(runs);
   const setupSeconds = (performance.now() - startedMs) / 1_000;
-  storeCalls = 0;
+  counted.calls = 0;
   await setTimeout(idleMs);
-  const callsPerMinute = Math.round((storeCalls * 60_000) / idleMs);
+  const callsPerMinute = Math.round((counted.calls * 60_000) / idleMs);
   const heapMiB = (await retainedMemory()).heapUsed / 2 ** 20;
   console.log(`| ${runs} | ${setupSeconds.toFixed(1)} | ${callsPerMinute} | ${heapMiB.toFixed(1)} |`);
 }
@@ -104,17 +105,4 @@ async function measureLateness(): Promise<void> {
   const sorted = latenessMs.toSorted((a, b) => a - b);
   const [median, p99, max] = [0.5, 0.99, 1].map((quantile) => sorted[Math.ceil(quantile * count) - 1]);
   console.log(`\nLateness of ${count} wake-ups: median ${median} ms, p99 ${p99} ms, max ${max} ms (target: 1,000 ms)`);
-}
-
-function countCalls(saver: Saver): Saver {
-  return new Proxy(saver, {
-    get(target, name) {
-      const member: unknown = Reflect.get(target, name, target);
-      if (typeof member !== "function") return member;
-      return (...args: unknown[]) => {
-        storeCalls++;
-        return member.apply(target, args);
-      };
-    },
-  });
 }

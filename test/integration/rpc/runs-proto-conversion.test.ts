@@ -7,7 +7,7 @@ import { submissionFromWire, submissionToWire } from "../../../src/server/rpc/ru
 
 // `Required` makes the compiler demand each new option here. The test then checks that the proto message carries it.
 const budget: Required<NonNullable<RunSettings["budget"]>> = { tokens: 1_000, cost: 0.25 };
-const settings: Required<Omit<RunSettings, "parseContextOf" | "chatDetails" | "start">> = {
+const settings: Required<Omit<RunSettings, "parseContextOf" | "scheduledAtMs" | "chatDetails" | "start">> = {
   context: { tenant: "acme", limits: [1, null, { deep: true }] },
   durability: "async",
   maxConcurrency: 3,

@@ -3,11 +3,20 @@ import type { NodeContext } from "../../../../src/engine/graph/nodes/node-contex
 import type { RunView } from "../../../../src/run/api/runs-api.ts";
 import type { RunStatus } from "../../../../src/run/run-record.ts";
 import type { InvariantChecker, Simulator } from "../simulated-cluster.ts";
-import type { Job, Kind } from "./generate-jobs.ts";
+import { checkTurns } from "./check-turns.ts";
+import type { Job } from "./generate-jobs.ts";
+import {
+  attachedAncestors,
+  debounceMs,
+  hasCleanup,
+  isErased,
+  limits,
+  type ModelRun,
+  precedes,
+  sharesKey,
+} from "./model-run.ts";
 
-export const limits = { limited: 2, throttled: 1, ordered: 2, child: 2 } as const;
 export const ttlMs = 45_000;
-const keyedKinds: readonly Kind[] = ["ordered", "replacing", "debounced", "independent"];
 
 type Claim = Pick<NodeContext, "threadId" | "epoch">;
 
@@ -16,25 +25,12 @@ interface Execution extends Claim {
   readonly job: Job;
 }
 
-export interface ModelRun {
-  readonly job: Job;
-  readonly parent: ModelRun | undefined;
-  readonly sentMs: number;
-  /** The stored result of each finished task, and the epoch in which the workflow first received it. */
-  readonly results: Map<string, { readonly id: string; readonly epoch: number }>;
-  runId?: string;
-  acceptedMs?: number;
-  /** When its first and its latest task started. The cleanup does not count. */
-  span?: { readonly firstMs: number; readonly lastMs: number };
-  cleanupMs?: number;
-  isCancelRequested?: true;
-  isErased?: true;
-  endStatus?: RunStatus;
-  isGone?: true;
-}
-
 export class JobModel {
   readonly runs: Map<string, ModelRun> = new Map();
+  /** A failover may have lost finished work of the runs that were sent before this time, so they only have to end as planned. */
+  lossyUntilMs = 0;
+  /** True if release 0.7 takes part, which gives up a key before a run's children have ended. */
+  hasFormerRelease = false;
   readonly #sim: Simulator;
   readonly #checker: () => InvariantChecker;
   readonly #executing: Set<Execution> = new Set();
@@ -44,15 +40,25 @@ export class JobModel {
     this.#checker = checker;
   }
 
-  add(job: Job, parent?: ModelRun): ModelRun {
-    return (
-      this.runs.get(job.id) ??
-      this.runs.set(job.id, { job, parent, sentMs: this.#sim.nowMs, results: new Map() }).get(job.id)!
-    );
+  add(job: Job, fields: Partial<ModelRun> = {}): ModelRun {
+    if (!this.runs.has(job.id))
+      this.runs.set(job.id, {
+        job,
+        sentMs: this.#sim.nowMs,
+        results: new Map(),
+        spans: [],
+        releases: new Set(),
+        ...fields,
+      });
+    return this.runs.get(job.id)!;
   }
 
-  addNested(parent: Job, job: Job): Job {
-    return this.add(job, this.runs.get(parent.id)).job;
+  /** The jobs are those of parallel calls, in the order of the calls. */
+  addNested(parent: Job, jobs: readonly Job[], call: "child" | "submit"): Job[] {
+    const fields = { parent: this.runs.get(parent.id)!, isAttached: call === "child" };
+    let before: ModelRun | undefined;
+    for (const job of jobs) before = this.add(job, { ...fields, calledAfter: before });
+    return [...jobs];
   }
 
   accept(job: Job, runId: string): void {
@@ -60,26 +66,69 @@ export class JobModel {
     run.acceptedMs ??= this.#sim.nowMs;
   }
 
-  startTask(job: Job, name: string, { runId, threadId, epoch }: NodeContext): Execution {
+  /** Takes a submission that has no run, because its key was busy. `joinedId` is the run that its caller got instead. */
+  turnAway(job: Job, joinedId?: string): void {
+    const run = this.runs.get(job.id)!;
+    const others = [...this.runs.values()].filter((other) => sharesKey(run, other));
+    const isBusy = others.some(({ job: { id } }) => id === joinedId) || (joinedId === undefined && others.length > 0);
+    if (!isBusy) this.#report(run, `found its key busy with ${joinedId ?? "no run"}`);
+    if (run.spans.length > 0) this.#report(run, "has executed although its caller was turned away");
+    run.isTurnedAway = true;
+  }
+
+  /** Call this before the request for the retry of a failed run. */
+  beginRetry(run: ModelRun): void {
+    run.retry = {};
+    run.results.delete("cleanup");
+    run.endStatus = undefined;
+    run.cleanupMs = undefined;
+  }
+
+  startTask(job: Job, name: string, { runId, threadId, epoch }: NodeContext, isFormerRelease: boolean): Execution {
     const { nowMs } = this.#sim;
     const run = this.#identify(job, runId);
     const execution = { id: this.#sim.id(), job, threadId, epoch };
     this.#sim.note(`${job.id} starts ${name} in epoch ${epoch}`);
+    if (isFormerRelease && run.releases.has("new") && !run.releases.has("old") && job.kind !== "plain")
+      this.#report(run, `is in a line, but release 0.7 started its task ${name}`);
+    if (this.#isLossy(run)) return execution;
     if (epoch >= (run.results.get(name)?.epoch ?? Number.POSITIVE_INFINITY))
       this.#report(run, `repeated its finished task ${name}`);
     // A frozen worker may start a task before it learns that it has lost the run.
     if (!this.#holdsClaim(execution)) return execution;
-    if (run.endStatus) this.#report(run, `started ${name} after it was ${run.endStatus}`);
+    if (run.endStatus || run.isTurnedAway)
+      this.#report(run, `started ${name} after it was ${run.endStatus ?? "turned away"}`);
+    for (const ancestor of this.hasFormerRelease ? [] : attachedAncestors(run)) {
+      if (ancestor.cleanupMs !== undefined)
+        this.#report(run, `started ${name} after the cleanup of ${ancestor.job.id}`);
+      for (const span of ancestor.spans.slice(-1)) span.lastMs = nowMs;
+    }
     if (name === "cleanup") {
       run.cleanupMs = nowMs;
+      // A round that waits for its permit is cleaned up without it.
+      if (run.spans.at(-1)?.key === job.key) run.spans.at(-1)!.lastMs = nowMs;
       return execution;
     }
     if (run.cleanupMs !== undefined) this.#report(run, `started ${name} after its cleanup`);
-    run.span = { firstMs: run.span?.firstMs ?? nowMs, lastMs: nowMs };
+    this.#extendSpan(run, job);
     this.#executing.add(execution);
     const throttled = [...this.#executing].filter((other) => other.job.kind === "throttled" && this.#holdsClaim(other));
     if (throttled.length > limits.throttled) this.#report(run, `executes beside ${throttled[0]!.job.id}`);
     return execution;
+  }
+
+  #extendSpan(run: ModelRun, { key, kind }: Job): void {
+    const { nowMs } = this.#sim;
+    const [span, isRetry] = [run.spans.at(-1), run.retry !== undefined];
+    const delayMs = run.delayMs ?? (kind === "debounced" ? debounceMs : 0);
+    // A burst ends after ten periods, whenever its last run came.
+    const earlier = [...this.runs.values()].filter(
+      (other) => sharesKey(run, other) && other.sentMs <= nowMs - 10 * debounceMs,
+    );
+    if (nowMs < run.sentMs + delayMs - 1 && !(kind === "debounced" && earlier.length > 0))
+      this.#report(run, "started early");
+    if (span?.key === key && span.isRetry === isRetry) span.lastMs = nowMs;
+    else run.spans.push({ run, key, isRetry, firstMs: nowMs, lastMs: nowMs });
   }
 
   endTask(execution: Execution): void {
@@ -90,7 +139,7 @@ export class JobModel {
     const run = this.runs.get(job.id)!;
     const first = run.results.get(name);
     if (!first) run.results.set(name, { id, epoch });
-    else if (first.id !== id) this.#report(run, `received two results of ${name}`);
+    else if (first.id !== id && !this.#isLossy(run)) this.#report(run, `received two results of ${name}`);
   }
 
   /** Takes a run's present status, or undefined if the store does not have it. */
@@ -111,9 +160,8 @@ export class JobModel {
   /** Checks the whole history, and the rows that the runs API lists at its end. */
   checkHistory(rows: readonly RunView[]): void {
     const runs = [...this.runs.values()];
+    checkTurns(runs, this.hasFormerRelease, (run, text) => this.#report(run, text));
     for (const run of runs) {
-      this.#checkLimit(run, runs);
-      if (keyedKinds.includes(run.job.kind)) this.#checkKey(run, runs);
       if (run.runId === undefined || run.isGone) continue;
       const statuses = rows.filter(({ runId }) => runId === run.runId).map(({ status }) => status);
       if (isErased(run)) this.#report(run, "survived its erasure");
@@ -127,54 +175,46 @@ export class JobModel {
 
   #observeMissing(run: ModelRun): void {
     run.isGone = true;
-    if (isErased(run)) return;
-    const idleMs = this.#sim.nowMs - Math.max(run.sentMs, run.span?.lastMs ?? 0, run.cleanupMs ?? 0);
+    if (isErased(run) || (run.parent && this.#isLossy(run))) return;
+    const idleMs = this.#sim.nowMs - Math.max(run.sentMs, run.spans.at(-1)?.lastMs ?? 0);
     if (!run.endStatus) this.#report(run, "was lost before it ended");
     // A child expires with its parent.
-    else if (idleMs < ttlMs && run.job.kind !== "child") this.#report(run, `expired after ${Math.round(idleMs)} ms`);
+    else if (idleMs < ttlMs && !run.isAttached && !run.job.steps.includes("child"))
+      this.#report(run, `expired after ${Math.round(idleMs)} ms`);
   }
 
   #checkEnd(run: ModelRun, status: RunStatus): void {
-    const { job, results, span } = run;
-    const planned = job.steps.includes("fail") ? "failed" : "succeeded";
+    const { job, results, spans } = run;
+    // A failover that loses a child's thread fails its parent.
+    if (this.#isLossy(run) && status !== "succeeded" && (run.isAttached || job.steps.includes("child"))) return;
+    const planned = job.steps.includes("fail") && !run.retry ? "failed" : "succeeded";
     if (status === "cancelled" ? !this.#mayBeCancelled(run) : status !== planned)
       this.#report(run, `ended as ${status}`);
     if (status === "succeeded" && !results.has("end")) this.#report(run, "succeeded without its last task");
     if (status === "succeeded" && run.cleanupMs !== undefined) this.#report(run, "succeeded after its cleanup");
-    if (status !== "succeeded" && span && !results.has("cleanup")) this.#report(run, `is ${status} without a cleanup`);
+    if (status !== "succeeded" && spans.length > 0 && hasCleanup(job.kind) && !results.has("cleanup"))
+      this.#report(run, `is ${status} without a cleanup`);
   }
 
   #mayBeCancelled(run: ModelRun): boolean {
     const { job, parent } = run;
     if (run.isCancelRequested) return true;
-    if (job.kind === "child") return this.#mayBeCancelled(parent!);
-    const isReplaceable = job.kind === "replacing" || (job.kind === "debounced" && !run.span);
-    return isReplaceable && [...this.runs.values()].some((other) => sharesKey(run, other) && !precedes(other, run));
-  }
-
-  #checkLimit(run: ModelRun, runs: readonly ModelRun[]): void {
-    const { job, span } = run;
-    if (!span || (job.kind !== "limited" && job.kind !== "ordered" && job.kind !== "child")) return;
-    const holders = runs
-      .filter((other) => other.job.kind === job.kind && (job.kind !== "limited" || other.job.key === job.key))
-      .filter((other) => other.span && other.span.firstMs <= span.firstMs && span.firstMs <= other.span.lastMs);
-    if (holders.length > limits[job.kind]) this.#report(run, `exceeded its limit: ${holders.map(({ job }) => job.id)}`);
-  }
-
-  #checkKey(run: ModelRun, runs: readonly ModelRun[]): void {
-    for (const earlier of runs) {
-      if (!sharesKey(run, earlier) || !run.span || !earlier.span || earlier.span.firstMs > run.span.firstMs) continue;
-      if (precedes(run, earlier)) this.#report(run, `was overtaken by ${earlier.job.id}`);
-      if ((earlier.cleanupMs ?? earlier.span.lastMs) > run.span.firstMs)
-        this.#report(run, `began before ${earlier.job.id} had ended`);
-    }
+    if (run.isAttached) return this.#mayBeCancelled(parent!);
+    const isReplaceable = job.kind === "replacing" || (job.kind === "debounced" && run.spans.length === 0);
+    const mayFollow = (other: ModelRun) => !precedes(other, run) || this.#isLossy(other);
+    return isReplaceable && [...this.runs.values()].some((other) => sharesKey(run, other) && mayFollow(other));
   }
 
   #identify(job: Job, runId: string): ModelRun {
     const run = this.runs.get(job.id)!;
-    run.runId ??= runId;
-    if (run.runId !== runId) this.#report(run, `has two IDs, ${run.runId} and ${runId}`);
+    if (run.runId !== undefined && run.runId !== runId && !this.#isLossy(run))
+      this.#report(run, `has two IDs, ${run.runId} and ${runId}`);
+    run.runId = runId;
     return run;
+  }
+
+  #isLossy(run: ModelRun): boolean {
+    return run.parent ? this.#isLossy(run.parent) : run.sentMs < this.lossyUntilMs;
   }
 
   #holdsClaim({ threadId, epoch }: Claim): boolean {
@@ -184,17 +224,4 @@ export class JobModel {
   #report({ job }: ModelRun, text: string): void {
     this.#sim.reportProblem(`${job.id} (${job.kind} ${job.key}: ${job.steps}) ${text}`);
   }
-}
-
-export function isErased(run: ModelRun): boolean {
-  return (run.parent ?? run).isErased === true;
-}
-
-function sharesKey(a: ModelRun, b: ModelRun): boolean {
-  return a !== b && a.job.kind === b.job.kind && a.job.key === b.job.key;
-}
-
-/** Submissions that overlap in time have no order. */
-function precedes(a: ModelRun, b: ModelRun): boolean {
-  return a.acceptedMs !== undefined && a.acceptedMs < b.sentMs;
 }

@@ -1,6 +1,8 @@
 /** Plays the callers and the operator of a chaotic cluster that runs jobs, and tells the model what they do and see. */
 import { AgentmaticError } from "../../../../src/errors.ts";
 import type { RunsApi, RunView } from "../../../../src/run/api/runs-api.ts";
+import { isHaltedRun } from "../../../../src/run/errors/halting-refusals.ts";
+import { dueTimeOf } from "../../../../src/run/store/timer-documents.ts";
 import { threadState } from "../../../../src/server/runs-service/response-views.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
@@ -9,45 +11,77 @@ import { readRunStanding } from "../../../../src/storage/waits/chain/run-standin
 import { generator } from "../../../support/seed.ts";
 import { ChaoticCluster } from "../chaotic-cluster.ts";
 import { type SimCluster, SimProcess, Simulator } from "../simulated-cluster.ts";
-import { generateSubmissions, type Job, type Submission } from "./generate-jobs.ts";
-import { isErased, JobModel, type ModelRun, ttlMs } from "./job-model.ts";
+import { StoreFailovers } from "../store-failovers.ts";
+import type { FormerRelease } from "./former-release.ts";
+import { erasedUser, generateSubmissions, type Job, type Submission } from "./generate-jobs.ts";
+import { JobModel, ttlMs } from "./job-model.ts";
 import { defineWorkflows, signalName } from "./job-workflows.ts";
+import { isErased, type ModelRun } from "./model-run.ts";
 
 type Api = Required<RunsApi>;
 
-const erasedUser = "mia";
+export interface JobSimulationOptions {
+  /** May give the cluster another store than its memory one. */
+  readonly replaceStore?: (world: SimCluster) => void;
+  /** Lets the store lose its latest writes again and again, during the first three bursts of submissions. */
+  readonly hasFailovers?: boolean;
+  /** Starts with this release, and replaces its replicas one by one. */
+  readonly upgradesFrom?: FormerRelease;
+}
+
 const pollMs = 2_000;
-const giveUpMs = 600_000;
+const giveUpMs = 900_000;
+const failoversMs = 17_000;
 /** A request that has timed out can still take effect this much later, in a process that was frozen. */
 const lateRequestMs = 15_000;
+/** Long enough for a reminder to become due and be read. */
+const reminderMs = 40_000;
 
 export class JobSimulation {
   readonly sim: Simulator;
   readonly model: JobModel;
   readonly cluster: ChaoticCluster;
+  readonly failovers: StoreFailovers | undefined;
+  readonly #former: FormerRelease | undefined;
   /** Has no faults and no latency, so the model sees each status as it is. */
   readonly #store: Saver;
   readonly #operator: SimProcess;
   readonly #answers: Set<string> = new Set();
 
-  /** `replaceStore` may give the cluster another store than its memory one. */
-  constructor(seed: number, replaceStore?: (world: SimCluster) => void) {
+  constructor(seed: number, { replaceStore, hasFailovers, upgradesFrom: former }: JobSimulationOptions = {}) {
     this.sim = new Simulator(generator(seed));
     this.model = new JobModel(this.sim, () => this.cluster.world.checker);
-    const graphs = defineWorkflows(this.model, 1);
-    const workflowKeys = new Map(graphs.map(({ name, key }) => [name, key]));
-    this.cluster = new ChaoticCluster(this.sim, { graphs, workflowKeys, slots: 3, queue: { max: 4 } });
+    this.model.hasFormerRelease = former !== undefined;
+    this.#former = former;
+    this.cluster = new ChaoticCluster(this.sim, this.#clusterOptions(former));
     replaceStore?.(this.cluster.world);
     this.#store = this.cluster.world.open();
     this.#operator = new SimProcess(this.sim, "operator");
+    if (!hasFailovers) return;
+    const { checker } = this.cluster.world;
+    const { onStoreCall } = checker;
+    this.failovers = new StoreFailovers(this.cluster.world, failoversMs, seed % 2 === 0);
+    this.model.lossyUntilMs = failoversMs + 2_000;
+    // The model still needs to know the claims.
+    checker.onStoreCall = (...call) =>
+      void (this.sim.nowMs > this.model.lossyUntilMs && onStoreCall.apply(checker, call));
+  }
+
+  /** Outside an upgrade, one coordinator lacks the code, so workers have to name the lines of its runs. */
+  #clusterOptions(release?: FormerRelease): ConstructorParameters<typeof ChaoticCluster>[1] {
+    const graphs = defineWorkflows(this.model, 1, release?.workflow);
+    const replicas = this.#former ? { isPaired: true, withCode: ["c0", "c1"] } : { withCode: ["c0"] };
+    return { graphs, slots: 3, queue: { max: 4 }, ...replicas, ...(release && { release }) };
   }
 
   /** Returns the violations that the model and the protocol's checker have found. */
   async run(submissionCount: number): Promise<readonly string[]> {
     let isOver = false;
-    const played = this.#play(generateSubmissions(this.sim, submissionCount)).finally(() => {
-      isOver = true;
-    });
+    const played = this.#play(generateSubmissions(this.sim, submissionCount, this.#former !== undefined)).finally(
+      () => {
+        isOver = true;
+      },
+    );
     if (await this.sim.run(() => isOver, 2 * giveUpMs)) await played;
     else this.sim.reportProblem("the runs API did not list the runs");
     return this.sim.problems;
@@ -62,9 +96,9 @@ export class JobSimulation {
     let areCallersDone = false;
     void Promise.all([
       cluster.runChaos(),
-      ...submissions.map(async (submission) => this.#signalAndCancel(submission, await accepted.get(submission))),
-      sim.sleep(sim.between(3_000, 28_000)).then(() => cluster.deploy(defineWorkflows(model, 2))),
-      this.#erase(submissions.filter(({ isErased }) => isErased).map((submission) => accepted.get(submission)!)),
+      ...submissions.map(async (submission) => this.#follow(submission, await accepted.get(submission))),
+      this.#deploy(),
+      this.#erase(submissions.filter(({ user }) => user === erasedUser).map((submission) => accepted.get(submission)!)),
     ]).then(() => {
       areCallersDone = true;
     });
@@ -74,49 +108,81 @@ export class JobSimulation {
     if (!areCallersDone) sim.reportProblem("a request never succeeded");
     for (const expiry of expiries) expiry.stop();
     // Sweeps that have begun finish meanwhile.
-    for (let polls = 0; polls < 3; polls++) await this.#poll();
+    for (let polls = 0; polls < reminderMs / pollMs; polls++) await this.#poll();
     let rows: readonly RunView[] = [];
     await cluster.call(async (api) => {
       rows = (await api.list({ limit: 1_000 })).runs;
     });
     model.checkHistory(rows);
+    for (const prefix of ["line/", "inline/", "linecheck/"])
+      // The sweep for orphaned children dates its reminders by the system's clock.
+      for (const { key } of await this.#store.listDocuments({ prefix, limit: 3 }))
+        if (prefix !== "linecheck/" || dueTimeOf(key) < 2 * giveUpMs) sim.reportProblem(`${key} is left`);
   }
 
-  /** Resolves with undefined if the queue is full and the caller gives up. */
-  async #submit({ job, atMs, delayMs, isErased }: Submission): Promise<RunView | undefined> {
-    await this.sim.sleep(atMs);
-    this.model.add(job);
+  async #deploy(): Promise<void> {
+    const { sim, cluster } = this;
+    await sim.sleep(sim.between(3_000, this.#former ? 14_000 : 28_000));
+    if (this.#former) await cluster.upgrade(this.#clusterOptions(), sim.between(2_000, 25_000));
+    else await cluster.deploy(defineWorkflows(this.model, 2));
+  }
+
+  /** Repeats a request until it has succeeded, and no failover can have lost its effect. */
+  async #call(request: (api: Api) => Promise<unknown>): Promise<void> {
+    for (let count = -1; count !== (this.failovers?.count ?? 0); await this.failovers?.replicated()) {
+      count = this.failovers?.count ?? 0;
+      await this.cluster.call(request);
+    }
+  }
+
+  /** Resolves with undefined if the queue or the key is busy, and the caller gives up. */
+  async #submit({ job, atMs, delayMs, user, hasThread }: Submission): Promise<RunView | undefined> {
+    const { sim, model, cluster } = this;
+    await sim.sleep(atMs);
+    const run = model.add(job, { delayMs });
     const request = {
       graph: job.kind,
       runId: job.id,
       input: job as never,
       maxAttempts: 100,
       ...(delayMs && { delayMs }),
-      ...(isErased && { context: { user: erasedUser } }),
+      ...(user && { context: { user } }),
+      ...(hasThread && { threadId: `thread-${job.id}` }),
     };
     let view: RunView | undefined;
     let attempts = 0;
-    await this.cluster.call(async (api) => {
-      if (!this.model.runs.has(job.id)) return;
+    const isStored = () => cluster.world.store.runs.has(job.id);
+    await this.#call(async (api) => {
+      if (!model.runs.has(job.id)) return;
       attempts++;
-      const wasStored = this.cluster.world.store.runs.has(job.id);
+      run.releases.add(cluster.isThisRelease(api) ? "new" : "old");
+      const wasStored = isStored();
       try {
         view = await api.submit(request);
-        this.model.accept(job, view.runId);
       } catch (thrown) {
-        const isRefused = AgentmaticError.is(thrown, "ResourceExhausted");
-        if (isRefused && wasStored && this.cluster.world.store.runs.has(job.id))
-          this.sim.reportProblem(`${job.id} was accepted, but its repetition is refused: ${thrown}`);
+        const isKeyBusy = job.kind === "rejecting" && AgentmaticError.is(thrown, "ThreadBusy");
+        const isRefused = isKeyBusy || AgentmaticError.is(thrown, "ResourceExhausted");
+        if (isRefused && wasStored && isStored() && !this.failovers)
+          sim.reportProblem(`${job.id} was accepted, but its repetition is refused: ${thrown}`);
         // After an earlier attempt without an answer, the run may exist.
-        if (attempts > 1 || !isRefused || this.sim.chance(0.7)) throw thrown;
-        this.sim.note(`${job.id} is refused`);
-        this.model.runs.delete(job.id);
+        if (attempts > 1 || !isRefused || sim.chance(0.7)) throw thrown;
+        sim.note(`${job.id} is refused`);
+        if (isKeyBusy) model.turnAway(job);
+        model.runs.delete(job.id);
       }
     });
+    if (view && view.runId !== job.id) {
+      // A request that is repeated may start the run although its first attempt has joined another, or the other way round.
+      if (attempts > 1) await sim.sleep(lateRequestMs);
+      if (!isStored()) return void model.turnAway(job, view.runId);
+      view = { ...view, runId: job.id, threadId: job.id };
+    }
+    if (view) model.accept(job, view.runId);
     return view;
   }
 
-  async #signalAndCancel({ job, cancelAfterMs }: Submission, view: RunView | undefined): Promise<void> {
+  /** Sends the run its signals, and cancels or retries it. */
+  async #follow({ job, cancelAfterMs, isRetried }: Submission, view: RunView | undefined): Promise<void> {
     if (!view) return;
     const run = this.model.runs.get(job.id)!;
     const signals = job.steps.map(async (step, index) => {
@@ -132,12 +198,40 @@ export class JobSimulation {
       await this.#continueRun(run, (api) => api.cancel(view.runId));
     }
     await Promise.all(signals);
+    if (isRetried) await this.#retry(run);
+    else if (job.kind === "debounced" && cancelAfterMs === undefined && !this.#former) await this.#retryIfReplaced(run);
+  }
+
+  async #untilEnded(run: ModelRun): Promise<void> {
+    while (!run.endStatus && !run.isGone) await this.sim.sleep(pollMs);
+  }
+
+  async #retry(run: ModelRun): Promise<void> {
+    await this.#untilEnded(run);
+    if (run.endStatus !== "failed") return;
+    this.sim.note(`${run.job.id} is retried`);
+    this.model.beginRetry(run);
+    await this.#call(async (api) => {
+      if ((await this.#readStanding(run))?.status === "failed") await api.retry(run.runId!, { afterCleanup: true });
+    });
+    run.retry!.acceptedMs = this.sim.nowMs;
+  }
+
+  async #retryIfReplaced(run: ModelRun): Promise<void> {
+    await this.#untilEnded(run);
+    if (run.endStatus !== "cancelled" || isErased(run)) return;
+    await this.cluster.call((api) =>
+      api.retry(run.runId!).then(
+        () => this.sim.reportProblem(`${run.job.id} was replaced, but could be retried`),
+        (thrown: unknown) => AgentmaticError.is(thrown, "FailedPrecondition", "NotFound") || Promise.reject(thrown),
+      ),
+    );
   }
 
   /** Repeats a request for an accepted run, which a full queue must not refuse. */
   #continueRun(run: ModelRun, request: (api: Api) => Promise<unknown>): Promise<void> {
-    return this.cluster.call(async (api) => {
-      if (run.isGone || isErased(run)) return;
+    return this.#call(async (api) => {
+      if (run.isGone || run.endStatus || isErased(run)) return;
       await request(api).catch((thrown: unknown) => {
         if (AgentmaticError.is(thrown, "ResourceExhausted")) this.sim.reportProblem(`${run.job.id}: ${thrown}`);
         throw thrown;
@@ -147,7 +241,7 @@ export class JobSimulation {
 
   async #erase(submitted: readonly Promise<RunView | undefined>[]): Promise<void> {
     const views = await Promise.all(submitted);
-    await this.sim.sleep(lateRequestMs);
+    await this.sim.sleep(Math.max(lateRequestMs, this.model.lossyUntilMs - this.sim.nowMs));
     for (const view of views) if (view) this.model.runs.get(view.runId)!.isErased = true;
     const [saver, ports] = [this.cluster.world.saver(this.#operator), this.#operator.ports];
     const attempt = () => erase(saver, { user: erasedUser }, { cancel: true, ports }).catch(() => undefined);
@@ -157,14 +251,21 @@ export class JobSimulation {
 
   async #poll(): Promise<void> {
     await this.sim.sleep(pollMs);
-    await this.#identifyNestedRuns();
+    await this.failovers?.replicated();
+    this.#identifyNestedRuns();
     for (const run of this.model.runs.values()) {
-      if (run.runId === undefined || run.isGone) continue;
-      const record = await this.#store.getRun(run.runId);
-      const standing = record && (await readRunStanding(this.#store, record));
-      this.model.observe(run, standing?.status);
+      const isRequested = run.retry ? run.retry.acceptedMs === undefined : run.acceptedMs === undefined && !run.parent;
+      if (run.runId === undefined || run.isGone || isRequested) continue;
+      const standing = await this.#readStanding(run);
+      const isHalted = standing?.status === "failed" && run.job.steps.includes("halt") && isHaltedRun(standing.latest);
+      this.model.observe(run, isHalted ? "interrupted" : standing?.status);
       if (standing?.status === "interrupted") await this.#answerQuestion(run, standing.latest.spec.threadId);
     }
+  }
+
+  async #readStanding(run: ModelRun): Promise<Awaited<ReturnType<typeof readRunStanding>> | undefined> {
+    const record = await this.#store.getRun(run.runId!);
+    return record && (await readRunStanding(this.#store, record));
   }
 
   /** Answers each question once, so a run whose answer is lost never ends. */
@@ -176,19 +277,11 @@ export class JobSimulation {
     if (this.#answers.has(runId)) return;
     this.#answers.add(runId);
     const request = { threadId, runId, answer: { [question.id]: true }, maxAttempts: 100 };
-    void this.#continueRun(run, async (api) => {
-      if (run.endStatus) return;
-      await api.resume(request).catch(async (thrown: unknown) => {
-        // The run may have been replaced since the last poll. An answer that was never accepted then continues nothing.
-        const record = await this.#store.getRun(run.runId!);
-        const isCancelled = record && (await readRunStanding(this.#store, record)).status === "cancelled";
-        if (!isCancelled || (await this.#store.getRun(runId))) throw thrown;
-      });
-    });
+    void this.#continueRun(run, (api) => api.resume(request));
   }
 
   /** A child that is cancelled in the queue executes nothing, so only its input tells which job it is. */
-  async #identifyNestedRuns(): Promise<void> {
+  #identifyNestedRuns(): void {
     for (const { spec } of this.cluster.world.store.runs.values()) {
       if (spec.kind !== "input" || spec.chain) continue;
       const job = decodeValue(spec.input) as Job;

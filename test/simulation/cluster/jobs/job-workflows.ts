@@ -1,30 +1,42 @@
 /** One workflow for each kind of job. All interpret their input's steps, and report what they execute to the model. */
 import type { Plan } from "../../../../src/engine/graph/execution-plan.ts";
-import { type ChildRunContext, type JobOptions, type NodeContext, workflow } from "../../../../src/mod.ts";
+import { type JobOptions, type NodeContext, type WorkflowContext, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
-import { type Job, type Kind, nestedJob } from "./generate-jobs.ts";
-import { type JobModel, limits } from "./job-model.ts";
+import { formerKinds, type Job, type Kind, nestedJobs } from "./generate-jobs.ts";
+import type { JobModel } from "./job-model.ts";
+import { debounceMs, hasCleanup, limits } from "./model-run.ts";
 
 const key = (job: Job) => job.key;
+const vendor = { name: "vendor", limit: limits.vendor };
 const jobOptions: Record<Kind, Pick<JobOptions<Job>, "concurrency" | "key" | "whenBusy" | "debounceMs">> = {
   plain: {},
   limited: { concurrency: { limit: limits.limited, key } },
   throttled: { concurrency: { limit: limits.throttled, releaseWhileWaiting: true } },
   ordered: { key, concurrency: limits.ordered },
   replacing: { key, whenBusy: "interrupt" },
-  debounced: { key, debounceMs: 1_000 },
+  debounced: { key, debounceMs },
+  assess: { concurrency: vendor },
+  review: { concurrency: vendor },
+  tree: { concurrency: limits.tree },
+  rejecting: { key, whenBusy: "reject" },
+  joining: { key, whenBusy: "join" },
   child: { concurrency: limits.child },
   independent: { key },
 };
 const retryPolicy = { maxAttempts: 100, initialInterval: 1_500, backoffFactor: 1, jitter: false, pause: true };
 
-/** The second release adds a task before the last one. */
-export function defineWorkflows(model: JobModel, release: 1 | 2): Plan[] {
+/**
+ * The second version adds a task before the last one.
+ *
+ * @param formerWorkflow The `workflow` of release 0.7, for the processes of that release.
+ */
+export function defineWorkflows(model: JobModel, version: 1 | 2, formerWorkflow?: typeof workflow): Plan[] {
   const failedOnce = new Set<string>();
 
-  async function runTask(job: Job, name: string, ctx: NodeContext, failsOnce = false): Promise<void> {
+  async function runTask(job: Job, baseName: string, ctx: NodeContext, failsOnce = false): Promise<void> {
+    const name = job.isSecondRound && baseName === "begin" ? "begin-again" : baseName;
     const result = await ctx.task({ name, ...(failsOnce && { retryPolicy }) }, async () => {
-      const execution = model.startTask(job, name, ctx);
+      const execution = model.startTask(job, name, ctx, formerWorkflow !== undefined);
       await sleep(ctx.ports.timers, job.stepMs, ctx.signal).finally(() => model.endTask(execution));
       const task = `${job.id} ${name}`;
       if (!failsOnce || failedOnce.has(task)) return execution.id;
@@ -34,9 +46,15 @@ export function defineWorkflows(model: JobModel, release: 1 | 2): Plan[] {
     if (isRealResult(result)) model.receiveResult(job, name, result, ctx);
   }
 
-  async function runStep(job: Job, index: number, ctx: NodeContext & ChildRunContext): Promise<unknown> {
+  async function runStep(job: Job, index: number, ctx: WorkflowContext<Job>): Promise<unknown> {
     const step = job.steps[index]!;
     const id = `${step}-${index}`;
+    const runChild = (child: Job): Promise<unknown> =>
+      ctx.runChild(workflows.get(child.kind)!, child, { id: child.id });
+    const submit = async (nested: Job): Promise<unknown> => {
+      const runId = await ctx.submit(workflows.get(nested.kind)!, nested, { id: nested.id });
+      return isRealResult(runId) && model.accept(nested, runId);
+    };
     switch (step) {
       case "work":
       case "retry":
@@ -49,34 +67,41 @@ export function defineWorkflows(model: JobModel, release: 1 | 2): Plan[] {
       case "question":
         return ctx.interrupt(job.id, { id });
       case "child":
-        return await ctx.runChild(workflows.get("child")!, model.addNested(job, nestedJob(job, index)), { id });
-      case "submit": {
-        const nested = model.addNested(job, nestedJob(job, index));
-        const runId = await ctx.submit(workflows.get("independent")!, nested, { id });
-        return isRealResult(runId) && model.accept(nested, runId);
-      }
+      case "submit":
+        return await Promise.all(
+          model.addNested(job, nestedJobs(job, index), step).map(step === "child" ? runChild : submit),
+        );
+      case "halt":
+        // Reading this halts a run with a key.
+        return ctx.previous;
       case "fail":
-        throw new Error("The job has failed as planned");
+        if (!model.runs.get(job.id)!.retry) throw new Error("The job has failed as planned");
     }
+    return undefined;
   }
 
   const define = (name: Kind) =>
-    workflow(
+    (formerWorkflow ?? workflow)(
       {
         name,
-        version: `v${release}`,
+        version: `v${version}`,
         ...jobOptions[name],
-        cleanup: (job: Job, _, ctx) => runTask(job, "cleanup", ctx),
+        ...(hasCleanup(name) && { cleanup: (job: Job, _: unknown, ctx: NodeContext) => runTask(job, "cleanup", ctx) }),
       },
       async (job: Job, ctx): Promise<string> => {
         await runTask(job, "begin", ctx);
         for (const index of job.steps.keys()) await runStep(job, index, ctx);
-        if (release === 2) await runTask(job, "audit", ctx);
+        if (job.steps.includes("round"))
+          return ctx.continueAsNew({ ...job, key: job.key === "a" ? "b" : "a", steps: ["sleep"], isSecondRound: true });
+        if (version === 2) await runTask(job, "audit", ctx);
         await runTask(job, "end", ctx);
         return job.id;
       },
     );
-  const workflows = new Map((Object.keys(jobOptions) as Kind[]).map((kind) => [kind, define(kind)]));
+  const kinds = formerWorkflow
+    ? ([...formerKinds, "child", "independent"] as const)
+    : (Object.keys(jobOptions) as Kind[]);
+  const workflows = new Map(kinds.map((kind) => [kind, define(kind)]));
   return [...workflows.values()].map(({ plan }) => plan);
 }
 
@@ -85,7 +110,7 @@ function isRealResult(result: unknown): boolean {
   return typeof result === "string";
 }
 
-/** The runs of a key share their signals, so each wait has its own name. */
+/** In release 0.7, the runs of a key share their signals, so each wait has its own name. */
 export function signalName(job: Job, index: number): string {
   return `${job.id}-${index}`;
 }

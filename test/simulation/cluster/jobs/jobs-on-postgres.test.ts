@@ -17,8 +17,10 @@ test.each(seeds)(
   async (seed) => {
     await using fixture = await PostgresFixture.open();
     const saver = await fixture.saver();
-    const simulation = new JobSimulation(seed, (world) => {
-      world.open = () => inVirtualTime(saver, world);
+    const simulation = new JobSimulation(seed, {
+      replaceStore(world) {
+        world.open = () => inVirtualTime(saver, world);
+      },
     });
     expect(await simulation.run(36)).toEqual([]);
     const statuses = [...simulation.model.runs.values()].map(({ endStatus }) => endStatus);

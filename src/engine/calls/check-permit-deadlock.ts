@@ -1,0 +1,104 @@
+/** Refuses to let a run wait for another that can start only after it has ended. Every check does nothing outside a run. */
+
+import { AgentmaticError } from "../../errors.ts";
+import { submittedRunId } from "../../run/chain-links.ts";
+import type { Owned } from "../../run/owner.ts";
+import { limitLineId, limitPlaceOf, placesOf } from "../../run/run-places.ts";
+import { isEnding, type Place } from "../../run/run-record.ts";
+import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
+import { readRunStanding } from "../../storage/waits/chain/run-standing.ts";
+import { ChildLog } from "../../storage/waits/children/child-log.ts";
+import { readHolders } from "../../storage/waits/lines/line-documents.ts";
+import type { Plan } from "../graph/execution-plan.ts";
+import { currentContextOrNone } from "../graph/nodes/node-context.ts";
+import type { TaskContext } from "./task-context.ts";
+
+type NeededPermit = Pick<Place, "line" | "name" | "limit" | "isKey" | "ancestors" | "releasesAtWaits">;
+
+interface NewRun {
+  readonly threadId: string;
+  readonly input: unknown;
+  readonly settings: object;
+  readonly owner: Owned;
+}
+
+/** Throws `FailedPrecondition` if the caller and its ancestors hold all permits of the limit that this run would have. */
+export async function checkMayAwaitNewRun(saver: Saver, plan: Plan, run: NewRun): Promise<void> {
+  const caller = await findCaller(saver, run.threadId);
+  const permit = caller && (await findLimit(plan, run));
+  if (permit) await checkPermit(caller, permit);
+}
+
+/**
+ * Throws `FailedPrecondition` if the caller and its ancestors hold the stored run's key, or all permits of its limit.
+ *
+ * @param plan Is given for a wait that lasts through the run's pauses. It also names a limit that no worker has named yet.
+ */
+export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan): Promise<void> {
+  const caller = await findCaller(saver, runId);
+  const first = caller && (await saver.getRun(runId, { omitInput: plan === undefined }));
+  if (!first) return;
+  const { latest, status } = await readRunStanding(saver, first);
+  if (isEnding(status) || latest.state.cancelRequested || (!plan && status === "interrupted")) return;
+  const { spec } = latest;
+  const permits: NeededPermit[] = [...placesOf(latest)];
+  if (
+    plan?.concurrency &&
+    latest.ticket === first.ticket &&
+    spec.kind === "input" &&
+    !spec.parent &&
+    !limitPlaceOf(latest)
+  ) {
+    const run = { threadId: runId, input: decodeValue(first.spec.input), settings: decodeSettings(spec), owner: spec };
+    permits.push(...[(await findLimit(plan, run)) ?? []].flat());
+  }
+  for (const permit of permits) await checkPermit(caller, permit, submittedRunId(spec));
+}
+
+/** Work that a task has left behind does not keep its run from ending, and another store has other lines. */
+async function findCaller(saver: Saver, id: string): Promise<TaskContext | undefined> {
+  const caller = currentContextOrNone() as TaskContext | undefined;
+  if (!caller?.host || caller.isOver) return undefined;
+  const [store, own] = await Promise.all([saver.identity(id), caller.host.saver.identity(caller.threadId)]);
+  return store.id === own.id ? caller : undefined;
+}
+
+async function findLimit({ name, concurrency }: Plan, run: NewRun): Promise<NeededPermit | undefined> {
+  // The run itself reports a key function that fails.
+  const value = await (concurrency?.keyOfRun?.(run.input, run.settings, run.owner).catch(() => undefined) ?? "");
+  if (!concurrency || value === undefined) return undefined;
+  const line = limitLineId(name, concurrency, value, run.threadId);
+  return {
+    line,
+    name: concurrency.name ?? name,
+    limit: concurrency.limit,
+    ...(!concurrency.spansWaits && { releasesAtWaits: true }),
+  };
+}
+
+async function checkPermit(caller: TaskContext, permit: NeededPermit, awaitedId?: string): Promise<void> {
+  const holders = await readHolders(caller.host!.saver, permit.line);
+  if (holders.length === 0) return;
+  // An ancestor that gives its permit back at waits soon does so.
+  const blocked = permit.releasesAtWaits ? [caller.runId] : await listWaitingRuns(caller);
+  const held = blocked.filter((id) => holders.includes(id) && !permit.ancestors?.includes(id));
+  const hasPermit = awaitedId !== undefined && holders.includes(awaitedId) && !blocked.includes(awaitedId);
+  if (hasPermit || held.length < permit.limit) return;
+  const text = permit.isKey
+    ? `Cannot wait for a run of workflow "${permit.name}": this run or an ancestor holds its key, so it would start only after this run. Submit it without waiting for its result.`
+    : `Cannot wait for a run under the concurrency limit "${permit.name}": this run and its ancestors hold all its permits, so it would never start. Call it with ctx.runChild, or submit it without waiting for its result.`;
+  throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "permit-deadlock", name: permit.name } });
+}
+
+/** Returns the caller's run, and the ancestors that keep their permits until it ends. That of a detached child does not. */
+async function listWaitingRuns({ runId, host, ports }: TaskContext): Promise<string[]> {
+  const ids = [runId];
+  for (;;) {
+    const parent = (await host!.saver.getRun(ids.at(-1)!, { omitInput: true }))?.spec.parent;
+    const log = parent && (await ChildLog.read(host!.saver, parent, ports));
+    if (!log?.state.children.some((child) => !child.start.detached && log.idOf(child) === ids.at(-1))) return ids;
+    ids.push(parent!.runId);
+  }
+}
