@@ -49,5 +49,10 @@ export async function parseSubmission(
     ? await routeByKey(key, input, owner, { ...times, whenBusy, runId: scope.runId })
     : {};
   const submission: Submission = { owner, ...route, start: parseStartTime({ ...times, delayMs }) };
-  return { ...call, isSubmission: true, extras: stringifyTagged({ metadata, submission }, "options") };
+  return {
+    ...call,
+    isSubmission: true,
+    keyAddress: route.threadId,
+    extras: stringifyTagged({ metadata, submission }, "options"),
+  };
 }

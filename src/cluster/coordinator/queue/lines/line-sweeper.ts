@@ -20,6 +20,7 @@ import type { OpenLines } from "./open-lines.ts";
 
 export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
   readonly open: OpenLines;
+  readonly isTracked: (runId: string) => boolean;
   resume(runId: string, line?: string): Promise<boolean>;
   /** Whether this process has a workflow with a key or a limit. */
   readonly declaresLines: () => boolean;
@@ -70,7 +71,7 @@ export class LineSweeper {
   async #sweep(): Promise<number> {
     const { saver, ports, open, declaresLines, mayReadReminders } = this.#options;
     this.#nextSweepMs = Number.POSITIVE_INFINITY;
-    await open.renewAll();
+    await open.renewAll(this.#options.isTracked);
     const stores = mayReadReminders() ? zoneStores(saver) : [];
     const isBusy = () => this.#hasSeenLines || declaresLines();
     const scans = this.#nextScanMs === 0 || (isBusy() && ports.clock.monotonicMs() >= this.#nextScanMs);

@@ -57,8 +57,10 @@ export class OpenLines {
     open.cancelClosing = this.#host.ports.timers.after(idleMs, () => void this.#forget(open), { keepAlive: false });
   }
 
-  /** Call this more often than every five seconds. */
-  async renewAll(): Promise<void> {
+  /** Call this more often than every five seconds. A record that is no longer tracked leaves its reminder to become due. */
+  async renewAll(isTracked: (runId: string) => boolean): Promise<void> {
+    for (const [id, { users }] of this.#lines)
+      for (const user of users) if (typeof user === "string" && !isTracked(user)) this.leave(id, user, true);
     await Promise.all([...this.#lines.values()].map((open) => open.users.size > 0 && this.#renew(open)));
   }
 
