@@ -21,6 +21,7 @@ const define = (place: string) => ({
   where: entrypoint("where", () => place),
   digest: workflow({ name: "digest", schedule: { cron: "* * * * * *" } }, () => place),
   ask: entrypoint("ask", (_: number, context) => context.interrupt("ok?")),
+  save: workflow({ name: "save", key: () => "page", debounceMs: 60_000, concurrency: 1 }, (text: string) => text),
   nap: entrypoint("nap", (ms: number, context) => context.sleep(ms)),
   hang: entrypoint("hang", (_: number, { signal }) => once(signal, "abort")),
 });
@@ -97,4 +98,18 @@ test.each([
   await until(async () => (await status()) === expected, { what: `the run to be ${expected}` });
   await app.close({ drainMs: 0 });
   expect(await answer).toEqual(errorWith("Unavailable"));
+});
+
+test("the peers keep a key's runs in a line, also those of the runs API", async () => {
+  const { graphs, runs } = await start();
+  const draft = await graphs.save.submit("draft");
+  expect((await runs.get(draft.id)).waiting).toMatchObject({
+    reason: "start",
+    input: "draft",
+    line: { value: "page" },
+  });
+  expect((await graphs.save.submit("again", { whenBusy: "join" })).id).toBe(draft.id);
+  const { runId } = await runs.submit({ graph: "save", input: "final", delayMs: 10 });
+  expect(await graphs.save.run(runId).result()).toBe("final");
+  await expect(draft.result()).rejects.toEqual(errorWith("Cancelled", { reason: "replaced" }));
 });

@@ -2,11 +2,14 @@
 
 import { describe, expect, it, vi } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
-import { AgentmaticError, type JobOptions, workflow } from "../../../src/mod.ts";
+import { AgentmaticError, type JobOptions, MemorySaver, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
-import { deleteThread, erase } from "../../../src/storage/savers.ts";
+import { CompiledGraph } from "../../../src/sdk/state-graph/compiled-graph.ts";
+import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
+import { deleteThread, erase, RegionalSaver } from "../../../src/storage/savers.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { InProcessCluster } from "./in-process-cluster.ts";
 import { createDeployment } from "./job-apps.ts";
 
 interface Job {
@@ -387,4 +390,52 @@ it("halts a keyed run that reads ctx.previous, even if it catches the error", as
   await expect(ports.settle(run.result())).rejects.toEqual(
     errorWith("FailedPrecondition", { reason: "previous-with-key" }, "ctx.store"),
   );
+});
+
+it("passes a permit to a run of another region without reading its input", async () => {
+  const { start, ports, openStore } = createDeployment("eu-west-1");
+  const ran: string[] = [];
+  const define = (place: string) =>
+    workflow({ name: "job", key: () => "k" }, (id: string, ctx) =>
+      ctx.task("work", () => sleep(ports.timers, 1_000).then(() => ran.push(`${id} in ${place}`))),
+    );
+  const store = openStore();
+  const reads = [vi.spyOn(store, "getRun"), vi.spyOn(store, "updateRun")];
+  const [us, eu] = [
+    await start({ job: define("us") }, { store, region: "us-east-1" }),
+    await start({ job: define("eu") }),
+  ];
+  await us.graphs.job.submit("open");
+  await eu.graphs.job.submit("pinned", { residency: "eu" });
+  await ports.advance(20_000);
+  // In virtual time, only a replica that starts reads the reminders of others.
+  await start({ job: define("eu") });
+  await ports.advance(5_000);
+  expect(ran).toEqual(["open in us", "pinned in eu"]);
+  const records = await Promise.all(reads.flatMap(({ mock }) => mock.results.map(({ value }) => value)));
+  expect(records.filter((run) => run?.spec.residency && run.spec.input.length > 0)).toEqual([]);
+});
+
+it("keeps a line in the store of its zone, at a coordinator without the code", async () => {
+  const stores = { eu: new MemoryStore(), us: new MemoryStore() };
+  const open = (zone: "eu" | "us") => new MemorySaver({ store: stores[zone], zone });
+  const gate = Promise.withResolvers<void>();
+  const job = workflow({ name: "job", key: () => "k", concurrency: 1 }, (_: 0, ctx) =>
+    ctx.task("work", () => gate.promise.then(() => ctx.runId)),
+  );
+  await using cluster = await InProcessCluster.start([], {
+    workers: 1,
+    perWorker: [{ graphs: [job.plan], saver: open("eu") }],
+    saver: () => new RegionalSaver({ eu: open("eu"), us: open("us") }),
+  });
+  const client = cluster.asClient(new CompiledGraph(job.plan, {}));
+  const runs = [
+    await client.submit(0 as never, { runId: "eu::1" }),
+    await client.submit(0 as never, { runId: "eu::2" }),
+  ];
+  const count = async (zone: "eu" | "us") => (await open(zone).listDocuments({ prefix: "line/", limit: 9 })).length;
+  await expect.poll(() => count("eu")).toBe(2);
+  expect([await count("us"), (await runs[1]!.get()).status]).toEqual([0, "queued"]);
+  gate.resolve();
+  expect(await Promise.all(runs.map((run) => run.result()))).toEqual(["eu::1", "eu::2"]);
 });

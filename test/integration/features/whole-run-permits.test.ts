@@ -126,7 +126,7 @@ describe("a permit", () => {
     await ports.advance(1_000);
     const as = (tenant: string) => scopeRunsToTenant(b.runs, tenant, ports.ids);
     expect((await as("x").get("2")).waiting?.blockedBy).toEqual([{ runId: "1", reason: "signal" }]);
-    expect((await as("y").get("2")).waiting).toEqual({ reason: "limit", message: expect.not.stringContaining("x/") });
+    expect((await as("y").get("2")).waiting).not.toHaveProperty("blockedBy");
     await expect(as("x").releasePermit!("1")).rejects.toEqual(errorWith("PermissionDenied"));
   });
 

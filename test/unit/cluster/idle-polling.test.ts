@@ -18,11 +18,11 @@ async function idleCluster({ hasWorker = true } = {}) {
   return { cluster, saver, first, second };
 }
 
-test("an idle coordinator makes one query per takeover timeout", async () => {
+test("an idle coordinator makes one query per takeover timeout, and one for lines every ten seconds", async () => {
   const { cluster, saver } = await idleCluster();
   const spies = (["listRuns", "beat", "members", "listDocuments"] as const).map((name) => vi.spyOn(saver, name));
   await cluster.settle(cluster.sim.sleep(5 * takeoverMs));
-  expect(spies.map(({ mock }) => mock.calls.length)).toEqual([5, 0, 0, 0]);
+  expect(spies.map(({ mock }) => mock.calls.length)).toEqual([5, 0, 0, 3]);
 });
 
 test.each([

@@ -4,6 +4,7 @@ import type { RunWait } from "../../../run/api/runs-api.ts";
 import { submittedRunId } from "../../../run/chain-links.ts";
 import type { LineValues } from "../../../run/run-places.ts";
 import type { Place, RunRecord } from "../../../run/run-record.ts";
+import { storeOf } from "../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, maxDocumentsPerQuery } from "../../../run/store/document-store-interface.ts";
 import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
@@ -26,7 +27,7 @@ export async function describeLine(
   const isAsSubmitted = submitted.places?.some(({ line }) => line === place.line);
   const value = isAsSubmitted ? (decodeSettings(submitted) as LineValues).lineValues?.[kind] : undefined;
   const isHolder = holders.includes(submittedRunId(spec));
-  const found = isHolder ? { place: 1 } : await findPlace(store, entryOf(spec, place).key);
+  const found = isHolder ? { place: 1 } : await findPlace(storeOf(store, place.line), entryOf(spec, place).key);
   const runAhead = found?.runAhead ?? (found && place.isKey && !isHolder ? holders[0] : undefined);
   const line = {
     kind,

@@ -10,6 +10,7 @@ import { hashJson } from "../../../run/request/metadata.ts";
 import { keyOf, type Place, type Priority, priorities } from "../../../run/run-record.ts";
 import type { SpecSummary } from "../../../run/run-summary.ts";
 import type { DocumentKey, DocumentWrite } from "../../../run/store/collections.ts";
+import { storeOf } from "../../../run/store/document-index.ts";
 import {
   deleteByKey,
   deleteIfUnchanged,
@@ -113,7 +114,8 @@ export function decodeEntry(document: StoredDocument): LineEntry {
 export async function listEntries(store: DocumentStore, line: string, after?: string): Promise<LineEntry[]> {
   const entries: LineEntry[] = [];
   const options = { limit: maxDocumentsPerQuery, ...(after && { after }) };
-  for await (const page of eachDocumentPage(store, entriesOf(line), options)) entries.push(...page.map(decodeEntry));
+  for await (const page of eachDocumentPage(storeOf(store, line), entriesOf(line), options))
+    entries.push(...page.map(decodeEntry));
   return entries;
 }
 
@@ -134,7 +136,7 @@ export function remindersAt(subject: string, dueMs: number): DocumentKey {
   return `${reminderPrefix}${zoned(zoneOf(subject), sortableTime(Math.ceil(dueMs)))}.${hashJson(subject, 12)}.`;
 }
 
-export function encodeReminder(reminder: Reminder, dueMs: number, ids: Ids): DocumentWrite {
+export function encodeReminder(reminder: Reminder, dueMs: number, ids: Pick<Ids, "next">): DocumentWrite {
   const prefix = remindersAt("line" in reminder ? reminder.line : reminder.runId, dueMs);
   return { key: `${prefix}${ids.next()}`, version: onlyVersion, expected: null, value: encode(reminder) };
 }

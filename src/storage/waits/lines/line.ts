@@ -2,6 +2,7 @@
 
 import type { Ports } from "../../../ports.ts";
 import { writeDocument } from "../../../run/store/collections.ts";
+import { storeOf } from "../../../run/store/document-index.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import type { DocumentStore, StoredDocument } from "../../../run/store/document-store-interface.ts";
 import { EntryPicker } from "./entry-picker.ts";
@@ -17,12 +18,15 @@ import {
 /** `active`: some process works for the holder, and could die. `paused`: nothing happens until a record is admitted or a reminder is due. */
 export type HolderState = "active" | "paused" | "ended";
 
+/** `excluded`: the record still waits, because its residency rule keeps it from this process. */
+export type ResumeOutcome = "live" | "ended" | "excluded";
+
 export interface LineHost {
   readonly saver: DocumentStore;
   readonly ports: Ports;
   inspect(holder: string, line: string): Promise<HolderState>;
-  /** Starts a run that has been given a permit. Resolves with false if its record has ended. It must not wait for this line. */
-  resume(runId: string, line: string): Promise<boolean>;
+  /** Starts a run that has been given a permit. It must not wait for this line. */
+  resume(runId: string, line: string): Promise<ResumeOutcome>;
 }
 
 /** What one caller asks of the line. Every request also gives the free permits to waiting runs. */
@@ -99,7 +103,7 @@ export class Line {
       active.push(...decision.active);
       const suspects: string[] = [];
       const start = async ({ id, runId, key }: LineEntry) => {
-        if (!(await this.#host.resume(runId, this.id))) suspects.push(id);
+        if ((await this.#host.resume(runId, this.id)) === "ended") suspects.push(id);
         await deleteLineDocument(this.#host.saver, key);
       };
       await Promise.all(decision.granted.map(start));
@@ -130,7 +134,7 @@ export class Line {
 
     const highestLimit = requests.reduce((most, { arrival }) => Math.max(most, arrival?.limit ?? 0), limit);
     const pageSize = Math.min(batchSize, Math.max(1, highestLimit - holders.size)) + 1;
-    const picker = new EntryPicker(saver, this.id, head.rotation, pageSize);
+    const picker = new EntryPicker(storeOf(saver, this.id), this.id, head.rotation, pageSize);
     const granted: LineEntry[] = [];
     const mayGrant =
       freed > 0 || holders.size < Math.max(1, highestLimit) || requests.some(({ looksAtEntries }) => looksAtEntries);

@@ -12,7 +12,8 @@ export async function explainLineWait(store: DocumentStore, record: RunRecord, c
   const untilMs = startMsOf(record);
   if (untilMs > clock.wallMs())
     return { reason: "start", message: `The run is delayed until ${new Date(untilMs).toISOString()}.`, untilMs };
-  const { isKey, name, limit } = (await findBlockingPlace(store, record)).place;
+  const [first, second] = placesOf(record);
+  const { isKey, name, limit } = second ? (await findBlockingPlace(store, record)).place : first!;
   return isKey
     ? { reason: "key", message: `An earlier run of workflow "${name}" with the same key has not finished.` }
     : { reason: "limit", message: `"${name}" has reached its concurrency limit of ${limit}.` };

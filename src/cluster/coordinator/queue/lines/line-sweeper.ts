@@ -6,7 +6,7 @@ import { documentName, writeDocument } from "../../../../run/store/collections.t
 import { zoneStores } from "../../../../run/store/document-index.ts";
 import { type DocumentStore, headPrefix, type StoredDocument } from "../../../../run/store/document-store-interface.ts";
 import { dueTimeOf } from "../../../../run/store/timer-documents.ts";
-import { Line, type LineHost } from "../../../../storage/waits/lines/line.ts";
+import { Line, type LineHost, type ResumeOutcome } from "../../../../storage/waits/lines/line.ts";
 import {
   decodeHead,
   decodeReminder,
@@ -21,7 +21,7 @@ import type { OpenLines } from "./open-lines.ts";
 export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
   readonly open: OpenLines;
   readonly isTracked: (runId: string) => boolean;
-  resume(runId: string, line?: string): Promise<boolean>;
+  resume(runId: string, line?: string): Promise<ResumeOutcome>;
   /** Whether this process has a workflow with a key or a limit. */
   readonly declaresLines: () => boolean;
   /** False while this process should leave the store's reminders to others. */
@@ -90,21 +90,32 @@ export class LineSweeper {
   /** Returns when the store's next reminder is due. */
   async #fireDue(store: DocumentStore): Promise<number> {
     const { clock } = this.#options.ports;
-    const list = (limit: number) => store.listDocuments({ prefix: reminderPrefix, limit, strict: false });
-    const [first] = await list(1);
-    if (!first) return Number.POSITIVE_INFINITY;
-    this.#hasSeenLines = true;
-    if (dueTimeOf(first.key) > clock.wallMs()) return dueTimeOf(first.key);
-    const due = (await list(remindersPerPage)).filter(({ key }) => dueTimeOf(key) <= clock.wallMs());
-    const fired = await Promise.all(due.map((document) => this.#logFailure(this.#fire(store, document))));
-    return clock.wallMs() + (fired.includes(true) ? 0 : standaloneJobIntervalsMs.lines);
+    const list = (after: string, limit: number) =>
+      store.listDocuments({ prefix: reminderPrefix, after, limit, strict: false });
+    const isDue = ({ key }: StoredDocument) => dueTimeOf(key) <= clock.wallMs();
+    const [first] = await list(reminderPrefix, 1);
+    this.#hasSeenLines ||= first !== undefined;
+    if (!first || !isDue(first)) return first ? dueTimeOf(first.key) : Number.POSITIVE_INFINITY;
+    // Later pages pass over the reminders that this process cannot act on.
+    for (let after = reminderPrefix; ; ) {
+      const page = await list(after, remindersPerPage);
+      const due = page.filter(isDue);
+      const fired = await Promise.all(due.map((document) => this.#logFailure(this.#fire(store, document))));
+      if (fired.includes(true)) return clock.wallMs();
+      const retryMs = clock.wallMs() + standaloneJobIntervalsMs.lines;
+      if (due.length < remindersPerPage)
+        return page[due.length] ? Math.min(retryMs, dueTimeOf(page[due.length]!.key)) : retryMs;
+      after = page.at(-1)!.key;
+    }
   }
 
-  async #fire(store: DocumentStore, document: StoredDocument): Promise<void> {
+  /** Resolves with whether the reminder is gone. */
+  async #fire(store: DocumentStore, document: StoredDocument): Promise<boolean> {
     const reminder = decodeReminder(document);
-    if ("runId" in reminder) await this.#options.resume(reminder.runId);
-    else await this.#inspect(store, reminder.line, reminder.holders ?? "all");
+    if ("line" in reminder) await this.#inspect(store, reminder.line, reminder.holders ?? "all");
+    else if ((await this.#options.resume(reminder.runId)) === "excluded") return false;
     await deleteLineDocument(store, document.key);
+    return true;
   }
 
   /** The process that works for an active holder may be the one whose reminder this was, so the holder gets another. */
@@ -132,15 +143,14 @@ export class LineSweeper {
     await Promise.all(heads.map((head) => this.#logFailure(inspect(head))));
   }
 
-  /** One line's failure must not hold up the others. Resolves with whether the work succeeded. */
-  async #logFailure(work: Promise<void>): Promise<boolean> {
+  /** One line's failure must not hold up the others. */
+  async #logFailure<T>(work: Promise<T>): Promise<T | undefined> {
     try {
-      await work;
-      return true;
+      return await work;
     } catch (thrown) {
       const { code } = AgentmaticError.from(thrown);
       this.#options.ports.logger.log("warn", "Failed to check a line of waiting runs; will retry", { code });
-      return false;
+      return undefined;
     }
   }
 }

@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../../../errors.ts";
 import type { Clock } from "../../../../ports.ts";
 import { keyOf, type Place, priorities, type RunSpec } from "../../../../run/run-record.ts";
+import { storeOf } from "../../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, maxDocumentsPerQuery } from "../../../../run/store/document-store-interface.ts";
 import { entriesOf, queueGroup, readHolders } from "../../../../storage/waits/lines/line-documents.ts";
@@ -97,7 +98,7 @@ export class WaitingCounts {
   async #read({ line, limit }: Place, prefixes: readonly string[], bound: number): Promise<number> {
     let entries = Math.min(0, (await readHolders(this.#store, line)).length - limit);
     for (const prefix of prefixes)
-      for await (const page of eachDocumentPage(this.#store, prefix, {
+      for await (const page of eachDocumentPage(storeOf(this.#store, line), prefix, {
         limit: maxDocumentsPerQuery,
         omitValues: true,
       })) {
