@@ -203,6 +203,20 @@ describe("whenBusy", () => {
     expect(log).toEqual(["2"]);
   });
 
+  it("lets the reservation of a dead process lapse", async () => {
+    const { a, b, ports, store, submit, log } = await deploy({ key, whenBusy: "reject" });
+    const hang = Promise.withResolvers<never>();
+    vi.spyOn(store, "admit").mockReturnValueOnce(hang.promise);
+    const lost = a.graphs.job.submit({ id: "1" }).catch(() => undefined);
+    await ports.advance(9_000);
+    await expect(submit({ id: "2" }, {}, b)).rejects.toEqual(errorWith("ThreadBusy"));
+    await ports.advance(1_500);
+    await submit({ id: "3" }, {}, b);
+    expect(log).toEqual(["3"]);
+    hang.reject(new AgentmaticError("Unavailable", "planned"));
+    await ports.settle(lost);
+  });
+
   it("gives every caller the key's unfinished run with join, and a new one afterwards", async () => {
     const { a, b, ports, submit, log } = await deploy({ key });
     const join = (app: typeof a, user: string) =>
@@ -277,6 +291,29 @@ describe("a backlog", () => {
     await ports.settle(first.signal("go"));
     await ports.advance(1_000);
     await add("4");
+  });
+
+  it("has no webhook that a process would poll, and still reports each run", async () => {
+    const sent: string[] = [];
+    const fetch = async (url: unknown, init?: RequestInit) => {
+      const { type, data } = (await new Request(url as string, init).json()) as {
+        type: string;
+        data: { run: { runId: string } };
+      };
+      sent.push(`${data.run.runId} ${type}`);
+      return new Response();
+    };
+    const webhooks = { secret: `whsec_${btoa("x".repeat(32))}`, hosts: ["hooks.test"], fetch };
+    const { a, ports, submit, list } = await deploy({ concurrency: 1 }, { webhooks });
+    const first = await submit({ id: "first", waits: true });
+    for (const id of ["kept", "cancelled"])
+      await ports.settle(a.runs.submit({ graph: "job", runId: id, input: { id }, webhook: "https://hooks.test/" }));
+    expect(await list("webhook/")).toEqual([]);
+    await ports.settle(a.runs.cancel("cancelled"));
+    await ports.settle(first.signal("go"));
+    await expect
+      .poll(() => ports.advance(1_000).then(() => sent.toSorted()))
+      .toEqual(["cancelled run.cancelled", "kept run.succeeded"]);
   });
 
   it("makes ctx.submit wait for room", async () => {
