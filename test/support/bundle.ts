@@ -26,6 +26,7 @@ const entries = [
   "test/e2e/cluster/support/peer-child.ts",
   "test/e2e/faults/sqlite-child.ts",
   "test/integration/scenarios/limited-job.ts",
+  "test/integration/scenarios/keyed-job-child.ts",
   "test/e2e/runtime/test-runners-guest.ts",
   "test/e2e/security/graphs.ts",
   "test/e2e/security/worker-child.ts",

@@ -278,7 +278,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/sdk/functional": {
     folders: [
-      "src/engine/state",
+      "src/engine",
       "src/sdk/run-handle (types)",
       "src/sdk/state-graph",
       "src/engine/graph",

@@ -93,7 +93,8 @@ export class RunEndReporter {
   /** `owner` is the coordinator that has seen the record end. A poll has none. */
   #add(runId: string, owner?: string): void {
     const earlier = this.#pending.get(runId);
-    if ((earlier && !owner) || this.#pending.size >= maxPendingReports) return;
+    // Each of two concurrent cancellations may take itself for the one that ended the record.
+    if ((earlier && (owner ?? anyone) === anyone) || this.#pending.size >= maxPendingReports) return;
     const report: Promise<void> = Promise.resolve(earlier)
       .then(() => this.#report(runId, owner))
       // An error's message may quote the run's data, and logs may leave its region.
