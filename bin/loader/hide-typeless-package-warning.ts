@@ -1,4 +1,4 @@
-import process from "node:process";
+import { hideWarnings } from "../../src/run/globals/hide-warnings.ts";
 import { readProperty } from "../../src/util/read-property.ts";
 
 const code = "MODULE_TYPELESS_PACKAGE_JSON";
@@ -11,9 +11,5 @@ let isHidden = false;
 export function hideTypelessPackageWarning(): void {
   if (isHidden || "Deno" in globalThis) return;
   isHidden = true;
-  const { emitWarning } = process;
-  process.emitWarning = (...args: unknown[]) => {
-    const [, options, positionalCode] = args;
-    if ((positionalCode ?? readProperty(options, "code")) !== code) Reflect.apply(emitWarning, process, args);
-  };
+  hideWarnings((_warning, options, positionalCode) => (positionalCode ?? readProperty(options, "code")) === code);
 }

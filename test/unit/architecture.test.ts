@@ -125,6 +125,13 @@ describe("imports", () => {
   });
 });
 
+it("patches the runtime's globals only in src/run/globals, whose manual page lists them", () => {
+  const patch =
+    /\b(?:globalThis|Math|Date|crypto|Deno|process)\.(?!exitCode|title)\w+ = |wrapMethodOnce\(\s*(?:globalThis|findBuiltinModule)/;
+  const others = files.filter(({ path }) => !path.startsWith("src/run/globals/"));
+  expect(others.filter(({ code }) => patch.test(code)).map(({ path }) => path)).toEqual([]);
+});
+
 describe("entry modules", () => {
   const { exports, bin } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as {
     exports: Record<string, string | { default: string }>;

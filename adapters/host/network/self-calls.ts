@@ -4,7 +4,7 @@
  */
 
 import { subscribe } from "node:diagnostics_channel";
-import { Agent, type ClientRequest } from "node:http";
+import type { ClientRequest } from "node:http";
 import process from "node:process";
 import { invalid } from "../../../src/errors.ts";
 import {
@@ -14,6 +14,7 @@ import {
   checkSelfCallKey,
   signCallingRun,
 } from "../../../src/run/auth/calling-run.ts";
+import { beforeHttpRequest, interceptFetch } from "../../../src/run/globals/intercept-requests.ts";
 import { keepUndiciContext, warnOfUnpatchedUndici } from "../../../src/run/globals/outbound/keep-undici-context.ts";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import {
@@ -156,30 +157,25 @@ function mayBeShared(route: string, init: RequestInit & { readonly isUnshared?: 
 function signFetch(server: OwnServer): void {
   // The first URL of a local worker is a private port, which admits every signed request.
   const urls = server.parentPid === undefined ? server.urls : server.urls.slice(1);
-  globalThis.fetch = new Proxy(globalThis.fetch, {
-    apply(send, receiver, [input, init]: Parameters<typeof fetch>) {
-      const run = ambientRun();
-      const request = input instanceof Request ? input : undefined;
-      if (!run || findRoute(urls, request?.url ?? String(input), { allowsRoot: false }) === undefined)
-        return Reflect.apply(send, receiver, [input, init]);
-      return describeRun(run, false).then((caller) => {
-        const headers = new Headers(init?.headers ?? request?.headers);
-        if (!headers.has(callingRunHeader))
-          headers.set(callingRunHeader, signCallingRun(server.key, caller, Date.now()));
-        return send(input, { ...init, headers });
-      });
-    },
+  interceptFetch((send, input, init) => {
+    const run = ambientRun();
+    const request = input instanceof Request ? input : undefined;
+    if (!run || findRoute(urls, request?.url ?? String(input), { allowsRoot: false }) === undefined)
+      return send(input, init);
+    return describeRun(run, false).then((caller) => {
+      const headers = new Headers(init?.headers ?? request?.headers);
+      if (!headers.has(callingRunHeader)) headers.set(callingRunHeader, signCallingRun(server.key, caller, Date.now()));
+      return send(input, { ...init, headers });
+    });
   });
 }
 
 /** Covers every route of these servers, including the runs API, and clients that use `node:http` or undici. */
 function sendRuleTo(urls: readonly URL[]): void {
   const isOwn = (url: URL | null) => url !== null && urls.some((own) => isSameServer(own, url));
-  globalThis.fetch = new Proxy(globalThis.fetch, {
-    apply(send, receiver, [input, init]: Parameters<typeof fetch>) {
-      const url = URL.parse(input instanceof Request ? input.url : String(input));
-      return Reflect.apply(send, receiver, [input, isOwn(url) ? withRuleHeader(input, init) : init]);
-    },
+  interceptFetch((send, input, init) => {
+    const url = URL.parse(input instanceof Request ? input.url : String(input));
+    return send(input, isOwn(url) ? withRuleHeader(input, init) : init);
   });
   keepUndiciContext();
   warnOfUnpatchedUndici();
@@ -189,15 +185,10 @@ function sendRuleTo(urls: readonly URL[]): void {
     if (rule && isOwn(URL.parse(String(request.origin))) && !request.headers.includes(callingRuleHeader))
       request.addHeader(callingRuleHeader, rule.regions.join());
   });
-  const agent = Agent.prototype as unknown as { addRequest?(request: ClientRequest): void };
-  agent.addRequest &&= new Proxy(agent.addRequest, {
-    apply(addRequest, receiver, args: [ClientRequest]) {
-      const [request] = args;
-      const rule = ambientRun()?.residency;
-      if (rule && isOwn(URL.parse(`${request.protocol}//${request.getHeader("host")}`)))
-        request.setHeader(callingRuleHeader, rule.regions.join());
-      return Reflect.apply(addRequest, receiver, args);
-    },
+  beforeHttpRequest((request: ClientRequest) => {
+    const rule = ambientRun()?.residency;
+    if (rule && isOwn(URL.parse(`${request.protocol}//${request.getHeader("host")}`)))
+      request.setHeader(callingRuleHeader, rule.regions.join());
   });
 }
 

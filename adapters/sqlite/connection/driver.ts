@@ -2,6 +2,8 @@
 import process from "node:process";
 import type { DatabaseSync } from "node:sqlite";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { hideWarnings } from "../../../src/run/globals/hide-warnings.ts";
+import { readProperty } from "../../../src/util/read-property.ts";
 
 export type SqlValue = string | number | null | Uint8Array;
 export type Row = Record<string, SqlValue>;
@@ -55,12 +57,10 @@ function nodeStatement<R>(db: DatabaseSync, sql: string): Statement<R> {
  * filtered, and only during this synchronous call.
  */
 function nodeSqlite(): typeof import("node:sqlite") {
-  const emitWarning = process.emitWarning;
-  process.emitWarning = ((warning: string | Error, ...rest: unknown[]) => {
-    const type = typeof rest[0] === "object" && rest[0] !== null ? (rest[0] as { type?: unknown }).type : rest[0];
-    if (type === "ExperimentalWarning" && String(warning).includes("SQLite")) return;
-    Reflect.apply(emitWarning, process, [warning, ...rest]);
-  }) as typeof emitWarning;
+  const restore = hideWarnings(
+    (warning, options) =>
+      (readProperty(options, "type") ?? options) === "ExperimentalWarning" && String(warning).includes("SQLite"),
+  );
   try {
     const module = process.getBuiltinModule("node:sqlite");
     if (!module)
@@ -70,7 +70,7 @@ function nodeSqlite(): typeof import("node:sqlite") {
       );
     return module;
   } finally {
-    process.emitWarning = emitWarning;
+    restore();
   }
 }
 

@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { messagesReducer } from "../../../src/engine/graph/state/messages-channel.ts";
 import { ephemeral } from "../../../src/engine/graph/state/specialized-channels.ts";
+import { Command, MemorySaver, repeatable, workflow } from "../../../src/mod.ts";
 import { root } from "../../support/imports.ts";
 import { loadPublicApi } from "./checkout.ts";
 
@@ -23,4 +24,21 @@ test("assigns message IDs in a channel that was defined by another copy of the p
     .addEdge(api.START, "reply")
     .compile();
   expect(await graph.invoke({})).toEqual({ messages: [{ id: expect.any(String) }] });
+});
+
+test("gives the bodies of both copies their values, with one set of patches", async () => {
+  const patches: unknown[][] = [];
+  for (const copy of [api, { workflow, MemorySaver, Command }, api] as (typeof api)[]) {
+    const [own, real] = [new Set<string>(), new Set<number>()];
+    const flow = copy.workflow({ name: "flow", checkpointer: new copy.MemorySaver() }, (_: string, ctx) => {
+      own.add([Date.now(), Math.random(), crypto.randomUUID()].join());
+      real.add(repeatable(Math.random)).add(api.repeatable(Math.random));
+      return ctx.interrupt("ok?");
+    });
+    await flow.invoke("", { threadId: "t" });
+    await flow.invoke(new copy.Command({ resume: "yes" }), { threadId: "t" });
+    expect([own.size, real.size]).toEqual([1, 4]);
+    patches.push([Math.random, fetch, Object.getOwnPropertyDescriptor(globalThis, "Date")]);
+  }
+  expect(patches).toEqual([patches[0], patches[0], patches[0]]);
 });

@@ -85,7 +85,7 @@ describe("app.checkDeploy", () => {
     expect(await site.check(define("bill"), {}, { store })).toMatchObject({
       ok: false,
       runs: 7,
-      unchecked: 2,
+      unchecked: 1,
       groups: expect.arrayContaining([
         expect.objectContaining({
           cause: 'new task "bill"',
@@ -93,13 +93,22 @@ describe("app.checkDeploy", () => {
           count: 4,
           examples: ["late1", "late2", "late3"],
         }),
-        expect.objectContaining({ cause: "same wait", ok: true, examples: ["early"] }),
+        expect.objectContaining({ cause: "same wait", ok: true, examples: ["early", "memory"] }),
         expect.objectContaining({ cause: 'waits inside task "review"', ok: true }),
-        expect.objectContaining({ cause: "writes outside a task", ok: true }),
       ]),
     });
     expect(site.effects).toEqual([]);
     expect([...methods].filter((name) => !/^(get|head|list|identity|namespaces)/.test(name))).toEqual([]);
+  });
+
+  test("stops at a node's write to ctx.store", async () => {
+    const node = oneNode("remember", async (ctx) => {
+      await ctx.task("load", () => 1);
+      await ctx.store.put(["visits"], "last", {}).catch(() => ctx.task("report", () => {}));
+      await wait(ctx, "");
+    });
+    const site = await siteWith({ flow: node });
+    expect(await site.findings({ flow: node })).toEqual(["unchecked 1: writes outside a task"]);
   });
 
   const steps =

@@ -1,0 +1,13 @@
+import { findBuiltinModule } from "../../util/optional-runtime-apis.ts";
+
+/** Drops the runtime's warnings that `isHidden` selects by the arguments of `emitWarning`. Returns a function that ends this. */
+export function hideWarnings(isHidden: (...args: unknown[]) => boolean): () => void {
+  const host = findBuiltinModule<{ emitWarning(...args: unknown[]): void }>("node:process")!;
+  const { emitWarning } = host;
+  host.emitWarning = (...args) => {
+    if (!isHidden(...args)) Reflect.apply(emitWarning, host, args);
+  };
+  return () => {
+    host.emitWarning = emitWarning;
+  };
+}
