@@ -8,8 +8,9 @@ import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { AgentmaticError } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
+import { interceptExit } from "../../src/run/globals/intercept-exit.ts";
+import { countSignalListeners, startCountingSignalListeners } from "../../src/run/globals/signal-listeners.ts";
 import type { AppLifecycle } from "./app-lifecycle.ts";
-import { countSignalListeners, type DenoProcess } from "./deno-signal-listeners.ts";
 import { HostRequests } from "./host-requests.ts";
 
 export interface HostedApp {
@@ -29,7 +30,10 @@ const pollMs = 50;
 
 /** On `globalThis`, because each bundle or reload may have its own copy of this module. */
 const shutdownKey = Symbol.for("agentmatic.shutdown");
-const globals = globalThis as { Deno?: DenoProcess; [shutdownKey]?: ProcessShutdown };
+const globals = globalThis as { [shutdownKey]?: ProcessShutdown };
+
+// A host may add its own listeners before it calls `bootApp`.
+startCountingSignalListeners();
 
 /** A later app of the same name replaces the earlier one. */
 export function drainOnSignals(app: HostedApp): void {
@@ -112,26 +116,16 @@ class ProcessShutdown {
  * a Deno server with `Deno.exit`. This postpones such a call. An exit that reports a failure still happens at once.
  */
 function deferExit(signal: StopSignal) {
-  const [original, denoExit] = [process.exit, globals.Deno?.exit];
   const { promise: requested, resolve } = Promise.withResolvers<void>();
-  const deferred = {
-    requested,
-    isRequested: false,
-    code: undefined as number | undefined,
-    restore: () => {
-      process.exit = original;
-      if (denoExit) globals.Deno!.exit = denoExit;
-    },
-  };
-  process.exit = ((code = process.exitCode) => {
+  const restore = interceptExit((code = process.exitCode) => {
     if (code && code !== exitCodeFor(signal)) {
-      deferred.restore();
+      restore();
       process.exit(code);
     }
     Object.assign(deferred, { isRequested: true, code: code ?? undefined });
     resolve();
-  }) as typeof process.exit;
-  if (denoExit) globals.Deno!.exit = process.exit;
+  });
+  const deferred = { requested, isRequested: false, code: undefined as number | undefined, restore };
   return deferred;
 }
 
