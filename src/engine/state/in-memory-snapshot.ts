@@ -1,7 +1,7 @@
 /** The in-memory state of a graph between supersteps. `checkpoint-builder.ts` converts it to and from checkpoints. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { runErrorValue } from "../../run/errors/serialize-error-cause.ts";
+import { runErrorValue } from "../../run/errors/run-error-value.ts";
 import type { CheckpointBody, SendTask } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import type { RunFinish } from "../../storage/checkpoint/saver.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";

@@ -1,8 +1,8 @@
 /** Carries what a node threw to the run's caller, through the store and over the network. */
 
-import { AgentmaticError, type ErrorCause, type ErrorValue, errorValue, isErrorCode } from "../../errors.ts";
+import { AgentmaticError, type ErrorCause, type ErrorValue, isErrorCode } from "../../errors.ts";
 import { removeLikelyKeys } from "../../util/client-keys.ts";
-import { decodeThrown, encodeThrown, maxEncodedChars } from "./copy/encode-thrown.ts";
+import { decodeThrown } from "./copy/decode-thrown.ts";
 
 /** A longer chain of causes is cut in the middle, keeping its outermost and innermost errors. */
 export const maxCauses = 8;
@@ -10,16 +10,6 @@ const maxVisitedCauses = 256;
 const maxFrames = 12;
 const maxMessageChars = 2_000;
 const maxLineChars = 400;
-
-/**
- * Serializes the error that ended a run. The cause is included only if graph code threw it, because the errors of
- * store drivers may contain connection details.
- */
-export function runErrorValue(error: AgentmaticError): ErrorValue {
-  const isFromGraph = error.code === "NodeFailed" || error.code === "InvalidGraph" || "node" in error.details;
-  const cause = isFromGraph ? serializeWithFields(error.cause) : undefined;
-  return cause ? { ...errorValue(error), cause } : errorValue(error);
-}
 
 /** Rebuilds a run's error. Its `cause` is `original` if the run executed in this process, and otherwise a copy. */
 export function fromRunErrorValue(
@@ -78,17 +68,8 @@ export function serializeCause(thrown: unknown): ErrorCause | undefined {
   return chainCauses(listCauses(thrown).map(([, fields]) => fields));
 }
 
-/** The innermost errors get the room first, because the outer ones are mostly the engine's wrappers. */
-function serializeWithFields(thrown: unknown): ErrorCause | undefined {
-  let remainingChars = maxEncodedChars;
-  return listCauses(thrown).reduceRight<ErrorCause | undefined>((cause, [value, fields]) => {
-    const encoded = encodeThrown(value, remainingChars);
-    remainingChars -= encoded?.length ?? 0;
-    return { ...fields, ...(encoded && { encoded }), ...(cause && { cause }) };
-  }, undefined);
-}
-
-function listCauses(thrown: unknown): [value: unknown, fields: ErrorCause][] {
+/** Lists a thrown value and its causes, outermost first, each with its description. */
+export function listCauses(thrown: unknown): [value: unknown, fields: ErrorCause][] {
   const causes = new Map<unknown, ErrorCause>();
   try {
     for (let next = thrown; next !== undefined && next !== null; next = (next as Error).cause) {

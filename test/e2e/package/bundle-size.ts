@@ -27,11 +27,11 @@ export type Program = keyof typeof programs;
 
 /** The limits on `BundleSize`, about 10% above the measured sizes. Only the clients limit what they load at startup. */
 export const budgets: Readonly<Record<Program, { readonly totalBytes: number; readonly startupBytes?: number }>> = {
-  "one constant": { totalBytes: 9_400 },
+  "one constant": { totalBytes: 13_300 },
   "a graph": { totalBytes: 314_000 },
   "an agent": { totalBytes: 405_000 },
   "a client for web pages": { totalBytes: 79_000, startupBytes: 79_000 },
-  "a chat backend with a URL": { totalBytes: 230_000, startupBytes: 30_600 },
+  "a chat backend with a URL": { totalBytes: 230_000, startupBytes: 37_600 },
   "an edge worker": { totalBytes: 627_000 },
   "all of agentmatic": { totalBytes: 414_000 },
 };

@@ -6,7 +6,8 @@ import { unwrapNodeError } from "../../../src/engine/policy/error-classification
 import type { ErrorValue } from "../../../src/errors.ts";
 import { Agent, AgentmaticError, Command, MemorySaver, tool, workflow } from "../../../src/mod.ts";
 import { maxEncodedChars } from "../../../src/run/errors/copy/encode-thrown.ts";
-import { fromRunErrorValue, runErrorValue, withoutStacks } from "../../../src/run/errors/serialize-error-cause.ts";
+import { runErrorValue } from "../../../src/run/errors/run-error-value.ts";
+import { fromRunErrorValue, withoutStacks } from "../../../src/run/errors/serialize-error-cause.ts";
 import { errorFromWire, errorToWire } from "../../../src/server/rpc/conversion/common-proto-messages.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { inApp } from "../../support/in-app.ts";

@@ -5,6 +5,7 @@ import { isCredential, isPublicName } from "../../../util/credential-names.ts";
 import { readExactNumber } from "../../../util/exact-number.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import { isObject, isPlainObject } from "../../request/field-validators.ts";
+import { errorTag } from "./restore-error.ts";
 
 type Fields = Record<string, unknown>;
 
@@ -17,8 +18,6 @@ export interface CopyBudget {
   readonly environmentKeys: readonly string[];
 }
 
-/** The only key of an object that stands for an error. */
-const errorTag = "agentmatic.error";
 const maxMemberChars = 65_536;
 const maxTotalChars = 1_048_576;
 /** Text of this length is kept although the total is used up, so that no error loses its `code`. */
@@ -138,17 +137,6 @@ export class ErrorDataCopier {
   }
 }
 
-/** Reverses `copyMember`. The result shares no object with `value`. */
-export function restoreMember(name: string, value: unknown, restoreError: (stored: never) => Error): unknown {
-  if (Array.isArray(value)) return value.map((item) => restoreMember("", item, restoreError));
-  if (!isPlainObject(value)) return value;
-  if (Object.hasOwn(value, errorTag)) return restoreError(value[errorTag] as never);
-  const fields = Object.fromEntries(
-    Object.entries(value).map(([key, item]) => [key, restoreMember(key, item, restoreError)]),
-  );
-  return name === "headers" ? addHeaderMethods(fields) : fields;
-}
-
 /** A request keeps its objects without any value, so that reading `config.headers.accept` does not throw. */
 export function copyShape(value: object): object {
   if (Array.isArray(value)) return [];
@@ -172,14 +160,6 @@ function isSecret(name: string, value: unknown): boolean {
 function listHeaders(headers: object): [string, unknown][] {
   const entries = headers instanceof Headers ? [...headers] : Object.entries(headers);
   return entries.filter(([name]) => /idempotency/i.test(name) || !(keyName.test(name) || /auth$/i.test(name)));
-}
-
-/** Adds the `get` and `has` that the headers of `fetch` and axios have. */
-function addHeaderMethods(headers: Fields): Fields {
-  const has = (name: string) => Object.hasOwn(headers, name.toLowerCase());
-  const methods: Fields = { has, get: (name: string) => (has(name) ? headers[name.toLowerCase()] : undefined) };
-  // A prototype or a hidden property would keep the headers, and with them the error, out of state and outputs.
-  return new Proxy(headers, { get: (target, name: string) => (name in target ? target[name] : methods[name]) });
 }
 
 function keepNull(value: unknown): null | undefined {

@@ -3,42 +3,14 @@
  * its methods nor the request that an HTTP client has attached.
  */
 
-import { AgentmaticError, type ErrorCode } from "../../../errors.ts";
+import { AgentmaticError } from "../../../errors.ts";
 import { removeLikelyKeys } from "../../../util/client-keys.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import { findHttpStatuses } from "../http-status.ts";
-import {
-  findBuiltInClassName,
-  listSubclassPrototypes,
-  restoreClasses,
-  type StoredClasses,
-  simpleClasses,
-  storeClasses,
-  suppressedClass,
-} from "./error-classes.ts";
-import { type CopyBudget, createCopyBudget, ErrorDataCopier, maxNestedErrors, restoreMember } from "./error-data.ts";
+import { findBuiltInClassName, listSubclassPrototypes, storeClasses, suppressedClass } from "./error-classes.ts";
+import { type CopyBudget, createCopyBudget, ErrorDataCopier, maxNestedErrors } from "./error-data.ts";
+import { recordsByError, type StoredError, type StoredThrown } from "./restore-error.ts";
 import { selectHttpFields } from "./stored-response.ts";
-
-export interface StoredError extends StoredClasses {
-  /** The built-in class that the error extends, or `AgentmaticError`. */
-  readonly class: string;
-  readonly name: string;
-  readonly message: string;
-  /** Before release 0.7, these are only primitives and the HTTP response. */
-  readonly fields: Readonly<Record<string, unknown>>;
-  readonly cause?: StoredThrown;
-  readonly errors?: readonly StoredThrown[];
-  /** Set if the error has lost data, or before release 0.7 its class. */
-  readonly isPartial?: true;
-}
-
-export type StoredThrown = { readonly error: StoredError } | { readonly value: unknown };
-
-/** The records of replayed errors. Copying such an error again would apply this process's redaction to what an earlier one has acted on. */
-export const recordsByError: WeakMap<object, StoredError> = new WeakMap();
-
-/** The restored errors that lack data or a class of their originals. */
-export const partialErrors: WeakSet<object> = new WeakSet();
 
 export function storeError(error: Error, budget: CopyBudget = createCopyBudget()): StoredError {
   const record = recordsByError.get(error);
@@ -74,27 +46,6 @@ export function storeThrown(thrown: unknown, budget: CopyBudget = createCopyBudg
   return { value: copyValue(thrown, copier) };
 }
 
-export function restoreError(stored: StoredError): Error {
-  const error = createError(stored);
-  const define = (key: string, value: unknown, enumerable: boolean) =>
-    Object.defineProperty(error, key, { value, enumerable, writable: true, configurable: true });
-  restoreClasses(error, stored);
-  if (error.name !== stored.name) define("name", stored.name, false);
-  if (stored.cause) define("cause", restoreThrown(stored.cause), false);
-  for (const [key, value] of Object.entries(stored.fields)) define(key, restoreMember(key, value, restoreError), true);
-  if (stored.isPartial) partialErrors.add(error);
-  // The stack of the replay would be misleading.
-  define("stack", `${stored.name}: ${stored.message}`, false);
-  return error;
-}
-
-/** Restores the stored error of a call, which `replaceByStoredForm` then delivers exactly as it is stored. */
-export function restoreCallError(stored: StoredError): Error {
-  const error = restoreError(stored);
-  recordsByError.set(error, stored);
-  return error;
-}
-
 /** An object with a message serves as an error, so it keeps its fields even if it is an instance. Any other instance may be a client. */
 function copyValue(value: unknown, copier: ErrorDataCopier): unknown {
   if (value instanceof Error || typeof readProperty(value, "message") !== "string") return copier.copyMember("", value);
@@ -127,17 +78,4 @@ function listFieldNames(error: Error): string[] {
   const isStoredApart = (name: string) =>
     name === "stack" || name === "cause" || (name === "errors" && error instanceof AggregateError);
   return [...new Set([...Object.keys(error), "issues", ...getters])].filter((name) => !isStoredApart(name));
-}
-
-function createError({ class: className, name, message, fields, errors = [] }: StoredError): Error {
-  if (className === "AgentmaticError") return new AgentmaticError(fields.code as ErrorCode, message);
-  if (className === "AggregateError") return new AggregateError(errors.map(restoreThrown), message);
-  if (className === suppressedClass?.name)
-    return new suppressedClass(restoreThrown(errors[0]!), restoreThrown(errors[1]!), message);
-  if (className === "DOMException") return new DOMException(message, name);
-  return new (simpleClasses.find((type) => type.name === className) ?? Error)(message);
-}
-
-export function restoreThrown(stored: StoredThrown): unknown {
-  return "error" in stored ? restoreError(stored.error) : restoreMember("", stored.value, restoreError);
 }

@@ -1,12 +1,8 @@
 import { expect, test } from "vitest";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import type { RunView } from "../../../../src/run/api/runs-api.ts";
-import {
-  flattenCauses,
-  originOf,
-  runErrorValue,
-  serializeCause,
-} from "../../../../src/run/errors/serialize-error-cause.ts";
+import { runErrorValue } from "../../../../src/run/errors/run-error-value.ts";
+import { flattenCauses, originOf, serializeCause } from "../../../../src/run/errors/serialize-error-cause.ts";
 import { redactRun } from "../../../../src/run/residency/cross-zone/redacted-runs-api.ts";
 
 test("with a checkpointer, the cause is the original error and a copy is stored", async () => {

@@ -6,7 +6,8 @@ import { z } from "zod";
 import { z as z3 } from "zod/v3";
 import { retryable } from "../../../../../src/engine/policy/retry.ts";
 import { AgentmaticError } from "../../../../../src/errors.ts";
-import { restoreError, storeError } from "../../../../../src/run/errors/copy/store-error.ts";
+import { restoreError } from "../../../../../src/run/errors/copy/restore-error.ts";
+import { storeError } from "../../../../../src/run/errors/copy/store-error.ts";
 import { type Program, TestThread } from "../../replay/test-thread.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: each row reads the members of another class

@@ -4,7 +4,8 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { decodeFailure } from "../../../../../src/engine/records/calls/failure-tracker.ts";
 import { isPartialError, replaceByStoredForm } from "../../../../../src/engine/records/calls/stored-error.ts";
-import { restoreError, storeError } from "../../../../../src/run/errors/copy/store-error.ts";
+import { restoreError } from "../../../../../src/run/errors/copy/restore-error.ts";
+import { storeError } from "../../../../../src/run/errors/copy/store-error.ts";
 import { decodeValue, encodeJson, encodeValue } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
 
 const secret = "madeUpCredential";

@@ -1,6 +1,7 @@
 import { Readable } from "node:stream";
 import { expect, test } from "vitest";
-import { restoreError, storeError } from "../../../../../src/run/errors/copy/store-error.ts";
+import { restoreError } from "../../../../../src/run/errors/copy/restore-error.ts";
+import { storeError } from "../../../../../src/run/errors/copy/store-error.ts";
 
 const fieldsWith = (response: object) => storeError(Object.assign(new Error("no"), { response })).fields;
 

@@ -1,0 +1,28 @@
+import { isPlainObject } from "../../request/field-validators.ts";
+import { restoreThrown, type StoredThrown } from "./restore-error.ts";
+
+/** The only key of an object that stands for a value that JSON lacks. */
+export const valueTag = "agentmatic.value";
+const decoders: Readonly<Record<string, (text: string) => unknown>> = {
+  bigint: BigInt,
+  number: Number,
+  date: (text) => new Date(Number(text)),
+};
+
+/** Reverses `encodeThrown`. Returns undefined if the text is malformed. */
+export function decodeThrown(encoded: string, message: string): unknown {
+  try {
+    const stored = fromJson(JSON.parse(encoded)) as StoredThrown;
+    return restoreThrown("error" in stored ? { error: { ...stored.error, message } } : stored);
+  } catch {
+    return undefined;
+  }
+}
+
+/** A reviver of `JSON.parse` would delete the fields that are undefined. */
+function fromJson(value: unknown): unknown {
+  if (Array.isArray(value)) return value.map(fromJson);
+  if (!isPlainObject(value)) return value;
+  if (Array.isArray(value[valueTag])) return decoders[value[valueTag][0]]?.(value[valueTag][1]);
+  return Object.fromEntries(Object.entries(value).map(([key, item]) => [key, fromJson(item)]));
+}
