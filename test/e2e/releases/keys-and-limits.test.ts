@@ -140,6 +140,26 @@ test.each(kinds)("after a rollback, a %s run that waits in a line needs this rel
   expect(site.log).toEqual(inTurn("holder", "waiting").map((line) => `${line} on current`));
 });
 
+test("after a rollback, cancelling its placeholder frees the key of a run that the previous release cannot finish", async () => {
+  const site = createSite();
+  await (await site.start(previous)).close();
+  const app = await site.start(current);
+  await site.submitAndPause(app, "keyed", "stranded");
+  await app.close();
+
+  const {
+    runs,
+    graphs: { keyed },
+  } = await site.start(previous);
+  await expect(keyed.submit({ id: "stranded", waits: true }, { runId: "stranded" })).rejects.toEqual(
+    errorWith("AlreadyExists"),
+  );
+  const blocked = await keyed.submit({ id: "old" });
+  await runs.cancel((await runs.get(blocked.id)).waiting!.blockedBy![0]!.runId);
+  await blocked.result();
+  expect(site.spans()).toEqual(["begin stranded", ...inTurn("old")]);
+});
+
 test("the write that admits a run also keeps it from the previous release", async () => {
   const site = createSite();
   const app = await site.start(current);

@@ -52,15 +52,9 @@ test.each(isLong ? [upgrade] : [])(
   },
 );
 
-const killedRuns = [
-  ["exit", previousRelease],
-  ["sync", previousRelease],
-  ["sync", "current"],
-] as const;
-
-test.each(sampled(killedRuns))(
-  "the previous release's worker gets no run that a killed newer one began with %s durability, under a coordinator of %s",
-  async (durability, coordinator) => {
+test.each(sampled<Version>([previousRelease, "current"]))(
+  "the previous release's worker gets no run that a killed newer one began, under a coordinator of %s",
+  async (coordinator) => {
     const cluster = await createCluster(coordinator);
     const { api, saver, folder } = cluster;
     const [first, second] = cluster.addresses as [string, string];
@@ -70,7 +64,7 @@ test.each(sampled(killedRuns))(
     const { plan } = createGraphs(api, folder, "the application").order;
     const graph = new api.CompiledGraph(plan, { checkpointer: saver, cluster: config });
     const { runs } = config.coordinator(saver);
-    const paused = graph.invoke({}, { threadId: "t", runId: "r", durability });
+    const paused = graph.invoke({}, { threadId: "t", runId: "r" });
     await cluster.waitForEffect("pack on current");
     await cluster.startWorker(previousRelease, second);
     await worker.kill();

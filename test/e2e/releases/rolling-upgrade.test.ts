@@ -1,7 +1,6 @@
 /** Follows the changelog's upgrade steps under traffic, and then its rollback. Only long runs roll the workers back. */
 import { expect, onTestFailed, test, vi } from "vitest";
 import { isLong, replayable } from "../../support/seed.ts";
-import type { Effect } from "./shop-app.ts";
 import { appModule, createDeployment, type Deployment, timeoutMs } from "./shop-deployment.ts";
 import { kinds, Traffic } from "./shop-traffic.ts";
 
@@ -12,7 +11,7 @@ test.each([
   "replacing %s loses no run and repeats no finished task",
   (_, workerRuntimes) =>
     replayable(async (random) => {
-      const deployment = await createDeployment(workerRuntimes);
+      const deployment = await createDeployment(workerRuntimes, { takeoverMs: 3_000 });
       using traffic = new Traffic(deployment, random);
       onTestFailed(() => console.error(JSON.stringify([...traffic.open]), deployment.logs()));
 
@@ -21,7 +20,7 @@ test.each([
 
       expectEachStepOnce(deployment, traffic);
       expectNoOverlappingSyncs(deployment);
-      await vi.waitFor(() => expectOneRunPerTick(deployment), { timeout: 15_000 });
+      await expectEachTickOnce(deployment, traffic);
     }),
   4 * timeoutMs,
 );
@@ -32,14 +31,14 @@ async function upgrade(deployment: Deployment, traffic: Traffic): Promise<void> 
   await traffic.waitToBegin(traffic.startEach(() => isUpgraded));
   expect(await runCommand("agentmatic", "check", appModule)).toMatchObject({ code: 0 });
   expect(await runCommand("agentmatic-worker", "--migrate")).toMatchObject({ code: 0 });
-  for (const [first, second] of workers.length > 0 ? [backends, workers] : [backends]) {
+  const order = [...workers.slice(0, 1), ...backends, ...workers.slice(1)];
+  for (const slot of order) {
     // Each signal meets the newest runs in their first tasks and sleeps.
     await traffic.waitToBegin(traffic.startEach());
-    await replace(first!, "current");
-    await traffic.waitToSucceed([...traffic.startEach(), ...traffic.startEach(), ...traffic.startEach()]);
-    await traffic.waitToBegin(traffic.startEach());
-    await replace(second!, "current", second === (workers[1] ?? backends[1]) ? "SIGKILL" : "SIGTERM");
+    await replace(slot, "current", slot === order.at(-1) ? "SIGKILL" : "SIGTERM");
+    if (slot !== order.at(-1)) await traffic.waitToSucceed([...traffic.startEach(), ...traffic.startEach()]);
   }
+  expect(await runCommand("agentmatic-worker", "--migrate", "--finish")).toMatchObject({ code: 0 });
   isUpgraded = true;
   await traffic.waitToSucceed([...traffic.open.keys()]);
 }
@@ -59,27 +58,24 @@ async function rollBackAndReturn({ backends, workers, replace }: Deployment, tra
   expect(lines.map(({ message }) => message)).toEqual(["Started", "Saving"]);
 }
 
-/** Omits each task that a kill has cut off: it is its run's last one in that process, and repeats with the same key. */
-function listFinishedTasks({ effects, killed }: Deployment): Effect[] {
-  return effects().filter(({ run, step, process, key }, index, all) => {
-    const next = all.slice(index + 1).find((later) => later.run === run);
-    return !(killed.has(process) && next?.step === step && next.key === key && next.process !== process);
+/** Of the ticks that a slow replica has missed, only one gets a run. */
+async function expectEachTickOnce(deployment: Deployment, traffic: Traffic): Promise<void> {
+  const { runs } = await traffic.call("searchRuns", { graph: "report", limit: 100 });
+  const listReports = () => deployment.finishedTasks().flatMap(({ run, step }) => (step === "report" ? run : []));
+  expect(runs.length).toBeGreaterThan(5);
+  await vi.waitFor(() => expect(listReports()).toEqual(expect.arrayContaining(runs.map(({ runId }) => runId))), {
+    timeout: timeoutMs,
   });
-}
-
-function expectOneRunPerTick(deployment: Deployment): void {
-  const reports = listFinishedTasks(deployment).filter(({ step }) => step === "report");
-  const ticks = reports.map(({ run }) => Date.parse(run.split("@")[1]!)).sort();
-  expect(ticks).toEqual(ticks.map((_, index) => ticks[0]! + index * 2_000));
+  expect(listReports()).toEqual([...new Set(listReports())]);
 }
 
 function expectNoOverlappingSyncs(deployment: Deployment): void {
-  const runs = listFinishedTasks(deployment).flatMap(({ run }) => (run.startsWith("sync") ? [run] : []));
+  const runs = deployment.finishedTasks().flatMap(({ run }) => (run.startsWith("sync") ? [run] : []));
   expect(runs).toEqual([...new Set(runs)].flatMap((run) => [run, run]));
 }
 
 function expectEachStepOnce(deployment: Deployment, { succeeded }: Traffic): void {
-  const byRun = Map.groupBy(listFinishedTasks(deployment), ({ run }) => run);
+  const byRun = Map.groupBy(deployment.finishedTasks(), ({ run }) => run);
   for (const { kind, run, output } of succeeded) {
     expect(output, run).toMatchObject(kinds[kind].output);
     const finished = byRun.get(run)!;

@@ -16,7 +16,7 @@ export interface Effect {
   atMs: number;
 }
 
-const { CHECKOUT = "", EFFECTS = "", LABEL = "" } = process.env;
+const { CHECKOUT = "", EFFECTS = "", LABEL = "", TAKEOVER_MS } = process.env;
 const { exports } = JSON.parse(readFileSync(join(CHECKOUT, "deno.json"), "utf8"));
 const load = (entry: string) => import(pathToFileURL(join(CHECKOUT, exports[entry])).href);
 const api: PublicApi = { ...(await load(".")), ...(await load("./testing")) };
@@ -91,8 +91,21 @@ const sync = api.workflow({ name: "sync", concurrency: 1 }, async (run: string, 
   await task(ctx, run, "write"),
 ]);
 
+const transfer = api.workflow(
+  { name: "transfer", key: (run: string) => run[0]!, concurrency: 2 },
+  async (run: string, ctx) => {
+    await task(ctx, run, "debit");
+    // Either release may fire the timer.
+    if (run.endsWith("1") || run.endsWith("5")) await ctx.sleep(1_000);
+    await task(ctx, run, "credit");
+  },
+);
+
 const report = api.workflow({ name: "report", schedule: { cron: "*/2 * * * * *" } }, (_: object, ctx) =>
   task(ctx, ctx.runId, "report"),
 );
 
-export const app = createApp({ graphs: { order, parcel, agent, job, sync, report } });
+export const app = createApp({
+  graphs: { order, parcel, agent, job, sync, transfer, report },
+  ...(TAKEOVER_MS && { takeoverMs: Number(TAKEOVER_MS) }),
+});

@@ -26,7 +26,10 @@ interface Slot {
 }
 
 /** Starts two backends and the given workers with the previous release. */
-export async function createDeployment(workerRuntimes: readonly RuntimeName[]) {
+export async function createDeployment(
+  workerRuntimes: readonly RuntimeName[],
+  { takeoverMs }: { takeoverMs?: number } = {},
+) {
   const folder = createProject({ effects: "" });
   const addresses = await freeAddresses(2 + workerRuntimes.length);
   const slots: Slot[] = addresses.map((address, index) => ({ address, runtime: workerRuntimes[index - 2] }));
@@ -36,6 +39,7 @@ export async function createDeployment(workerRuntimes: readonly RuntimeName[]) {
     AGENTMATIC_REGION: "eu-west-1",
     AGENTMATIC_STORE_REGION: "eu-west-1",
     EFFECTS: join(folder, "effects"),
+    TAKEOVER_MS: takeoverMs?.toString(),
   };
   const children = new Map<string, Child>();
   const killed = new Set<string>();
@@ -60,12 +64,17 @@ export async function createDeployment(workerRuntimes: readonly RuntimeName[]) {
     await child.line(/listening on/, { timeoutMs });
   }
 
+  const effects = (): Effect[] =>
+    readFileSync(settings.EFFECTS, "utf8")
+      .split("\n")
+      .slice(0, -1)
+      .map((line) => JSON.parse(line));
+
   await Promise.all(workers.map((slot) => startSlot(slot, "previous")));
   await Promise.all(backends.map((slot) => startSlot(slot, "previous")));
   return {
     backends,
     workers,
-    killed,
     async replace(slot: Slot, version: Version, signal: "SIGTERM" | "SIGKILL" = "SIGTERM"): Promise<void> {
       if (signal === "SIGKILL") killed.add(slot.label!);
       slot.child!.signal(signal);
@@ -79,11 +88,13 @@ export async function createDeployment(workerRuntimes: readonly RuntimeName[]) {
         env: { ...settings, CHECKOUT: root },
         timeoutMs,
       }),
-    effects: (): Effect[] =>
-      readFileSync(settings.EFFECTS, "utf8")
-        .split("\n")
-        .slice(0, -1)
-        .map((line) => JSON.parse(line)),
+    effects,
+    /** Omits each task that a kill has cut off: it is its run's last one in that process, and repeats with the same key. */
+    finishedTasks: () =>
+      effects().filter(({ run, step, process, key }, index, all) => {
+        const next = all.slice(index + 1).find((later) => later.run === run);
+        return !(killed.has(process) && next?.step === step && next.key === key && next.process !== process);
+      }),
     logs: () => [...children].map(([label, { output }]) => `--- ${label}\n${output.slice(-2_000)}`).join("\n"),
   };
 }

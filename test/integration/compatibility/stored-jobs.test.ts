@@ -19,7 +19,7 @@ test("a stored permit goes first, and a stored delay, parked run and missed tick
   expect([worked[0], worked.slice(1).sort()]).toEqual(["holder", ["delayed", "parked", "tick"]]);
 });
 
-test("a stored pause keeps its permit, its submission is not repeated, and a stored key has the same thread", async () => {
+test("a stored pause keeps its permit, its submission is not repeated, and a stored key takes new runs", async () => {
   const path = join(createProject({}), "store.db");
   await writeFile(path, gunzipSync(await readFile(join(import.meta.dirname, "../../fixtures/keyed-jobs/store.db.gz"))));
   const worked: string[] = [];
@@ -32,7 +32,6 @@ test("a stored pause keeps its permit, its submission is not repeated, and a sto
   await app.graphs.call.run("holder").signal("hung up");
   await app.graphs.call.run("parked").result();
   expect(worked).toEqual(["submitted", "holder", "parked"]);
-  await app.graphs.notify.submit("later", { tenant: "acme" });
-  const [later, stored, ...others] = (await app.runs.searchRuns({ graph: "notify" })).runs;
-  expect([later!.threadId, others]).toEqual([stored!.threadId, []]);
+  await (await app.graphs.notify.submit("later", { tenant: "acme", delayMs: 0 })).result();
+  expect(worked.at(-1)).toBe("later");
 });

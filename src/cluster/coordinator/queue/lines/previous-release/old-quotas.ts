@@ -51,6 +51,10 @@ export class OldQuotas {
     return !(await this.#hasRoom(await this.#read(spec, place), spec, place, isMixed));
   }
 
+  async listHolders(spec: SpecSummary, place: Place): Promise<string[]> {
+    return [...(await this.#read(spec, place)).permits.keys()];
+  }
+
   async release(spec: SpecSummary, place: Place): Promise<void> {
     await this.#change(spec, place, async ({ permits }) => permits.delete(holderOf(spec, place)));
   }

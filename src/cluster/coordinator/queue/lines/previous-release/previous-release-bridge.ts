@@ -99,6 +99,12 @@ export class PreviousReleaseBridge {
     return (await this.#readMode(spec)) === "none" ? [] : await this.#threads.listUnfinished(formerId);
   }
 
+  /** Returns the IDs of the runs for which `take` may have refused the line's holder. */
+  async listBlockers(spec: SpecSummary, place: Place): Promise<string[]> {
+    if (!place.isKey) return await this.#quotas.listHolders(spec, place);
+    return (await this.listKeyRuns(spec, place)).slice(0, 1).map((run) => run.spec.runId);
+  }
+
   /** A wake-up or answer that release 0.7 has admitted and handed over inherits no places. Its worker names the limit's. */
   async restoreKeyPlace(record: RunRecord): Promise<RunRecord> {
     const { saver, ports } = this.#options;
