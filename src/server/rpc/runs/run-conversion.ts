@@ -174,11 +174,10 @@ export function answerFromWire({ subject, caller, user, at }: wire.RunAnswer): R
   };
 }
 
-type WireScope = Pick<wire.GetRequest, "follow" | "followOnlyWaits" | "oneRecord">;
+type WireScope = Pick<wire.GetRequest, "followOnlyWaits" | "oneRecord">;
 
-export function scopeToWire({ records, encoded }: Pick<WaitOptions, "records" | "encoded">): WireScope {
-  const follow = records ? records === "waits" : !encoded;
-  return { follow, followOnlyWaits: records === "waits", oneRecord: records === "one" };
+export function scopeToWire({ records }: Pick<WaitOptions, "records">): WireScope {
+  return { followOnlyWaits: records === "waits", oneRecord: records === "one" };
 }
 
 export function scopeFromWire({ followOnlyWaits, oneRecord }: WireScope): Pick<WaitOptions, "records"> | undefined {
