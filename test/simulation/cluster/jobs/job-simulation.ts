@@ -114,8 +114,8 @@ export class JobSimulation {
       rows = (await api.list({ limit: 1_000 })).runs;
     });
     model.checkHistory(rows);
+    // The sweep for orphaned children dates its reminders by the system's clock.
     for (const prefix of ["line/", "inline/", "linecheck/"])
-      // The sweep for orphaned children dates its reminders by the system's clock.
       for (const { key } of await this.#store.listDocuments({ prefix, limit: 3 }))
         if (prefix !== "linecheck/" || dueTimeOf(key) < 2 * giveUpMs) sim.reportProblem(`${key} is left`);
   }
@@ -189,7 +189,12 @@ export class JobSimulation {
       if (step !== "signal") return;
       await this.sim.sleep(this.sim.between(0, 8_000));
       const name = signalName(job, index);
-      await this.#continueRun(run, (api) => api.signal({ threadId: view.threadId, name, idempotencyKey: name }));
+      // The runs API of release 0.7 cannot address a signal to one run.
+      const address = (api: Api) => ({
+        threadId: view.threadId,
+        ...(this.cluster.isThisRelease(api) && { runId: view.runId }),
+      });
+      await this.#continueRun(run, (api) => api.signal({ ...address(api), name, idempotencyKey: name }));
     });
     if (cancelAfterMs !== undefined) {
       await this.sim.sleep(cancelAfterMs);
