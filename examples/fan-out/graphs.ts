@@ -17,9 +17,7 @@ export const fingerprintBatch = workflow("fingerprint-batch", (files: string[]) 
 export const findMailings = workflow("find-mailings", async ({ batchSize }: { batchSize: number }, ctx) => {
   const batches = Map.groupBy(mailFiles, (_, index) => Math.floor(index / batchSize)).values();
   // The parent gives up its slot here. If the children take long, it is suspended and continues on any worker.
-  const results = await Promise.all(
-    [...batches].map((files) => ctx.runChild(fingerprintBatch, files, { id: files[0]! })),
-  );
+  const results = await Promise.all([...batches].map((files) => ctx.runChild(fingerprintBatch, files)));
 
   const mailsByRuntime: Record<string, number> = {};
   for (const { runtime, mails } of results) mailsByRuntime[runtime] = (mailsByRuntime[runtime] ?? 0) + mails.length;

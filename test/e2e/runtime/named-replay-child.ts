@@ -1,4 +1,5 @@
 import process from "node:process";
-import { runChecks } from "./named-replay-checks.ts";
+import { runChecks, runForgottenCallbacks } from "./named-replay-checks.ts";
 
+console.log(JSON.stringify(await runForgottenCallbacks()));
 console.log(JSON.stringify(await runChecks(Number(process.argv[2]))));

@@ -14,6 +14,7 @@ test.each(runtimes())("generated programs behave as plain code does on $name", (
     const { cmd, args } = command([join(import.meta.dirname, "named-replay-child.ts"), String(seed)]);
     const { code, output } = await run(cmd, args, { timeoutMs: 110_000 });
     expect(output).toContain(JSON.stringify(passed));
+    expect(output).toContain(JSON.stringify(["declined", "succeeded", "succeeded"]));
     expect(code).toBe(0);
   }),
 );

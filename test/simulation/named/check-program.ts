@@ -3,6 +3,8 @@
  * runtime can run it.
  */
 
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
+import { canSeeTicks } from "../../../src/engine/scope/ticks.ts";
 import { MemorySaver, type NodeRunContext, type RetryPolicy, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { encodeInput } from "../../../src/sdk/state-graph/config/validate-input.ts";
@@ -10,12 +12,15 @@ import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memor
 import type { CrashPoint } from "../../../src/testing/crash/crashing-saver.ts";
 import { type Question, ScenarioRunner } from "../../../src/testing/crash/scenario-runner.ts";
 import { type VirtualPorts, virtualPorts } from "../../../src/testing/mod.ts";
-import { type Block, generateProgram, type TaskStep } from "./generate-program.ts";
+import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
+import { type Block, generateProgram, type Style, type TaskStep } from "./generate-program.ts";
 import { type Calls, interpret, resultOf, type Scope } from "./interpret.ts";
 
 interface Expected {
   readonly output: string;
   readonly labels: ReadonlySet<string>;
+  /** The tasks that nothing awaits, with their results. */
+  readonly forgotten: ReadonlyMap<string, string>;
 }
 
 export interface Coverage {
@@ -23,6 +28,17 @@ export interface Coverage {
   crashes: number;
   /** The scenarios that answered the questions in another order than the first. */
   reorderings: number;
+  /** The scenarios without ids that have succeeded, and those that were refused. */
+  withoutIds: number;
+  refusals: number;
+  reads: number;
+  forgottenTasks: number;
+  deployChecks: number;
+}
+
+export function emptyCoverage(): Coverage {
+  const counts = { scenarios: 0, crashes: 0, reorderings: 0, withoutIds: 0, refusals: 0 };
+  return { ...counts, reads: 0, forgottenTasks: 0, deployChecks: 0 };
 }
 
 const retryPolicy = { maxAttempts: 100, initialInterval: 5, backoffFactor: 1, logWarning: false, retryOn: isOutage };
@@ -38,13 +54,14 @@ const maxAnswerOrders = 24;
 
 /** Checks every order of answers, and crashes at `crashCount` writes. Throws if the outcome differs from that of plain code. */
 export async function checkProgram(random: () => number, crashCount: number, coverage: Coverage): Promise<void> {
-  const program = generateProgram(random);
+  const style: Style = { hasIds: random() < 0.4, hasPlainIo: random() < 0.5, hasTicks: canSeeTicks };
+  const program = generateProgram(random, style);
   const expected = await runPlainly(program);
   const check = (choose: (count: number) => number, crashPoint?: CrashPoint) => {
     coverage.scenarios++;
-    const scenario = new Scenario(program, Math.floor(random() * 2 ** 30), crashPoint);
-    return scenario.check(expected, choose).catch((thrown: Error) => {
-      const context = JSON.stringify({ crashPoint, program });
+    const scenario = new Scenario(program, style, virtualPorts({ seed: Math.floor(random() * 2 ** 30) }), coverage);
+    return scenario.check(expected, choose, crashPoint).catch((thrown: Error) => {
+      const context = JSON.stringify({ crashPoint, style, program });
       throw new Error(`${thrown.message}\n${context}`, { cause: thrown });
     });
   };
@@ -73,11 +90,18 @@ export async function checkProgram(random: () => number, crashCount: number, cov
 
 async function runPlainly(program: Block): Promise<Expected> {
   const labels = new Set<string>();
+  const results = new Map<string, string>();
+  const callbacks: Promise<string>[] = [];
+  const forgotten: TaskStep[] = [];
   const calls: Calls = {
     async task({ label, failure }, input) {
       labels.add(label);
       if (failure === "declined") throw new Error(`declined ${label}`);
-      return resultOf(label, input);
+      return results.set(label, resultOf(label, input)).get(label)!;
+    },
+    forget(callback, tasks) {
+      callbacks.push(callback);
+      forgotten.push(...tasks);
     },
     wait: ({ type, label }, input) => ({ question: resultOf(label, input), signal: label, sleep: undefined })[type],
     enter: ({ body }, input) => interpret(body, input, calls),
@@ -85,14 +109,18 @@ async function runPlainly(program: Block): Promise<Expected> {
     onResult: () => undefined,
     onRace: () => undefined,
   };
-  return { output: await interpret(program, "start", calls), labels };
+  const output = await interpret(program, "start", calls);
+  await Promise.all(callbacks);
+  return { output, labels, forgotten: new Map(forgotten.map(({ label }) => [label, results.get(label)!])) };
 }
 
 class Scenario {
   readonly #program: Block;
   readonly #text: string;
   readonly #ports: VirtualPorts;
-  readonly #crashPoint: CrashPoint | undefined;
+  readonly #style: Style;
+  readonly #coverage: Coverage;
+  #crashPoint: CrashPoint | undefined;
   readonly #problems: string[] = [];
   readonly #runs: Map<
     string,
@@ -100,25 +128,28 @@ class Scenario {
   > = new Map();
   /** The tasks whose results the program has seen. */
   readonly #finished: Set<string> = new Set();
+  /** What each task that has ended has returned. */
+  readonly #results: Map<string, string> = new Map();
   readonly #attempts: Map<string, { readonly attempt: number; readonly atMs: number }> = new Map();
   readonly #answered: Set<string> = new Set();
   readonly #winners: Map<string, string> = new Map();
   readonly #inner: ReturnType<typeof workflow<{ body: Block; input: string; isInChild: boolean }, string>>;
 
-  constructor(program: Block, seed: number, crashPoint: CrashPoint | undefined) {
+  constructor(program: Block, style: Style, ports: VirtualPorts, coverage: Coverage) {
     this.#program = program;
     this.#text = JSON.stringify(program);
-    this.#ports = virtualPorts({ seed });
-    this.#crashPoint = crashPoint;
+    this.#style = style;
+    this.#ports = ports;
+    this.#coverage = coverage;
     this.#inner = workflow("inner", ({ body, input, isInChild }, ctx) => this.#run(body, input, ctx, isInChild));
   }
 
   /** Returns the number of writes. */
-  async check(expected: Expected, choose: (count: number) => number): Promise<number> {
-    const { plan } = workflow({ name: "program", retryPolicy }, (input: string, ctx) =>
-      this.#run(this.#program, input, ctx, false),
-    );
+  async check(expected: Expected, choose: (count: number) => number, crashPoint?: CrashPoint): Promise<number> {
+    const plan = this.#compile();
     const store = new MemoryStore();
+    const { random, timers } = this.#ports;
+    this.#crashPoint = crashPoint;
     const signals = [...this.#text.matchAll(/"signal","label":"(c\d+)"/g)].map(([, name]) => name!);
     const runner = new ScenarioRunner({
       plan: () => plan,
@@ -129,10 +160,20 @@ class Scenario {
       input: encodeInput(plan, "start"),
       maxSteps: plan.maxSteps,
       signals: signals.map((name) => ({ name, payload: name })),
-
+      onPause: async () => {
+        if (random.next() < 0.3) await this.#checkDeploy(store);
+        return true;
+      },
       answer: (questions) => this.#answer(questions[choose(questions.length)]!),
     });
-    const { status, error, values } = await this.#ports.settle(runner.run());
+    const checked = sleep(timers, random.next() * 150).then(() => this.#checkDeploy(store));
+    const [{ status, error, values }] = await this.#ports.settle(Promise.all([runner.run(), checked]));
+    // One branch may get the result of another before such a refusal.
+    if (this.#mayBeRefused && /#replay-(needs-id|calls-swapped|arguments-changed)/.test(error?.message ?? "")) {
+      this.#coverage.refusals++;
+      return runner.writes;
+    }
+    if (!this.#style.hasIds) this.#coverage.withoutIds++;
     if (values !== expected.output)
       this.#problems.push(`${status} with ${error?.message ?? values}, not ${expected.output}`);
     if (runner.repeatedTask) this.#problems.push(`${runner.repeatedTask} ran again`);
@@ -142,7 +183,28 @@ class Scenario {
     return runner.writes;
   }
 
-  #checkEffects({ labels }: Expected): void {
+  get #mayBeRefused(): boolean {
+    return !this.#style.hasIds && (this.#style.hasPlainIo || !this.#style.hasTicks);
+  }
+
+  #compile(): Plan {
+    const run = (input: string, ctx: NodeRunContext) => this.#run(this.#program, input, ctx, false);
+    return workflow({ name: "program", retryPolicy }, run).plan;
+  }
+
+  /** Runs `agentmatic check` on a copy of the code, whose plain code counts nothing here. */
+  async #checkDeploy(store: MemoryStore): Promise<void> {
+    if (this.#mayBeRefused) return;
+    const copy = new Scenario(this.#program, this.#style, this.#ports, emptyCoverage());
+    const plans = [copy.#compile(), copy.#inner.plan];
+    this.#problems.push(...(await checkUnchangedCode(plans, new MemorySaver({ store }), this.#ports)));
+    this.#coverage.deployChecks++;
+  }
+
+  #checkEffects({ labels, forgotten }: Expected): void {
+    this.#coverage.forgottenTasks += forgotten.size;
+    for (const [label, result] of forgotten)
+      if (this.#results.get(label) !== result) this.#problems.push(`the forgotten ${label} did not return ${result}`);
     for (const label of [...labels, ...this.#runs.keys()])
       if (labels.has(label) !== this.#runs.has(label)) this.#problems.push(`only one of the runs called ${label}`);
     const keys = new Set([...this.#runs.values()].map(({ key }) => key));
@@ -182,8 +244,19 @@ class Scenario {
           ...(policy && { retryPolicy: policy }),
           ...(step.concurrency && { concurrency: step.concurrency }),
         };
-        return ctx.task(options, (argument: string) => this.#runTask(step, argument, ctx, isInChild), given);
+        const run = (argument: string) => this.#runTask(step, argument, ctx, isInChild);
+        const call = (body: typeof run) =>
+          this.#style.hasIds ? ctx.task(options, body, given) : ctx.task(options, () => body(given));
+        if (!step.reads) return call(run);
+        const read = `${Date.now()} ${Math.random()} ${crypto.randomUUID()}`;
+        return call(async (argument) => `${await run(argument)}=${read}`).then((stored) => {
+          const [result, first] = stored.split("=");
+          if (first !== read) this.#problems.push(`${step.label} read ${first}, and then ${read}`);
+          this.#coverage.reads++;
+          return result!;
+        });
       },
+      forget: () => undefined,
       wait: (step, given) => {
         if (step.type === "question") return ctx.interrupt({ label: step.label, input: given }, idOf(step));
         // Only the shorter sleep can stay in memory.
@@ -224,6 +297,7 @@ class Scenario {
     await sleep(this.#ports.timers, latencyMs);
     if (failure === "declined") throw new Error(`declined ${label}`);
     if (hasStoredRetries(step) ? retryAttempt < 3 : failure && count === 1) throw new Error(`outage ${label}`);
+    this.#results.set(label, resultOf(label, input));
     return resultOf(label, input);
   }
 

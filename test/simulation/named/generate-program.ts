@@ -1,4 +1,12 @@
-/** Generates programs that keep the contract of named replay (docs/reference/replay.md). */
+/** Generates programs that keep the contract of replay (docs/reference/replay.md), unless they have plain I/O and no ids. */
+
+export interface Style {
+  /** Without ids, tasks take no arguments either, so that nothing but the engine's order tells them apart. */
+  readonly hasIds: boolean;
+  readonly hasPlainIo: boolean;
+  /** Whether the runtime has ticks, without which a body may neither read the clock nor forget a task. */
+  readonly hasTicks: boolean;
+}
 
 interface Call {
   /** Unique in the program. The call's effect, result and answer derive from it. */
@@ -16,6 +24,8 @@ export interface TaskStep extends Call {
    */
   readonly failure?: "declined" | "outage" | "own-retry" | "paused-retry" | "delayed-retry" | undefined;
   readonly concurrency?: number | undefined;
+  /** Whether the body reads the clock and random values for the task. Every replay must read the same. */
+  readonly reads?: boolean;
 }
 
 export type Step =
@@ -23,7 +33,7 @@ export type Step =
   | (Call & { readonly type: "question" | "signal" | "sleep" })
   | (Call & { readonly type: "nested" | "subgraph" | "child" | "started-child"; readonly body: Block })
   | { readonly type: "io"; readonly latencyMs: number }
-  | { readonly type: "map" | "race"; readonly tasks: readonly TaskStep[] }
+  | { readonly type: "map" | "race" | "forgotten"; readonly tasks: readonly TaskStep[] }
   | { readonly type: "all" | "settled" | "limited"; readonly branches: readonly Block[] }
   | { readonly type: "catch" | "finally"; readonly body: Block; readonly handler: Block };
 
@@ -31,6 +41,8 @@ export type Block = readonly Step[];
 
 interface Place {
   readonly depth: number;
+  /** The function that the step is in. */
+  readonly within: "program" | "workflow" | "task";
   /** Whether other branches of the same function run concurrently, so that calls need ids. */
   readonly isConcurrent: boolean;
   /** Whether a permanent failure is caught before it could cut off another branch. */
@@ -40,13 +52,25 @@ interface Place {
 }
 
 const maxDepth = 3;
-const leafTypes = ["task", "task", "task", "task", "question", "signal", "sleep", "io", "map", "race"] as const;
+const leafTypes = [
+  "task",
+  "task",
+  "task",
+  "task",
+  "question",
+  "signal",
+  "sleep",
+  "io",
+  "map",
+  "race",
+  "forgotten",
+] as const;
 const innerTypes = [
   ...["nested", "subgraph", "child", "started-child"],
   ...["all", "all", "settled", "limited", "approvals", "catch", "catch", "finally"],
 ] as const;
 
-export function generateProgram(random: () => number): Block {
+export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasTicks }: Style): Block {
   let labelCount = 0;
   const below = (limit: number) => Math.floor(random() * limit);
   const pick = <T>(items: readonly T[]) => items[below(items.length)]!;
@@ -54,7 +78,7 @@ export function generateProgram(random: () => number): Block {
 
   const call = (needsId: boolean): Call => {
     const label = `c${labelCount++}`;
-    return { label, id: needsId || random() < 0.2 ? label : undefined };
+    return { label, id: hasIds && (needsId || random() < 0.2) ? label : undefined };
   };
 
   const task = ({ isConcurrent, mayDecline, mayHaveOutage }: Place): TaskStep => ({
@@ -70,6 +94,12 @@ export function generateProgram(random: () => number): Block {
     ]),
   });
 
+  /** A callback that nothing awaits. */
+  const forgotten = (place: Place, count: number): Step => {
+    const inCallback = { ...place, isConcurrent: true, mayDecline: false, mayHaveOutage: false };
+    return { type: "forgotten", tasks: Array.from({ length: count }, () => task(inCallback)) };
+  };
+
   const block = (place: Place): Block => several(place.depth === 0 ? 2 : 1, () => step(place));
 
   function step(place: Place): Step {
@@ -77,13 +107,15 @@ export function generateProgram(random: () => number): Block {
     const inner = (changes: Partial<Place>) => block({ ...place, depth: place.depth + 1, ...changes });
     switch (type) {
       case "task":
-        return task(place);
+        return { ...task(place), reads: hasTicks && !hasPlainIo && place.within !== "task" };
+      case "forgotten":
+        return hasTicks && place.within === "program" ? forgotten(place, 1) : task(place);
       case "question":
       case "signal":
       case "sleep":
         return { type, ...call(false) };
       case "io":
-        return { type, latencyMs: below(30) };
+        return hasPlainIo ? { type, latencyMs: below(30) } : task(place);
       case "map": {
         const concurrency = pick([undefined, 1, 2]);
         return { type, tasks: several(2, () => ({ ...task({ ...place, mayDecline: false }), concurrency })) };
@@ -114,10 +146,15 @@ export function generateProgram(random: () => number): Block {
         return { type, body: inner({ mayDecline: true }), handler: inner({}) };
       case "finally":
         return { type, body: inner({ mayHaveOutage: false }), handler: inner({}) };
-      default:
-        return { type: type as "nested", ...call(place.isConcurrent), body: inner({ isConcurrent: false }) };
+      default: {
+        const body = inner({ isConcurrent: false, within: type === "nested" ? "task" : "workflow" });
+        return { type: type as "nested", ...call(place.isConcurrent), body };
+      }
     }
   }
 
-  return block({ depth: 0, isConcurrent: false, mayDecline: false, mayHaveOutage: true });
+  const root: Place = { depth: 0, within: "program", isConcurrent: false, mayDecline: false, mayHaveOutage: true };
+  const steps = block(root);
+  // Only a callback that starts just before the return may go on to further tasks.
+  return hasTicks && random() < 0.4 ? [...steps, ...several(1, () => forgotten(root, 2))] : steps;
 }

@@ -12,6 +12,8 @@ export interface Calls {
   /** Runs a block as a task, subgraph or child. */
   enter(step: Scope, input: string): Promise<string>;
   delay(ms: number): Promise<void>;
+  /** Takes the promise of a callback that the program does not await. */
+  forget(callback: Promise<string>, tasks: readonly TaskStep[]): void;
   onResult(step: TaskStep): void;
   onRace(firstLabel: string, winner: string): void;
 }
@@ -46,6 +48,9 @@ async function interpretStep(step: Step, input: string, calls: Calls): Promise<s
     case "race":
       calls.onRace(step.tasks[0]!.label, await Promise.race(step.tasks.map((task) => calls.task(task, input))));
       return input;
+    case "forgotten":
+      calls.forget(run(step.tasks), step.tasks);
+      return input;
     case "all":
       return String(await Promise.all(step.branches.map(run)));
     case "limited": {
@@ -54,6 +59,8 @@ async function interpretStep(step: Step, input: string, calls: Calls): Promise<s
     }
     case "settled": {
       const settled = await Promise.allSettled(step.branches.map(run));
+      // A child's refusal is an ordinary failure here.
+      for (const each of settled) if (each.status === "rejected" && !declinedCall(each.reason)) throw each.reason;
       return String(settled.map((each) => (each.status === "fulfilled" ? each.value : declinedCall(each.reason))));
     }
     case "catch":

@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import { isLong, replayable } from "../../support/seed.ts";
 import { isQuick } from "../../support/tier.ts";
-import { type Coverage, checkProgram } from "./check-program.ts";
+import { checkProgram, emptyCoverage } from "./check-program.ts";
 
 const programCount = isLong ? 2_000 : isQuick ? 5 : 20;
 
@@ -10,9 +10,10 @@ test(
   "generated programs behave as plain code does, under crashes, retries and every order of answers",
   () =>
     replayable(async (random) => {
-      const coverage: Coverage = { scenarios: 0, crashes: 0, reorderings: 0 };
+      const coverage = emptyCoverage();
       for (let count = 0; count < programCount; count++) await checkProgram(random, 3, coverage);
-      expect(coverage.reorderings).toBeGreaterThan(0);
+      const { refusals: _, ...counts } = coverage;
+      expect(Object.entries(counts).filter(([, count]) => count === 0)).toEqual([]);
     }),
   isLong ? 3_600_000 : 300_000,
 );
