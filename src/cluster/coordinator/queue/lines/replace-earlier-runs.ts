@@ -8,11 +8,11 @@ import { listKeyRuns } from "../../../../storage/waits/lines/list-key-runs.ts";
 import type { Lines } from "./lines.ts";
 
 /** Ends runs with the reason `replaced`. */
-export interface RunCanceller {
+export interface RunReplacer {
   /** The record's compare-and-set decides between this and a worker's claim. Resolves with whether the run was cancelled. */
-  cancelIfUnstarted(runId: string): Promise<boolean>;
+  replaceIfUnstarted(runId: string): Promise<boolean>;
   /** Cancels a run at any stage. */
-  cancel(run: RunRecord): Promise<void>;
+  replace(run: RunRecord): Promise<void>;
 }
 
 /** Whether no worker has ever claimed the run. */
@@ -26,7 +26,7 @@ export function isUnstarted({ spec, state }: RunRecord): boolean {
  */
 export async function replaceEarlierRuns(
   { saver, ports }: Lines,
-  canceller: RunCanceller,
+  replacer: RunReplacer,
   record: RunRecord,
 ): Promise<RunRecord | undefined> {
   const { runId } = record.spec;
@@ -37,10 +37,10 @@ export async function replaceEarlierRuns(
     const [id, [place]] = [other.spec.runId, placesOf(other)];
     if (!place || id === runId) continue;
     if (place.position > own!.position || (place.position === own!.position && id > runId)) {
-      if (place.replaces && (await canceller.cancelIfUnstarted(runId))) return undefined;
-    } else if (isUnstarted(other) && (await canceller.cancelIfUnstarted(id)))
+      if (place.replaces && (await replacer.replaceIfUnstarted(runId))) return undefined;
+    } else if (isUnstarted(other) && (await replacer.replaceIfUnstarted(id)))
       latestMs = Math.min(latestMs, place.latestMs ?? latestMs);
-    else if (own!.replaces === "all") await canceller.cancel(other);
+    else if (own!.replaces === "all") await replacer.replace(other);
   }
   if (own!.latestMs === undefined || latestMs === own!.latestMs) return record;
   const startMs = Math.min(own!.startMs!, latestMs);
