@@ -51,7 +51,7 @@ export class RunStarter {
     return head?.runId ? await this.#coordinator.saver.getRun(head.runId) : undefined;
   }
 
-  /** A run's thread has the run's ID unless the caller or a key has chosen it, so callers mistake one for the other. */
+  /** A run's thread has the run's ID unless the caller has chosen it, so callers mistake one for the other. */
   async #unknownThreadError(threadId: string): Promise<AgentmaticError> {
     const run = await this.#coordinator.saver.getRun(threadId, { omitInput: true });
     if (!run || run.spec.threadId === threadId)
