@@ -1,8 +1,8 @@
-/** Drives the one thread of a pausing program: with a checkpointer in a release, and in an app in this checkout. */
+/** Drives the one thread of a pausing program: with only a checkpointer up to release 0.6, and later in an app. */
 import type { Saver } from "../../../src/mod.ts";
-import { systemPorts } from "../../../src/ports.ts";
+import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { root } from "../../support/imports.ts";
-import { checkoutRelease, type Release } from "../../support/releases.ts";
+import { checkoutRelease, type Release, releases } from "../../support/releases.ts";
 import { until } from "../../support/wait.ts";
 import { loadPublicApi, type PublicApi, type ReleasedTimers } from "./checkout.ts";
 import { answerTo, hourMs, type PausingProgram, type Tools } from "./paused-programs.ts";
@@ -27,15 +27,20 @@ interface Wait {
 }
 
 const threadId = "thread";
+/** A sleep that begins on this clock is over by the time this checkout looks at it. With `sync`, the store's clock is not used. */
+const pastPorts: Ports = {
+  ...systemPorts,
+  clock: { ...systemPorts.clock, wallMs: () => Date.now() - 2 * hourMs, sync: () => undefined },
+};
 
 export async function openInRelease(release: Release, options: ThreadOptions) {
+  if (releases.indexOf(release) >= releases.indexOf("0.7.0"))
+    return await openInApp(options, checkoutRelease(release), pastPorts);
   const api = await loadPublicApi(checkoutRelease(release), [".", "./node", "./postgres", "./redis", "./sqlite"]);
   (api as unknown as { install?(): void }).install?.();
   const checkpointer = options.store.open(api);
   await checkpointer.setup();
-  // A sleep that begins on this clock is over by the time this checkout looks at it. With `sync`, the store's clock is not used.
-  const clock = { ...systemPorts.clock, wallMs: () => Date.now() - 2 * hourMs, sync: () => undefined };
-  const { program } = defineGraphs(api, options, { checkpointer, ports: { ...systemPorts, clock } });
+  const { program } = defineGraphs(api, options, { checkpointer, ports: pastPorts });
   return {
     ...driveThread(api, program, checkpointer, release === "0.1.0" ? {} : { onWait: "return" }),
     async [Symbol.asyncDispose]() {
@@ -45,14 +50,15 @@ export async function openInRelease(release: Release, options: ThreadOptions) {
   };
 }
 
-export async function openInApp(options: ThreadOptions) {
-  const api = await loadAppApi(root);
+export async function openInApp(options: ThreadOptions, checkout = root, ports?: Ports) {
+  const api = await loadAppApi(checkout);
   const store = options.store.open(api);
   const app = api.createApp({
     name: "paused",
     graphs: defineGraphs(api, options),
     store,
     region,
+    ...(ports && { ports }),
     logger: { log: (_level, _text, fields) => fields?.reason && options.warnings?.push(fields.reason) },
   });
   await app.start();
