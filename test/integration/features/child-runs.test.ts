@@ -303,12 +303,12 @@ describe("on a cluster", () => {
 
   test("signals wait for room in a child's inbox, and fail a child that can never make any", async () => {
     const reader = entrypoint("reader", async (_: unknown, ctx) => {
-      for (const _ of range(4)) await ctx.waitForSignal("page");
+      for (const _ of range(45)) await ctx.waitForSignal("page");
       return await ctx.waitForSignal("go");
     });
     const feed = async (ctx: NodeRunContext, graph: string) => {
       const child = await ctx.startChild(graph, 0);
-      for (const _ of range(4)) await ctx.signalChild(child, "page", "x".repeat(20_000));
+      for (const _ of range(45)) await ctx.signalChild(child, "page", "x".repeat(49_000));
       await ctx.signalChild(child, "go", "done");
       return await codeOf(ctx.waitForChild(child));
     };
