@@ -11,6 +11,8 @@ export interface MarkedRun extends Pick<RunSpec, "app"> {
 /** The app that a coordinator belongs to, if it has a name. */
 export interface NamedApp {
   readonly name: string;
+  /** False if no app of another name has used the store. */
+  sharesStore(): boolean;
   lists(graphName: string): boolean;
   /** Whether the run belongs to another app. */
   isReserved(run: MarkedRun): boolean;
@@ -51,7 +53,7 @@ export class RunScope {
 
   /** A thread belongs to the deployment of its newest run. */
   async includesThread(threadId: string): Promise<boolean> {
-    if (!this.preview && !this.app) return true;
+    if (!this.preview && !this.app?.sharesStore()) return true;
     const [newest] = await loadThreadRuns(this.#saver, threadId);
     return newest ? this.includes(newest.spec) : !this.preview;
   }
