@@ -1,6 +1,7 @@
 /** Logging for a coordinator that is embedded in an application. */
 import { invalid } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
+import { withoutAmbientRun } from "../../../src/run/residency/ambient-run.ts";
 import { environment } from "../config/environment.ts";
 import { formatLogLine } from "./format-log-line.ts";
 import { formatFrom, type Level, levelFrom, levels } from "./log-settings.ts";
@@ -19,9 +20,12 @@ export function adaptLogger(logger?: ApplicationLogger): Logger {
   return {
     log(level, message, fields = {}) {
       try {
-        if (!hasLevelMethods(logger)) return logger.log(level, message, fields);
-        // Unlike the console, pino has no `log` method and takes the fields first.
-        Reflect.apply(logger[level], logger, "log" in logger ? [message, fields] : [fields, message]);
+        // The outbound guard would close a logger's connection. The text of `ctx.log` has a residency check of its own.
+        withoutAmbientRun(() => {
+          if (!hasLevelMethods(logger)) return logger.log(level, message, fields);
+          // Unlike the console, pino has no `log` method and takes the fields first.
+          Reflect.apply(logger[level], logger, "log" in logger ? [message, fields] : [fields, message]);
+        });
       } catch {
         // A broken logger must not interrupt a reconnect or a hand-off.
       }
