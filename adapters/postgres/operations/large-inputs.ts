@@ -4,6 +4,7 @@
  */
 import { Buffer } from "node:buffer";
 import { systemPorts } from "../../../src/ports.ts";
+import { trackContent } from "../../../src/util/content-caches.ts";
 import { maxInlineInputBytes } from "../sql/result-size.ts";
 import { bytes, json } from "../sql/rows.ts";
 import type { LargeReads } from "./large-reads.ts";
@@ -16,7 +17,6 @@ interface Entry {
 }
 
 const maxBytes = 64 * 1024 * 1024;
-/** Also limits how long an input stays in memory after another process has erased it. */
 const idleMs = 60_000;
 
 export class LargeInputs {
@@ -54,13 +54,13 @@ export class LargeInputs {
     void this.#use(key, { threadId, input: Promise.resolve(new Uint8Array(input)), bytes: 0 });
   }
 
-  /** Forgets the inputs of a thread, or all of them. */
-  forget(threadId?: string): void {
+  /** Forgets the inputs of a thread, or all of them, as after an erasure. */
+  clear(threadId?: string): void {
     for (const [key, entry] of this.#entries) if ((threadId ?? entry.threadId) === entry.threadId) this.#delete(key);
   }
 
   async #use(key: string, entry: Entry): Promise<Uint8Array | undefined> {
-    this.#entries.delete(key);
+    if (!this.#entries.delete(key)) trackContent(this);
     this.#entries.set(key, entry);
     entry.cancelExpiry?.();
     entry.cancelExpiry = systemPorts.timers.after(idleMs, () => this.#delete(key), { keepAlive: false });

@@ -279,6 +279,33 @@ test("a preview with other code and short TTLs changes nothing that production h
   ]);
 });
 
+test("a preview starts its own runs that wait in lines, and leaves production's where they are", async () => {
+  const { clock, store, sent, notify, start, submit } = createSite();
+  const graphs = { notify: notify("app", { key: (to: string) => to[0] }) };
+  const submitAndStop = async (...inputs: string[]) => {
+    const app = await start({ graphs });
+    for (const input of inputs) await submit(app, input, { delayMs: 5_000 });
+    await clock.advance(1_000);
+    await app.stop();
+  };
+  await submitAndStop("ada", "amy");
+  const read = () => Promise.all(["ada", "amy"].map((runId) => store.getRun(runId)));
+  const before = await read();
+
+  stubPreview({ AGENTMATIC_PREVIEW: "change" });
+  await submitAndStop("tess", "tom");
+  const preview = await start({ graphs });
+  await clock.advance(2 * minuteMs);
+  await preview.stop();
+  expect(sent).toEqual(["app to tess", "app to tom"]);
+  expect(await read()).toEqual(before);
+
+  vi.unstubAllEnvs();
+  await start({ graphs });
+  await clock.advance(2 * minuteMs);
+  expect(sent.slice(2)).toEqual(["app to ada", "app to amy"]);
+});
+
 test("a run that an app starts for another's graph belongs to that one", async () => {
   const { clock, sent, notify, start, submit } = createSite();
   const blog = await start({ name: "blog", graphs: { publish: workflow("publish", () => 1) } });

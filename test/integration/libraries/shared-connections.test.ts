@@ -20,9 +20,13 @@ test.each(runtimes())(
       "fetch: sent",
       "declared socket: sent",
       "accepted socket: sent",
+      "upgraded socket: sent",
+      "logger: sent",
+      "custom saver: sent",
       "pool from before the guard: ResidencyViolation",
       "warm pool: ResidencyViolation",
       "checked-out client: ResidencyViolation",
+      "store and logger: open",
       "rows: backend",
     ]);
     expect(code).toBe(0);

@@ -55,7 +55,7 @@ function findDestination(socket: Socket): URL | undefined {
   const named = socket[destinationKey] ?? socket._parent?.[destinationKey];
   if (named || !socket.remoteAddress) return named;
   // The socket was opened before the guard was installed.
-  return socketUrl(socket._host || socket.remoteAddress, socket.remotePort);
+  return socketUrl(socket._host || socket._parent?._host || socket.remoteAddress, socket.remotePort);
 }
 
 /** A client cannot skip one write of its protocol, so its connection fails. That must not harm the backend that shares it. */

@@ -7,6 +7,7 @@ import { type Saver, workflow } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { handOff } from "../../../../src/run/lifecycle/state-transitions.ts";
 import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
+import { clearContentCaches } from "../../../../src/util/content-caches.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { startPgBouncer } from "../../../support/pgbouncer.ts";
 import { until } from "../../../support/wait.ts";
@@ -140,6 +141,21 @@ test.concurrent.each([0.5, 2])(
     expect(link.sentBytes()).toBeLessThan(4.5 * size * mebibyte);
   },
 );
+
+test("an erasure empties the cache of large inputs", async () => {
+  await using fixture = await PostgresFixture.open();
+  using link = await openSlowLink(fixture.url, 0);
+  const saver = await fixture.saver({ url: link.url, statementTimeoutMs: 60_000 });
+  const input = new Uint8Array(mebibyte / 4);
+  const fields = { runId: "r", threadId: "t", graph: { name: "scan", version: "1" }, maxSteps: 10, input };
+  const spec = buildRunSpec({ ...fields, kind: "input" }, systemPorts);
+  await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
+  await saver.getRun("r");
+  expect(link.sentBytes()).toBeLessThan(input.length);
+  clearContentCaches();
+  await saver.getRun("r");
+  expect(link.sentBytes()).toBeGreaterThan(input.length);
+});
 
 test.concurrent("a large read that times out names its run and the fix, and delays no other statement", async () => {
   await using fixture = await PostgresFixture.open();

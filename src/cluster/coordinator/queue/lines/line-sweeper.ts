@@ -8,18 +8,25 @@ import { type DocumentStore, headPrefix, type StoredDocument } from "../../../..
 import { dueTimeOf } from "../../../../run/store/timer-documents.ts";
 import { Line, type LineHost, type ResumeOutcome } from "../../../../storage/waits/lines/line.ts";
 import {
+  decodeEntry,
   decodeHead,
   decodeReminder,
   deleteLineDocument,
   encodeReminder,
+  entriesOf,
+  entryPrefix,
+  type Reminder,
+  readHolders,
   reminderDelayMs,
   reminderPrefix,
 } from "../../../../storage/waits/lines/line-documents.ts";
 import { Poller } from "../../../../util/poller.ts";
+import type { RunScope } from "../../recovery/run-scope.ts";
 import type { OpenLines } from "./open-lines.ts";
 
 export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
   readonly open: OpenLines;
+  readonly scope: RunScope;
   readonly isTracked: (runId: string) => boolean;
   resume(runId: string, line?: string): Promise<ResumeOutcome>;
   /** Whether this process has a workflow with a key or a limit. */
@@ -35,11 +42,14 @@ const headsPerScan = 25;
 const holdersPerScan = 16;
 /** A reminder for more holders than this names none, and so covers all. */
 const maxNamedHolders = 200;
+const maxForeignReminders = 100_000;
 
 export class LineSweeper {
   readonly #options: LineSweeperOptions;
   readonly #poller: Poller;
   readonly #scanAfter: Map<DocumentStore, string | undefined> = new Map();
+  /** The keys of the due reminders that a preview has left to others. On a copy of a store, they stay for ever. */
+  readonly #foreign: Set<string> = new Set();
   #nextScanMs = 0;
   /** When the next sweep is planned, in wall-clock time. Infinite during a sweep, whose reads may miss a new reminder. */
   #nextSweepMs = Number.POSITIVE_INFINITY;
@@ -111,11 +121,28 @@ export class LineSweeper {
 
   /** Resolves with whether the reminder is gone. */
   async #fire(store: DocumentStore, document: StoredDocument): Promise<boolean> {
+    if (this.#foreign.has(document.key)) return false;
     const reminder = decodeReminder(document);
+    if (await this.#isForeign(store, reminder)) {
+      if (this.#foreign.size < maxForeignReminders) this.#foreign.add(document.key);
+      return false;
+    }
     if ("line" in reminder) await this.#inspect(store, reminder.line, reminder.holders ?? "all");
     else if ((await this.#options.resume(reminder.runId)) === "excluded") return false;
     await deleteLineDocument(store, document.key);
     return true;
+  }
+
+  /** A preview acts only for its own runs, and on the lines in which one of them holds a permit or is among the first to wait. */
+  async #isForeign(store: DocumentStore, subject: Reminder): Promise<boolean> {
+    const { scope } = this.#options;
+    if (!scope.preview) return false;
+    if ("runId" in subject) return !(await scope.includesRun(subject.runId));
+    const within = entriesOf(subject.line);
+    const first = await store.listDocuments({ prefix: entryPrefix, within, after: within, limit: holdersPerScan });
+    const waiting = first.filter(({ key }) => key.startsWith(within)).map((entry) => decodeEntry(entry).runId);
+    const runIds = [...(subject.holders ?? (await readHolders(store, subject.line))), ...waiting];
+    return !(await Promise.all(runIds.map((runId) => scope.includesRun(runId)))).includes(true);
   }
 
   /** The process that works for an active holder may be the one whose reminder this was, so the holder gets another. */
@@ -138,7 +165,9 @@ export class LineSweeper {
       const pages = Math.ceil(holders.length / holdersPerScan);
       const from = (Math.floor(this.#nextScanMs / scanIntervalMs) % pages) * holdersPerScan;
       const suspects = holders.slice(from, from + holdersPerScan);
-      await new Line(documentName(head.key), this.#options).advance({ suspects, looksAtEntries: true });
+      const line = documentName(head.key);
+      if (await this.#isForeign(store, { line, holders: suspects })) return;
+      await new Line(line, this.#options).advance({ suspects, looksAtEntries: true });
     };
     await Promise.all(heads.map((head) => this.#logFailure(inspect(head))));
   }
