@@ -96,7 +96,9 @@ export class JobModel {
       this.#report(run, `repeated its finished task ${name}`);
     // A frozen worker may start a task before it learns that it has lost the run.
     if (!this.#holdsClaim(execution)) return execution;
-    if (run.endStatus || run.isTurnedAway)
+    // An erasure ends a run without its cleanup, which the next run on a key's thread of release 0.7 then calls.
+    const isLateCleanup = name === "cleanup" && this.hasFormerRelease && isErased(run);
+    if ((run.endStatus && !isLateCleanup) || run.isTurnedAway)
       this.#report(run, `started ${name} after it was ${run.endStatus ?? "turned away"}`);
     for (const ancestor of this.hasFormerRelease ? [] : attachedAncestors(run)) {
       if (ancestor.cleanupMs !== undefined)
