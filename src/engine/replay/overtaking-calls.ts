@@ -96,6 +96,7 @@ export class OvertakingCalls {
   }
 
   #findMissing({ seq, fields }: Call): Overtaking | undefined {
+    if (!fields.order && this.#expected?.length === 0) return undefined;
     const { log, names } = this.#kernel;
     const isMissing = (slot: string) => !names.reached.has(slot) && !log.isDiscarded(slot);
     const [slot, elapsedMs = 0] = fields.order?.overtakenBy ?? [];

@@ -41,8 +41,12 @@ export function joinTick(): number {
  * limiter that they share could start a job of one in reaction to an outcome of the other.
  */
 export function inOwnTick(run: () => void): void {
-  if (isOpen) void new Promise<void>((resolve) => waiting.push(resolve)).then(run);
-  else {
+  if (isOpen) {
+    void new Promise<void>((resolve) => waiting.push(resolve)).then(() => {
+      endAfterMicrotasks();
+      run();
+    });
+  } else {
     outcomeTick = joinTick();
     run();
   }
@@ -54,8 +58,8 @@ function endAfterMicrotasks(): void {
 
 function endTick(): void {
   current++;
-  isOpen = false;
-  if (waiting.length === 0) return;
-  outcomeTick = joinTick();
+  isOpen = waiting.length > 0;
+  if (!isOpen) return;
+  outcomeTick = current;
   waiting.shift()!();
 }

@@ -38,7 +38,9 @@ export function currentBody(): WorkflowBody | undefined {
 /** Calls `run` with the current context, but not as part of a body. */
 export function outsideBody<T>(run: () => T): T {
   const frame = currentFrame();
-  return frame?.body ? contextStorage()!.run({ ...frame, body: undefined }, run) : run();
+  return frame?.body
+    ? contextStorage()!.run({ frameContext: frame.frameContext, body: undefined, branch: frame.branch }, run)
+    : run();
 }
 
 /** Marks the rest of the calling function, and what it starts, with a value. Other branches of the same node do not see it. */
