@@ -194,7 +194,8 @@ class Scenario {
 
   /** Runs `agentmatic check` on a copy of the code, whose plain code counts nothing here. */
   async #checkDeploy(store: MemoryStore): Promise<void> {
-    if (this.#mayBeRefused) return;
+    // Without ticks, a replay does not wait for a branch in plain I/O before it pauses.
+    if (this.#mayBeRefused || (this.#style.hasPlainIo && !this.#style.hasTicks)) return;
     const copy = new Scenario(this.#program, this.#style, this.#ports, emptyCoverage());
     const plans = [copy.#compile(), copy.#inner.plan];
     this.#problems.push(...(await checkUnchangedCode(plans, new MemorySaver({ store }), this.#ports)));
