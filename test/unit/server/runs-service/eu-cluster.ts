@@ -10,7 +10,7 @@ import { RunsService, type RunsServiceOptions } from "../../../../src/server/run
 export const residency = { regions: ["eu"] };
 
 function writeOnce(current: string, next: string): string {
-  if (current !== "") throw new Error(`already set to ${current}`);
+  if (current !== "") throw Object.assign(new Error(`already set to ${current}`), { current });
   return next;
 }
 
