@@ -11,6 +11,11 @@ const maxFrames = 12;
 const maxMessageChars = 2_000;
 const maxLineChars = 400;
 
+interface RunErrors {
+  readonly error?: ErrorValue;
+  readonly rejection?: ErrorValue;
+}
+
 /** Rebuilds a run's error. Its `cause` is `original` if the run executed in this process, and otherwise a copy. */
 export function fromRunErrorValue(
   { code, message, details = {}, cause }: ErrorValue,
@@ -52,12 +57,18 @@ export function chainCauses(causes: readonly ErrorCause[]): ErrorCause | undefin
 }
 
 /** Removes stack traces and errors' own fields. They show the server's files and services, so tenants and end users do not get them. */
-export function withoutStacks<Run extends { readonly error?: ErrorValue; readonly rejection?: ErrorValue }>(
-  run: Run,
-): Run {
-  const strip = (field: "error" | "rejection") => {
-    const causes = flattenCauses(run[field]?.cause);
-    const cause = chainCauses(causes.map(({ stack: _stack, encoded: _encoded, ...fields }) => fields));
+export function withoutStacks<Run extends RunErrors>(run: Run): Run {
+  return mapCauses(run, ({ stack: _stack, encoded: _encoded, ...fields }) => fields);
+}
+
+/** Removes errors' own fields, for a receiver that does not rebuild errors. They can have 128 KiB of a service's data. */
+export function withoutEncodedCauses<Run extends RunErrors>(run: Run): Run {
+  return mapCauses(run, ({ encoded: _encoded, ...fields }) => fields);
+}
+
+function mapCauses<Run extends RunErrors>(run: Run, map: (cause: ErrorCause) => ErrorCause): Run {
+  const strip = (field: keyof RunErrors) => {
+    const cause = chainCauses(flattenCauses(run[field]?.cause).map(map));
     return cause && { [field]: { ...run[field], cause } };
   };
   return { ...run, ...strip("error"), ...strip("rejection") };

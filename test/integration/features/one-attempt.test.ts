@@ -6,16 +6,20 @@ import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { z } from "zod";
 import {
+  Agent,
   Annotation,
   Command,
   MemorySaver,
   type NodeRunContext,
   START,
   StateGraph,
+  tool,
   workflow,
 } from "../../../src/mod.ts";
 import type { TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
+import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { bundled } from "../../support/bundle.ts";
 import { inApp } from "../../support/in-app.ts";
 import { pauseBriefly } from "../../support/pause-briefly.ts";
@@ -180,6 +184,33 @@ describe("a retry of the run", () => {
   });
 });
 
+test.each([{}, { retryPolicy: { retryOn: () => true, initialInterval: 1 } }])(
+  "an unknown outcome in a tool with %j fails the run instead of reaching the model",
+  async (options) => {
+    const publish = vi.fn(async () => "url").mockImplementationOnce(never);
+    const post = tool({
+      name: "post",
+      description: "Publishes the post.",
+      input: z.object({}),
+      execute: (_, ctx) => ctx.task(once, publish),
+      ...options,
+    });
+    const model = scriptedModel([toolCall("post", {}), "Published."]);
+    const agent = Agent.builder("agent").llm(model).tools([post]).build();
+    const saver = new MemorySaver();
+    const first = await inApp({ agent }, saver);
+    const { id } = await first.graphs.agent.submit("Publish it.");
+    await until(() => publish.mock.calls.length, { what: "the task" });
+    await first.close({ drainMs: 0 });
+    const handle = (await inApp({ agent }, saver)).graphs.agent.run(id);
+    await expect(handle.result()).rejects.toMatchObject(unknown);
+    expect(publish).toHaveBeenCalledOnce();
+    await handle.retry();
+    await handle.result();
+    expect(publish).toHaveBeenCalledTimes(2);
+  },
+);
+
 describe("an enclosing policy", () => {
   const outer = { name: "outer", retryPolicy: { initialInterval: 1, logWarning: false } };
   const invoke = async (job: ReturnType<typeof define>) =>
@@ -199,6 +230,27 @@ describe("an enclosing policy", () => {
       ctx.task({ ...outer, ...outerTimeout }, () => ctx.task({ ...once, ...ownTimeout }, publish)),
     );
     await expect(invoke(job)).rejects.toMatchObject(unknown);
+    expect(publish.mock.calls.length).toBeLessThan(2);
+  });
+
+  test("that pauses does not repeat it, even if its caller has replaced the error", async () => {
+    const publish = vi.fn(never);
+    const retryPolicy = { maxAttempts: 2, initialInterval: 1_000, jitter: false, pause: true };
+    const job = define((ctx) =>
+      ctx.task({ ...outer, retryPolicy }, () =>
+        ctx.task({ ...once, timeout: 200 }, publish).catch((cause) => Promise.reject(new Error("failed", { cause }))),
+      ),
+    );
+    await expect(invoke(job)).rejects.toThrow("failed");
+    expect(publish.mock.calls.length).toBeLessThan(2);
+  });
+
+  test("does not repeat it in a child run", async () => {
+    const publish = vi.fn(({ signal }: NodeRunContext) => new Promise((end) => signal.addEventListener("abort", end)));
+    const child = workflow("child", (_: number, ctx) => ctx.task({ ...once, timeout: 200 }, () => publish(ctx)));
+    const job = workflow("job", (_: number, ctx) => ctx.task(outer, () => ctx.runChild(child, 0)));
+    const { graphs } = await inApp({ job, child });
+    await expect(graphs.job.invoke(0, { threadId: "t" })).rejects.toMatchObject({ code: "Timeout", ...unknown });
     expect(publish.mock.calls.length).toBeLessThan(2);
   });
 });

@@ -25,9 +25,9 @@ const minTextChars = 256;
 const maxDepth = 64;
 export const maxNestedErrors = 100;
 
-/** Where clients keep the request, or their own settings. */
+/** Where clients keep the request, or their own settings. After a failed login, the `command` of ioredis has the password. */
 const requestName =
-  /^(?:req|request(?:Options|Headers|Body\w*)?|rawHeaders|config|options|parameters|auth|credentials|env|client|connection)$/;
+  /^(?:req|request(?:Options|Headers|Body\w*)?|rawHeaders|config|options|parameters|auth|credentials|env|client|connection|command|spawnargs)$/;
 /** Inside these members, the names above belong to the service, as in `issues[0].options`. */
 const answerName = /^(?:data|body|payload|issues|errors)$/;
 /** A code such as `AUTH001` looks like a key, but programs compare it. */

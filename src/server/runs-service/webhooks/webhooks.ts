@@ -10,7 +10,7 @@ import { AgentmaticError, invalid } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
 import type { RunResult, RunsApi, RunView } from "../../../run/api/runs-api.ts";
 import { type BackgroundJob, jobIntervalsMs } from "../../../run/background-job.ts";
-import { withoutStacks } from "../../../run/errors/serialize-error-cause.ts";
+import { withoutEncodedCauses, withoutStacks } from "../../../run/errors/serialize-error-cause.ts";
 import { withoutZone } from "../../../run/ids.ts";
 import { withoutAmbientRun } from "../../../run/residency/ambient-run.ts";
 import { outboundSettings } from "../../../run/residency/outbound/outbound-settings.ts";
@@ -301,7 +301,7 @@ function hostOf(url: string): string {
 function buildPayload({ run: view, output, interrupts }: RunResult, timestamp: number, isInside: boolean): string {
   // A tenant or an end user chooses the URL of its own run.
   const isOperators = view.user === undefined && !withoutZone(view.runId).startsWith(`${view.caller}/`);
-  const run = isOperators ? view : withoutStacks(view);
+  const run = isOperators ? withoutEncodedCauses(view) : withoutStacks(view);
   const envelope = { type: `run.${run.status}`, timestamp: new Date(timestamp * 1_000).toISOString() };
   if (!isInside) return JSON.stringify({ ...envelope, data: { run: redactedOutcome(run) } });
   const whole = JSON.stringify({ ...envelope, data: { run, output, interrupts } });

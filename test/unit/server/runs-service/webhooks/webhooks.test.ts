@@ -377,6 +377,7 @@ test.each([
   await runs.submit({ ...run, runId: "acme/r", webhook: url });
   const { cause } = JSON.parse(String(await body.promise)).data.run.error;
   expect([cause.message, "stack" in cause]).toEqual(["already set to twice", hasStack]);
+  expect(cause).not.toHaveProperty("encoded");
 });
 
 test("a run does not report to the URL that another submission left under its ID", async () => {
