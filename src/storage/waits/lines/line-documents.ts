@@ -51,10 +51,12 @@ export interface LineEntry extends Pick<Place, "limit" | "position" | "ancestors
   readonly runId: string;
 }
 
-/** Asks for a look at a line's holders, by default all of them, or for a waiting run to pass the gate again. */
+/** Asks for a look at a line's holders, by default all of them, or for a waiting run to pass the gate again, or to be replaced. */
 export type Reminder =
   | { readonly line: string; readonly holders?: readonly string[] | undefined }
-  | { readonly runId: string };
+  | { readonly runId: string; readonly replaces?: Replaces | undefined };
+
+export type Replaces = NonNullable<Place["replaces"]>;
 
 export const entryPrefix = "inline/";
 export const reminderPrefix = "linecheck/";

@@ -16,6 +16,7 @@ import {
   entriesOf,
   entryPrefix,
   type Reminder,
+  type Replaces,
   readHolders,
   reminderDelayMs,
   reminderPrefix,
@@ -29,6 +30,8 @@ export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
   readonly scope: RunScope;
   readonly isTracked: (runId: string) => boolean;
   resume(runId: string, line?: string): Promise<ResumeOutcome>;
+  /** Resolves with false if only a process in another region may replace the run. */
+  replace(runId: string, replaces: Replaces): Promise<boolean>;
   /** Whether this process has a workflow with a key or a limit. */
   readonly declaresLines: () => boolean;
   /** False while this process should leave the store's reminders to others. */
@@ -128,7 +131,7 @@ export class LineSweeper {
       return false;
     }
     if ("line" in reminder) await this.#inspect(store, reminder.line, reminder.holders ?? "all");
-    else if ((await this.#options.resume(reminder.runId)) === "excluded") return false;
+    else if (!(await this.#actOnRun(reminder.runId, reminder.replaces))) return false;
     await deleteLineDocument(store, document.key);
     return true;
   }
@@ -143,6 +146,10 @@ export class LineSweeper {
     const waiting = first.filter(({ key }) => key.startsWith(within)).map((entry) => decodeEntry(entry).runId);
     const runIds = [...(subject.holders ?? (await readHolders(store, subject.line))), ...waiting];
     return !(await Promise.all(runIds.map((runId) => scope.includesRun(runId)))).includes(true);
+  }
+
+  async #actOnRun(runId: string, replaces: Replaces | undefined): Promise<boolean> {
+    return replaces ? await this.#options.replace(runId, replaces) : (await this.#options.resume(runId)) !== "excluded";
   }
 
   /** The process that works for an active holder may be the one whose reminder this was, so the holder gets another. */
