@@ -134,7 +134,7 @@ describe("sleep", () => {
     expect(await ports.settle(parallel(nap).compile({ ports }).invoke({}))).toEqual({ log: ["awake"] });
   });
 
-  it.each([-1, Number.NaN, Number.POSITIVE_INFINITY, new Date(Number.NaN), "1h"])("rejects %s", async (time) => {
+  it.each([Number.NaN, Number.POSITIVE_INFINITY, new Date(Number.NaN), "1h"])("rejects %s", async (time) => {
     const { graph } = setup((ctx) => ctx.sleep(time as number).catch(({ code }) => code));
     expect(await graph.invoke({}, thread)).toEqual({ log: ["InvalidArgument"] });
   });

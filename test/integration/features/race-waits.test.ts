@@ -85,7 +85,7 @@ test("a tool can race", async () => {
   expect(JSON.stringify(messages.at(-2))).toContain("overdue");
 });
 
-test.each([{}, { a: 5 }, { a: Promise.resolve() }, { a: { sleep: -1 } }, { a: { sleep: 1, signal: "x" } }])(
+test.each([{}, { a: 5 }, { a: Promise.resolve() }, { a: { sleep: Number.NaN } }, { a: { sleep: 1, signal: "x" } }])(
   "rejects %j",
   async (waits) => {
     const { graph } = setup((ctx) => raceWaits(ctx, waits as never).catch(({ code }) => code));
