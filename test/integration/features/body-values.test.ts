@@ -95,6 +95,47 @@ test("runs and rounds draw different, well-formed values, and a sampler shifts n
   for (const decile of Object.values(deciles)) expect(decile!.length).toBeGreaterThan(100);
 });
 
+test("a fork starts with new values, unless it takes over tasks or an answer", async () => {
+  const ports = virtualPorts();
+  const flow = define((ctx) => {
+    const read = [Date.now(), crypto.randomUUID()];
+    ctx.interrupt(read);
+    return read;
+  });
+  const { graphs, runs } = await inApp({ flow }, undefined, ports);
+  const answer = (threadId: string, from = {}) =>
+    ports.settle(graphs.flow.invoke(new Command({ resume: true }), { threadId, ...from })) as Promise<unknown[]>;
+  await ports.settle(graphs.flow.invoke("", { threadId: "t" }));
+  const { checkpointId } = (await runs.getState({ threadId: "t" }))!;
+  await ports.advance(hourMs);
+  await ports.settle(runs.fork({ threadId: "t", newThreadId: "copy", keepProgress: true }));
+  await ports.settle(runs.fork({ threadId: "t", newThreadId: "fork" }));
+  const source = await answer("t");
+  expect([await answer("copy"), await answer("t", { checkpointId })]).toEqual([source, source]);
+
+  await ports.settle(graphs.flow.invoke(null, { threadId: "fork" }));
+  await ports.settle(graphs.flow.invoke(null, { threadId: "t", checkpointId }));
+  const forks = [await answer("fork"), await answer("t")];
+  expect(new Set([source, ...forks].map(([, uuid]) => uuid)).size).toBe(3);
+  for (const [nowMs] of forks) expect(nowMs).toBeGreaterThanOrEqual((source[0] as number) + hourMs);
+});
+
+test("a wait for the rest of a deadline that has passed ends at once", async () => {
+  const ports = virtualPorts();
+  const flow = define(async (ctx) => {
+    const deadlineMs = Date.now() + 1_000;
+    await ctx.sleep(hourMs);
+    await ctx.sleep(deadlineMs - Date.now());
+    const signal = await ctx.waitForSignal("go", { timeoutMs: deadlineMs - Date.now() });
+    const answer = ctx.interrupt("ok?", { timeoutMs: deadlineMs - Date.now(), onTimeout: "late" });
+    return [signal ?? "none", answer, Math.round((Date.now() - deadlineMs) / hourMs)];
+  });
+  const app = await inApp({ flow }, undefined, ports);
+  const run = await ports.settle(app.graphs.flow.submit(""));
+  await ports.advance(2 * hourMs);
+  expect(await ports.settle(run.result())).toEqual(["none", "late", 1]);
+});
+
 describe("the start time is when the body first executes", () => {
   const measure = async (options: object, submit: (site: Site) => Promise<void>) => {
     const site = new Site();

@@ -16,7 +16,13 @@ export function patchDate(findBody: FindBody): void {
   // This keeps `date.constructor === Date` true, also in a body.
   const own: unknown = Object.getOwnPropertyDescriptor(real.prototype ?? {}, "constructor")?.value;
   const readConstructor = () => ((Date as Patched<DateConstructor>)[unpatchedKey] === own ? Date : own);
-  if (own) defineGetter(real.prototype, "constructor", readConstructor);
+  if (!own) return;
+  defineGetter(real.prototype, "constructor", readConstructor);
+  // Bun's `util.inspect` skips a getter and takes the next constructor in the chain, so it would show every date as `{}`.
+  if ("Bun" in globalThis) {
+    const plain = { constructor: { value: own, writable: true, configurable: true } };
+    Reflect.setPrototypeOf(real.prototype, Object.create(Object.getPrototypeOf(real.prototype), plain));
+  }
 }
 
 /** A module that a body loads may save the view, so each use checks its caller. */
