@@ -136,6 +136,21 @@ test.each([true, false])("a graph with a rule starts from an unpinned parent (wh
   expect((await ruleOf(saver)) !== undefined).toBe(waits);
 });
 
+test.each(["us-west-1", ""])("startChild throws if the rule excludes a coordinator in %j", async (outside) => {
+  const pinned = workflow({ name: "pinned", residency: "eu" }, () => secret);
+  const parent = workflow("parent", (isDeclared: boolean, ctx) =>
+    (isDeclared ? ctx.startChild(pinned, 0) : ctx.startChild(source, "return", inEu)).catch(
+      ({ code, message }: AgentmaticError) => `${code}: ${message}`,
+    ),
+  );
+  const app = await inApp({ parent, pinned, source }, new MemorySaver({ region }), undefined, { region: outside });
+  for (const isDeclared of [true, false]) {
+    const run = await app.graphs.parent.submit(isDeclared);
+    expect(await run.result()).toMatch(/^ResidencyViolation: .*the coordinator is in/);
+    expect(await app.runs.listChildren({ runId: run.id })).toMatchObject({ children: [] });
+  }
+});
+
 test.each(integrationOnly(["us"]))(
   "with a worker only in the %s, a started child is a failed run, and its parent can catch that",
   async () => {

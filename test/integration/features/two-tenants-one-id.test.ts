@@ -89,6 +89,32 @@ describe.each(["this release", "release 0.7"])("a thread from %s", (release) => 
   });
 });
 
+test("an operation that would ignore the tenant refuses the call", async () => {
+  const { chat, runs } = await setUp();
+  await chat.submit("a", { runId: threadId, ...acme }).then((run) => run.result());
+  const refusal = errorWith("InvalidArgument", {}, "tenant");
+  for (const owner of [globex, { context }, { context: { caller: "globex", user: "bob" } }]) {
+    const request = { threadId, runId: threadId, metadata: {}, ...owner };
+    for (const name of [
+      "getState",
+      "getHistory",
+      "fork",
+      "getThread",
+      "patchThread",
+      "deleteThread",
+      "getLog",
+    ] as const)
+      await expect(runs[name](request), name).rejects.toThrow(refusal);
+  }
+  await expect(runs.signal({ ...theirs, name: "go" })).rejects.toThrow(refusal);
+  const misplaced = { context, limit: 10 };
+  for (const name of ["list", "threads", "searchRuns", "searchThreads"] as const)
+    await expect(runs[name](misplaced), name).rejects.toThrow(refusal);
+  expect(await runs.searchRuns(globex)).toMatchObject({ runs: [] });
+  expect(await runs.searchThreads(theirs)).toMatchObject({ threads: [] });
+  expect(await runs.getThread(await runs.get(threadId))).toMatchObject({ threadId });
+});
+
 test("the owner, its other users and the operator continue the thread, and its deletion frees the ID", async () => {
   const { chat, saver } = await setUp();
   await chat.invoke("a", { threadId });

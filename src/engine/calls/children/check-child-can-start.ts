@@ -2,7 +2,7 @@
 
 import { invalid } from "../../../errors.ts";
 import { maxSettingsBytes } from "../../../run/request/build-run-spec.ts";
-import { checkStoreRegion } from "../../../run/residency/enforcement-points.ts";
+import { checkStoreRegion, createRegionChecker } from "../../../run/residency/enforcement-points.ts";
 import { expandRule, intersectAllRules } from "../../../run/residency/rule.ts";
 import { Zones } from "../../../run/residency/zones.ts";
 import { cachedIdentity } from "../../../run/store/cached-identity.ts";
@@ -17,7 +17,11 @@ import type { ChildCall } from "./child-call-arguments.ts";
 const entries: WeakMap<RunScope, Map<string, Promise<CatalogEntry | undefined>>> = new WeakMap();
 
 /** Throws `InvalidArgument` or `ResidencyViolation`. A store that cannot be read leaves the checks to the admission. */
-export async function checkChildCanStart(scope: RunScope, { graph, plan, options }: ChildCall): Promise<void> {
+export async function checkChildCanStart(
+  scope: RunScope,
+  { graph, plan, options }: ChildCall,
+  coordinatorRegion: string | undefined,
+): Promise<void> {
   const { saver, threadId, zones = new Zones() } = scope;
   if (options.context && encodeValue({ context: options.context }, "context").length > maxSettingsBytes)
     throw invalid("context", `exceeds the limit of ${maxSettingsBytes} bytes; pass the data as input`);
@@ -31,6 +35,8 @@ export async function checkChildCanStart(scope: RunScope, { graph, plan, options
   const rule = intersectAllRules([...own, ...(scope.residency ? [scope.residency] : [])]);
   const store = await cachedIdentity(saver, threadId).catch(() => undefined);
   if (store) checkStoreRegion(rule, store.region);
+  if (coordinatorRegion !== undefined)
+    createRegionChecker(scope.metrics).check("admission", rule, "the coordinator", coordinatorRegion);
 }
 
 function readEntry(scope: RunScope, graph: string): Promise<CatalogEntry | undefined> {
