@@ -130,7 +130,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ["a string", "no", '"no"'],
     ["undefined", undefined, "undefined"],
     ["null", null, "null"],
-    ["a number", 5, "number"],
+    ["a number", 5, "5"],
     ["a frozen object", Object.freeze({ reason: "no" }), "object"],
     ["a frozen error", Object.freeze(new Error("cold")), "cold"],
     ["an object whose getters throw", trap, undefined],
@@ -138,7 +138,7 @@ describe.each(checkpointerModes)("$mode", ({ compileOptions }) => {
     ["a proxy whose traps throw", proxied, undefined],
     ["a revoked proxy", revokedProxy(), undefined],
     ["a revoked function", revokedProxy(() => undefined), undefined],
-    ["an object with a message", { message: "oh" }, "object"],
+    ["an object with a message", { message: "quota exceeded" }, "quota exceeded"],
     ["a function", () => undefined, "function"],
   ])("reports NodeFailed if a sync, async or retried node throws %s", async (_what, thrown, described) => {
     const throws = () => {

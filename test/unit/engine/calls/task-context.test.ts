@@ -145,7 +145,7 @@ describe.each(["a task", "a nested task"])("inside %s", (place) => {
 
 test("every member of ctx is in a table above, or is listed here with its reason", () => {
   const describesRunOrNode = `input runId threadId user correlationId graph node ns checkpointId step attempt epoch config context configurable
-    budget deadlineMs residency previous ports streamsMessages checkRegion`;
+    budget deadlineMs scheduledAt residency previous ports streamsMessages checkRegion`;
   const makesCall = `task invoke interrupt sleep waitForSignal race patched continueAsNew runChild startChild waitForChild signalChild
     cancelChild submit`;
   const isInternal = `constructor callSpan taskAttempt approvals childStatus relayChildQuestions recordId chainLimits host outer isOver

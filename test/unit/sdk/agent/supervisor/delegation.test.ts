@@ -92,7 +92,7 @@ describe("a sub-agent as a child run", () => {
 
   it("ends at the tool's timeout", async () => {
     const { lead } = await setUp({ runAs: "child", timeoutMs: 50 });
-    expect((await lead.invoke("research tea", thread)).text).toMatch(/deadline|time/i);
+    expect((await lead.invoke("research tea", thread)).text).toMatch(/deadline|time|did not finish within 50 ms/i);
   });
 
   it("runs again under the tool's retry policy", async () => {
