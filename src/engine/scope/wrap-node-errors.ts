@@ -1,11 +1,12 @@
 /** Adds the graph, node and task names to the errors that nodes throw. */
 import { AgentmaticError } from "../../errors.ts";
 import { pointStackAtCause } from "../../run/errors/serialize-error-cause.ts";
+import { isUnknownOutcome } from "../../run/errors/unknown-outcome.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { unwrapBlockedRequest } from "../../run/residency/outbound/check-request.ts";
 import { removeLikelyKeys } from "../../util/client-keys.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import { isControlFlowException, isLostResult, isUnknownOutcome } from "./control-flow-exceptions.ts";
+import { isControlFlowException, isLostResult } from "./control-flow-exceptions.ts";
 
 /** Errors raised by subgraphs. The engine assigned their codes, so the codes are preserved. */
 const subgraphErrors: WeakSet<object> = new WeakSet();

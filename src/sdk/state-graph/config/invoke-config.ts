@@ -204,6 +204,14 @@ export function parseCheckpointRef(config: ThreadConfig): CheckpointSelector {
   return { threadId: config.threadId ?? configurable.thread_id, checkpointId, ns };
 }
 
+/** Options for `getState`. */
+export interface StateOptions {
+  /** Adds the state of each subgraph in progress to its task. Default: false. */
+  subgraphs?: boolean;
+  /** @internal Also lists the questions of cancelled work, which cannot be answered. */
+  withCancelledQuestions?: boolean;
+}
+
 /** Options for `getStateHistory`. */
 export interface HistoryOptions {
   /** The maximum number of checkpoints. Defaults to all of them. */

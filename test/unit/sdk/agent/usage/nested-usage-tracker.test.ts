@@ -173,7 +173,7 @@ test.each<[string, Tool["execute"], number]>([
   expect(usage).toMatchObject({ calls: 1, total: { calls: 2 + nestedCalls } });
 });
 
-test("does not continue a sub-agent whose tool has cleaned up after BudgetExceeded", async () => {
+test("a larger budget continues a sub-agent although its tool has run a task in finally", async () => {
   const inner = worker(modelCalling("look", 3));
   const helps = helper(
     async (_input, { invoke, task }) => {
@@ -187,5 +187,6 @@ test("does not continue a sub-agent whose tool has cleaned up after BudgetExceed
   await expect(lead.invoke(userInput, { threadId: "t", budget: { tokens: 5 } })).rejects.toMatchObject({
     code: "BudgetExceeded",
   });
-  await expect(lead.invoke(null, { threadId: "t", budget: { tokens: 1_000 } })).rejects.toThrow("No plain retry");
+  const { messages } = await lead.invoke(null, { threadId: "t", budget: { tokens: 1_000 } });
+  expect(JSON.stringify(messages)).toContain("helped");
 });
