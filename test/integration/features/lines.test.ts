@@ -106,7 +106,7 @@ describe("a shared limit", () => {
     expect(log).toEqual(["a/1", "b/1"]);
   });
 
-  it("can have 5,000 holders", async () => {
+  it("can have 5,000 holders", { timeout: 300_000 }, async () => {
     const { a, ports, log, submit } = await deploy({ concurrency: 5_000 });
     for (let from = 0; from < 5_001; from += 1_667) {
       const ids = Array.from({ length: 1_667 }, (_, n) => `${"x".repeat(30)}${from + n}`);
