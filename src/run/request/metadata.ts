@@ -1,11 +1,17 @@
 /** Derives the terms by which the metadata of runs and threads is indexed. */
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
+import { findNodeModule } from "../../util/optional-runtime-apis.ts";
 import { definedEntries } from "./check-metadata.ts";
 import { isObject } from "./field-validators.ts";
 import type { Json, JsonObject } from "./json-types.ts";
 
+interface NodeCrypto {
+  hash?(algorithm: "sha256", text: string): string;
+}
+
 const encoder = new TextEncoder();
+let nodeCrypto: NodeCrypto | undefined;
 
 /** The number of hexadecimal digits in a term. */
 export const termLength = 32;
@@ -25,9 +31,12 @@ export function listTerms(key: string, items: readonly Json[]): string[] {
   return [...new Set(items.map((item) => hashJson([key, "contains", item], termLength))), hashJson([key], termLength)];
 }
 
-/** Returns the first hexadecimal digits of the value's SHA-256. */
+/** Returns the first hexadecimal digits of the value's SHA-256. Every durable call needs one, so Node's faster hash is preferred. */
 export function hashJson(value: Json, digits: number): string {
-  return bytesToHex(sha256(encoder.encode(canonicalJson(value)))).slice(0, digits);
+  // `undefined` has no JSON.
+  const text = canonicalJson(value) ?? "";
+  nodeCrypto ??= findNodeModule<NodeCrypto>("node:crypto") ?? {};
+  return (nodeCrypto.hash?.("sha256", text) ?? bytesToHex(sha256(encoder.encode(text)))).slice(0, digits);
 }
 
 /** Serializes with sorted keys, so that equal values give equal text. */
