@@ -33,6 +33,15 @@ test.each(["succeeded", "gone"])("lists a run with two sleeps and an answer once
   for (const id of ["r", "r~wake1"]) expect(await auditRun(store, id)).toEqual(findings[0]);
 });
 
+test.each([{ key: () => "acme" }, { concurrency: 1 }])("finds no problem in runs of a line: %o", async (options) => {
+  const { start, ports, openStore } = createDeployment("eu-west-1");
+  const { graphs } = await start({ job: workflow({ name: "job", ...options }, (_: 0, ctx) => ctx.sleep(5_000)) });
+  for (const runId of ["first", "second"]) await ports.settle(graphs.job.submit(0, { runId, residency: "eu" }));
+  await ports.advance(30_000);
+  const clean = { status: "succeeded", problems: [] };
+  expect(await collect(auditRuns(openStore(), 0))).toMatchObject([clean, clean]);
+});
+
 test("reports a problem in a later part for the run", async () => {
   const store = await finishRun();
   const { key, version } = (await store.getDocument(`${auditRecordPrefix}r~wake1`))!;

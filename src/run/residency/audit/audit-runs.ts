@@ -5,7 +5,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { baseRunId, groupIntoChains, submittedRunId } from "../../chain-links.ts";
 import { isPlaceholderRun } from "../../lifecycle/claim-only-runs.ts";
-import { isTerminal, type RunRecord, type RunStatus } from "../../run-record.ts";
+import { isTerminal, pastAttempts, type RunRecord, type RunStatus } from "../../run-record.ts";
 import type { DocumentStore } from "../../store/document-store-interface.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../store/run-store-interface.ts";
 import { type GuardMode, guardModes } from "../outbound/outbound-settings.ts";
@@ -256,7 +256,7 @@ function findMissingEntries(record: RunRecord | undefined, entries: readonly Aud
       message: "has ended, but its residency record is truncated: the end entry is missing",
     });
   if (!record) return problems;
-  const { status, history } = record.state;
+  const { status } = record.state;
   const ended = entries.some(({ event, reason }) => event === "ended" && reason === status);
   if (!ended && problems.length === 0)
     problems.push({
@@ -266,7 +266,7 @@ function findMissingEntries(record: RunRecord | undefined, entries: readonly Aud
   if (entries.some(({ event }) => event === "full")) return problems;
   // A run can end after a hand-off but before the next claim, so the last attempt needs no hand-off entry.
   const last = entries.findLast(({ event }) => event === "ended")?.attempt ?? 0;
-  for (const { attempt } of history) {
+  for (const { attempt } of pastAttempts(record.state)) {
     if (attempt >= last || entries.some((entry) => entry.event === "handed-off" && entry.attempt === attempt)) continue;
     problems.push({
       reason: "handoff-missing",
