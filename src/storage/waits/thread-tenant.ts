@@ -21,6 +21,8 @@ const sampledRuns = 20;
 export interface ThreadTenant {
   readonly tenant: string;
   readonly atMs: number;
+  /** The user whose signal has claimed the thread. The thread may never start, so erasing that user deletes the document. */
+  readonly user?: string;
 }
 
 /** Throws `NotFound` if `caller` names a tenant, and another one owns the thread. */
@@ -37,12 +39,13 @@ export async function claimThreadForTenant(
   caller: Owned,
   { clock, ids }: Ports,
   code: "AlreadyExists" | "NotFound",
+  user?: string,
 ): Promise<void> {
   const tenant = namedTenant(caller);
   if (tenant === undefined) return;
   let owner = (await readStored(saver, threadId)) ?? (await findFirstTenant(saver, threadId, caller));
   if (!owner?.isStored && !isOtherTenant(owner, caller) && !hasOwnPrefix(threadId, caller)) {
-    const value = new TextEncoder().encode(JSON.stringify({ format, tenant, atMs: clock.wallMs() }));
+    const value = new TextEncoder().encode(JSON.stringify({ format, tenant, atMs: clock.wallMs(), user }));
     const isFirst = await putIfAbsent(saver, { key: `${prefix}${threadId}`, version: ids.next(), value });
     if (!isFirst) owner = await readStored(saver, threadId);
   }
@@ -51,9 +54,9 @@ export async function claimThreadForTenant(
 
 /** Throws `DataLoss` if the document is corrupt. */
 export function decodeThreadTenant(document: StoredDocument): ThreadTenant {
-  const { tenant, atMs } = readVersionedDocument(document, format);
+  const { tenant, atMs, user } = readVersionedDocument(document, format);
   if (typeof tenant !== "string" || typeof atMs !== "number") throw damagedDocument(document.key);
-  return { tenant, atMs };
+  return { tenant, atMs, ...(typeof user === "string" && { user }) };
 }
 
 type FoundOwner = (Owned & { readonly isStored?: true }) | undefined;

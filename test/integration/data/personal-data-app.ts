@@ -130,6 +130,9 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
     await run(`${tag}-staff`, `${tag}-http`, { input: { delegates: true }, ...employee });
     await send("POST", `/threads/${tag}-http/fork`, { newThreadId: `${tag}-fork` });
     await send("POST", `/threads/${tag}-http/signals`, { name: "late", payload: unique("signal") });
+    // These fill the inbox, which moves signals to a page.
+    for (const name of ["front", "paged", "overflow"])
+      await send("POST", `/threads/${tag}-http/signals`, { name: "late", payload: unique(name).padEnd(30_000) });
     await send("POST", `/threads/${tag}-unstarted/signals`, { name: "early", payload: unique("early"), context });
     await run(`${tag}-2`, `${tag}-asleep`, {
       input: { text: unique("asleep"), sleeps: true },

@@ -12,6 +12,7 @@ import { currentBody, outsideBody } from "./body-context.ts";
  *   await repeatable(() => fetch(`${url}/heartbeat`));
  *   return await ctx.task("download", async () => (await fetch(url)).text());
  * });
+ * const app = createApp({ graphs: { report } });
  * ```
  */
 export function repeatable<T>(run: () => PromiseLike<T>): Promise<T>;
