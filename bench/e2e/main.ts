@@ -1,14 +1,15 @@
-/** `npm run bench -- [--quick] [--rounds=N] [WORKLOAD | WORKLOAD/SYSTEM ...]`. docs/benchmarks.md explains the figures. */
+/** `npm run bench -- [--quick] [--rounds=N] [--against TARBALL] [--counts] [WORKLOAD | WORKLOAD/SYSTEM ...]`. docs/benchmarks.md explains the figures. */
 
 import { availableParallelism, loadavg } from "node:os";
-import { join } from "node:path";
+import { join, resolve } from "node:path";
 import process from "node:process";
 import { parseArgs } from "node:util";
 import { buildIfNeeded } from "../../scripts/build.ts";
 import { root } from "../../scripts/command.ts";
 import { installLocked } from "../../scripts/locked.ts";
 import type { System } from "./harness/deployment.ts";
-import { addRatios, markdownTable, medianRow, type Row } from "./harness/report.ts";
+import { addRatios, addReleaseRatios, markdownTable, medianRow, type Row } from "./harness/report.ts";
+import { unpackRelease } from "./harness/unpack-release.ts";
 import { chat } from "./workloads/chat.ts";
 import { files } from "./workloads/files.ts";
 import { growth } from "./workloads/growth.ts";
@@ -33,6 +34,18 @@ const langgraph: System = { app: "langgraph" };
 const jobs: System = { app: "jobs" };
 const restate: System = { app: "restate", store: "restate" };
 const dbos: System = { app: "dbos" };
+const floor: System = { app: "floor" };
+/** The apps that do not load agentmatic. */
+const baselines: readonly System["app"][] = [
+  "bare",
+  "langgraph",
+  "createAgent",
+  "streamText",
+  "dev",
+  "restate",
+  "dbos",
+  "floor",
+];
 const tenTasks = (system: System): System => ({ ...system, tasks: true, peer: "restate" });
 const onEachRuntime = (system: System): Workload["systems"] => ({
   node: system,
@@ -85,16 +98,17 @@ const workloads: Readonly<Record<string, Workload>> = {
       langgraph,
       restate,
       dbos,
+      floor,
     },
   },
   workflows: {
     run: workflows,
     systems: { postgres: { app: "workflows" }, sqlite: { app: "workflows", store: "sqlite" } },
   },
-  pauses: { run: pauses, systems: { app: { ...jobs, peer: "restate" }, restate } },
+  pauses: { run: pauses, systems: { app: { ...jobs, peer: "restate" }, restate, floor } },
   loops: { run: loops, systems: { app: jobs, restate } },
   limits: { run: limits, systems: { app: jobs } },
-  alone: { run: alone, systems: { app: { ...jobs, peer: "dbos" }, dbos } },
+  alone: { run: alone, systems: { app: { ...jobs, peer: "dbos" }, dbos, floor } },
   replicas: {
     run: replicas,
     systems: { postgres: { app: "replicas" }, redis: { app: "replicas", store: "redis" }, dbos },
@@ -108,7 +122,12 @@ const workloads: Readonly<Record<string, Workload>> = {
 
 const { values, positionals } = parseArgs({
   allowPositionals: true,
-  options: { quick: { type: "boolean", default: false }, rounds: { type: "string", default: "1" } },
+  options: {
+    quick: { type: "boolean", default: false },
+    rounds: { type: "string", default: "1" },
+    against: { type: "string" },
+    counts: { type: "boolean", default: false },
+  },
 });
 const rounds = Number(values.rounds);
 if (!Number.isInteger(rounds) || rounds < 1) throw new Error("--rounds must be a positive integer, such as 3.");
@@ -121,6 +140,10 @@ const unknown = selected.find((name) => !known.includes(name));
 if (unknown) throw new Error(`Unknown benchmark "${unknown}". Choose from: ${known.join(", ")}.`);
 if (process.platform !== "linux") throw new Error("This benchmark reads CPU time from /proc, so it needs Linux.");
 
+// npm starts a script in the package's folder, and `INIT_CWD` is where the user typed the command.
+const release =
+  values.against === undefined ? undefined : unpackRelease(resolve(process.env.INIT_CWD ?? "", values.against));
+const releaseSuffix = ` ${release?.version}`;
 const build = await buildIfNeeded();
 if (!build.ok) throw new Error(build.output);
 for (const baseline of ["langgraph", "langgraph-server", "langchain", "dbos", "restate"])
@@ -128,16 +151,15 @@ for (const baseline of ["langgraph", "langgraph-server", "langchain", "dbos", "r
 console.log(`Node ${process.versions.node}, ${availableParallelism()} cores, load average ${loadavg()[0]!.toFixed(1)}`);
 
 for (const [name, { run, systems }] of Object.entries(workloads)) {
-  const labels = Object.keys(systems).filter(
-    (label) => selected.includes(name) || selected.includes(`${name}/${label}`),
-  );
+  const variants = Object.entries(systems)
+    .filter(([label]) => selected.includes(name) || selected.includes(`${name}/${label}`))
+    .flatMap(([label, system]) => listVariants(label, system));
   const samples: { key: string; row: Row }[] = [];
   // The systems alternate, so that a disturbance does not hit every sample of one system.
-  for (const label of Array.from({ length: rounds }, () => labels).flat()) {
+  for (const [label, system] of Array.from({ length: rounds }, () => variants).flat()) {
     console.error(`Running ${name}/${label}, after ${Math.round(process.uptime())} s`);
     try {
       let index = 0;
-      const system = systems[label]!;
       for await (const row of run(system, values.quick))
         samples.push({ key: `${label} ${index++}`, row: { system: label, peer: system.peer ?? "", ...row } });
     } catch (error) {
@@ -148,5 +170,18 @@ for (const [name, { run, systems }] of Object.entries(workloads)) {
   const rows = [...Map.groupBy(samples, ({ key }) => key).values()].map((group) =>
     medianRow(group.map(({ row }) => row)),
   );
-  if (rows.length > 0) console.log(`\n## ${name}\n\n${markdownTable(addRatios(rows))}`);
+  if (rows.length > 0)
+    console.log(`\n## ${name}\n\n${markdownTable(addReleaseRatios(addRatios(rows), releaseSuffix))}`);
+}
+
+/** Returns the system as the flags modify it, followed by the same system on the other release. */
+function listVariants(label: string, given: System): [string, System][] {
+  const system = { ...given, counts: values.counts };
+  // Only Node has the counters.
+  if (system.counts && system.runtime) return [];
+  if (!release || system.isNew || baselines.includes(system.app)) return [[label, system]];
+  return [
+    [label, system],
+    [`${label}${releaseSuffix}`, { ...system, release: release.folder }],
+  ];
 }

@@ -1,4 +1,6 @@
+import { createRequire } from "node:module";
 import process from "node:process";
+import { pathToFileURL } from "node:url";
 import type { Saver } from "../../../src/mod.ts";
 
 interface Entries {
@@ -15,9 +17,10 @@ interface Entries {
   "/sqlite": typeof import("../../../adapters/sqlite/mod.ts");
 }
 
-/** Imports from dist, which is what users run. The types come from the source, so type checks need no build. */
+/** Imports from dist, which is what users run, or from the release in `BENCH_RELEASE`. The types come from the source, so type checks need no build. */
 export function importBuilt<Entry extends keyof Entries>(entry: Entry): Promise<Entries[Entry]> {
-  return import(`agentmatic${entry}`);
+  const [specifier, release] = [`agentmatic${entry}`, process.env.BENCH_RELEASE];
+  return import(release ? pathToFileURL(createRequire(`${release}/`).resolve(specifier)).href : specifier);
 }
 
 /** Imports a file that is installed in a folder of `tools`. It has no types, because type checks do not install it. */

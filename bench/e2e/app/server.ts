@@ -28,6 +28,7 @@ const backends = {
   streamText: streamTextBaseline,
   restate: restateBaseline,
   dbos: dbosBaseline,
+  floor: async () => (await import("./floor-engine.ts")).floorBackend(),
   native,
   raft: native,
   turn: async () => (await import("./turn-route.ts")).turnBackend(await connect()),

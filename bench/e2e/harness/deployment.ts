@@ -9,8 +9,9 @@ import { type Child, start } from "../../../test/support/process.ts";
 import { type RuntimeName, runtimes } from "../../../test/support/runtimes.ts";
 import type { AppName } from "../app/server.ts";
 import { ChatClient, type Protocol } from "./chat-client.ts";
-import type { MeteringProxy } from "./metering-proxy.ts";
+import { MeteringProxy } from "./metering-proxy.ts";
 import { cpuTimeMs } from "./process-stats.ts";
+import { readCounters } from "./read-counters.ts";
 import { type Row, sum } from "./report.ts";
 import { type Store, type StoreKind, startStore } from "./stores.ts";
 
@@ -30,6 +31,12 @@ export interface System {
   readonly encrypted?: boolean;
   /** The system of the same workload that this one is compared with. */
   readonly peer?: string;
+  /** Whether it needs a feature that the previous release lacks, so that `--against` leaves it out. */
+  readonly isNew?: boolean;
+  /** The folder of the package to run in place of this tree's, from `--against`. */
+  readonly release?: string;
+  /** Whether to count promises, allocated bytes and statements in place of CPU time, which counting distorts. */
+  readonly counts?: boolean;
 }
 
 /** A store, workers and an application, as separate processes with default flags. */
@@ -40,6 +47,8 @@ export interface Deployment extends AsyncDisposable {
   readonly app: Child;
   readonly workers: readonly Child[];
   readonly workerStartMs: number;
+  /** Counts the store's requests, if the system has `counts`. */
+  readonly meter: MeteringProxy | undefined;
 }
 
 const appFolder = join(import.meta.dirname, "../app");
@@ -59,10 +68,12 @@ export async function deploy(
     rmSync(path, { recursive: true }),
   );
   const store = await startStore(system.store ?? "postgres", folder, cleanup);
+  const isMetered = system.counts && system.store !== "sqlite";
+  const meter = proxies.store ?? (isMetered ? new MeteringProxy() : undefined);
   const env: Record<string, string> = {
     LANGSMITH_TRACING: "false",
     ...store.env,
-    AGENTMATIC_STORE: (await proxies.store?.intercept(store.url)) ?? store.url,
+    AGENTMATIC_STORE: (await meter?.intercept(store.url)) ?? store.url,
   };
   const launch = async (cmd: string, args: readonly string[], readyLine: RegExp) => {
     const child = cleanup.adopt(await start(cmd, args, { env, cwd: appFolder }), stopProcess);
@@ -70,6 +81,9 @@ export async function deploy(
     return child;
   };
 
+  const packageFolder = system.release ?? root;
+  if (system.release) env.BENCH_RELEASE = system.release;
+  if (system.counts) env.NODE_OPTIONS = "--import=./counters.ts";
   if (system.deepAgent) env.BENCH_DEEP_AGENT = "true";
   if (system.encrypted) env.AGENTMATIC_ENCRYPTION_KEYS = `bench:${randomBytes(32).toString("base64")}`;
   if (system.tasks) env.BENCH_TASKS = "1";
@@ -87,7 +101,7 @@ export async function deploy(
     addresses.map((address, index) => {
       const flags = ["--listen", address, "--metrics", "127.0.0.1:0", "--graphs", graphs];
       if (system.app === "raft") flags.push("--peers", addresses.join(), "--data-dir", join(folder, `peer-${index}`));
-      const { cmd, args } = runtime.command([join(root, "dist/bin/agentmatic-worker.js"), ...flags]);
+      const { cmd, args } = runtime.command([join(packageFolder, "dist/bin/agentmatic-worker.js"), ...flags]);
       return launch(cmd, args, / on 127\.0\.0\.1:/);
     }),
   );
@@ -100,7 +114,7 @@ export async function deploy(
     if (system.app === "dev") return launch(process.execPath, ["dev-server.ts", `${port}`, folder], /^ready$/);
     if (system.app !== "serve")
       return launch(process.execPath, ["server.ts", system.app, `${port}`, ...links], /^ready$/);
-    const command = [join(root, "dist/bin/agentmatic.js"), "serve", ...serveFlags];
+    const command = [join(packageFolder, "dist/bin/agentmatic.js"), "serve", ...serveFlags];
     return launch(process.execPath, command, new RegExp(`127.0.0.1:${port}`));
   };
   const app = await launchApp();
@@ -108,7 +122,16 @@ export async function deploy(
   const client = new ChatClient(url, system.protocol ?? "compact", system.app === "dev" ? "" : "/langgraph");
   cleanup.defer(() => client.disconnect());
   const resources = cleanup.move();
-  return { url, client, store, app, workers, workerStartMs, [Symbol.asyncDispose]: () => resources.disposeAsync() };
+  return {
+    url,
+    client,
+    store,
+    app,
+    workers,
+    workerStartMs,
+    meter: system.counts ? (meter ?? new MeteringProxy()) : undefined,
+    [Symbol.asyncDispose]: () => resources.disposeAsync(),
+  };
 }
 
 async function stopProcess(child: Child): Promise<void> {
@@ -116,16 +139,32 @@ async function stopProcess(child: Child): Promise<void> {
   await child.kill();
 }
 
-/** Runs `work`, and returns its results with the CPU milliseconds that each operation cost. The load generator is not counted. */
+/** Runs `work`, and returns its results with the CPU milliseconds that each operation cost, or its counts. The load generator is not counted. */
 export async function measureCpu<T>(
-  { app, workers, store }: Deployment,
+  { app, workers, store, meter }: Deployment,
   work: () => Promise<T[]>,
   operations?: number,
 ): Promise<{ results: T[]; cpu: Row }> {
-  const sample = () =>
-    [[app], workers, [store]].map((group) => sum(group.map(({ pid }) => (pid ? cpuTimeMs(pid) : 0))));
-  const before = sample();
+  const sample = async () => (meter ? await readCounts([app, ...workers], meter) : readCpu(app, workers, store));
+  const before = await sample();
   const results = await work();
-  const used = sample().map((ms, index) => (ms - before[index]!) / (operations ?? results.length));
-  return { results, cpu: { "CPU ms": sum(used), app: used[0]!, workers: used[1]!, store: used[2]! } };
+  const used = Object.entries(await sample()).map(([column, total]) => [
+    column,
+    (total - before[column]!) / (operations ?? results.length),
+  ]);
+  return { results, cpu: Object.fromEntries(used) };
+}
+
+function readCpu(app: Child, workers: readonly Child[], store: Store): Record<string, number> {
+  const used = [[app], workers, [store]].map((group) => sum(group.map(({ pid }) => (pid ? cpuTimeMs(pid) : 0))));
+  return { "CPU ms": sum(used), app: used[0]!, workers: used[1]!, store: used[2]! };
+}
+
+async function readCounts(processes: readonly Child[], meter: MeteringProxy): Promise<Record<string, number>> {
+  const counters = await Promise.all(processes.map(readCounters));
+  return {
+    promises: sum(counters.map(({ promises }) => promises)),
+    "KiB allocated": sum(counters.map(({ bytes }) => bytes)) / 1024,
+    statements: meter.requests,
+  };
 }

@@ -34,6 +34,22 @@ export function addRatios(rows: readonly Row[]): Row[] {
   });
 }
 
+/** Adds each row's CPU time, or else its allocation, as a multiple of that of the system with the same name and `suffix`. */
+export function addReleaseRatios(rows: readonly Row[], suffix: string): Row[] {
+  return rows.map((row) => {
+    const earlier = rows.find(
+      (other) =>
+        other.system === `${row.system}${suffix}` &&
+        other.case === row.case &&
+        other.users === row.users &&
+        other.size === row.size,
+    );
+    const column = "CPU ms" in row ? "CPU ms" : "KiB allocated";
+    if (!earlier?.[column]) return row;
+    return { ...row, [`against${suffix}`]: `${(Number(row[column]) / Number(earlier[column])).toFixed(2)} ×` };
+  });
+}
+
 export function markdownTable(rows: readonly Row[]): string {
   const columns = [...new Set(rows.flatMap(Object.keys))];
   const lines = [

@@ -20,19 +20,19 @@ const commands = {
 };
 
 /** Starts new processes with an empty environment, so without a compile cache. */
-export async function* startup(_system: System, quick: boolean): AsyncGenerator<Row> {
+export async function* startup(system: System, quick: boolean): AsyncGenerator<Row> {
   const starts = quick ? 1 : 10;
   for (const [name, args] of Object.entries(commands)) {
-    startRepeatedly(args, 1);
+    startRepeatedly(system, args, 1);
     const [beforeMs, startMs] = [cpuTimeMs(process.pid), performance.now()];
-    startRepeatedly(args, starts);
+    startRepeatedly(system, args, starts);
     const wallMs = (performance.now() - startMs) / starts;
     yield { case: name, "CPU ms": (cpuTimeMs(process.pid) - beforeMs) / starts, "wall ms": wallMs, peer: "bare Node" };
   }
 }
 
 /** A shell starts them, because forking this large process would add the same cost to every row and flatter the ratios. */
-function startRepeatedly(args: readonly string[], times: number): void {
+function startRepeatedly({ release = root }: System, args: readonly string[], times: number): void {
   const script = Array.from({ length: times }, () => '"$0" "$@"').join(" && ");
-  execFileSync("/bin/sh", ["-c", script, process.execPath, ...args], { cwd: root, env: {}, stdio: "pipe" });
+  execFileSync("/bin/sh", ["-c", script, process.execPath, ...args], { cwd: release, env: {}, stdio: "pipe" });
 }
