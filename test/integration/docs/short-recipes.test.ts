@@ -18,7 +18,7 @@ beforeAll(async () => expect(await buildIfNeeded()).toMatchObject({ ok: true }),
 it("a database step writes once, despite a kill after its commit and overlapping attempts", {
   timeout: 120_000,
 }, async () => {
-  const page = "docs/guides/workflows.md";
+  const page = "docs/guides/transactions.md";
   const env = { DATABASE_URL: await createDatabase() };
   const sql = postgres(env.DATABASE_URL);
   onTestFinished(() => sql.end());
@@ -68,7 +68,7 @@ it("only a signed callback continues its run, and a repeated or late one is ackn
   const before = [forged, { ...forged, headers: {} }, callback({ reference: "8" }), callback({}), callback({})];
   const after = [callback({}), callback({ eventId: "e2" })];
   const cwd = createLinkedProject({
-    "callback.ts": codeOf("docs/guides/waits.md", "file=callback.ts"),
+    "callback.ts": codeOf("docs/guides/webhooks.md", "file=callback.ts"),
     "main.ts": `
       import { app, POST, startContract } from "./callback.ts";
       const seen = [];
