@@ -59,7 +59,7 @@ const maxQueuedChanges = 10_000;
 const maxBatchSize = 256;
 /** The limit on compare-and-set attempts for one batch. */
 const maxAttempts = 40;
-/** How many of those attempts may have an unknown outcome. */
+/** How many of those attempts may have an unknown outcome while the head does not change. */
 const maxUnknownOutcomes = 5;
 const conflictBackoff: BackoffPolicy = { initialMs: 10, maxMs: 400, jitter: [0.25, 1.25] };
 
@@ -164,6 +164,8 @@ export class HeadStore {
       }
       if (round > 1 || put.kind === "unknown") await this.#pause(round);
       state.cached = await this.#load(threadId, before);
+      // Some servers answer the loser of a race with an error or a reset. A new head shows that the bucket accepts writes.
+      if (state.cached.etag !== before.etag) unknown = 0;
       fresh = true;
     }
     throw new AgentmaticError(

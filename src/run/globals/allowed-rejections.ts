@@ -97,16 +97,13 @@ function createBunHook(events: ProcessEvents): Registry["hook"] {
   };
   const listener = (reason: unknown, promise?: unknown) => {
     if (isIgnored(reason, promise)) return;
-    // The host's listeners run next, and may count the others. Without any, the rejection is repeated for Bun's default. Bun would
-    // lose it in a microtask if the program is about to end.
-    const isAlone = events.listeners(event).length === 1;
-    if (!isAlone) events.off(event, listener);
-    if (!isAlone) return queueMicrotask(listen);
-    setImmediate(() => {
-      events.off(event, listener);
-      void Promise.reject(reason);
-      setImmediate(listen);
-    });
+    // The host's listeners run next, and may count the others.
+    events.off(event, listener);
+    if (events.listeners(event).length > 0) return queueMicrotask(listen);
+    // Repeats the rejection for Bun's default. That cannot wait, because Bun runs nothing that a listener schedules after a
+    // program's last timer.
+    void Promise.reject(reason);
+    setImmediate(listen);
   };
   return (error) => {
     reachable++;

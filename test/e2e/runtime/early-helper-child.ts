@@ -81,6 +81,7 @@ const duplicate = compile(async (ctx) => {
 console.log(await duplicate.invoke(1, config).catch(({ details }) => details.reason));
 console.log("survived the failures");
 if (scenario === "bug") void Promise.reject(new Error("an unrelated bug"));
+if (scenario === "bug in the last timer") setTimeout(() => void Promise.reject(new Error("an unrelated bug")), 1);
 if (scenario === "refused run")
   void refused.invoke(1, { threadId: "other" }).finally(() => console.log("an unrelated bug"));
 if (scenario === "failed run") {

@@ -22,10 +22,13 @@ describe.each(runtimes())("a pause or cancellation in a helper that is awaited l
     expect(code).toBe(0);
   });
 
-  test.each(["bug", "failed run", "refused run"])("leaves the unhandled rejection of a %s fatal", async (scenario) => {
-    const { code, output } = await runChild(scenario);
-    expect(output).toContain("survived the failures");
-    expect(output).toContain("an unrelated bug");
-    expect(code).toBe(1);
-  });
+  test.each(["bug", "bug in the last timer", "failed run", "refused run"])(
+    "leaves the unhandled rejection of a %s fatal",
+    async (scenario) => {
+      const { code, output } = await runChild(scenario);
+      expect(output).toContain("survived the failures");
+      expect(output).toContain("an unrelated bug");
+      expect(code).toBe(1);
+    },
+  );
 });

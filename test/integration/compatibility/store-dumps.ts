@@ -59,6 +59,7 @@ export const rawStores: Readonly<Record<string, (cleanup: AsyncDisposableStack) 
       async dump() {
         const script = execFileSync(requireProgram("postgres", "pg_dump").path, ["--inserts", "--no-owner", url], {
           encoding: "utf8",
+          maxBuffer: Number.POSITIVE_INFINITY,
         });
         // The driver cannot run psql commands, and older servers reject some of the settings.
         return { script: script.replace(/^(\\|SET \w+_timeout).*\n/gm, "") };

@@ -57,6 +57,24 @@ describe("unchanged code passes", () => {
     expect(await site.act(site.run("r").result())).toEqual(["2", "1", "1"]);
   });
 
+  test("if a workflow is about to throw after its last task, though code that throws before it does not", async () => {
+    const site = new Site();
+    const define = (throwsAt: string) =>
+      flow(async (ctx) => {
+        for (const name of ["start", "first", "second"]) {
+          if (name !== "start") await ctx.task(name, () => 1);
+          if (name === throwsAt) throw new TypeError("The order is empty");
+        }
+        await ctx.task("slow", () => sleep(site.ports.timers, hourMs));
+      });
+    await site.deploy(define("never"));
+    await site.submit("r");
+
+    expect(await site.findings(define("second"))).toEqual(["unchecked 1: running"]);
+    for (const name of ["start", "first"])
+      expect(await site.findings(define(name))).toEqual(["refused 1: throws TypeError"]);
+  });
+
   test("if a run wakes between the reads of its record and of its checkpoint", async () => {
     const site = new Site();
     const graphs = flow(async (ctx) => {

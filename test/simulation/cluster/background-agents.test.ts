@@ -167,6 +167,7 @@ test.each(seeds)("each result enters the conversation once, whatever crashes (se
   const cluster = new ChaoticCluster(sim, { graphs: [createLead(researcher).plan, researcher.graph.plan], slots: 1 });
   const saver = cluster.world.open();
   const chaos = cluster.runChaos();
+  cluster.checkAtRandomMoments(seed);
   let isQuiet = false;
   void (async () => {
     for (const [index, text] of ["call researcher researcher", "hello", "hello"].entries()) {

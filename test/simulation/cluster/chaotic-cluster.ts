@@ -3,8 +3,7 @@ import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-co
 import type { CoordinatorOptions } from "../../../src/cluster/coordinator/options.ts";
 import { Worker, type WorkerOptions } from "../../../src/cluster/worker/worker.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
-import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
-import { generator } from "../../support/seed.ts";
+import { checkAtRandomMoments } from "./check-at-random-moments.ts";
 import { leaseMs, SimCluster, SimProcess, type Simulator } from "./simulated-cluster.ts";
 
 const addresses = ["w0", "w1"];
@@ -59,20 +58,8 @@ export class ChaoticCluster {
     this.world.onCall = () => {};
   }
 
-  /** Runs the deploy check on the workers' code until the simulation ends. Its reads take time, so runs move on meanwhile. */
   checkAtRandomMoments(seed: number, meanPauseMs = 2_000): void {
-    const sim = this.#sim;
-    // The simulation's own draws must stay as they are.
-    const random = generator(seed);
-    const { ports } = new SimProcess(sim, "check");
-    const saver = this.world.open();
-    const get = saver.get.bind(saver);
-    saver.get = (...args) => sim.sleep(random() * meanPauseMs).then(() => get(...args));
-    const check = async () => {
-      for (const problem of await checkUnchangedCode(this.#options.graphs, saver, ports)) sim.reportProblem(problem);
-      sim.after(random() * 2 * meanPauseMs, check);
-    };
-    sim.after(random() * 2 * meanPauseMs, check);
+    checkAtRandomMoments(this.world, () => this.#options.graphs, seed, { meanPauseMs });
   }
 
   /** Starts every process, in place of the one that has its name. */

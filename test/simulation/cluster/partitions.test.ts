@@ -4,6 +4,7 @@ import { Annotation, END, entrypoint, START, StateGraph } from "../../../src/mod
 import { sleep } from "../../../src/ports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
+import { checkAtRandomMoments } from "./check-at-random-moments.ts";
 import {
   coordinatorNames,
   type Host,
@@ -73,7 +74,9 @@ async function simulate(
   options: Partial<PartitionedClusterOptions> = {},
 ): Promise<void> {
   const sim = new Simulator(generator(seed));
-  const cluster = new PartitionedCluster(sim, { graphs: [quick, slow, nap, approval, job, leaf.plan], ...options });
+  const { graphs = [quick, slow, nap, approval, job, leaf.plan] } = options;
+  const cluster = new PartitionedCluster(sim, { graphs });
+  checkAtRandomMoments(cluster.world, () => [...new Set(Object.values(graphs).flat())], seed);
   let isDone = false;
   const done = (async () => {
     await cluster.start();

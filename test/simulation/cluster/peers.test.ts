@@ -6,6 +6,7 @@ import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts"
 import type { RunRequest } from "../../../src/run/runner-interface.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { generator } from "../../support/seed.ts";
+import { checkAtRandomMoments } from "./check-at-random-moments.ts";
 import { SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 import { SimConsensus } from "./simulated-consensus.ts";
 
@@ -104,6 +105,7 @@ async function withPeers(
   regions: Regions = {},
 ): Promise<void> {
   const cluster = new PeerCluster(takeoverMs, regions);
+  checkAtRandomMoments(cluster.world, () => [cluster.plan], 7, { meanPauseMs: 300, region: regions.store ?? "" });
   const settled = { over: false, thrown: undefined as unknown };
   const acting = (async () => {
     const [a, b, c] = await Promise.all(addresses.map((address) => cluster.add(address)));

@@ -111,6 +111,8 @@ async function runWithFailover(plan: Plan, shard: string, lagsAfterMs: number, l
   const saver = new MemorySaver({ store });
   checker.onStoreCall = () => {};
   cluster.startAll();
+  // That parent takes its latencies from a list, which the check's replays would use up.
+  if (plan.name !== "passes-a-handle") cluster.checkAtRandomMoments(lagsAfterMs);
   void cluster.call((api) => api.submit({ graph: plan.name, runId: "parent", input: {}, maxAttempts: 100 }));
   await sim.run(() => store.runs.has("parent"), 10_000);
   await sim.run(() => false, lagsAfterMs);

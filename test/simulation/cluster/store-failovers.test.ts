@@ -77,6 +77,7 @@ function start(seed: number, isLikePostgres: boolean) {
   const failovers = new StoreFailovers(cluster.world, failoversMs, isLikePostgres);
   const saver = new MemorySaver({ store });
   cluster.startAll();
+  cluster.checkAtRandomMoments(seed);
 
   /** Repeats a request only if a failover has lost it, because a repetition could wake what nothing else would. */
   const send = async (request: Parameters<ChaoticCluster["call"]>[0], isStored: () => boolean) => {

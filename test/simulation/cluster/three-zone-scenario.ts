@@ -17,6 +17,7 @@ import { isTerminal, type RunSpec } from "../../../src/run/run-record.ts";
 import type { Dispatch } from "../../../src/run/worker-protocol-types.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { generator } from "../../support/seed.ts";
+import { checkAtRandomMoments } from "./check-at-random-moments.ts";
 import { LeakDetector, taintMarker } from "./residency-leak-detector.ts";
 import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 
@@ -329,6 +330,10 @@ function rogueStrategy(sim: Simulator): Strategy {
 export async function simulateThreeZones(seed: number, disabledPoint?: EnforcementPoint): Promise<ZonesResult> {
   const scenario = new ThreeZoneScenario(seed, disabledPoint);
   const { sim } = scenario;
+  for (const zone of zones) {
+    const plan = createPlan(sim, (state) => scenario.detector.scan(zone, "a node's state", state));
+    checkAtRandomMoments(scenario.worlds[zone], () => [plan], seed, { region: regions[zone] });
+  }
   for (const zone of zones) for (const n of [1, 2]) await scenario.addWorker(`${zone}-${n}`, zone);
   const misplaced = await scenario.addWorker("astray", "us", "eu");
   // This worker's region label is misspelled, so its location is unknown.

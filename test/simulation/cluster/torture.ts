@@ -16,6 +16,7 @@ import type { RunRequest } from "../../../src/run/runner-interface.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
 import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { generator } from "../../support/seed.ts";
+import { checkAtRandomMoments } from "./check-at-random-moments.ts";
 import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 import { SimConsensus } from "./simulated-consensus.ts";
 
@@ -530,6 +531,7 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
   const { peers = false, requestScoped = false } = options;
   const scenario = new Torture(generator(seed), options);
   const { sim } = scenario;
+  checkAtRandomMoments(scenario.cluster, () => scenario.plans, seed);
   const workload = (async () => {
     await Promise.all(addresses.map((address) => scenario.add(address)));
     if (!peers) for (let n = 0; n < 2; n++) scenario.addCoordinator();

@@ -13,7 +13,11 @@ import { clientOf } from "../../../support/s3.ts";
 
 const [url = "", bucket = "", prefix = "", runId = "", name = "", commits = ""] = process.argv.slice(2);
 await using saver = new S3Saver({ bucket, prefix, client: clientOf(new URL(url)) });
-const held = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, runId))));
+const request = claimRequest(await requireRun(saver, runId));
+/** Like a worker, repeats a claim that has lost every race against a busy writer. */
+const claim = (): ReturnType<S3Saver["claim"]> =>
+  saver.claim(request).catch((error) => (error.code === "Unavailable" ? claim() : Promise.reject(error)));
+const held = toHeldClaim(await claim());
 console.log(`claimed ${held.fence.epoch} ${held.head.seq}`);
 const paceMs = 10;
 for (let count = 0; count < Number(commits); count++) {

@@ -1,4 +1,5 @@
 /** Plays the callers and the operator of a chaotic cluster that runs jobs, and tells the model what they do and see. */
+import type { Plan } from "../../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import type { RunsApi, RunView } from "../../../../src/run/api/runs-api.ts";
 import { isHaltedRun } from "../../../../src/run/errors/halting-refusals.ts";
@@ -10,12 +11,13 @@ import { erase, RunExpiry, ThreadExpiry } from "../../../../src/storage/savers.t
 import { readRunStanding } from "../../../../src/storage/waits/chain/run-standing.ts";
 import { generator } from "../../../support/seed.ts";
 import { ChaoticCluster } from "../chaotic-cluster.ts";
+import { checkAtRandomMoments } from "../check-at-random-moments.ts";
 import { type SimCluster, SimProcess, Simulator } from "../simulated-cluster.ts";
 import { StoreFailovers } from "../store-failovers.ts";
 import type { FormerRelease } from "./former-release.ts";
 import { erasedUser, generateSubmissions, type Job, type Submission } from "./generate-jobs.ts";
 import { JobModel, ttlMs } from "./job-model.ts";
-import { defineWorkflows, signalName } from "./job-workflows.ts";
+import { defineWorkflows, readOnly, signalName } from "./job-workflows.ts";
 import { isErased, type ModelRun } from "./model-run.ts";
 
 type Api = Required<RunsApi>;
@@ -47,6 +49,8 @@ export class JobSimulation {
   readonly #store: Saver;
   readonly #operator: SimProcess;
   readonly #answers: Set<string> = new Set();
+  /** The latest version of the workflows, for the deploy check. */
+  #checkedPlans: readonly Plan[];
 
   constructor(seed: number, { replaceStore, hasFailovers, upgradesFrom: former }: JobSimulationOptions = {}) {
     this.sim = new Simulator(generator(seed));
@@ -57,6 +61,8 @@ export class JobSimulation {
     replaceStore?.(this.cluster.world);
     this.#store = this.cluster.world.open();
     this.#operator = new SimProcess(this.sim, "operator");
+    this.#checkedPlans = defineWorkflows(readOnly(this.model), 1);
+    checkAtRandomMoments(this.cluster.world, () => this.#checkedPlans, seed, { meanPauseMs: 5_000 });
     if (!hasFailovers) return;
     const { checker } = this.cluster.world;
     const { onStoreCall } = checker;
@@ -123,8 +129,9 @@ export class JobSimulation {
   async #deploy(): Promise<void> {
     const { sim, cluster } = this;
     await sim.sleep(sim.between(3_000, this.#former ? 14_000 : 28_000));
-    if (this.#former) await cluster.upgrade(this.#clusterOptions(), sim.between(2_000, 25_000));
-    else await cluster.deploy(defineWorkflows(this.model, 2));
+    if (this.#former) return await cluster.upgrade(this.#clusterOptions(), sim.between(2_000, 25_000));
+    this.#checkedPlans = defineWorkflows(readOnly(this.model), 2);
+    await cluster.deploy(defineWorkflows(this.model, 2));
   }
 
   /** Repeats a request until it has succeeded, and no failover can have lost its effect. */

@@ -25,12 +25,24 @@ const jobOptions: Record<Kind, Pick<JobOptions<Job>, "concurrency" | "key" | "wh
 };
 const retryPolicy = { maxAttempts: 100, initialInterval: 1_500, backoffFactor: 1, jitter: false, pause: true };
 
+type Observer = Pick<JobModel, "runs" | "startTask" | "endTask" | "receiveResult" | "accept" | "addNested">;
+
+/** For the deploy check, whose replays the model must not count. */
+export function readOnly({ runs }: JobModel): Observer {
+  const refuse = () => {
+    throw new Error("The check has executed a task");
+  };
+  const ignore = () => {};
+  const addNested = (_: Job, jobs: readonly Job[]) => [...jobs];
+  return { runs, startTask: refuse, endTask: refuse, receiveResult: ignore, accept: ignore, addNested };
+}
+
 /**
  * The second version adds a task before the last one.
  *
  * @param formerWorkflow The `workflow` of release 0.7, for the processes of that release.
  */
-export function defineWorkflows(model: JobModel, version: 1 | 2, formerWorkflow?: typeof workflow): Plan[] {
+export function defineWorkflows(model: Observer, version: 1 | 2, formerWorkflow?: typeof workflow): Plan[] {
   const failedOnce = new Set<string>();
 
   async function runTask(job: Job, baseName: string, ctx: NodeContext, failsOnce = false): Promise<void> {

@@ -1,0 +1,27 @@
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
+import { overrideMethods } from "../../../src/util/override-methods.ts";
+import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
+import { generator } from "../../support/seed.ts";
+import { type SimCluster, SimProcess } from "./simulated-cluster.ts";
+
+/** Runs the deploy check on the workers' code until the simulation ends. Its reads take time, so runs move on meanwhile. */
+export function checkAtRandomMoments(
+  world: SimCluster,
+  getPlans: () => readonly Plan[],
+  seed: number,
+  { meanPauseMs = 2_000, region = "" } = {},
+): void {
+  const { sim } = world;
+  // The simulation's own draws must stay as they are.
+  const random = generator(seed);
+  const { ports } = new SimProcess(sim, "check");
+  const store = world.open();
+  const saver = overrideMethods(store, {
+    get: (...args) => sim.sleep(random() * meanPauseMs).then(() => store.get(...args)),
+  });
+  const check = async () => {
+    for (const problem of await checkUnchangedCode(getPlans(), saver, ports, region)) sim.reportProblem(problem);
+    sim.after(random() * 2 * meanPauseMs, check);
+  };
+  sim.after(random() * 2 * meanPauseMs, check);
+}
