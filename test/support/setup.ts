@@ -1,5 +1,5 @@
 // Runs before each test file.
-import { createRequire } from "node:module";
+import nodeModule from "node:module";
 import { relative, sep } from "node:path";
 import { configureGlobal } from "fast-check";
 import { afterAll, expect, vi } from "vitest";
@@ -11,7 +11,7 @@ import { filterWarnings } from "./warnings.ts";
 
 // Tests use disposable stacks, which Node 22 does not have.
 if (!("AsyncDisposableStack" in globalThis)) {
-  const require = createRequire(import.meta.url);
+  const require = nodeModule.createRequire(import.meta.url);
   require("core-js/actual/disposable-stack");
   require("core-js/actual/async-disposable-stack");
 }
@@ -22,6 +22,8 @@ if (topFolder === "examples") requirePackages(`examples/${example}`);
 // Test files share a process, so each file's stubs and changes to the environment are undone.
 const variables = { ...process.env };
 afterAll(() => {
+  // Vitest kills its workers, so they would never save what they have compiled.
+  nodeModule.flushCompileCache?.();
   vi.useRealTimers().restoreAllMocks().unstubAllGlobals().unstubAllEnvs();
   restoreEnvironment(variables);
   // Loading a graph module and serving a worker each change how the whole process behaves.

@@ -43,3 +43,8 @@ export function integrationOnly<Case>(cases: readonly Case[]): readonly Case[] {
 export function needsOwnProcess(file: string): boolean {
   return /^\/\/ @isolate \S/m.test(readFileSync(join(root, file), "utf8"));
 }
+
+/** Only vitest's own loader can replace, reload or track a module, so it loads the sources for such a file. */
+export function mocksModules(file: string): boolean {
+  return /\bvi\.(mock|doMock|resetModules|dynamicImportSettled)\(/.test(readFileSync(join(root, file), "utf8"));
+}

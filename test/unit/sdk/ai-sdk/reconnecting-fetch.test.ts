@@ -1,3 +1,4 @@
+// @isolate Its fake timers would also drive the polling that other files have left behind.
 import { expect, it, onTestFinished, vi } from "vitest";
 import { reconnectingFetch } from "../../../../src/sdk/ai-sdk/client/mod.ts";
 import { doneEvent, formatChunk } from "../../../../src/sdk/ai-sdk/ui-stream/ui-stream-protocol.ts";

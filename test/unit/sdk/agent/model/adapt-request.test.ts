@@ -1,3 +1,4 @@
+// @isolate Its fake timers would also drive the polling that other files have left behind.
 import type { LanguageModelV4Prompt } from "@ai-sdk/provider";
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
