@@ -13,19 +13,17 @@ interface OptionType {
 
 const optionTypeName = /(Options|Config|Policy|Limits|Settings)$|^(Budget|ChatAccess|SubmitRequest|ScheduleRequest)$/;
 
-/** A type links to another one instead of repeating at least this many of its fields. */
-const minSharedFields = 4;
-
 export function optionsPage(types: SourceTypes): string {
   const all = findOptionTypes(types);
+  const owners = findOwners(all);
   const index = [...Map.groupBy(all, ({ entry }) => entry)].map(
     ([entry, group]) => `- ${code(entry)}: ${group.map(linkTo).join(", ")}`,
   );
   return page(
     "Options",
-    "The fields of every exported option type. [API exports](api.md) shows which function takes which type.",
+    "The fields of every exported option type. A field that several types share is described once. [API exports](api.md) shows which function takes which type.",
     index.join("\n"),
-    ...all.flatMap((type) => describeType(types, type, findBase(type, all))),
+    ...all.flatMap((type) => describeType(types, type, owners)),
   );
 }
 
@@ -54,24 +52,40 @@ function listFields(types: SourceTypes, type: Type): TsSymbol[] {
   );
 }
 
-/** Returns the largest other type whose fields are all fields of `type`. */
-function findBase(type: OptionType, all: readonly OptionType[]): OptionType | undefined {
-  const own = new Set(type.fields.map(declarationOf));
-  return all
-    .filter(({ fields }) => fields.length >= minSharedFields && fields.length < own.size)
-    .filter(({ fields }) => fields.every((field) => own.has(declarationOf(field))))
-    .sort((a, b) => b.fields.length - a.fields.length)[0];
+/**
+ * Chooses the type under which each field is described. That is the type which declares the field. If that type is not
+ * on the page, it is the smallest type with the field in the first entry point that has one.
+ */
+function findOwners(all: readonly OptionType[]): Map<string, OptionType> {
+  const owners = new Map<string, OptionType>();
+  const groups = [...Map.groupBy(all, ({ entry }) => entry).values()];
+  for (const type of groups.flatMap((group) => group.toSorted((a, b) => a.fields.length - b.fields.length))) {
+    for (const field of type.fields) {
+      const key = declarationOf(field);
+      if (!owners.has(key) || isDeclaredIn(field, type)) owners.set(key, type);
+    }
+  }
+  return owners;
 }
 
-function describeType(types: SourceTypes, type: OptionType, base: OptionType | undefined): string[] {
-  const inherited = new Set(base?.fields.map(declarationOf));
-  const fields = type.fields.filter((field) => !inherited.has(declarationOf(field)));
-  const sentences = [
-    types.documentation(type.symbol),
-    `From ${code(type.entry)}.`,
-    base ? `It has the fields of ${linkTo(base)}, and these:` : "",
-  ];
-  return [`## ${type.name}`, oneLine(sentences), fields.map((field) => describeField(types, field)).join("\n")];
+function isDeclaredIn({ declarations: [first] }: TsSymbol, { symbol }: OptionType): boolean {
+  const { pos } = first!.resolve()!.parent;
+  return symbol.declarations.some(
+    (declaration) => declaration.path === first!.path && declaration.resolve()!.pos === pos,
+  );
+}
+
+function describeType(types: SourceTypes, type: OptionType, owners: ReadonlyMap<string, OptionType>): string[] {
+  const byOwner = Map.groupBy(type.fields, (field) => owners.get(declarationOf(field))!);
+  const own = (byOwner.get(type) ?? []).map((field) => describeField(types, field));
+  byOwner.delete(type);
+  const shared = [...byOwner].map(([owner, fields]) => `- As in ${linkTo(owner)}: ${fields.map(nameField).join(", ")}`);
+  const summary = oneLine([types.documentation(type.symbol), `From ${code(type.entry)}.`]);
+  return [`## ${type.name}`, summary, [...own, ...shared].join("\n")];
+}
+
+function nameField({ name, flags }: TsSymbol): string {
+  return code(flags & SymbolFlags.Optional ? `${name}?` : name);
 }
 
 function describeField(types: SourceTypes, field: TsSymbol): string {

@@ -42,13 +42,16 @@ export function renderRepositoryMarkdown(markdown: MarkdownRenderer, options: Op
   });
 }
 
-/** Links the first use of each name on a page, as in `createApp` or `ctx.task(name, work)`. */
+/**
+ * Links the first use of each name on a page, as in `createApp` or `ctx.task(name, work)`. A plain word such as
+ * `interrupt` is linked only as a call, because it may also be an option's value or a field.
+ */
 function linkNames(tokens: readonly Token[], unlinkedNames: Map<string, string>): void {
   let isInLink = false;
   for (const token of tokens) {
     if (token.type === "link_open" || token.type === "link_close") isInLink = token.type === "link_open";
     const name = token.type === "code_inline" && !isInLink && /^(?:new )?([\w.]+)(?:\(.*\))?$/.exec(token.content)?.[1];
-    if (!name || !unlinkedNames.has(name)) continue;
+    if (!name || !unlinkedNames.has(name) || /^[a-z]+$/.test(token.content)) continue;
     token.meta = { apiLink: unlinkedNames.get(name) };
     unlinkedNames.delete(name);
   }

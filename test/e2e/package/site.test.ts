@@ -44,6 +44,8 @@ test.each([
   ["debounce", "guides/jobs"],
   ["encryption", "operations/security"],
   ["residency", "eu/residency"],
+  ["GDPR", "operations/erasure"],
+  ["GDPR", "eu/residency"],
   ["useChat", "backend/chat"],
   ["postgres", "operations/stores"],
   ["kubernetes", "deploy/containers"],
@@ -64,6 +66,11 @@ test("the index leads into the tutorial, and a name in a guide to the API refere
   await page.goto(`${url}/guides/workflows.html`);
   await page.click(".vp-doc a:has(code:text-is('ctx.task'))");
   await page.waitForSelector(".tsd-page-title h1:has-text('NodeContext')");
+});
+
+test("an option's value does not link to the function of that name", async () => {
+  await page.goto(`${url}/guides/jobs.html`);
+  await page.waitForSelector("td > code:text-is('interrupt')");
 });
 
 test("every link in the manual leads to a page, and a wrong address to the 404 page", async () => {

@@ -9,8 +9,9 @@ export interface WebhookSettings {
   /** The signing secret: `whsec_` followed by 24 to 64 random bytes in base64. It is never stored. */
   readonly secret: string;
   /**
-   * The only hosts that webhooks may call, such as `hooks.example.com` or `localhost:8080`. Required on an edge worker,
-   * behind an egress proxy and with `fetch`. Default: any host that has only public addresses.
+   * The only hosts that webhooks may call, such as `hooks.example.com` or `localhost:8080`. An entry includes the port,
+   * unless that is the scheme's default. Required on an edge worker, behind an egress proxy and with `fetch`.
+   * Default: any host that has only public addresses.
    */
   readonly hosts?: readonly string[];
   /**

@@ -232,8 +232,9 @@ export class Webhooks implements BackgroundJob {
   /** Returns a description of the failure, or undefined after a 2xx response. */
   async #send(url: string, reportId: string, result: RunResult, isInside: boolean): Promise<string | undefined> {
     const { ports, hosts } = this.#options;
+    const host = hostOf(url);
     // The list may have changed since the URL was stored.
-    if (hosts && !hosts.includes(hostOf(url))) return "its host is not in webhooks.hosts";
+    if (hosts && !hosts.includes(host)) return `${host} is not in webhooks.hosts`;
     const id = toWebhookId(reportId);
     const timestamp = Math.floor(ports.clock.wallMs() / 1_000);
     const body = buildPayload(result, timestamp, isInside);
@@ -248,7 +249,7 @@ export class Webhooks implements BackgroundJob {
         "webhook-signature": `v1,${await this.#sign(`${id}.${timestamp}.${body}`)}`,
       };
       const status = await this.#post(url, { headers, body, signal });
-      if (status === "private") return "its host has a private address and is not in webhooks.hosts";
+      if (status === "private") return `${host} has a private address and is not in webhooks.hosts`;
       return status >= 200 && status < 300 ? undefined : `the receiver returned HTTP ${status}`;
     } catch (thrown) {
       if (timeout.signal.aborted) return `the receiver did not respond within ${responseTimeoutMs} ms`;

@@ -280,8 +280,22 @@ test.each(["http", "https"])("a name with one private address gets no post over 
   await webhooks.add("r1", `${scheme}://hooks.example/done`);
   webhooks.onRunEnded("r1", url);
   await until(async () => (await webhooks.list())[0]?.problem?.includes("private address"), { what: "the attempt" });
+  expect((await webhooks.list())[0]!.problem).toContain("hooks.example");
   expect(network.post).not.toHaveBeenCalled();
   await webhooks.close();
+});
+
+test("the log names a host that is not listed, with its port but without the URL's path", async () => {
+  const log = vi.fn();
+  const options = { hosts: ["127.0.0.1"], ports: { ...systemPorts, logger: { log } } };
+  const webhooks = createWebhooks(new MemorySaver(), { run: run("succeeded") }, new VirtualClock(), options);
+  await webhooks.add("r1", url);
+  webhooks.onRunEnded("r1", url);
+  await until(() => log.mock.calls.length > 0, { what: "the refusal" });
+  await webhooks.close();
+  expect(JSON.stringify(log.mock.calls)).toContain(new URL(url).host);
+  expect(JSON.stringify(log.mock.calls)).not.toContain("/done");
+  expect(received).toEqual([]);
 });
 
 test.each([{ network: undefined }, { network: webhookNetwork, fetch }])("requires `hosts` with %o", (options) => {
