@@ -1,5 +1,7 @@
 /** Clients with one address, as behind a load balancer, continue while its server is replaced. */
+import { once } from "node:events";
 import { Agent, request } from "node:http";
+import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { expect, onTestFinished, test } from "vitest";
 import { ClusterConfig, connectRuns, serveRuns } from "../../../adapters/cluster/mod.ts";
 import { connectRuns as connectOverFetch } from "../../../adapters/edge/fetch-rpc-clients.ts";
@@ -72,6 +74,69 @@ test.each(Object.keys(clients).flatMap((client) => ["server", "coordinator"].map
     expect(await results).toEqual(["succeeded", "succeeded", "succeeded", ["first", "second", "succeeded"]]);
   },
 );
+
+/** Forwards connections to `address`. While it is down, it drops them without a response, as a killed server does. */
+async function startRelay(address: string, stack: AsyncDisposableStack) {
+  const { hostname, port } = new URL(`http://${address}`);
+  const sockets = new Set<Socket>();
+  const state = { isDown: false, dropped: 0 };
+  const server = createServer((socket) => {
+    if (state.isDown) {
+      state.dropped++;
+      return void socket.resetAndDestroy();
+    }
+    const upstream = connect(Number(port), hostname);
+    for (const end of [socket, upstream]) sockets.add(end.on("error", () => undefined));
+    socket.pipe(upstream).pipe(socket);
+  }).listen(0, "127.0.0.1");
+  await once(server, "listening");
+  const crash = () => {
+    state.isDown = true;
+    for (const socket of sockets) socket.destroy();
+  };
+  stack.defer(() => void server.close());
+  stack.defer(crash);
+  return { address: `127.0.0.1:${(server.address() as AddressInfo).port}`, state, crash };
+}
+
+test.each(Object.keys(clients))("waits and streams over %s continue after a crash", async (client) => {
+  await using stack = new AsyncDisposableStack();
+  const { address, serve, gate } = await startCluster(stack);
+  const replica = await serve();
+  const relay = await startRelay(address, stack);
+  const runs = clients[client]!(relay.address, stack);
+  await runs.submit({ graph: "gated", runId: "r" });
+  const results = Promise.all([
+    runs.wait("r").then(({ run }) => run.status),
+    collect(runs.join("r", { events: ["updates"] })).then((frames) => frames.length),
+  ]);
+  results.catch(() => undefined);
+  await until(() => replica.joins >= 2, { what: "the calls" });
+
+  relay.crash();
+  await until(() => relay.state.dropped >= 4, { what: "several attempts to reconnect" });
+  relay.state.isDown = false;
+  gate.resolve();
+
+  expect(await results).toEqual(["succeeded", 3]);
+});
+
+test("a wait that is a client's first call is repeated if the server had accepted it", async () => {
+  let requests = 0;
+  const fetch = async () => {
+    if (++requests > 1) throw new TypeError("refused");
+    const body = new ReadableStream({ pull: (controller) => controller.error(new TypeError("terminated")) });
+    return new Response(body, { headers: { "content-type": "application/connect+proto" } });
+  };
+  const runs = connectOverFetch("http://127.0.0.1:1", { fetch });
+  const stop = new AbortController();
+  const result = runs.wait("r", {}, stop.signal).catch((thrown: unknown) => thrown);
+
+  await until(() => requests >= 4, { what: "the repeats" });
+  stop.abort();
+
+  expect(await result).toMatchObject({ code: "Cancelled" });
+});
 
 test.each(["one address", "a list"])("closing a client with %s ends its calls for good", async (kind) => {
   await using stack = new AsyncDisposableStack();

@@ -1,5 +1,7 @@
+import { Code, ConnectError } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { AgentmaticError } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import type {
   ForkRequest,
   ResumeRequest,
@@ -8,6 +10,7 @@ import type {
   SubmitRequest,
   UpdateStateRequest,
 } from "../../../src/run/api/runs-api.ts";
+import { connectionLostError, fromConnectError } from "../../../src/server/rpc/conversion/errors.ts";
 import { createFailoverRuns } from "../../../src/server/rpc/runs/failover-runs-client.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { mentioning } from "../../support/error-matchers.ts";
@@ -101,4 +104,32 @@ test("sends a non-idempotent call once, to a peer that responds", async () => {
   const { runs, calls, ports } = fakePeers(3, 6_000);
   await ports.settle(runs.deleteSchedule("daily"));
   expect(calls.filter((call) => call.endsWith("daily"))).toHaveLength(1);
+});
+
+test.each([
+  { address: "has never answered", hasAnswered: false, minMs: 0, maxMs: 2_000 },
+  { address: "has answered before", hasAnswered: true, minMs: 55_000, maxMs: 65_000 },
+])("a wait gives up in time on a single address that $address", async ({ hasAnswered, minMs, maxMs }) => {
+  const ports = virtualPorts();
+  const wait = () => Promise.reject(fromConnectError(new ConnectError("refused", Code.Unavailable)));
+  const runs = createFailoverRuns({ get: async () => ({}), wait } as unknown as RunsApi, ports);
+  if (hasAnswered) await runs.get("r");
+  await expect(ports.settle(runs.wait("r"))).rejects.toMatchObject({ code: "Unavailable" });
+  expect(ports.clock.monotonicMs()).toBeGreaterThanOrEqual(minMs);
+  expect(ports.clock.monotonicMs()).toBeLessThan(maxMs);
+});
+
+test.each([
+  { openMs: 60_000, outcome: "finished" },
+  { openMs: 0, outcome: "Unavailable" },
+])("a wait whose connection breaks 100 times after $openMs ms is $outcome", async ({ openMs, outcome }) => {
+  const ports = virtualPorts();
+  let breaks = 0;
+  const wait = async () => {
+    await sleep(ports.timers, openMs);
+    if (breaks++ < 100) throw connectionLostError("reset");
+    return "finished";
+  };
+  const result = createFailoverRuns({ wait } as unknown as RunsApi, ports).wait("r");
+  expect(await ports.settle(result.catch(({ code }: AgentmaticError) => code))).toBe(outcome);
 });

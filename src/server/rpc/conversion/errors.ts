@@ -97,6 +97,15 @@ export function isServerResponse({ cause }: AgentmaticError): boolean {
   return !(cause instanceof ConnectError) || cause.findDetails(RunErrorSchema).length > 0;
 }
 
+/** Reports that a stream broke after the server had accepted it, which shows that the address is right. */
+export function connectionLostError(message: string, cause?: unknown): AgentmaticError {
+  return new AgentmaticError("Unavailable", message, { cause, details: { reason: "connection-lost" } });
+}
+
+export function isConnectionLostError({ details }: AgentmaticError): boolean {
+  return details.reason === "connection-lost";
+}
+
 /** Converts an abort reason to `DeadlineExceeded` for a timeout, and to `Cancelled` otherwise. */
 export function abortError(reason: unknown): AgentmaticError {
   if (AgentmaticError.is(reason)) return AgentmaticError.from(reason);
