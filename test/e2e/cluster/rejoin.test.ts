@@ -9,19 +9,20 @@ import { Cluster, storeKinds } from "./support/cluster.ts";
 const kinds = ["updates", "values", "custom"] as const;
 const runIds = ["r0", "r1", "r2", "r3"];
 
-/** Reads a run's events, reconnecting to the next address after every few events. */
+/** Reads a run's events, reconnecting to the next server after every few events, or when its server has closed. */
 async function readWithReconnects(
-  addresses: readonly string[],
+  servers: readonly { address: string; closed: AbortSignal }[],
   runId: string,
   eventsPerConnection: number,
 ): Promise<JoinedEvent[]> {
   const events: JoinedEvent[] = [];
   for (let connection = 0; ; connection++) {
-    await using runs = connectRuns(addresses[connection % addresses.length]!);
+    const { address, closed } = servers[connection % servers.length]!;
+    await using runs = connectRuns(address);
     const after = events.at(-1)?.id;
     let left = eventsPerConnection;
     try {
-      for await (const frame of runs.join(runId, { events: kinds, ...(after ? { after } : {}) })) {
+      for await (const frame of runs.join(runId, { events: kinds, ...(after ? { after } : {}) }, closed)) {
         if (frame.type === "end") return events;
         events.push(frame);
         if (--left === 0) break;
@@ -72,15 +73,17 @@ test.each(storeKinds)(
         if (frame.type === "event") events.push(frame);
       return events;
     })();
-    const reading = Promise.all(
-      runIds.map((runId, index) => readWithReconnects(serverAddresses, runId, 1 + index * 2)),
-    );
+    // A client with one address would wait a minute for its server to return.
+    const closings = servers.map(() => new AbortController());
+    const targets = serverAddresses.map((address, index) => ({ address, closed: closings[index]!.signal }));
+    const reading = Promise.all(runIds.map((runId, index) => readWithReconnects(targets, runId, 1 + index * 2)));
     await until(() => cluster.starts().length > 15, { what: "the runs to start" });
     await workers[0]!.child.kill();
     await until(() => cluster.starts().length > 40, { what: "the runs to continue" });
     await workers[1]!.child.kill();
     // Clients fail over to the second coordinator, which takes over the runs.
     await servers[0]!.close();
+    closings[0]!.abort();
     await coordinators[0]!.close();
 
     const followed = await reading;
