@@ -121,6 +121,19 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
     omit: ["afterCleanup"],
     response: "RetryPreview",
   },
+  previewRepair: {
+    route: "POST /runs/{id}/repair-preview",
+    summary: "Show what a retry, restart or cancellation would do",
+    body: "RepairOptions",
+    response: "RepairPreview",
+  },
+  repairRun: {
+    route: "POST /runs/{id}/repair",
+    summary: "Retry, restart or cancel a run as previewed",
+    description: "Repeating the request has no further effect, even if the run has failed again.",
+    body: "ConfirmedRepairOptions",
+    response: "RunView",
+  },
   moveRun: {
     route: "POST /runs/{id}/move",
     summary: "Move a queued run to another graph version",
@@ -212,7 +225,12 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
   deleteSchedule: { route: "DELETE /schedules/{id}", summary: "Delete a schedule", status: 204 },
   pauseSchedule: { route: "POST /schedules/{id}/pause", summary: "Pause a schedule", status: 204 },
   resumeSchedule: { route: "POST /schedules/{id}/resume", summary: "Resume a paused schedule", status: 204 },
-  runSchedule: { route: "POST /schedules/{id}/run", summary: "Start one run of a schedule now", response: "RunView" },
+  runSchedule: {
+    route: "POST /schedules/{id}/run",
+    summary: "Start one run of a schedule now",
+    description: "With `idempotencyKey` in a JSON body, a repeated request returns the same run.",
+    response: "RunView",
+  },
   getItem: { route: "GET /store/items", summary: "Get an item", response: "StoreItem" },
   putItem: {
     route: "PUT /store/items",

@@ -6,6 +6,7 @@
 import type { SignalReceipt } from "../request/signal-request.ts";
 import type { ChildrenPage } from "./child-runs-api.ts";
 import type { ModelCall } from "./model-call.ts";
+import type { RepairPreview } from "./repair-api.ts";
 import type { RetryPreview } from "./retry-api.ts";
 import type { RunLog } from "./run-log-api.ts";
 import type { TasksPage } from "./run-tasks-api.ts";
@@ -49,6 +50,7 @@ export interface Results {
   tasks: TasksPage;
   log: RunLog;
   retryPreview: RetryPreview;
+  repairPreview: RepairPreview;
   graphs: readonly GraphDescription[];
   permissions: CallerPermissions;
   fleet: FleetStatus;
@@ -152,6 +154,14 @@ export const operations: OperationTable = {
     rpc: "PreviewRetry", route: "POST /runs/:id/retry-preview", parameters: ["runId", "request", "signal"], returns: "retryPreview",
     permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
   },
+  previewRepair: {
+    rpc: "PreviewRepair", route: "POST /runs/:id/repair-preview", parameters: ["runId", "request", "signal"], returns: "repairPreview",
+    permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
+  },
+  repair: {
+    rpc: "Repair", route: "POST /runs/:id/repair", parameters: ["runId", "request", "signal"], returns: "run",
+    permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
+  },
   move: {
     rpc: "Move", route: "POST /runs/:id/move", parameters: ["runId", "request", "signal"], returns: "run",
     permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
@@ -197,7 +207,7 @@ export const operations: OperationTable = {
     permission: "run", ids: ["scheduleId"], content: "none", tenancy: "ids", residency: "none", retry: "safe",
   },
   runSchedule: {
-    rpc: "RunSchedule", route: "POST /schedules/:id/run", parameters: ["scheduleId", "signal"], returns: "run",
+    rpc: "RunSchedule", route: "POST /schedules/:id/run", parameters: ["scheduleId", "signalOrOptions"], returns: "run",
     permission: "run", ids: ["scheduleId"], content: "none", tenancy: "ids", residency: "entries", retry: "never",
   },
   schedules: {

@@ -92,7 +92,7 @@ function redactContent(run: RunView): RunView {
 /** Writing a checkpoint runs the graph's reducers, validators and routers, and an answer its schema. Their errors may quote state. */
 function redactGraphError(thrown: unknown, { name, operation }: Call): unknown {
   // A refusal may name the run's tasks and signals.
-  if (name === "retryFrom" && isRetryRefusal(thrown))
+  if ((name === "retryFrom" || name === "repair") && isRetryRefusal(thrown))
     return new AgentmaticError("FailedPrecondition", redactedMessage, {
       details: AgentmaticError.from(thrown).details,
     });

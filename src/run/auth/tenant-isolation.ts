@@ -127,6 +127,7 @@ function tenantResults({
     tasks: "keep",
     log: "keep",
     retryPreview: "keep",
+    repairPreview: "keep",
     receipt: "keep",
     nothing: "keep",
   };

@@ -7,6 +7,7 @@ export type RetryRefusal =
   | "not-a-workflow"
   | "thread-advanced"
   | "not-found"
+  | "no-input"
   | "ambiguous"
   | "needs-siblings"
   | "needs-confirm"

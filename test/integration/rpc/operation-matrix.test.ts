@@ -63,6 +63,16 @@ const samples: Record<keyof Runs, Sample> = {
   retry: [(runs) => runs.retry("t"), "POST /runs/t/retry"],
   retryFrom: [(runs) => runs.retry("t", { from }), "POST /runs/t/retry-from", { from }],
   previewRetry: [(runs) => runs.previewRetry("t"), "POST /runs/t/retry-preview", {}],
+  previewRepair: [
+    (runs) => runs.previewRepair("t", { action: "retry" }),
+    "POST /runs/t/repair-preview",
+    { action: "retry" },
+  ],
+  repair: [
+    (runs) => runs.repair("t", { action: "retry", confirm: "c" }),
+    "POST /runs/t/repair",
+    { action: "retry", confirm: "c" },
+  ],
   move: [(runs) => runs.move("t"), "POST /runs/t/move", {}],
   releasePermit: [(runs) => runs.releasePermit("t"), "POST /runs/t/release-permit", {}],
   fork: [(runs) => runs.fork({ threadId }), "POST /threads/t/fork", {}],

@@ -314,6 +314,8 @@ test("every service call reports rejected store credentials as Unavailable, not 
     retry: () => api.retry("r"),
     retryFrom: () => api.retryFrom("r", { from: { name: "extract" } }),
     previewRetry: () => api.previewRetry("r"),
+    previewRepair: () => api.previewRepair("r", { action: "retry" }),
+    repair: () => api.repair("r", { action: "retry", confirm: "c" }),
     move: () => api.move("r"),
     releasePermit: () => api.releasePermit("r"),
     resume: () => api.resume(thread),

@@ -5,6 +5,7 @@ import { AgentmaticError, invalid } from "../../../errors.ts";
 import type { Timers } from "../../../ports.ts";
 import { withMiddleware } from "../../../run/api/middleware.ts";
 import { moveRun } from "../../../run/api/move-run-to-version.ts";
+import type { ConfirmedRepairOptions, RepairOptions } from "../../../run/api/repair-api.ts";
 import type { RetryFromOptions, RetryOptions } from "../../../run/api/retry-api.ts";
 import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../../run/api/runs-api.ts";
 import type { EventKind } from "../../../run/events/run-event.ts";
@@ -85,7 +86,7 @@ export function addRunRoutes(
     const afterCleanup = readProperty(body, "afterCleanup") as boolean | undefined;
     return c.json(await runs.retry(c.req.param("id"), afterCleanup === undefined ? undefined : { afterCleanup }), 201);
   });
-  const { releasePermit, retryFrom, previewRetry, getLog } = withMiddleware(runs, {});
+  const { releasePermit, retryFrom, previewRetry, previewRepair, repair, getLog } = withMiddleware(runs, {});
   app.post("/runs/:id/release-permit", async (c) => c.json(await releasePermit(c.req.param("id"))));
   app.post("/runs/:id/retry-from", async (c) => {
     const options = await readBody<RetryFromOptions>(c.req.raw, ["from", "siblings", "confirm"]);
@@ -94,6 +95,19 @@ export function addRunRoutes(
   app.post("/runs/:id/retry-preview", async (c) => {
     const options = await readBody<RetryOptions>(c.req.raw, ["from", "siblings", "confirm"]);
     return c.json(await previewRetry(c.req.param("id"), options));
+  });
+  app.post("/runs/:id/repair-preview", async (c) => {
+    const options = await readBody<RepairOptions>(c.req.raw, ["action", "afterCleanup", "siblings"]);
+    return c.json(await previewRepair(c.req.param("id"), options as RepairOptions));
+  });
+  app.post("/runs/:id/repair", async (c) => {
+    const options = await readBody<ConfirmedRepairOptions>(c.req.raw, [
+      "action",
+      "afterCleanup",
+      "siblings",
+      "confirm",
+    ]);
+    return c.json(await repair(c.req.param("id"), options as ConfirmedRepairOptions));
   });
   app.get("/runs/:id/result", async (c) => {
     const { onDisconnect, output } = parseJoinOptions(c);

@@ -3,8 +3,9 @@ import type { Hono } from "hono";
 import { invalid } from "../../../errors.ts";
 import { withMiddleware } from "../../../run/api/middleware.ts";
 import type { RunsApi, ScheduleRequest } from "../../../run/api/runs-api.ts";
+import { readProperty } from "../../../util/read-property.ts";
 import { checkOptions, type RunsEnv, submitFields } from "../parse-run-options.ts";
-import { checkNestedObject, readBody } from "../request-body.ts";
+import { checkNestedObject, readBody, readJson } from "../request-body.ts";
 
 export function addScheduleRoutes(app: Hono<RunsEnv>, runs: RunsApi): void {
   const { pauseSchedule, resumeSchedule, runSchedule } = withMiddleware(runs, {});
@@ -25,7 +26,13 @@ export function addScheduleRoutes(app: Hono<RunsEnv>, runs: RunsApi): void {
     await resumeSchedule(c.req.param("id"));
     return c.body(null, 204);
   });
-  app.post("/schedules/:id/run", async (c) => c.json(await runSchedule(c.req.param("id"))));
+  app.post("/schedules/:id/run", async (c) => {
+    // The body is optional.
+    const idempotencyKey = readProperty(await readJson(c.req.raw).catch(() => undefined), "idempotencyKey") as
+      | string
+      | undefined;
+    return c.json(await runSchedule(c.req.param("id"), idempotencyKey === undefined ? undefined : { idempotencyKey }));
+  });
   app.delete("/schedules/:id", async (c) => {
     await runs.deleteSchedule(c.req.param("id"));
     return c.body(null, 204);

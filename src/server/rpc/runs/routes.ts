@@ -39,6 +39,7 @@ import { childrenToWire } from "./child-runs-conversion.ts";
 import { fleetToWire } from "./fleet-conversion.ts";
 import { longTermStoreHandlers } from "./long-term-store/handlers.ts";
 import { serveMultiplexedCalls } from "./multiplex-server.ts";
+import { repairOptionsFromWire, repairPreviewToWire } from "./repair-conversion.ts";
 import { retryOptionsFromWire } from "./retry-conversion.ts";
 import {
   frameToWire,
@@ -76,6 +77,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     runs,
     {},
   );
+  const { previewRepair, repair } = withMiddleware(runs, {});
   const { timers = systemPorts.timers } = options;
   const mapError = createErrorMapper(options.onError);
   const unary = createUnaryWrapper(mapError, options.contextOf);
@@ -200,6 +202,12 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       const preview = await previewRetry(request.runId, retryOptionsFromWire(request));
       return { ...preview, discarded: [...preview.discarded] };
     }),
+    previewRepair: unary(async (request) =>
+      repairPreviewToWire(await previewRepair(request.runId, repairOptionsFromWire(request))),
+    ),
+    repair: unary(async (request) => ({
+      run: runToWire(await repair(request.runId, { ...repairOptionsFromWire(request), confirm: request.confirm })),
+    })),
     resume: unary(async ({ threadId, answer, encoded, graph, options: runOptions }, caller) => {
       const run = await runs.resume({
         threadId,
@@ -261,7 +269,9 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       await resumeSchedule(scheduleId);
       return {};
     }),
-    runSchedule: unary(async ({ scheduleId }) => ({ run: runToWire(await runSchedule(scheduleId)) })),
+    runSchedule: unary(async ({ scheduleId, idempotencyKey }) => ({
+      run: runToWire(await runSchedule(scheduleId, idempotencyKey === undefined ? undefined : { idempotencyKey })),
+    })),
     listSchedules: unary(async () => ({ schedules: (await runs.schedules()).map(listedScheduleToWire) })),
     workers: unary(async () => fleetToWire(await runs.workers())),
   };

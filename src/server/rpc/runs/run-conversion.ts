@@ -197,7 +197,7 @@ function waitFromWire({ reason, message, untilMs, signal, blockedBy, line, input
   };
 }
 
-function lineFromWire({ kind, name, value, limit, place, runAhead }: wire.RunLine): RunLine {
+function lineFromWire({ kind, name, value, limit, place, runAhead, isDebounced }: wire.RunLine): RunLine {
   return {
     kind: kind as RunLine["kind"],
     name,
@@ -205,6 +205,7 @@ function lineFromWire({ kind, name, value, limit, place, runAhead }: wire.RunLin
     ...(value !== undefined && { value }),
     ...(place !== undefined && { place }),
     ...(runAhead !== undefined && { runAhead }),
+    ...(isDebounced && { isDebounced }),
   };
 }
 

@@ -7,10 +7,8 @@ import type { Place, RunRecord } from "../../../run/run-record.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, maxDocumentsPerQuery } from "../../../run/store/document-store-interface.ts";
-import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
 import { decodeEntry, entryOf } from "../../../storage/waits/lines/line-documents.ts";
-import { toBoundedJson } from "./read-tasks.ts";
 
 /** Finding a place lists the keys of the entries ahead. */
 const maxPlace = 10_000;
@@ -21,7 +19,7 @@ export async function describeLine(
   { spec: submitted }: RunRecord,
   { spec }: RunRecord,
   { place, holders }: { readonly place: Place; readonly holders: readonly string[] },
-): Promise<Required<Pick<RunWait, "line" | "input">>> {
+): Promise<Required<Pick<RunWait, "line">>> {
   const kind = place.isKey ? "key" : "limit";
   // A later round may have moved the run to the line of another key.
   const isAsSubmitted = submitted.places?.some(({ line }) => line === place.line);
@@ -36,8 +34,9 @@ export async function describeLine(
     ...(value !== undefined && { value }),
     ...found,
     ...(runAhead && { runAhead }),
+    ...(spec.places?.some(({ latestMs }) => latestMs !== undefined) ? { isDebounced: true as const } : {}),
   } as const;
-  return { line, input: toBoundedJson(decodeValue(submitted.input)) };
+  return { line };
 }
 
 async function findPlace(store: DocumentStore, key: string): Promise<{ place: number; runAhead?: string } | undefined> {

@@ -1,0 +1,144 @@
+/** Decides how a failed run is retried or restarted without an operator's choice of a task. The caller must have checked residency. */
+
+import type { RepairOptions, RepairPreview } from "../../../run/api/repair-api.ts";
+import type { DiscardedCall } from "../../../run/api/retry-api.ts";
+import { linkKindOf } from "../../../run/chain-links.ts";
+import { refuseAfterCleanup, refuseRetry } from "../../../run/errors/retry-refusals.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
+import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
+import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
+import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
+import type { RetryRequest } from "../../../storage/waits/chain/build-retry-request.ts";
+import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
+import { isFailureReplaced, readFirstRecord } from "../../../storage/waits/chain/run-standing.ts";
+import { START } from "../../graph/execution-plan.ts";
+import type { RetryFromInput } from "../../records/requests/resume-values.ts";
+import { findFailedCall, selectCall } from "./find-failed-call.ts";
+import { listStepCalls, type StepCall } from "./list-step-calls.ts";
+import { planRetry } from "./plan-retry.ts";
+import {
+  checkChildrenOfSubgraphs,
+  describeCleanup,
+  isWorkflowStep,
+  type RetryStore,
+  readFailedStep,
+  withRetryFrom,
+} from "./prepare-retry.ts";
+
+export interface RepairPlan extends Pick<RepairPreview, "effects" | "discardsWork"> {
+  readonly request: RetryRequest;
+}
+
+const maxListedNames = 8;
+
+/** Throws a retry's refusal if the run cannot be repaired in this way. `run` is the latest record of its chain. */
+export async function planRepair(store: RetryStore, run: RunRecord, options: RepairOptions): Promise<RepairPlan> {
+  const { saver } = store;
+  if (await isFailureReplaced(saver, run))
+    throw refuseRetry("thread-advanced", "newer input for its thread or key has replaced it");
+  const { request, step } = await readFailedStep(saver, run);
+  const calls = step ? await listStepCalls(saver, step) : new Map<string, StepCall>();
+  if (options.action === "restart") return await planRestart(saver, run, request, step, [...calls.values()]);
+  const cleanup = await describeCleanup(store, run, step);
+  if (cleanup && !options.afterCleanup) throw refuseAfterCleanup(cleanup);
+  const notes = cleanup ? ["The cleanup handler has run. A retry does not take back what it has released."] : [];
+  const failed = findFailedCall(run, calls);
+  if (!step || !failed) {
+    const open = [...calls.values()].filter(({ status, finalFailure }) => status === "failed" && !finalFailure);
+    const effects = ["Continues where it stopped, and keeps its finished work.", ...list("Runs again", open), ...notes];
+    return { request, effects, discardsWork: false };
+  }
+  if (!isWorkflowStep(step))
+    throw refuseRetry("not-a-workflow", `a retry can only replay the failure of "${failed.name}". Restart the run`);
+  const choice = { from: selectCall(calls, failed), siblings: options.siblings ?? "keep", rerunsFailures: true };
+  const { discarded, moved, unclearSiblingCount } = await planRetry(saver, step, choice);
+  await checkChildrenOfSubgraphs(store, run, step, moved);
+  if (unclearSiblingCount > 0 && !options.siblings) {
+    const text = `finished calls without an id followed "${failed.name}", and may not depend on it. Set siblings to "keep" or "rerun"`;
+    throw refuseRetry("needs-siblings", text);
+  }
+  return {
+    request: withRetryFrom(request, step, choice),
+    effects: [...describeDiscarded(discarded), ...notes],
+    discardsWork: moved.includes(failed) || discarded.some(isFinished),
+  };
+}
+
+function describeDiscarded(discarded: readonly DiscardedCall[]): string[] {
+  return [
+    ...list(
+      "Runs again",
+      discarded.filter((call) => !call.newKey),
+    ),
+    ...list(
+      "Runs again from its beginning, with a new idempotency key",
+      discarded.filter((call) => call.newKey && !isFinished(call)),
+    ),
+    ...list(
+      "Finished work that is discarded",
+      discarded.filter((call) => call.newKey && isFinished(call)),
+      " It is not undone. If it undid an earlier task, restart the run instead.",
+    ),
+  ];
+}
+
+async function planRestart(
+  saver: Saver,
+  run: RunRecord,
+  retry: RetryRequest,
+  step: StoredCheckpoint | undefined,
+  calls: readonly StepCall[],
+): Promise<RepairPlan> {
+  const first = await readFirstRecord(saver, run);
+  if (linkKindOf(first.spec) || first.spec.kind !== "input")
+    throw refuseRetry("no-input", "it has no stored input to start from. Retry it, or start a new run");
+  const signals = calls.flatMap(({ signal }) => (signal ? [{ name: signal }] : []));
+  const effects = [
+    "Starts again from its input. Every step gets a new idempotency key, and nothing is undone.",
+    ...list("Finished work that runs again", calls.filter(isFinished)),
+    ...list("Signals that must be sent again", signals),
+  ];
+  if (retry.kind === "input") return { request: retry, effects, discardsWork: false };
+  // The run has already waited for its start time.
+  const { start, ...settings } = decodeSettings(retry);
+  const request = { ...retry, ...(start && { settings: encodeValue(settings, "settings") }) };
+  return { request: await startFromInput(saver, first, request, step), effects, discardsWork: true };
+}
+
+/** A graph's input is merged into its thread's state, so a graph has to return to the state from before its first step. */
+async function startFromInput(
+  saver: Saver,
+  { spec, state }: RunRecord,
+  request: RetryRequest,
+  step: StoredCheckpoint | undefined,
+): Promise<RetryRequest> {
+  const { fromCheckpointId: _unfinishedFork, ...rest } = request;
+  const fresh = { ...rest, kind: "input" as const, input: spec.input };
+  if (step && START in step.checkpoint.values) return { ...fresh, whenBusy: "enqueue" };
+  if (state.base && (await saver.get(spec.threadId, "", state.base))) return { ...fresh, fromCheckpointId: state.base };
+  const input = state.base ? undefined : await readFirstCheckpoint(saver, spec.threadId);
+  if (!input || decodeBody(input.checkpoint).source !== "input")
+    throw refuseRetry("no-input", "its first checkpoint is no longer stored. Retry it, or start a new run");
+  const { checkpointId } = input.checkpoint;
+  // A run that starts from the current checkpoint would keep the results of its calls.
+  const wholeStep: Omit<RetryFromInput, "id" | "checkpointId"> = { from: { name: START } };
+  if (checkpointId === step?.checkpoint.checkpointId) return withRetryFrom(rest, step, wholeStep);
+  return { ...rest, input: encodeValue({ kind: "none" }), fromCheckpointId: checkpointId };
+}
+
+async function readFirstCheckpoint(saver: Saver, threadId: string): Promise<StoredCheckpoint | undefined> {
+  for await (const { checkpoint } of new CommitReader(saver, threadId, 0).read())
+    if (checkpoint.ns === "") return await saver.get(threadId, "", checkpoint.checkpointId);
+  return undefined;
+}
+
+function isFinished({ status }: Pick<DiscardedCall, "status">): boolean {
+  return status === "finished" || status === "answered";
+}
+
+function list(label: string, calls: readonly { readonly name?: string | undefined }[], advice = ""): string[] {
+  const names = [...new Set(calls.map(({ name }) => (name ? `"${name}"` : "an agent, graph or child run")))].sort();
+  const more = names.length > maxListedNames ? " and others" : "";
+  return names.length > 0 ? [`${label}: ${names.slice(0, maxListedNames).join(", ")}${more}.${advice}`] : [];
+}

@@ -1,0 +1,49 @@
+/** The options and the preview of a repair, which needs no choice of a task, and so can be applied to many runs. */
+import { checkNames, invalid } from "../../errors.ts";
+import { checkBoolean, checkObject, checkOneOf } from "../request/field-validators.ts";
+
+export interface RepairOptions {
+  /**
+   * - `retry` continues a failed, cancelled or dead run. If a workflow has caught its failure and made other calls before it threw,
+   *   the failed task runs again, and those calls are discarded.
+   * - `restart` executes such a run again from its original input, with new idempotency keys. The run keeps its ID.
+   * - `cancel` stops a run that is unfinished or halted.
+   */
+  readonly action: "retry" | "restart" | "cancel";
+  /** With `retry`, also continues a run whose cleanup handler has run, without what that has released. Default: false. */
+  readonly afterCleanup?: boolean | undefined;
+  /**
+   * With `retry`, what happens to finished calls that followed the failed task and may be independent of it. By default, those with
+   * another `id` or a parallel start are kept, and a run with any other such call is skipped.
+   */
+  readonly siblings?: "keep" | "rerun" | undefined;
+}
+
+export interface ConfirmedRepairOptions extends RepairOptions {
+  /** The `confirm` of a preview with the same options. */
+  readonly confirm: string;
+}
+
+/** What a repair would do to one run. */
+export interface RepairPreview {
+  /** Set if the run cannot be repaired in this way. `reason` is a code such as `cleaned-up`, and the wording of `message` may change. */
+  readonly skipped?: { readonly reason: string; readonly message: string } | undefined;
+  /** Sentences that say what runs again. They have no IDs or counts, so runs that failed alike get equal ones. */
+  readonly effects: readonly string[];
+  /** Whether finished work is discarded, so that its effects can happen again. */
+  readonly discardsWork: boolean;
+  /** Stands for this failure of the run. Empty if the run is skipped. */
+  readonly confirm: string;
+}
+
+/** Throws `InvalidArgument`, also for an unknown option. */
+export function checkRepairOptions(options: RepairOptions & Partial<ConfirmedRepairOptions>): void {
+  checkObject("options", options);
+  checkNames("", options, { action: true, afterCleanup: true, siblings: true, confirm: true });
+  const { action, afterCleanup = false, siblings, confirm } = options;
+  checkOneOf("action", action ?? "", ["retry", "restart", "cancel"]);
+  checkBoolean("afterCleanup", afterCleanup);
+  checkOneOf("siblings", siblings, ["keep", "rerun"]);
+  if (confirm !== undefined && typeof confirm !== "string")
+    throw invalid("confirm", "must be the confirm value of a preview");
+}
