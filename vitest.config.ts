@@ -1,10 +1,8 @@
 import { globSync } from "node:fs";
 import { availableParallelism } from "node:os";
-import { relative } from "node:path";
 import { defineConfig } from "vitest/config";
-import { BaseSequencer, type TestSpecification } from "vitest/node";
-import { splitLongRun } from "./test/support/long-run-shards.ts";
-import { isLong } from "./test/support/seed.ts";
+import { BudgetReporter } from "./test/support/budget-reporter.ts";
+import { longRun } from "./test/support/long-run.ts";
 import { isInCurrentTier, mocksModules, needsOwnProcess } from "./test/support/tier.ts";
 
 const files = globSync(["test/**/*.test.ts", "examples/*/test/**/*.test.ts"], { cwd: import.meta.dirname });
@@ -18,14 +16,7 @@ const { e2e = [], isolated = [], mocking = [], shared = [] } = projects;
 const canLoadSources = "DisposableStack" in globalThis && !("Deno" in globalThis || "Bun" in globalThis);
 const nativeSources = canLoadSources && { server: { deps: { external: [sourcePattern()] } } };
 
-class LongRunSequencer extends BaseSequencer {
-  override async shard(specifications: TestSpecification[]): Promise<TestSpecification[]> {
-    const { index, count } = this.ctx.config.shard!;
-    const pathOf = ({ moduleId }: TestSpecification) => relative(import.meta.dirname, moduleId);
-    const { files } = splitLongRun(specifications.map(pathOf), count)[index - 1]!;
-    return specifications.filter((specification) => files.includes(pathOf(specification)));
-  }
-}
+const budget = longRun?.minutes === undefined ? undefined : new BudgetReporter(longRun.minutes);
 
 // biome-ignore lint/style/noDefaultExport: vitest reads its configuration from the default export
 export default defineConfig({
@@ -34,7 +25,7 @@ export default defineConfig({
     setupFiles: ["test/support/setup.ts"],
     pool: "forks",
     // A server remembers which modules Node loads, and that differs between the projects.
-    sharedViteServer: false,
+    sharedViteServer: !canLoadSources,
     // Loading the sources again for each file would take longer than most files' tests.
     isolate: false,
     // Many tests wait for leases and heartbeats, which would leave a core idle.
@@ -43,19 +34,16 @@ export default defineConfig({
     testTimeout: 120_000,
     hookTimeout: 120_000,
     expect: { poll: { timeout: 30_000 } },
-    ...(isLong && { sequence: { sequencer: LongRunSequencer } }),
+    // In a random order, the files that fit into the time budget are a fair sample.
+    ...(longRun && { sequence: { shuffle: { files: true }, seed: longRun.seed } }),
+    ...(budget && {
+      reporters: ["default", "json", budget],
+      // An interrupted test keeps running while its servers are closed.
+      onUnhandledError: () => !budget.isBudgetUsed,
+    }),
     // Projects start in alphabetical order, so the slow end-to-end files do not finish last.
     projects: [
-      {
-        extends: true,
-        // Long runs report hand-off latency, which is only meaningful on an otherwise idle machine.
-        test: {
-          name: "e2e",
-          include: e2e,
-          ...nativeSources,
-          ...(isLong && { maxWorkers: 1, sequence: { groupOrder: 1 } }),
-        },
-      },
+      { extends: true, test: { name: "e2e", include: e2e, ...nativeSources } },
       { extends: true, test: { name: "isolated", include: isolated, isolate: true, ...nativeSources } },
       { extends: true, test: { name: "mocking", include: mocking, isolate: true } },
       { extends: true, test: { name: "shared", include: shared, ...nativeSources } },

@@ -28,20 +28,20 @@ const sources = [
   "console/dist/index.html",
 ];
 
-/** Builds unless dist is up to date with the sources. */
+/** Builds unless dist is up to date with the sources. It leaves type errors to the static checks and `npm run build`. */
 export async function buildIfNeeded(): Promise<Outcome & { built: boolean }> {
   const hash = hashFiles(sources);
   if (existsSync(dist) && existsSync(stampFile) && readFileSync(stampFile, "utf8") === hash) {
     return { ok: true, output: "", built: false };
   }
-  return { ...(await build(hash)), built: true };
+  return { ...(await build(hash, ["--noCheck"])), built: true };
 }
 
-async function build(hash: string): Promise<Outcome> {
+async function build(hash: string, flags: readonly string[] = []): Promise<Outcome> {
   // Building in a temporary folder keeps stale files and partial output out of dist.
   const fresh = join(root, ".agentmatic", `dist-${process.pid}`);
   try {
-    const outcome = await command("tsc", ["-p", "tsconfig.build.json", "--outDir", fresh]);
+    const outcome = await command("tsc", ["-p", "tsconfig.build.json", "--outDir", fresh, ...flags]);
     if (!outcome.ok) return outcome;
     await bundle(fresh);
     const bin = join(fresh, "bin");

@@ -14,30 +14,34 @@ import { checkSiteTypes } from "./site.ts";
 import { runStages, type Stage } from "./stages.ts";
 import { exampleNames, installAll } from "./tools.ts";
 
-/** Checks that need nothing beyond `npm ci`. */
+/** The checks of `npm test`, which need nothing beyond `npm ci`. */
 export const sourceChecks: readonly Stage[] = [
   { name: "types", work: () => command("tsc", ["-p", "tsconfig.json", "--noEmit"]) },
-  { name: "types of src with web libraries only", work: () => command("tsc", ["-p", "tsconfig.core.json"]) },
   { name: "format and lint", work: () => command("biome", ["check", "--error-on-warnings"]) },
-  { name: "floating promises", work: checkFloatingPromises },
   { name: "proto lint", work: () => command("buf", ["lint"]) },
   { name: "protos are backward compatible", work: checkProtoCompatibility },
   { name: "generated code is up to date", work: checkGenerated },
   { name: "dependency licences", work: checkLicences },
-];
+].map((stage) => ({ ...stage, isConcurrent: true }));
 
-/** Checks of the built package. They need the tools and examples, which the first stage installs. */
+/** The slower checks, and those of the built package. The first stage installs the tools and examples that they need. */
 export const packageChecks: readonly Stage[] = [
   { name: "install tools and examples", work: installAll },
   { name: "unused files, exports and dependencies", work: checkUnused },
+  { name: "floating promises", work: checkFloatingPromises, isConcurrent: true },
+  { name: "types of src with web libraries only", work: checkWebTypes, isConcurrent: true },
   { name: "types of the console", work: checkConsoleTypes },
   { name: "types of the site", work: checkSiteTypes },
   { name: "build the console", work: buildConsole },
   { name: "build", work: buildIfNeeded },
   { name: "types of the examples", work: checkExamples },
-  { name: "npm package", work: checkPackage },
-  { name: "JSR package", work: checkJsr },
+  { name: "npm package", work: checkPackage, isConcurrent: true },
+  { name: "JSR package", work: checkJsr, isConcurrent: true },
 ];
+
+function checkWebTypes(): Promise<Outcome> {
+  return command("tsc", ["-p", "tsconfig.core.json"]);
+}
 
 /** This rule analyzes the whole project. It stays out of biome.json, so that linting a single file remains instant. */
 async function checkFloatingPromises(): Promise<Outcome> {

@@ -3,6 +3,8 @@ import type { Outcome } from "./command.ts";
 /** A named verification step. */
 export interface Stage {
   name: string;
+  /** Starts together with the previous stage, so it must not depend on that one. */
+  isConcurrent?: boolean;
   work(): Promise<Outcome>;
 }
 
@@ -21,7 +23,7 @@ export interface Failure {
 export async function runStages(stages: readonly Stage[]): Promise<Counts & { failures: Failure[] }> {
   const counts: Counts = { passed: 0, failed: 0, skipped: 0 };
   const failures: Failure[] = [];
-  for (const { name, work } of stages) {
+  const runStage = async ({ name, work }: Stage) => {
     const start = performance.now();
     const { ok, output, skipped = false } = await work();
     if (skipped) console.log(`skip ${name}`);
@@ -29,7 +31,13 @@ export async function runStages(stages: readonly Stage[]): Promise<Counts & { fa
     if (!ok || skipped) process.stdout.write(`${output.trimEnd()}\n`);
     counts[skipped ? "skipped" : ok ? "passed" : "failed"]++;
     if (!ok && !skipped) failures.push({ title: name, text: output });
+  };
+  const started: Promise<void>[] = [];
+  for (const stage of stages) {
+    if (!stage.isConcurrent) await Promise.all(started);
+    started.push(runStage(stage));
   }
+  await Promise.all(started);
   return { ...counts, failures };
 }
 

@@ -1,15 +1,16 @@
-// Runs the quick tier, the integration tier (--integration), or both without sampling (--long).
+// Runs the quick tier, the integration tier (--integration), or both with many more cases (--long).
 // --deploy runs the tests that build images and install the chart, and --models those that run real models.
-// Any other argument is passed to vitest. All but --shard=I/N skip the static checks.
+// A long run takes --minutes=N and --seed=N. Any other argument is passed to vitest, and all but --shard=I/N skip the static checks.
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, relative, sep } from "node:path";
+import { planLongRun } from "../test/support/long-run.ts";
 import { buildIfNeeded } from "./build.ts";
 import { buildConsole } from "./build-console.ts";
 import { packageChecks, sourceChecks } from "./check.ts";
 import { command, root } from "./command.ts";
 import { type Counts, type Failure, printStage, runStages, type Stage } from "./stages.ts";
-import { install } from "./tools.ts";
+import { install, installAll } from "./tools.ts";
 
 /** The fields of vitest's JSON report that this script reads. */
 interface Report {
@@ -29,20 +30,33 @@ const shown = { tests: 5, lines: 3, chars: 200 } as const;
 
 const modes = ["long", "integration", "deploy", "models"] as const;
 const args = process.argv.slice(2);
-const vitestArgs = args.filter((arg) => !modes.some((name) => arg === `--${name}`));
-const isFiltered = vitestArgs.some((arg) => !arg.startsWith("--shard="));
 const mode = modes.find((name) => args.includes(`--${name}`)) ?? "quick";
+const isOwnArg = (arg: string) => arg === `--${mode}` || (mode === "long" && /^--(minutes|seed)(=|$)/.test(arg));
+const vitestArgs = args.filter((arg) => !isOwnArg(arg));
+const isFiltered = vitestArgs.some((arg) => !arg.startsWith("--shard="));
+const longRun = mode === "long" ? planLongRun(args, isFiltered) : undefined;
 process.env.AGENTMATIC_TEST_TIER = mode === "long" ? "" : mode;
-if (mode === "long") process.env.AGENTMATIC_TEST_LONG = "1";
+if (longRun)
+  Object.assign(process.env, { AGENTMATIC_TEST_LONG: "1", AGENTMATIC_TEST_LONG_RUN: JSON.stringify(longRun) });
 
+printSeed();
 const counts = await runStages(selectStages());
 const tests = await runTests();
 printFailures(counts.failures);
+printSeed();
 for (const key of ["passed", "failed", "skipped"] as const) counts[key] += tests[key];
 console.log(
   `${counts.passed} passed, ${counts.failed} failed${counts.skipped > 0 ? `, ${counts.skipped} skipped` : ""}`,
 );
 process.exitCode = counts.failed > 0 ? 1 : 0;
+
+function printSeed(): void {
+  if (!longRun) return;
+  const { seed, minutes, share } = longRun;
+  const flags = [`--seed=${seed}`, ...(minutes === undefined ? [] : [`--minutes=${minutes}`]), ...vitestArgs];
+  const percent = Number((100 * share).toPrecision(2));
+  console.log(`Seed ${seed}, with ${percent}% of the long cases. Repeat with: npm run test:long -- ${flags.join(" ")}`);
+}
 
 function selectStages(): Stage[] {
   const build = { name: "build", work: buildIfNeeded };
@@ -52,8 +66,10 @@ function selectStages(): Stage[] {
   if (mode === "models") return [{ name: "models", work: async () => install(["models"]) }];
   // In a filtered run, each test installs the tools it needs on first use.
   if (isFiltered) return mode === "quick" ? [build] : fullBuild;
-  if (mode === "quick") return [...sourceChecks, build];
-  return mode === "long" ? [...sourceChecks, ...packageChecks] : [...packageChecks];
+  if (mode === "quick") return [...sourceChecks, { ...build, isConcurrent: true }];
+  // The static checks would find the same as in the other tiers.
+  if (mode === "long") return [{ name: "install tools and examples", work: installAll }, ...fullBuild];
+  return [...packageChecks];
 }
 
 async function runTests(): Promise<Counts> {
@@ -61,11 +77,13 @@ async function runTests(): Promise<Counts> {
   try {
     const file = join(folder, "report.json");
     const installLog = join(folder, "installed");
-    const reporters = ["--reporter=default", "--reporter=json", `--outputFile.json=${file}`];
+    // With a budget, vitest.config.ts lists these reporters beside the one that keeps the time.
+    const hasBudget = longRun?.minutes !== undefined;
+    const reporters = [...(hasBudget ? [] : ["--reporter=default", "--reporter=json"]), `--outputFile.json=${file}`];
     const env = { AGENTMATIC_TEST_INSTALL_LOG: installLog };
     const runVitest = () => command("vitest", ["run", ...reporters, ...vitestArgs], { show: true, env });
     let { ok } = await runVitest();
-    if (!ok && isFiltered && existsSync(installLog)) {
+    if (!ok && isFiltered && !hasBudget && existsSync(installLog)) {
       console.log("Installing tools during the run may have caused timeouts. Running the selected tests once more.");
       ({ ok } = await runVitest());
     }

@@ -34,6 +34,11 @@ jobs:
       - run: npm test
 
   integration:
+    strategy:
+      fail-fast: false
+      matrix:
+        shard: [1, 2, 3]
     uses: ./.github/workflows/test-on-debian.yml
     with:
       script: test:integration
+      shard: ${{ matrix.shard }}/3

@@ -12,6 +12,10 @@ on:
         description: The part of the test files to run
         type: string
         default: 1/1
+      flag:
+        description: One more flag for the script
+        type: string
+        default: ""
       timeout-minutes:
         type: number
         default: 60
@@ -40,7 +44,8 @@ jobs:
       - run: git config --global --add safe.directory '*'
       - run: apt-get update && apt-get install --yes --no-install-recommends python3-venv
       - run: npm ci
-      - run: npm run "$SCRIPT" -- --shard="$SHARD"
+      - run: npm run "$SCRIPT" -- --shard="$SHARD" ${FLAG:+"$FLAG"}
         env:
           SCRIPT: ${{ inputs.script }}
           SHARD: ${{ inputs.shard }}
+          FLAG: ${{ inputs.flag }}

@@ -19,7 +19,7 @@ jobs:
     with:
       script: test:models
 
-  # The whole suite takes longer than a job may run. test/support/long-run-shards.ts balances the parts.
+  # The whole suite takes longer than a job may run. The budget ends a part before its job times out.
   long:
     strategy:
       fail-fast: false
@@ -29,6 +29,7 @@ jobs:
     with:
       script: test:long
       shard: ${{ matrix.shard }}/14
+      flag: --minutes=320
       timeout-minutes: 360
 
   # Covers what test:deploy cannot: Docker, Compose and the official base images.

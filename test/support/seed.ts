@@ -1,5 +1,9 @@
-/** True under `npm run test:long`, which runs whole matrices and many more random cases. */
+import { longRun } from "./long-run.ts";
+
+/** True under `npm run test:long`, which runs more of each matrix and many more random cases. */
 export const isLong: boolean = process.env.AGENTMATIC_TEST_LONG === "1";
+
+const share = longRun?.share ?? 1;
 
 /** Reads AGENTMATIC_TEST_SEED. Throws if it is set but is not an integer. */
 export function givenSeed(): number | undefined {
@@ -12,7 +16,7 @@ export function givenSeed(): number | undefined {
 
 /** Only long runs explore new seeds, so that the other tiers give the same result for the same commit. */
 export function chooseSeed(): number {
-  return givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 30) : 1);
+  return givenSeed() ?? (isLong ? (longRun?.seed ?? Math.floor(Math.random() * 2 ** 30)) : 1);
 }
 
 /** Reads AGENTMATIC_TEST_PATH, fast-check's path to one counterexample of a seed. */
@@ -22,11 +26,25 @@ export function givenPath(): string | undefined {
 
 /**
  * Picks `count` evenly spaced cases, the same ones in every run. Pass a different `offset` for each row of a matrix, so
- * that the rows cover different cases. Returns all cases in a long run and when a seed is being replayed.
+ * that the rows cover different cases. A long run picks its share of them at random, and a replay of a seed runs them all.
  */
 export function sampled<Case>(cases: readonly Case[], count: number = 1, offset: number = 0): readonly Case[] {
-  if (isLong || givenSeed() !== undefined) return cases;
+  if (givenSeed() !== undefined) return cases;
+  if (isLong) return pickAtRandom(cases, Math.max(count, Math.ceil(cases.length * share)), offset);
   return cases.filter((_, index) => ((index + offset) * count) % cases.length < count);
+}
+
+/** Returns the size of a test: `usual`, or in a long run its share of `long`, if that is more. */
+export function scaled(usual: number, long: number): number {
+  return isLong ? Math.max(usual, Math.round(long * share)) : usual;
+}
+
+/** Returns the seeds from 1 to `usual`, a long run's share of those up to `long`, or the seed that is being replayed. */
+export function pickSeeds(usual: number, long: number): readonly number[] {
+  const replayed = givenSeed();
+  if (replayed !== undefined) return [replayed];
+  const seeds = Array.from({ length: isLong ? long : usual }, (_, index) => index + 1);
+  return isLong ? pickAtRandom(seeds, scaled(usual, long), 0) : seeds;
 }
 
 /** Numbers in [0, 1) that depend on the seed alone (splitmix32). */
@@ -55,4 +73,13 @@ export async function replayable(body: (random: () => number, seed: number) => u
     error.message += hint;
     throw error;
   }
+}
+
+/** Keeps the order of the cases, and gives each the same chance (Knuth's selection sampling). */
+function pickAtRandom<Case>(cases: readonly Case[], count: number, offset: number): Case[] {
+  const random = generator(chooseSeed() + 1_000 * offset + cases.length);
+  const picked: Case[] = [];
+  for (const [index, each] of cases.entries())
+    if (random() * (cases.length - index) < count - picked.length) picked.push(each);
+  return picked;
 }

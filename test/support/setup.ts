@@ -2,9 +2,10 @@
 import nodeModule from "node:module";
 import { relative, sep } from "node:path";
 import { configureGlobal } from "fast-check";
-import { afterAll, expect, vi } from "vitest";
+import { afterAll, aroundEach, expect, vi } from "vitest";
 import { restoreEnvironment } from "./environment.ts";
 import { root } from "./imports.ts";
+import { longRun } from "./long-run.ts";
 import { chooseSeed } from "./seed.ts";
 import { requirePackages } from "./tools.ts";
 import { filterWarnings } from "./warnings.ts";
@@ -32,6 +33,13 @@ afterAll(() => {
 });
 
 filterWarnings();
+
+// When the time budget interrupts a test, its cleanup may fail, because the test is only half done.
+if (longRun?.minutes !== undefined)
+  aroundEach(async (runTest, { task, signal }) => {
+    await runTest();
+    if (signal.reason?.name === "TestRunAbortError") Object.assign(task.result!, { state: "skip", errors: undefined });
+  });
 
 // fast-check prints the seed of a failing run. Set AGENTMATIC_TEST_SEED to replay it.
 configureGlobal({ seed: chooseSeed() });

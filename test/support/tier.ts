@@ -39,6 +39,11 @@ export function integrationOnly<Case>(cases: readonly Case[]): readonly Case[] {
   return isQuick ? [] : cases;
 }
 
+/** Keeps `npm run test:integration` from repeating the cases that `npm test` runs. Use it in files marked `@tier both`. */
+export function quickOnly<Case>(cases: readonly Case[]): readonly Case[] {
+  return currentTier === "integration" ? [] : cases;
+}
+
 /** Test files share processes, except those with a line `// @isolate REASON`. */
 export function needsOwnProcess(file: string): boolean {
   return /^\/\/ @isolate \S/m.test(readFileSync(join(root, file), "utf8"));

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
 import type { Coordinator } from "../../../adapters/cluster/mod.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
-import { isLong, replayable, sampled } from "../../support/seed.ts";
+import { isLong, replayable, sampled, scaled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { applicableFaults, type ChaosContext, faultKinds, injectFault, proxiedUrl } from "./support/chaos-faults.ts";
 import { type Cluster, everyStore } from "./support/cluster.ts";
@@ -22,7 +22,7 @@ import { shuffleFaults } from "./support/shuffle-faults.ts";
 import { openStoreOutage } from "./support/store-outage.ts";
 import { TcpProxy } from "./support/tcp-proxy.ts";
 
-const faults = Number(process.env.AGENTMATIC_CHAOS_FAULTS) || (isLong ? 150 : faultKinds.length);
+const faults = Number(process.env.AGENTMATIC_CHAOS_FAULTS) || scaled(faultKinds.length, 150);
 const workerCount = 3;
 const lanes = 4;
 const runsPerThread = 3;

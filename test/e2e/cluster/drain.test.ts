@@ -7,6 +7,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { isLong } from "../../support/seed.ts";
+import { quickOnly } from "../../support/tier.ts";
 import { until } from "../../support/wait.ts";
 import type { RelayInput } from "./graphs.ts";
 import { Cluster, readyz, storeKinds } from "./support/cluster.ts";
@@ -21,8 +22,8 @@ function gatedRunPid(cluster: Cluster): number | undefined {
 }
 
 describe.concurrent("drain", () => {
-  test("a SIGKILL after SIGTERM does not count as a crash", async () => {
-    await using cluster = await Cluster.open("sqlite");
+  test.each(quickOnly(["sqlite"] as const))("%s: a SIGKILL after SIGTERM does not count as a crash", async (kind) => {
+    await using cluster = await Cluster.open(kind);
     const workers = await cluster.startWorkers(3);
     const coordinator = cluster.coordinator(workers.map(({ address }) => address));
     await cluster.ready(coordinator, workers.length);

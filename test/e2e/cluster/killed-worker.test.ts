@@ -1,7 +1,7 @@
 // @tier both
 /** Workers killed with SIGKILL in the middle of runs (docs/internals/protocol.md, P1, P6, P8, P10, P14). */
 import { afterEach, expect, test } from "vitest";
-import { isLong, replayable } from "../../support/seed.ts";
+import { isLong, replayable, scaled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { RelayInput } from "./graphs.ts";
 import { Cluster, storeKinds, type WorkerProcess } from "./support/cluster.ts";
@@ -16,11 +16,11 @@ import {
 } from "./support/load-generator.ts";
 import { expectEvents, type Stream, streamRelay } from "./support/stream-assertions.ts";
 
-const kills = isLong ? 110 : 3;
+const kills = scaled(3, 110);
 /** Kills continue up to this limit until there are enough samples. */
-const maxKills = isLong ? 550 : 30;
-/** A long run reports the 99th percentile of hand-off latency, which needs this many samples. */
-const minTimedKills = 100;
+const maxKills = scaled(30, 550);
+/** A complete long run reports the 99th percentile of hand-off latency, which needs this many samples. */
+const minTimedKills = scaled(1, 100);
 const minWorkers = 3;
 const lanes = isLong ? 20 : 12;
 /** Parallel tasks end 250 ms apart, so that kills find half-finished supersteps even when commits are slow. */

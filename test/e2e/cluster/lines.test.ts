@@ -4,6 +4,7 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { freePort } from "../../support/free-port.ts";
 import { createDatabase } from "../../support/postgres.ts";
+import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { type LineEvent, type LineJob, vendorLimit } from "./line-graphs.ts";
 import type { ReplicaOptions } from "./line-replica.ts";
@@ -70,7 +71,7 @@ async function expectTurnsKept(cluster: Cluster, jobs: readonly LineJob[]): Prom
   await until(isEmpty, { ...waiting, what: "every permit to be free" });
 }
 
-test.each(["postgres", "sqlite", "redis", "s3"] as const)(
+test.each(sampled(["sqlite", "postgres", "redis", "s3"] as const, 2))(
   "an app on %s",
   async (kind) => {
     await using cluster = await Cluster.open(kind);

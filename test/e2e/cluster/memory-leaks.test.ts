@@ -13,10 +13,12 @@ import { serveWorker } from "../../../adapters/node/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { Annotation, END, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger, systemPorts } from "../../../src/ports.ts";
+import { longRun } from "../../support/long-run.ts";
 import { retainedMemory } from "../../support/retained-memory.ts";
 import { bindGraph } from "./support/bind-graph.ts";
 
-const long = process.env.AGENTMATIC_TEST_LONG === "1";
+/** The strict limit needs all the iterations, which only a complete long run has time for. */
+const long = longRun?.share === 1;
 const runs = long ? 1_000_000 : 4_000;
 const supersteps = long ? 198_000 : 3_000;
 /** The number of concurrent runs. Each lane deletes its thread regularly so that the store does not grow. */

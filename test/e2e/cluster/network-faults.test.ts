@@ -5,7 +5,7 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { describe, expect, test } from "vitest";
-import { isLong, replayable } from "../../support/seed.ts";
+import { isLong, replayable, scaled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, storeKinds } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
@@ -15,7 +15,7 @@ import { expectEvents, type Stream, streamRelay } from "./support/stream-asserti
 import { TcpProxy } from "./support/tcp-proxy.ts";
 
 const faultKinds = ["cut", "reset", "stall", "refuse"] as const;
-const faultCount = isLong ? 200 : 12;
+const faultCount = scaled(12, 200);
 /** A fault may be shorter or longer than the heartbeat timeout. */
 const maxFaultMs = 2_000;
 const maxPauseMs = 400;

@@ -2,7 +2,7 @@ import { globSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, it } from "vitest";
 import { root } from "../../support/imports.ts";
-import { slowFileMinutes, splitLongRun } from "../../support/long-run-shards.ts";
+import { planLongRun } from "../../support/long-run.ts";
 import { run } from "../../support/process.ts";
 import { requireProgram } from "../../support/tools.ts";
 import { parseYaml } from "./manifests.ts";
@@ -20,17 +20,26 @@ it("the workflows run every test script", () => {
   expect(workflows.flatMap((path) => read(path).match(/(?<=script: )\S+/g) ?? []).sort()).toEqual(scripts.sort());
 });
 
-it("the parts of test:long cover every file, and each is estimated at under two thirds of its job's timeout", () => {
-  interface Job {
-    readonly strategy: { readonly matrix: { readonly shard: readonly number[] } };
-    readonly with: { readonly shard: string; readonly "timeout-minutes": number };
-  }
-  const { long } = parseYaml<{ jobs: { long: Job } }>(read(".github/workflows/weekly.yml"))[0]!.jobs;
-  const count = Number(long.with.shard.split("/")[1]);
-  expect(long.strategy.matrix.shard).toEqual(Array.from({ length: count }, (_, index) => index + 1));
-  const files = globSync(["test/**/*.test.ts", "examples/*/test/**/*.test.ts"], { cwd: root });
-  expect(files).toEqual(expect.arrayContaining(Object.keys(slowFileMinutes)));
-  const shards = splitLongRun(files, count);
-  expect(shards.flatMap((shard) => shard.files).sort()).toEqual(files.sort());
-  expect(Math.max(...shards.map(({ minutes }) => minutes))).toBeLessThan((2 / 3) * long.with["timeout-minutes"]);
+interface Job {
+  readonly strategy: { readonly matrix: { readonly shard: readonly number[] } };
+  readonly with: { readonly shard: string; readonly flag: string; readonly "timeout-minutes": number };
+}
+
+const readJob = (file: string, name: string) =>
+  parseYaml<{ jobs: Record<string, Job> }>(read(`.github/workflows/${file}`))[0]!.jobs[name]!;
+
+it.each([
+  ["ci.yml", "integration"],
+  ["weekly.yml", "long"],
+])("%s runs every part of its %s job", (file, name) => {
+  const job = readJob(file, name);
+  const count = Number(job.with.shard.split("/")[1]);
+  expect(job.strategy.matrix.shard).toEqual(Array.from({ length: count }, (_, index) => index + 1));
+});
+
+it("the weekly test:long selects every case, and ends before its job times out", () => {
+  const { shard, flag, "timeout-minutes": timeoutMinutes } = readJob("weekly.yml", "long").with;
+  const { share, minutes } = planLongRun([`--shard=${shard}`, flag], false);
+  expect(share).toBe(1);
+  expect(minutes).toBeLessThan(timeoutMinutes - 30);
 });

@@ -54,18 +54,22 @@ it("Deno runs the worker of an npm project, which still works on Node", async ()
   await shell(cwd, "node agentmatic.config.ts");
 }, 300_000);
 
-it("under Yarn 1, the CLI starts and spans reach an application that pins an older OpenTelemetry API", async () => {
-  const cwd = createProject({
-    "package.json": "{}",
-    "app.mjs": `import { trace, ProxyTracerProvider } from "@opentelemetry/api";
+it.runIf(isLong)(
+  "under Yarn 1, the CLI starts and spans reach an application that pins an older OpenTelemetry API",
+  async () => {
+    const cwd = createProject({
+      "package.json": "{}",
+      "app.mjs": `import { trace, ProxyTracerProvider } from "@opentelemetry/api";
       import { entrypoint } from "agentmatic";
       import { startTelemetry } from "agentmatic/node";
       const startSpan = (name) => (console.log(name), new ProxyTracerProvider().getTracer("none").startSpan(name));
       trace.setGlobalTracerProvider({ getTracer: () => ({ startSpan }) });
       await startTelemetry();
       await entrypoint({ name: "one" }, async () => 1).invoke({});`,
-  });
-  const add = `${yarn} add --cache-folder .cache --registry "$(npm config get registry)"`;
-  await shell(cwd, `${add} "agentmatic@file:${await pack(cwd)}" && node_modules/.bin/agentmatic serve --help`);
-  expect(await shell(cwd, `${add} @opentelemetry/api@1.9.0 && node app.mjs`)).toContain("agentmatic.graph.run");
-}, 300_000);
+    });
+    const add = `${yarn} add --cache-folder .cache --registry "$(npm config get registry)"`;
+    await shell(cwd, `${add} "agentmatic@file:${await pack(cwd)}" && node_modules/.bin/agentmatic serve --help`);
+    expect(await shell(cwd, `${add} @opentelemetry/api@1.9.0 && node app.mjs`)).toContain("agentmatic.graph.run");
+  },
+  300_000,
+);

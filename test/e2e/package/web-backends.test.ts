@@ -12,6 +12,7 @@ import { createDatabase } from "../../support/postgres.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { waitForWorker } from "../../support/readiness.ts";
 import { runtimes } from "../../support/runtimes.ts";
+import { isLong } from "../../support/seed.ts";
 import { requirePackages } from "../../support/tools.ts";
 
 const timeoutMs = 120_000;
@@ -118,35 +119,40 @@ it.each(runtimes().filter(({ name }) => name !== "node"))(
   },
 );
 
-it("next dev serves the routes, and keeps one connection pool across saves", async () => {
-  const port = await freePort();
-  const url = `http://127.0.0.1:${port}`;
-  const store = new URL(env.DATABASE_URL);
-  store.searchParams.set("application_name", "next");
-  const args = [next, "dev", "--hostname", "127.0.0.1", "--port", String(port)];
-  const app = await start(process.execPath, args, {
-    cwd,
-    env: { ...env, ...offline, DATABASE_URL: store.href, NODE_ENV: undefined },
-  });
-  // SIGTERM lets Next.js stop its own child process.
-  onTestFinished(async () => void (await app.stop(20_000)));
-  await app.line(/Ready in/, { timeoutMs });
-  expect((await fetch(url)).status, app.output).toBe(200);
-  await expectRunsApi(`${url}/api/agents`);
+// starter-next.test.ts runs `next dev` in every run.
+it.runIf(isLong)(
+  "next dev serves the routes, and keeps one connection pool across saves",
+  async () => {
+    const port = await freePort();
+    const url = `http://127.0.0.1:${port}`;
+    const store = new URL(env.DATABASE_URL);
+    store.searchParams.set("application_name", "next");
+    const args = [next, "dev", "--hostname", "127.0.0.1", "--port", String(port)];
+    const app = await start(process.execPath, args, {
+      cwd,
+      env: { ...env, ...offline, DATABASE_URL: store.href, NODE_ENV: undefined },
+    });
+    // SIGTERM lets Next.js stop its own child process.
+    onTestFinished(async () => void (await app.stop(20_000)));
+    await app.line(/Ready in/, { timeoutMs });
+    expect((await fetch(url)).status, app.output).toBe(200);
+    await expectRunsApi(`${url}/api/agents`);
 
-  const file = join(cwd, "handlers.js");
-  for (let revision = 1; revision <= 4; revision++) {
-    writeFileSync(file, readFileSync(file, "utf8").replace(/revision = \d+/, `revision = ${revision}`));
-    await expect.poll(async () => (await fetch(url)).json(), { timeout: timeoutMs }).toBe(revision);
-    await expectChat(url, `next-${revision}`);
-  }
-  const sql = postgres(env.DATABASE_URL);
-  onTestFinished(() => sql.end());
-  const connections =
-    await sql`SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'next'`;
-  // The pool has two connections, and one more listens for notifications.
-  expect([1, 2, 3]).toContain(connections.length);
-}, 300_000);
+    const file = join(cwd, "handlers.js");
+    for (let revision = 1; revision <= 4; revision++) {
+      writeFileSync(file, readFileSync(file, "utf8").replace(/revision = \d+/, `revision = ${revision}`));
+      await expect.poll(async () => (await fetch(url)).json(), { timeout: timeoutMs }).toBe(revision);
+      await expectChat(url, `next-${revision}`);
+    }
+    const sql = postgres(env.DATABASE_URL);
+    onTestFinished(() => sql.end());
+    const connections =
+      await sql`SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'next'`;
+    // The pool has two connections, and one more listens for notifications.
+    expect([1, 2, 3]).toContain(connections.length);
+  },
+  300_000,
+);
 
 it.each(["http", "express", "express-json", "express-raw", "fastify", "nest"])(
   "%s serves the routes through toNodeHandler",

@@ -2,12 +2,12 @@
  * Kills, freezes and stops peers under load, including the leader. AGENTMATIC_CHAOS_FAULTS sets the number of faults.
  */
 import { describe, test } from "vitest";
-import { isLong, replayable } from "../../support/seed.ts";
+import { isLong, replayable, sampled, scaled } from "../../support/seed.ts";
 import { processFaults, proxyFaults } from "./peer-faults.ts";
 import type { PeerGroupOptions } from "./peer-group.ts";
 import { faultTimeoutMs, runChaos, settleTimeoutMs } from "./run-chaos.ts";
 
-const faults = Number(process.env.AGENTMATIC_CHAOS_FAULTS) || (isLong ? 60 : undefined);
+const faults = Number(process.env.AGENTMATIC_CHAOS_FAULTS) || (isLong ? scaled(10, 60) : undefined);
 const kinds = { ...processFaults, ...proxyFaults };
 
 const sampledMatrix: readonly (PeerGroupOptions & { readonly faults: number })[] = [
@@ -25,7 +25,7 @@ const fullMatrix = (["sqlite", "postgres", "redis", "s3"] as const).flatMap((kin
 );
 
 describe.runIf(process.platform === "linux")("peers under faults", () => {
-  test.each(isLong ? fullMatrix : sampledMatrix)(
+  test.each(isLong ? sampled(fullMatrix) : sampledMatrix)(
     "$size peers with $consensus consensus on $kind lose no run or event and repeat no finished step",
     ({ faults: count, ...options }) =>
       replayable((random, seed) => runChaos({ ...options, kinds, faults: faults ?? count }, random, seed)),

@@ -1,13 +1,15 @@
-/** Follows the changelog's upgrade steps under traffic, and then its rollback. Only long runs roll the workers back. */
+/** Follows the changelog's upgrade steps under traffic, and then its rollback. Only long runs include workers. */
 import { expect, onTestFailed, test, vi } from "vitest";
-import { isLong, replayable } from "../../support/seed.ts";
+import { replayable, sampled } from "../../support/seed.ts";
 import { appModule, createDeployment, type Deployment, timeoutMs } from "./shop-deployment.ts";
 import { kinds, Traffic } from "./shop-traffic.ts";
 
-test.each([
-  ["two app replicas", []],
-  ["backends with a Deno and a Bun worker", ["deno", "bun"]],
-] as const)(
+test.each(
+  sampled([
+    ["two app replicas", []],
+    ["backends with a Deno and a Bun worker", ["deno", "bun"]],
+  ] as const),
+)(
   "replacing %s loses no run and repeats no finished task",
   (_, workerRuntimes) =>
     replayable(async (random) => {
@@ -16,7 +18,7 @@ test.each([
       onTestFailed(() => console.error(JSON.stringify([...traffic.open]), deployment.logs()));
 
       await upgrade(deployment, traffic);
-      if (isLong || workerRuntimes.length === 0) await rollBackAndReturn(deployment, traffic);
+      await rollBackAndReturn(deployment, traffic);
 
       expectEachStepOnce(deployment, traffic);
       expectNoOverlappingSyncs(deployment);

@@ -12,6 +12,7 @@ import { createDatabase } from "../../support/postgres.ts";
 import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
+import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 
 const timeoutMs = 120_000;
@@ -63,12 +64,18 @@ test.each([
   timeoutMs,
 );
 
-test.each([
-  { runtime: "node", host: "works after its requests" },
-  { runtime: "deno", host: "works after its requests" },
-  { runtime: "bun", host: "works after its requests" },
-  { runtime: "node", host: "works after its requests, and exits" },
-] as const)(
+test.each(
+  sampled(
+    [
+      { runtime: "node", host: "works after its requests" },
+      { runtime: "deno", host: "works after its requests" },
+      { runtime: "bun", host: "works after its requests" },
+      { runtime: "node", host: "works after its requests, and exits" },
+    ] as const,
+    2,
+    1,
+  ),
+)(
   "on $runtime, a host that $host can submit a run, which does not keep the process and is released to the next",
   async ({ runtime, host }) => {
     const { child, cwd, send, finish } = await startShop({ HOST: host, DRAIN_MS: "600000" }, undefined, runtime);
@@ -89,7 +96,7 @@ test.each([
   timeoutMs,
 );
 
-test.each(["/express", "/by-api", "/by-handle", "/with-child"])(
+test.each(sampled(["/express", "/by-api", "/by-handle", "/with-child"], 2))(
   "a request to %s whose run starts after SIGTERM gets its result",
   async (path) => {
     const { child, send, finish, untilRefused } = await startShop({ HOST: "closeServer", DRAIN_MS: "600000" });

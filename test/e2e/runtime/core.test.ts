@@ -1,5 +1,5 @@
 /**
- * Runs the core's unit tests on Deno and Bun. Outside a long run, only the engine and lower layers run, on one runtime.
+ * Runs the core's unit tests on Deno and Bun. Outside a long run, a third of the engine and lower layers runs, on one runtime.
  */
 import { existsSync } from "node:fs";
 import { join } from "node:path";
@@ -32,7 +32,7 @@ test.each(sampled(runtimes().filter(({ name }) => name !== "node")))(
       "--reporter=dot",
       "--maxWorkers=1",
       ...(flags[name] ?? []),
-      ...(isLong ? [] : ["--exclude=test/unit/engine/{local,picture}/**"]),
+      ...(isLong ? [] : ["--exclude=test/unit/engine/{local,picture}/**", "--shard=1/3"]),
       ...folders,
     ]);
     // Without --bun, Bun would delegate to Node.
@@ -50,7 +50,7 @@ test.each(sampled(runtimes().filter(({ name }) => name !== "node")))(
     expect(code, plain.slice(-5_000)).toBe(0);
     const [, passed = "0"] = /Tests {2}(\d+) passed/.exec(plain) ?? [];
     console.info(`${passed} tests on ${name}`);
-    expect(Number(passed)).toBeGreaterThan(400);
+    expect(Number(passed)).toBeGreaterThan(isLong ? 400 : 130);
   },
   620_000,
 );

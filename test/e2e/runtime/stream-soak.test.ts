@@ -6,14 +6,14 @@ import { join } from "node:path";
 import { expect, test } from "vitest";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
-import { isLong } from "../../support/seed.ts";
+import { isLong, sampled } from "../../support/seed.ts";
 
 const streams = process.env.AGENTMATIC_TEST_SOAK ?? (isLong ? "300" : undefined);
 const requestKib = 600;
 const timeoutMs = 1_800_000;
 const gcFlags: Record<string, string[]> = { node: ["--expose-gc"], deno: ["--v8-flags=--expose-gc"], bun: [] };
 
-test.runIf(streams).each(runtimes())(
+test.runIf(streams).each(isLong ? sampled(runtimes()) : runtimes())(
   "$name releases finished and abandoned streams",
   async ({ name, command }) => {
     const child = join(import.meta.dirname, "stream-soak-child.ts");

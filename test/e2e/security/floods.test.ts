@@ -197,8 +197,16 @@ describe("a worker on Node withstands", () => {
   });
 
   it("large messages that never end", async () => {
-    const sent = await Promise.all(Array.from({ length: 2 }, () => sendUnfinishedMessages(3, 5)));
-    expect(sent.flat()).toContain(constants.NGHTTP2_ENHANCE_YOUR_CALM);
+    const resets: number[] = [];
+    // The streams that fit into the quota stay open for a minute, so only a long run waits for their end.
+    const ended = Promise.all(
+      Array.from({ length: 2 }, () => sendUnfinishedMessages(3, 5, (code) => resets.push(code))),
+    );
+    await until(() => resets.includes(constants.NGHTTP2_ENHANCE_YOUR_CALM), {
+      what: "a reset stream",
+      timeoutMs: 100_000,
+    });
+    if (isLong) await ended;
   });
 
   it("gzip bombs", async () => {
@@ -289,9 +297,14 @@ async function sendCalls(count: number, headers: Record<string, string>, send: (
 }
 
 /** Sends `count` messages of the given size without ending their streams. */
-function sendUnfinishedMessages(megabytes: number, count: number): Promise<number[]> {
+function sendUnfinishedMessages(
+  megabytes: number,
+  count: number,
+  onClose: (resetCode: number) => void,
+): Promise<number[]> {
   const chunk = new Uint8Array(megabyte);
   return sendCalls(count, { "content-type": "application/proto" }, (stream) => {
+    stream.once("close", () => onClose(stream.rstCode));
     for (let n = 0; n < megabytes; n++) stream.write(chunk);
   });
 }

@@ -9,6 +9,7 @@ import { root } from "../../support/imports.ts";
 import { run } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
 import { waitForReload, waitForWorker } from "../../support/readiness.ts";
+import { sampled } from "../../support/seed.ts";
 import { cli, preparedBy, projectConfig, startServer, startupTimeout } from "./support/processes.ts";
 
 vi.setConfig({ testTimeout: 240_000 });
@@ -128,7 +129,7 @@ it("dev finds langgraph.json, and reloads both the workers and the graph descrip
   expect(await client.runs.wait(null, "agent", { input: { name: "" } })).toEqual({ name: "after" });
 });
 
-it.each(["mts", "mjs"])(
+it.each(sampled(["mts", "mjs"]))(
   "checks signals and schedules in dev, never against outdated schemas: .%s",
   async (extension) => {
     const file = `graphs.${extension}`;

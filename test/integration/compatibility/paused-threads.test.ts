@@ -3,7 +3,7 @@
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { NodeContext } from "../../../src/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
-import { type Release, releases } from "../../support/releases.ts";
+import { previousRelease, type Release, releases } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import { type PausingProgram, pausingPrograms } from "./paused-programs.ts";
@@ -18,8 +18,9 @@ describe.each(releases)("a thread that release %s left paused", (release) => {
     .flatMap(([name, program]) =>
       Array.from({ length: program.pauses }, (_, index) => ({ name, pause: index + 1, program })),
     );
+  const sqliteCount = release === previousRelease ? all.length : Math.ceil(all.length / 3);
   const cases = ["sqlite", "postgres", "redis"].flatMap((kind, index) =>
-    sampled(all, kind === "sqlite" ? all.length : 2, 2 * releases.indexOf(release) + 5 * index).map((each) => ({
+    sampled(all, kind === "sqlite" ? sqliteCount : 2, 2 * releases.indexOf(release) + 5 * index).map((each) => ({
       ...each,
       kind,
     })),

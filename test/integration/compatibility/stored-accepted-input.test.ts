@@ -1,4 +1,3 @@
-// @tier both
 /** A run that an asynchronous schema has accepted starts without asking that schema again. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

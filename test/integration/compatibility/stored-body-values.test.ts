@@ -1,4 +1,3 @@
-// @tier both
 /** What the body of a waiting run reads must never change, so the values below are fixed. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

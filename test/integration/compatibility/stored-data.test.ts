@@ -10,8 +10,9 @@ import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-
 import { copyStore } from "../../../src/storage/store-copy/copy-store.ts";
 import type * as dataApi from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";
-import { releases } from "../../support/releases.ts";
-import { integrationOnly } from "../../support/tier.ts";
+import { previousRelease, releases } from "../../support/releases.ts";
+import { sampled } from "../../support/seed.ts";
+import { integrationOnly, quickOnly } from "../../support/tier.ts";
 import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
 import {
   createSampleApp,
@@ -38,8 +39,18 @@ beforeEach(() => {
   app = createSampleApp(api, saver);
 });
 
-const stores = ["sqlite", ...integrationOnly(["postgres", "redis", "s3"])];
-const dumps = releases.flatMap((release) => stores.map((name) => [name, release] as const));
+const servers = integrationOnly(["postgres", "redis", "s3"]);
+const stores = [...quickOnly(["sqlite"]), ...servers];
+const copyTargets: Readonly<Record<string, readonly string[]>> = {
+  sqlite: [...quickOnly(["sqlite"]), ...integrationOnly(["postgres"])],
+  postgres: ["sqlite", "postgres"],
+};
+/** The integration tier opens SQLite's data only to copy it to Postgres. */
+const dumps = releases.flatMap((release, index) =>
+  ["sqlite", ...sampled(servers, release === previousRelease ? servers.length : 1, index)].map(
+    (name) => [name, release] as const,
+  ),
+);
 
 describe.each(dumps)("%s data written by %s", (name, release) => {
   const fixture = JSON.parse(readFixture(release, `${name}.json.gz`)) as StoreFixture;
@@ -53,11 +64,7 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
   }, 180_000);
   afterAll(() => cleanup.disposeAsync());
 
-  test("shows the same histories and run records", async () => {
-    expect(await readHistories(api, saver)).toMatchObject(fixture.histories);
-  });
-
-  for (const targetName of ["sqlite", "postgres"].includes(name) ? ["sqlite", ...integrationOnly(["postgres"])] : [])
+  for (const targetName of copyTargets[name] ?? [])
     test(`is copied to an encrypted ${targetName} store`, async () => {
       const target = cleanup.adopt((await rawStores[targetName]!(cleanup)).open(api), (opened) => opened.close());
       await target.setup();
@@ -70,6 +77,12 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
         expect(await encryptedReview.invoke(resume("sure"), { threadId })).toEqual(published);
       expect(effects).toEqual(["publish", "publish"]);
     });
+
+  if (!stores.includes(name)) return;
+
+  test("shows the same histories and run records", async () => {
+    expect(await readHistories(api, saver)).toMatchObject(fixture.histories);
+  });
 
   test("finds its runs and threads in searches", async () => {
     const data = openDataApi(saver, { region });
@@ -96,7 +109,7 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
   testInterruptedThreads();
 });
 
-describe.each(releases)("a saver written against %s", (release) => {
+describe.each(quickOnly(releases))("a saver written against %s", (release) => {
   beforeAll(async () => {
     const released = {} as Pick<typeof api, "MemorySaver">;
     compileFunction(readFixture(release, "memory-saver.js.gz"), ["exports", "InstalledError"])(

@@ -1,4 +1,3 @@
-// @tier both
 /** Reads test/fixtures/race-and-report, which version 0.7.0 has stored. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,3 @@
-// @tier both
 /** A run that version 0.7.0 handed off 300 ms into a sleep of 900 ms. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

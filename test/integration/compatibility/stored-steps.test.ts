@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { afterAll, beforeAll, describe, test } from "vitest";
 import { root } from "../../support/imports.ts";
-import { integrationOnly } from "../../support/tier.ts";
+import { integrationOnly, quickOnly } from "../../support/tier.ts";
 import { expectToFinish, type StepsApp, startStepsApp, stepGraphs } from "./finish-steps.ts";
 import { loadAppApi, type StepsInFlight } from "./steps-in-flight.ts";
 import { rawStores } from "./store-dumps.ts";
@@ -13,9 +13,9 @@ import { rawStores } from "./store-dumps.ts";
 const api = await loadAppApi(root);
 const fixtures = [
   ...["release-0.6.0", "release-0.7.0"].flatMap((folder) =>
-    ["sqlite", ...integrationOnly(["postgres", "redis"])].map((store) => [folder, store] as const),
+    [...quickOnly(["sqlite"]), ...integrationOnly(["postgres", "redis"])].map((store) => [folder, store] as const),
   ),
-  ["masked-slots", "sqlite"] as const,
+  ...quickOnly([["masked-slots", "sqlite"] as const]),
 ];
 
 describe.each(fixtures)("the steps of %s in %s", (folder, store) => {

@@ -1,4 +1,3 @@
-// @tier both
 /** Runs of version 0.7.0 whose subgraph or child has failed with the input "first". */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,3 @@
-// @tier both
 /** `submit({ transaction })` recognizes a repeated submission by comparing hashes in SQL, so a release must not change them. */
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -5,6 +5,7 @@ import { Annotation, END, MemorySaver, START, StateGraph } from "../../../src/mo
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { copyThread } from "../../../src/storage/transfer/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
+import { sampled } from "../../support/seed.ts";
 import { harness as memory } from "./memory.ts";
 import { harness as postgres } from "./postgres.ts";
 import { harness as redis } from "./redis.ts";
@@ -22,7 +23,7 @@ function buildGrowingGraph(checkpointer: Saver) {
     .compile({ name: "grows", checkpointer });
 }
 
-describe.each([memory, sqlite, postgres, redis, s3].map((entry) => [entry.name, entry] as const))(
+describe.each(sampled([memory, sqlite, postgres, redis, s3], 3).map((entry) => [entry.name, entry] as const))(
   "%s",
   (_, harness) => {
     test("copies a pruned thread with a large list onto a thread whose run never started", async () => {

@@ -2,6 +2,7 @@
 import { expect, onTestFinished, test } from "vitest";
 import { AgentmaticError, type Saver, workflow } from "../../../src/mod.ts";
 import { createReplica } from "../../support/replica.ts";
+import { isLong } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { Harness } from "../conformance/harness.ts";
 
@@ -15,7 +16,9 @@ test.each(["sqlite", "postgres", "redis", "s3"])(
     const context = await harness.create();
     onTestFinished(() => context.dispose());
     const outcomes = new Set<string>();
-    for (let allowed = 0, isCut = true; isCut; allowed += 3) {
+    // Each round on S3 takes seconds.
+    const stride = kind === "s3" && !isLong ? 12 : 3;
+    for (let allowed = 0, isCut = true; isCut; allowed += stride) {
       const saver = await context.open();
       let [callsLeft, closing] = [Number.POSITIVE_INFINITY, undefined as Promise<unknown> | undefined];
       const store = afterEachCall(saver, () => {

@@ -1,3 +1,4 @@
+// @isolate It replaces the global setTimeout while the clock advances.
 import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
@@ -14,7 +15,8 @@ const minuteMs = 60_000;
 
 /** A store in virtual time. Its apps see ordinary timers, so that they run all their periodic jobs. */
 function createSite() {
-  const clock = virtualPorts();
+  const virtual = virtualPorts();
+  const clock = { ...virtual, advance: (ms: number) => withoutTimerDelay(() => virtual.advance(ms)) };
   const ports: Ports = {
     ...systemPorts,
     clock: clock.clock,
@@ -38,6 +40,15 @@ function createSite() {
   const submit = (app: Awaited<ReturnType<typeof start>>, input: string, options: object = {}) =>
     clock.settle(app.runs.submit({ graph: "notify", input, runId: input, ...options }));
   return { clock, store, sent, notify, start, submit };
+}
+
+/** The clock waits a real millisecond for I/O after each timer. These apps have no I/O, and a thousand timers a minute. */
+async function withoutTimerDelay(work: () => Promise<void>): Promise<void> {
+  const real = setTimeout;
+  vi.stubGlobal("setTimeout", (run: () => void, delayMs?: number) =>
+    delayMs === 0 ? setImmediate(run) : real(run, delayMs),
+  );
+  await work().finally(vi.unstubAllGlobals);
 }
 
 test("an app leaves another's runs alone, also while that one restarts", async () => {

@@ -3,6 +3,7 @@
 import { expect, it, onTestFinished, vi } from "vitest";
 import { workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { sampled } from "../../support/seed.ts";
 import { createDeployment } from "./job-apps.ts";
 
 const [latencyMs, size] = [2, 200];
@@ -37,7 +38,7 @@ async function submitBacklog(limit: number, workMs: number, gapMs: number) {
   return { ports, graphs, runs, order, quotaCalls };
 }
 
-it.each([1, 10])(
+it.each(sampled([1, 10], 1, 1))(
   "hands a freed permit to the next run in line with less than one read, under a limit of %i",
   async (limit) => {
     const { ports, runs, order, quotaCalls } = await submitBacklog(limit, 20, 1);

@@ -10,6 +10,7 @@ import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-bo
 import { decodeChannelValues } from "../../../src/storage/checkpoint/format/decode-channel-values.ts";
 import { bundled } from "../../support/bundle.ts";
 import { run, start } from "../../support/process.ts";
+import { sampled } from "../../support/seed.ts";
 import type { ChildOptions } from "./durability-child.ts";
 
 const file = bundled("test/integration/features/durability-child.ts");
@@ -76,20 +77,23 @@ const nodes = (starts: Recovery["first"]) => starts.map(({ node }) => node);
 const counts = (states: Recovery["storedAtKill"]) => states.map(({ n }) => n ?? 0);
 
 describe("sync", () => {
-  test.each([1, 7, 40])("killed in step %i: every finished step survives and none runs again", async (k) => {
-    const { saver, storedAtKill, first, second, result } = await killAndRecover({
-      graph: "count",
-      durability: "sync",
-      stopIn: `step-${k}`,
-    });
-    expect(counts(storedAtKill)).toEqual(Array.from({ length: k }, (_, n) => n));
-    expect(nodes(first)).toEqual(steps(1, k));
-    expect(nodes(second)).toEqual(steps(k, 40));
-    expect(second[0]!.key).toBe(first.at(-1)!.key);
-    expect(result).toEqual({ n: 40 });
-    expect(counts(await statesOf(saver))).toEqual(Array.from({ length: 41 }, (_, n) => n));
-    await saver.close();
-  });
+  test.each(sampled([1, 7, 40], 1, 2))(
+    "killed in step %i: every finished step survives and none runs again",
+    async (k) => {
+      const { saver, storedAtKill, first, second, result } = await killAndRecover({
+        graph: "count",
+        durability: "sync",
+        stopIn: `step-${k}`,
+      });
+      expect(counts(storedAtKill)).toEqual(Array.from({ length: k }, (_, n) => n));
+      expect(nodes(first)).toEqual(steps(1, k));
+      expect(nodes(second)).toEqual(steps(k, 40));
+      expect(second[0]!.key).toBe(first.at(-1)!.key);
+      expect(result).toEqual({ n: 40 });
+      expect(counts(await statesOf(saver))).toEqual(Array.from({ length: 41 }, (_, n) => n));
+      await saver.close();
+    },
+  );
 
   test("does not repeat a parallel task that finished before the kill", async () => {
     const { saver, first, second, result } = await killAndRecover({
@@ -113,25 +117,29 @@ describe("sync", () => {
 });
 
 describe("async", () => {
-  test.each([3, 30])("killed in step %i: keeps a gapless prefix of the steps, with bounded lag", async (k) => {
-    const { saver, storedAtKill, first, second, result } = await killAndRecover({
-      graph: "count",
-      durability: "async",
-      stopIn: `step-${k}`,
-    });
-    expect(counts(storedAtKill)).toEqual(storedAtKill.map((_, n) => n));
-    expect(storedAtKill.length).toBeLessThanOrEqual(k);
-    expect(storedAtKill.length).toBeGreaterThanOrEqual(k - maxAsyncLag);
-    expect(nodes(first)).toEqual(steps(1, k));
-    const firstRepeated = Math.max(1, storedAtKill.length);
-    expect(nodes(second)).toEqual(steps(firstRepeated, 40));
-    // Repeated steps must keep their idempotency keys.
-    const keys = new Map(first.map(({ node, key }) => [node, key]));
-    for (const { node, key } of second) if (storedAtKill.length > 0 && keys.has(node)) expect(key).toBe(keys.get(node));
-    expect(result).toEqual({ n: 40 });
-    expect(counts(await statesOf(saver))).toEqual(Array.from({ length: 41 }, (_, n) => n));
-    await saver.close();
-  });
+  test.each(sampled([3, 30], 1, 1))(
+    "killed in step %i: keeps a gapless prefix of the steps, with bounded lag",
+    async (k) => {
+      const { saver, storedAtKill, first, second, result } = await killAndRecover({
+        graph: "count",
+        durability: "async",
+        stopIn: `step-${k}`,
+      });
+      expect(counts(storedAtKill)).toEqual(storedAtKill.map((_, n) => n));
+      expect(storedAtKill.length).toBeLessThanOrEqual(k);
+      expect(storedAtKill.length).toBeGreaterThanOrEqual(k - maxAsyncLag);
+      expect(nodes(first)).toEqual(steps(1, k));
+      const firstRepeated = Math.max(1, storedAtKill.length);
+      expect(nodes(second)).toEqual(steps(firstRepeated, 40));
+      // Repeated steps must keep their idempotency keys.
+      const keys = new Map(first.map(({ node, key }) => [node, key]));
+      for (const { node, key } of second)
+        if (storedAtKill.length > 0 && keys.has(node)) expect(key).toBe(keys.get(node));
+      expect(result).toEqual({ n: 40 });
+      expect(counts(await statesOf(saver))).toEqual(Array.from({ length: 41 }, (_, n) => n));
+      await saver.close();
+    },
+  );
 
   test("does not repeat a task whose result was stored", async () => {
     const { saver, second, result } = await killAndRecover({ graph: "wide", durability: "async", stopIn: "slow" });

@@ -9,6 +9,7 @@ import { CompiledGraph } from "../../../src/sdk/state-graph/compiled-graph.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { deleteThread, erase, RegionalSaver } from "../../../src/storage/savers.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
+import { isLong } from "../../support/seed.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -106,15 +107,16 @@ describe("a shared limit", () => {
     expect(log).toEqual(["a/1", "b/1"]);
   });
 
-  it("can have 5,000 holders", { timeout: 300_000 }, async () => {
-    const { a, ports, log, submit } = await deploy({ concurrency: 5_000 });
-    for (let from = 0; from < 5_001; from += 1_667) {
-      const ids = Array.from({ length: 1_667 }, (_, n) => `${"x".repeat(30)}${from + n}`);
+  it.each([isLong ? 5_000 : 500])("can have %i holders", { timeout: 300_000 }, async (concurrency) => {
+    const { a, ports, log, submit } = await deploy({ concurrency });
+    const batchSize = (concurrency + 1) / 3;
+    for (let from = 0; from <= concurrency; from += batchSize) {
+      const ids = Array.from({ length: batchSize }, (_, n) => `${"x".repeat(30)}${from + n}`);
       await ports.settle(Promise.all(ids.map((id) => a.graphs.job.submit({ id, waits: true }, { runId: id }))));
     }
     await ports.advance(1_000);
     await submit({ id: "last" });
-    expect([log.length, (await a.runs.get("last")).waiting?.line?.place]).toEqual([5_000, 2]);
+    expect([log.length, (await a.runs.get("last")).waiting?.line?.place]).toEqual([concurrency, 2]);
   });
 });
 

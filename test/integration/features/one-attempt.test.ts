@@ -1,4 +1,4 @@
-// @tier both
+// @tier integration
 /** A task with `maxAttempts: 1` runs at most once, unless someone asks for another attempt. */
 
 import { readFileSync } from "node:fs";
@@ -24,7 +24,7 @@ import { bundled } from "../../support/bundle.ts";
 import { inApp } from "../../support/in-app.ts";
 import { pauseBriefly } from "../../support/pause-briefly.ts";
 import { run, start } from "../../support/process.ts";
-import { integrationOnly } from "../../support/tier.ts";
+import { sampled } from "../../support/seed.ts";
 import { until, waitUntilStable } from "../../support/wait.ts";
 import type { OneAttemptOptions } from "./one-attempt-child.ts";
 
@@ -37,13 +37,16 @@ const file = bundled("test/integration/features/one-attempt-child.ts");
 const retried = ["failed outcome-unknown", "published", "result url"];
 
 test.for(
-  integrationOnly<[OneAttemptOptions, string[]]>([
-    [{ policyIn: "task", catches: true }, ["result outcome-unknown"]],
-    [{ policyIn: "taskDefaults" }, retried],
-    [{ policyIn: "task", durability: "async" }, retried],
-    [{ policyIn: "task", durability: "exit" }, retried],
-    [{ policyIn: "task", durability: "exit", isInSubgraph: true }, retried],
-  ]),
+  sampled<[OneAttemptOptions, string[]]>(
+    [
+      [{ policyIn: "task", catches: true }, ["result outcome-unknown"]],
+      [{ policyIn: "taskDefaults" }, retried],
+      [{ policyIn: "task", durability: "async" }, retried],
+      [{ policyIn: "task", durability: "exit" }, retried],
+      [{ policyIn: "task", durability: "exit", isInSubgraph: true }, retried],
+    ],
+    3,
+  ),
 )("a kill leaves the task to a retry, with %j", async ([options, expected]) => {
   const folder = await mkdtemp(join(tmpdir(), "agentmatic-one-attempt-"));
   onTestFinished(() => rm(folder, { recursive: true, force: true }));

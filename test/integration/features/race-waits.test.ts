@@ -11,6 +11,7 @@ import {
 } from "../../../src/mod.ts";
 import { checkCrashes, scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { inApp } from "../../support/in-app.ts";
+import { sampled } from "../../support/seed.ts";
 import { abandonWaits, untilPause } from "../../support/until-pause.ts";
 
 const hour = 3_600_000;
@@ -27,21 +28,24 @@ function setup(run: (ctx: NodeContext) => unknown) {
   return { graph, ports };
 }
 
-test.each(["sync", "exit"] as const)("the oldest valid signal wins at every crash point (%s)", async (durability) => {
-  const graph = entrypoint("order", async (_: unknown, ctx) => {
-    const first = await raceWaits(ctx, order);
-    if (first.name === "paid") expectTypeOf(first.value).toBeNumber();
-    return [first, await raceWaits(ctx, order), (await raceWaits(ctx, order)).name];
-  });
-  const signals = [
-    { name: "paid", payload: "invalid" },
-    { name: "withdrawn", payload: "sorry" },
-    { name: "paid", payload: 5 },
-  ];
-  expect(await checkCrashes({ graph, input: {}, signals, durability, ports: virtualPorts })).toMatchObject({
-    values: [{ name: "withdrawn", value: "sorry" }, { name: "paid", value: 5 }, "overdue"],
-  });
-});
+test.each(sampled(["sync", "exit"] as const))(
+  "the oldest valid signal wins at every crash point (%s)",
+  async (durability) => {
+    const graph = entrypoint("order", async (_: unknown, ctx) => {
+      const first = await raceWaits(ctx, order);
+      if (first.name === "paid") expectTypeOf(first.value).toBeNumber();
+      return [first, await raceWaits(ctx, order), (await raceWaits(ctx, order)).name];
+    });
+    const signals = [
+      { name: "paid", payload: "invalid" },
+      { name: "withdrawn", payload: "sorry" },
+      { name: "paid", payload: 5 },
+    ];
+    expect(await checkCrashes({ graph, input: {}, signals, durability, ports: virtualPorts })).toMatchObject({
+      values: [{ name: "withdrawn", value: "sorry" }, { name: "paid", value: 5 }, "overdue"],
+    });
+  },
+);
 
 test("the winner stays the same after a losing date has passed", async () => {
   const { graph, ports } = setup(async (ctx) => {

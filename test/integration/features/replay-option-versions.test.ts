@@ -1,4 +1,3 @@
-// @tier both
 /** Versions that differ only in `replay: "named"` are one, so deleting the option changes nothing for unfinished runs. */
 
 import { describe, expect, test, vi } from "vitest";

@@ -1,5 +1,5 @@
 /** What a child with a stricter residency rule hands to its parent stays under that rule. */
-// @tier both
+// @tier integration
 import { expect, test } from "vitest";
 import {
   type AgentmaticError,
@@ -17,7 +17,6 @@ import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memor
 import { exportPersonalData } from "../../../src/storage/savers.ts";
 import { collect } from "../../support/collect.ts";
 import { inApp } from "../../support/in-app.ts";
-import { integrationOnly } from "../../support/tier.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
@@ -115,7 +114,7 @@ test("a parent that never reads the result keeps its rule, and the result keeps 
 });
 
 // The child is tried for ten seconds, in case a deploy is under way.
-test.each(integrationOnly(["result"]))("a parent with no worker inside the rule cannot ask for a %s", async (name) => {
+test.each(["result"])("a parent with no worker inside the rule cannot ask for a %s", async (name) => {
   await using app = await deploy(parents[name]!, ["us"]);
   await expect(app.invoke()).rejects.toMatchObject({ code: "ResidencyViolation" });
   expect(await ruleOf(app.saver)).toBeUndefined();
@@ -151,7 +150,7 @@ test.each(["us-west-1", ""])("startChild throws if the rule excludes a coordinat
   }
 });
 
-test.each(integrationOnly(["us"]))(
+test.each(["us"])(
   "with a worker only in the %s, a started child is a failed run, and its parent can catch that",
   async () => {
     await using app = await deploy(

@@ -21,7 +21,7 @@ import {
 } from "../../../src/mod.ts";
 import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { createDatabase } from "../../support/postgres.ts";
-import { integrationOnly } from "../../support/tier.ts";
+import { integrationOnly, quickOnly } from "../../support/tier.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
@@ -40,7 +40,7 @@ const stores: Record<string, () => Promise<Saver>> = {
 
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kind) => {
+describe.each([...quickOnly(["memory", "sqlite"]), ...integrationOnly(["postgres"])])("%s", (kind) => {
   let saver: Saver;
   let threads = 0;
   const thread = () => ({ threadId: `t${threads++}` });
@@ -560,7 +560,7 @@ describe.each(["memory", "sqlite", ...integrationOnly(["postgres"])])("%s", (kin
   });
 });
 
-test("a task that failed shows its error until it has run again", async () => {
+test.each(quickOnly(["memory"]))("%s: a task that failed shows its error until it has run again", async () => {
   let works = false;
   const graph = new StateGraph({ log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }) })
     .addNode("good", () => ({ log: ["good"] }))

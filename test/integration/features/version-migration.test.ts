@@ -1,4 +1,4 @@
-// @tier both
+// @tier integration
 /** Newer versions of a graph read and resume the threads in test/fixtures/threads. */
 
 import { cpSync } from "node:fs";
@@ -24,7 +24,6 @@ import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../f
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
-import { isQuick } from "../../support/tier.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
 
 const fixtures = join(import.meta.dirname, "../../fixtures/threads");
@@ -332,13 +331,12 @@ describe("the default version hash", () => {
     expect(await version()).toBe(plan.version);
   });
 
-  test.each(
-    runtimes()
-      .filter(({ name }) => name === "node" || !isQuick)
-      .map((runtime) => [runtime.name, runtime] as const),
-  )("is the same in a separate %s process", async (_name, runtime) => {
-    const { cmd, args } = runtime.command([join(fixtures, "version.ts")]);
-    const { output } = await run(cmd, args, { timeoutMs: 25_000 });
-    expect(/^version (\S+)$/m.exec(output)?.[1], output).toBe(await version());
-  });
+  test.each(runtimes().map((runtime) => [runtime.name, runtime] as const))(
+    "is the same in a separate %s process",
+    async (_name, runtime) => {
+      const { cmd, args } = runtime.command([join(fixtures, "version.ts")]);
+      const { output } = await run(cmd, args, { timeoutMs: 25_000 });
+      expect(/^version (\S+)$/m.exec(output)?.[1], output).toBe(await version());
+    },
+  );
 });

@@ -3,7 +3,7 @@
  * result nor the context, owner, residency, total usage, cancellation or final webhook, through any entry point.
  */
 import { beforeAll, describe, it, vi } from "vitest";
-import { generator, givenSeed, isLong, sampled } from "../../support/seed.ts";
+import { generator, givenSeed, sampled, scaled } from "../../support/seed.ts";
 import { checkScenario } from "./check-scenario.ts";
 import {
   cancelPointNames,
@@ -14,7 +14,7 @@ import {
   type Scenario,
 } from "./scenario.ts";
 
-const seeds = Array.from({ length: isLong ? 40 : 4 }, (_, index) => (givenSeed() ?? 0) + index);
+const seeds = Array.from({ length: scaled(4, 40) }, (_, index) => (givenSeed() ?? 0) + index);
 const rows = driverNames
   .flatMap((driver) => (["native", "hosted"] as const).map((engine) => ({ driver, engine, stages: [] })))
   .filter((plain) => !findObstacle(plain));
@@ -30,6 +30,10 @@ for (const [row, plain] of rows.entries()) {
       it(title, () => checkScenario({ ...plain, ...changes }));
   };
 
+  // Each row plays every insertion in turn, and one case from a third of the other groups.
+  let group = 0;
+  const testInTurn = (cases: Parameters<typeof test>[0]) => test(cases, (row + group++) % 3 === 0 ? 1 : 0);
+
   describe(`${driver} with a ${engine} graph`, () => {
     const supported = insertionNames.filter((name) => !findObstacle({ ...plain, stages: [[[name]]] }));
     test([["every insertion in turn", { stages: supported.map((name) => [[name]]) }]]);
@@ -38,21 +42,23 @@ for (const [row, plain] of rows.entries()) {
         (seed) => [`seed ${seed}`, generateScenario(generator(seed + row), driver, engine)] as const,
       );
       const cases = [["every insertion in turn", { stages: supported.map((name) => [[name]]) }] as const, ...generated];
-      test(cases.map(([title, changes]) => [`an AI SDK agent with ${title}`, { ...changes, sdk: true }]));
+      testInTurn(cases.map(([title, changes]) => [`an AI SDK agent with ${title}`, { ...changes, sdk: true }]));
     }
     // These only help to locate a fault, so they are left to the whole matrix.
     test([["no insertion", {}], ...supported.map((name) => [`only ${name}`, { stages: [[[name]]] }] as const)], 0);
-    test(cancelPointNames.map((name) => [name, { stages: [[["approval"]], [[name]]] }]));
-    test(
+    testInTurn(cancelPointNames.map((name) => [name, { stages: [[["approval"]], [[name]]] }]));
+    testInTurn(
       driverNames.map((staffDriver) => [
         `staff approve with ${staffDriver}`,
         { staffDriver, stages: [[["approval"]]] },
       ]),
     );
-    test([["approval in a child run", { stages: [[["child-run", "approval"]]] }]]);
+    testInTurn([["approval in a child run", { stages: [[["child-run", "approval"]]] }]]);
     const inChild = [...insertionNames.filter((name) => name !== "approval"), ...cancelPointNames];
-    test(inChild.map((name) => [`${name} in a child run`, { stages: [[["child-run", name]]] }]));
-    test(seeds.map((seed) => [`seed ${seed}`, generateScenario(generator(seed * rows.length + row), driver, engine)]));
+    testInTurn(inChild.map((name) => [`${name} in a child run`, { stages: [[["child-run", name]]] }]));
+    testInTurn(
+      seeds.map((seed) => [`seed ${seed}`, generateScenario(generator(seed * rows.length + row), driver, engine)]),
+    );
   });
 }
 

@@ -16,7 +16,7 @@ import { textOf } from "../../../src/sdk/agent/messages.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../src/testing/mod.ts";
 import { inApp } from "../../support/in-app.ts";
-import { generator, givenSeed, isLong } from "../../support/seed.ts";
+import { generator, pickSeeds } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
 
@@ -158,8 +158,7 @@ test("a stop after the tool's result is stored leaves the task running", async (
   expect(await repliesAfter(2 * napMs)).toBe("OK. News.");
 });
 
-const replayed = givenSeed();
-const seeds = replayed === undefined ? Array.from({ length: isLong ? 40 : 4 }, (_, index) => index + 1) : [replayed];
+const seeds = pickSeeds(4, 40);
 
 test.each(seeds)("each result enters the conversation once, whatever crashes (seed %i)", async (seed) => {
   const sim = new Simulator(generator(seed));

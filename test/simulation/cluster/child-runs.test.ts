@@ -4,7 +4,7 @@ import { Annotation, entrypoint, Send, START, StateGraph } from "../../../src/mo
 import { sleep } from "../../../src/ports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";
-import { generator, givenSeed, isLong } from "../../support/seed.ts";
+import { generator, pickSeeds } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
 
@@ -39,8 +39,7 @@ const racer = entrypoint("racer", async (_: unknown, ctx) => {
   return winner;
 });
 
-const replayed = givenSeed();
-const seeds = replayed === undefined ? Array.from({ length: isLong ? 150 : 5 }, (_, index) => index + 1) : [replayed];
+const seeds = pickSeeds(5, 150);
 
 function start(seed: number) {
   const sim = new Simulator(generator(seed));

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { type NodeRunContext, raceWaits, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";
-import { generator, givenSeed, isLong } from "../../support/seed.ts";
+import { generator, pickSeeds } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
 
@@ -47,8 +47,7 @@ const workflows = [
   }),
 ];
 
-const replayed = givenSeed();
-const seeds = replayed === undefined ? Array.from({ length: isLong ? 200 : 4 }, (_, index) => index + 1) : [replayed];
+const seeds = pickSeeds(4, 200);
 
 test.each(seeds)("the check passes at every moment (seed %i)", async (seed) => {
   const sim = new Simulator(generator(seed));

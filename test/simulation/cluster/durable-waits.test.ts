@@ -4,7 +4,7 @@ import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
 import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
-import { generator, givenSeed, isLong } from "../../support/seed.ts";
+import { generator, pickSeeds } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
 
@@ -50,8 +50,7 @@ const jobs = new StateGraph({
   .addEdge("open", "close")
   .plan({ name: "jobs" });
 
-const replayed = givenSeed();
-const seeds = replayed === undefined ? Array.from({ length: isLong ? 100 : 10 }, (_, index) => index + 1) : [replayed];
+const seeds = pickSeeds(10, 100);
 
 test.each(seeds)("every wait ends, and no signal is lost, repeated or reordered (seed %i)", async (seed) => {
   const sim = new Simulator(generator(seed));

@@ -22,13 +22,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P1",
     invariant: "a claim must name the current attempt",
-    seed: 62,
+    seed: 40,
     changes: [{ file: memoryStore, from: "if (run.state.attempt !== request.attempt) throw", to: "if (false) throw" }],
   },
   {
     name: "P2",
     invariant: "a fence must match the epoch and nonce of the current claim",
-    seed: 69,
+    seed: 33,
     changes: [
       {
         file: "src/storage/checkpoint/memory/memory-thread.ts",
@@ -60,7 +60,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P5",
     invariant: "tasks need a fence check after two thirds of a lease or a pause",
-    seed: 64,
+    seed: 33,
     changes: [
       {
         file: "src/engine/driver/lease-keeper.ts",
@@ -72,7 +72,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P6",
     invariant: "a commit checks the expected head",
-    seed: 19,
+    seed: 168,
     changes: [
       {
         file: memory,
@@ -84,7 +84,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P7",
     invariant: "a commit is retried if its response is lost",
-    seed: 69,
+    seed: 37,
     changes: [
       {
         file: "src/engine/journal/store-retry.ts",
@@ -96,7 +96,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P8",
     invariant: "a new owner resumes from the run's last commit",
-    seed: 2,
+    seed: 1,
     changes: [
       {
         file: "src/engine/driver/native-graph-runtime.ts",
@@ -108,7 +108,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P9",
     invariant: "the final commit includes the run's status",
-    seed: 1,
+    seed: 2,
     changes: [{ file: "src/engine/step/graph-loop.ts", from: "loopResult && this.isRoot ?", to: "false ?" }],
   },
   {
@@ -126,13 +126,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P11",
     invariant: "a run update checks the expected revision",
-    seed: 10,
+    seed: 17,
     changes: [{ file: memory, from: "|| run.state.revision !== next.revision - 1) {", to: ") {" }],
   },
   {
     name: "P12",
     invariant: "a run is recovered if its admission response is lost",
-    seed: 1,
+    seed: 3,
     changes: [
       {
         file: "src/cluster/coordinator/recovery/recovery-sweeper.ts",
@@ -144,7 +144,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P13",
     invariant: "a rejected dispatch is requeued",
-    seed: 63,
+    seed: 48,
     changes: [
       {
         file: "src/cluster/coordinator/dispatch/dispatcher.ts",
@@ -156,7 +156,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P14",
     invariant: "only losing a worker without progress counts towards dead-lettering",
-    seed: 115,
+    seed: 31,
     changes: [
       {
         file: "src/run/lifecycle/state-transitions.ts",
@@ -168,7 +168,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P15",
     invariant: "a thread's runs execute one at a time, in admission order",
-    seed: 3,
+    seed: 1,
     changes: [
       { file: memoryStore, from: "if (thread.activeRun === null) thread.activeRun", to: "if (true) thread.activeRun" },
     ],
@@ -176,7 +176,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P16",
     invariant: "subscribers drop events from older epochs",
-    seed: 1028,
+    seed: 75,
     changes: [
       {
         file: "src/storage/feed/run-event-stream.ts",
@@ -198,7 +198,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P29",
     invariant: "permits rotate if there are more coordinators than slots",
-    seed: 86,
+    seed: 16,
     changes: [{ file: "src/cluster/worker/api/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
   },
 ];

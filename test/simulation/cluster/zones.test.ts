@@ -1,13 +1,13 @@
-// AGENTMATIC_TEST_LONG=1 runs 1,000 seeds. AGENTMATIC_TEST_SEED=n replays one.
+// A long run has up to 1,000 seeds. AGENTMATIC_TEST_SEED=n replays one.
 import { expect, test } from "vitest";
 import { enforcementPoints } from "../../../src/run/residency/enforcement-points.ts";
-import { givenSeed, isLong } from "../../support/seed.ts";
+import { givenSeed, isLong, pickSeeds } from "../../support/seed.ts";
 import { simulateThreeZones } from "./three-zone-scenario.ts";
 
 const replaySeed = givenSeed();
 const firstSeeds = (length: number) =>
   replaySeed === undefined ? Array.from({ length }, (_, index) => index + 1) : [replaySeed];
-const seeds = firstSeeds(isLong ? 1_000 : 12);
+const seeds = pickSeeds(12, 1_000);
 /** The search for a planted leak stops at the first seed that finds it. */
 const searchSeeds = firstSeeds(isLong ? 1_000 : 50);
 

@@ -2,7 +2,7 @@
 // in known-differences.ts, each of which has a maximum frequency.
 import fc from "fast-check";
 import { beforeAll, expect, test } from "vitest";
-import { givenPath, givenSeed, isLong } from "../../support/seed.ts";
+import { chooseSeed, givenPath, givenSeed, isLong, scaled } from "../../support/seed.ts";
 import type { Library } from "./build-graph.ts";
 import { type Comparison, compare } from "./compare-libraries.ts";
 import { differences } from "./known-differences.ts";
@@ -11,7 +11,7 @@ import { caseArb } from "./random-graphs.ts";
 
 /** The fast-check path of a single graph to replay. */
 const path = givenPath();
-const graphs = path !== undefined ? 1 : isLong ? 20_000 : 200;
+const graphs = path !== undefined ? 1 : isLong ? scaled(1_000, 20_000) : 200;
 /** A fixed seed means that a new failure comes from a code change. Long runs use random seeds. */
 const defaultSeed = 3;
 
@@ -31,7 +31,7 @@ test("allows at most ten known differences, each with a unique ID and a bounded 
 test(`${graphs} random graphs behave as they do in LangGraph.js`, {
   timeout: isLong ? 3_000_000 : 400_000,
 }, async () => {
-  const seed = givenSeed() ?? (isLong ? Math.floor(Math.random() * 2 ** 31) : defaultSeed);
+  const seed = isLong ? chooseSeed() : (givenSeed() ?? defaultSeed);
   const counts = new Map(differences.map(({ id }) => [id, 0]));
   let started = 0;
   let actions = 0;

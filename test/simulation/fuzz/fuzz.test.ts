@@ -1,7 +1,7 @@
 // @isolate Forced garbage collections are slow on a heap that other test files have filled.
 /** Fuzzes every decoder of external data. Each must accept or reject any input quickly, without leaking memory. */
 import { describe, expect, test } from "vitest";
-import { isLong, replayable } from "../../support/seed.ts";
+import { replayable, scaled } from "../../support/seed.ts";
 import { fuzz, type Report, type Target } from "./fuzz.ts";
 import { requestTargets } from "./request-targets.ts";
 import { codecTargets, documentTargets, langgraphTargets, threadTarget } from "./storage-targets.ts";
@@ -23,7 +23,7 @@ describe.each(groups.flatMap(([sample, long, targets]) => targets.map((target) =
   ({ target, sample, long }) => {
     test("accepts or cleanly rejects every mutated input", { timeout: 3_600_000 }, () =>
       replayable(async (random, seed) => {
-        const report = await fuzz(target, isLong ? long : sample, random);
+        const report = await fuzz(target, scaled(sample, long), random);
         console.info(formatReport(report, seed));
         expect(report.faults.join("\n\n")).toBe("");
       }),

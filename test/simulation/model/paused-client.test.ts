@@ -3,13 +3,13 @@
  * acts. It then resumes, or the operation is retried. No acknowledged write may be lost.
  */
 import { expect, test } from "vitest";
-import { isLong, replayable } from "../../support/seed.ts";
+import { replayable, scaled } from "../../support/seed.ts";
 import { stores } from "./pausable-stores.ts";
 import { scenarios } from "./pause-scenarios.ts";
 import { type Fate, prefixOf, runTrial, type TrialPlan, titleOf } from "./pause-trial.ts";
 
 /** No new plan starts after this time, because running all of them takes minutes. */
-const limitMs = isLong ? 1_200_000 : 1_500;
+const limitMs = scaled(1_500, 1_200_000);
 const maxRequests = 50;
 /** Trials mostly wait for I/O, so several run concurrently. */
 const concurrency = 4;

@@ -20,9 +20,9 @@ import { systemPorts as ports } from "../../../src/ports.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";
 import { admitRun, endState, newSpec } from "../../../src/testing/conformance/fixtures.ts";
 import { RedisFixture } from "../../integration/conformance/redis/fixture.ts";
-import { isLong, replayable } from "../../support/seed.ts";
+import { replayable, scaled } from "../../support/seed.ts";
 
-const trials = isLong ? 5_000 : 50;
+const trials = scaled(50, 5_000);
 const clients = 4;
 const movesEach = 4;
 const threads = ["a", "b"];

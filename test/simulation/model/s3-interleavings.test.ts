@@ -6,12 +6,12 @@ import fc from "fast-check";
 import { test } from "vitest";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
 import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
-import { givenPath, isLong, replayable } from "../../support/seed.ts";
+import { givenPath, replayable, scaled } from "../../support/seed.ts";
 import { operations } from "./generate-operations.ts";
 import { ModelChecker } from "./model-checker.ts";
 
-const limitMs = isLong ? 600_000 : 30_000;
-const maxRuns = isLong ? 100_000 : 15;
+const limitMs = scaled(30_000, 600_000);
+const maxRuns = scaled(15, 100_000);
 const maxSteps = 100;
 /** The maximum delay of a request, in event loop turns. */
 const maxDelayTurns = 9;

@@ -9,7 +9,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import type { Harness, HarnessContext } from "../../integration/conformance/harness.ts";
-import { givenPath, isLong, replayable } from "../../support/seed.ts";
+import { givenPath, isLong, replayable, scaled } from "../../support/seed.ts";
 import { operations } from "./generate-operations.ts";
 import { ModelChecker } from "./model-checker.ts";
 
@@ -17,10 +17,10 @@ const root = join(import.meta.dirname, "../../..");
 const harnessOf = (name: string) => join(root, "test/integration/conformance", `${name}.ts`);
 // The conformance suite fails if a saver has no harness.
 const savers = ["memory", ...readdirSync(join(root, "adapters"))].filter((name) => existsSync(harnessOf(name)));
-const runs = isLong ? 4_000 : 30;
+const runs = scaled(30, 4_000);
 const maxSteps = isLong ? 150 : 60;
 /** No new model run starts after this time, so a slow disk reduces the sample. */
-const limitMs = isLong ? 1_200_000 : 3_000;
+const limitMs = scaled(3_000, 1_200_000);
 /** Runs continue past the time limit until they have made this many calls. */
 const minCalls = 200;
 const clientsCount = 3;

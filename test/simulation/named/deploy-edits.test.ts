@@ -1,8 +1,7 @@
-// @tier both
 /** Edits generated programs while they wait. A run must keep its past, and take the rest of its steps from the new code. */
 import { expect, test } from "vitest";
 import { type NodeRunContext, raceWaits, workflow } from "../../../src/mod.ts";
-import { isLong, replayable } from "../../support/seed.ts";
+import { replayable, scaled } from "../../support/seed.ts";
 import { hourMs, Site } from "../../support/site.ts";
 
 interface Step {
@@ -32,7 +31,7 @@ interface Scenario {
 
 type Release = "old" | "new" | "patched";
 
-const programCount = isLong ? 1_500 : 25;
+const programCount = scaled(15, 1_500);
 
 function generateScenario(random: () => number): Scenario {
   const below = (limit: number) => Math.floor(random() * limit);

@@ -1,10 +1,9 @@
-// @tier both
+// @tier quick
 import { expect, test } from "vitest";
-import { isLong, replayable } from "../../support/seed.ts";
-import { isQuick } from "../../support/tier.ts";
+import { isLong, replayable, scaled } from "../../support/seed.ts";
 import { checkProgram, emptyCoverage } from "./check-program.ts";
 
-const programCount = isLong ? 2_000 : isQuick ? 5 : 20;
+const programCount = scaled(10, 2_000);
 
 test(
   "generated programs behave as plain code does, under crashes, retries and every order of answers",

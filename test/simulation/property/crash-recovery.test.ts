@@ -4,7 +4,7 @@ import { expect, test } from "vitest";
 import type { Durability, Saver } from "../../../src/mod.ts";
 import { checkCrashes, type Question, virtualPorts } from "../../../src/testing/mod.ts";
 import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
-import { generator, isLong, replayable } from "../../support/seed.ts";
+import { generator, isLong, replayable, scaled } from "../../support/seed.ts";
 import { EffectTracker } from "./effect-tracker.ts";
 import { build, type GraphDescription, graphArb, type NodeDescription } from "./random-graphs.ts";
 
@@ -58,9 +58,9 @@ async function check(description: GraphDescription, durability: Durability, rand
 
 // Graphs that fail are included, and must fail in the same way.
 test.each<[Durability, number]>([
-  ["sync", isLong ? 6_000 : 16],
-  ["async", isLong ? 3_000 : 10],
-  ["exit", isLong ? 3_000 : 10],
+  ["sync", scaled(16, 6_000)],
+  ["async", scaled(10, 3_000)],
+  ["exit", scaled(10, 3_000)],
 ])(
   "%s durability: %i random graphs recover from a crash before and after every write",
   { timeout: isLong ? 3_000_000 : 300_000 },

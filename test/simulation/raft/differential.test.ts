@@ -1,6 +1,6 @@
 // @tier integration
 import { describe, expect, it } from "vitest";
-import { chooseSeed, givenSeed, isLong } from "../../support/seed.ts";
+import { chooseSeed, givenSeed, scaled } from "../../support/seed.ts";
 import { playHistory } from "./differential/history-generator.ts";
 import { Oracle } from "./differential/oracle.ts";
 import { differenceText, shrink } from "./differential/shrink.ts";
@@ -9,7 +9,7 @@ const stepsPerHistory = 600;
 const seed = givenSeed();
 const firstSeed = chooseSeed();
 // An explicit seed replays one history. The default takes about 8 seconds of CPU, and the long tier 15 minutes.
-const count = seed !== undefined ? 1 : isLong ? 25_000 : 200;
+const count = seed !== undefined ? 1 : scaled(200, 25_000);
 
 /** The message types that the histories must cover. */
 const requiredTypes = [

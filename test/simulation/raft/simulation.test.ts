@@ -2,7 +2,7 @@
 // AGENTMATIC_TEST_SEEDS gives a count.
 import { setImmediate } from "node:timers/promises";
 import { expect, test } from "vitest";
-import { chooseSeed, givenSeed, isLong } from "../../support/seed.ts";
+import { chooseSeed, givenSeed, scaled } from "../../support/seed.ts";
 import { runSimulation } from "./sim/run-simulation.ts";
 
 const replaySeed = givenSeed();
@@ -10,7 +10,7 @@ const first = chooseSeed();
 const quickCount = 200;
 /** The default takes a few seconds of CPU, and the long tier several hours. */
 const count = Number(
-  process.env.AGENTMATIC_TEST_SEEDS ?? (replaySeed !== undefined ? 1 : isLong ? 1_000_000 : quickCount),
+  process.env.AGENTMATIC_TEST_SEEDS ?? (replaySeed !== undefined ? 1 : scaled(quickCount, 1_000_000)),
 );
 /** No new seed starts after this time, unless the count was given, so that a slow machine still finishes its CI job. */
 const limitMs = process.env.AGENTMATIC_TEST_SEEDS ? Number.POSITIVE_INFINITY : 3 * 60 * 60 * 1000;

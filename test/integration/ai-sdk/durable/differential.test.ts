@@ -6,7 +6,7 @@ import { connectDurable, durable } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { checkCrashes } from "../../../../src/testing/mod.ts";
 import { collect } from "../../../support/collect.ts";
-import { chooseSeed, isLong } from "../../../support/seed.ts";
+import { chooseSeed, scaled } from "../../../support/seed.ts";
 import { InProcessCluster } from "../../features/in-process-cluster.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { type GeneratedAgent, generateAgent, generateCallbacks } from "./generate-agent.ts";
@@ -18,7 +18,7 @@ vi.stubEnv("AGENTMATIC_LOG", "error");
 type Mode = "generate" | "stream";
 
 const seeds = (count: number) =>
-  Array.from({ length: isLong ? count * 15 : count }, (_, index) => chooseSeed() * 1_000 + index);
+  Array.from({ length: scaled(count, count * 15) }, (_, index) => chooseSeed() * 1_000 + index);
 const name = "generated";
 
 describe.each<Mode>(["generate", "stream"])("%s", (mode) => {

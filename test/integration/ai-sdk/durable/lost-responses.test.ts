@@ -5,7 +5,7 @@ import { expect, test, vi } from "vitest";
 import { currentContextOrNone } from "../../../../src/engine/graph/nodes/node-context.ts";
 import { collect } from "../../../support/collect.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
-import { chooseSeed, generator, isLong } from "../../../support/seed.ts";
+import { chooseSeed, generator, scaled } from "../../../support/seed.ts";
 import { until } from "../../../support/wait.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
 import { call, mockModel, say, toChunks } from "./mock-model.ts";
@@ -15,7 +15,7 @@ vi.stubEnv("AGENTMATIC_LOG", "error");
 
 const tools = { refund: tool({ inputSchema, execute: () => "paid" }) };
 const replaced = errorWith("FailedPrecondition", { reason: "response-replaced" });
-const seeds = Array.from({ length: isLong ? 300 : 10 }, (_, index) => chooseSeed() * 1_000 + index);
+const seeds = Array.from({ length: scaled(10, 300) }, (_, index) => chooseSeed() * 1_000 + index);
 
 test.each([
   ["continues if the model repeats the text under another ID", "It is done.", "First.It is done."],

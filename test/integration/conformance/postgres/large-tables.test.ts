@@ -5,10 +5,10 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
 import { statements } from "../../../../adapters/postgres/sql/statements.ts";
 import { admitAndClaim, commitFinalStep } from "../../../../src/testing/conformance/fixtures.ts";
-import { isLong } from "../../../support/seed.ts";
+import { scaled } from "../../../support/seed.ts";
 import { PostgresFixture } from "./fixture.ts";
 
-const checkpoints = isLong ? 10_000_000 : 200_000;
+const checkpoints = 200_000 * scaled(1, 50);
 /** Checkpoint counts of a typical thread and of the longest one. */
 const [perThread, longest] = [100, 50_000];
 const threads = (checkpoints - longest) / perThread;

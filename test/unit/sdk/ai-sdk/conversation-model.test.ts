@@ -7,13 +7,13 @@ import type { LanguageModelV4Prompt } from "@ai-sdk/provider";
 import { isToolUIPart, type UIMessage } from "ai";
 import { expect, it } from "vitest";
 import type { FetchHandler } from "../../../../src/server/http/cors.ts";
-import { chooseSeed, generator, isLong } from "../../../support/seed.ts";
+import { chooseSeed, generator, scaled } from "../../../support/seed.ts";
 import { until } from "../../../support/wait.ts";
 import { commands, SupportDesk, userTexts } from "./support-desk.ts";
 import { api, TestChat } from "./test-chat.ts";
 
 const eventsPerSequence = 25;
-const seeds = Array.from({ length: isLong ? 300 : 6 }, (_, index) => chooseSeed() + index);
+const seeds = Array.from({ length: scaled(3, 300) }, (_, index) => chooseSeed() + index);
 
 it.each(seeds)(
   "keeps every message, approval and effect (AGENTMATIC_TEST_SEED=%i)",

@@ -4,7 +4,7 @@ import type { NodeContext } from "../../../../src/engine/graph/nodes/node-contex
 import { START, StateGraph } from "../../../../src/mod.ts";
 import type { JoinedEvent, JoinOptions } from "../../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
-import { generator } from "../../../support/seed.ts";
+import { generator, isLong, sampled } from "../../../support/seed.ts";
 import { collectEvents, listChannel, stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
 
 const kinds = ["updates", "values", "custom"] as const;
@@ -107,7 +107,8 @@ describe("a client that disconnects repeatedly", () => {
 test.each([false, true])(
   "a client that joins at any time misses no committed event (other subscribers: %s)",
   async (others) => {
-    for (let atMs = 0; atMs < 150; atMs += 2) {
+    const times = Array.from({ length: 75 }, (_, index) => 2 * index);
+    for (const atMs of sampled(times, 25, Number(others))) {
       const cluster = await streamingCluster();
       // With a slow link, supersteps are committed before the worker learns of the subscriber.
       cluster.world.linkMs = 40;
@@ -127,8 +128,9 @@ test.each([false, true])(
 );
 
 test("delivers each committed event once across coordinators while workers are killed and links drop", async () => {
+  const seedCount = isLong ? 80 : 24;
   let handoffs = 0;
-  for (let seed = 1; seed <= 80; seed++) {
+  for (let seed = 1; seed <= seedCount; seed++) {
     const random = generator(seed);
     const cluster = await streamingCluster();
     const workers = [await cluster.addWorker("w0"), await cluster.addWorker("w1"), await cluster.addWorker("w2")];
@@ -148,7 +150,7 @@ test("delivers each committed event once across coordinators while workers are k
     expect(committed(replayed), `seed ${seed}`).toHaveLength(7);
     if (cluster.runState().attempt > 1) handoffs++;
   }
-  expect(handoffs).toBeGreaterThan(10);
+  expect(handoffs).toBeGreaterThan(seedCount / 8);
 });
 
 test("a slow client does not stall the run, and still gets every committed event", async () => {

@@ -9,6 +9,7 @@ import { maxPendingSignals, SignalInbox, signalsFor } from "../../../../src/stor
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
+import { sampled } from "../../../support/seed.ts";
 
 const minuteMs = 60_000;
 const dayMs = 1_440 * minuteMs;
@@ -66,18 +67,21 @@ test("a repeated submission must have the same start time", async () => {
     await expect(submit(options)).rejects.toThrow(errorWith("AlreadyExists", { field: "runId" }));
 });
 
-test.each(["cancelled", "replaced"])("the next run does not take the signals of one that was %s", async (how) => {
-  const { graphs, settle } = await start({ confirm });
-  const submit = () => settle(graphs.confirm.submit(0, { threadId: "t", whenBusy: "interrupt", delayMs: minuteMs }));
-  const first = await submit();
-  for (let sent = 0; sent < maxPendingSignals; sent++) await settle(first.signal("go", "first"));
-  if (how === "cancelled") await settle(first.cancel());
+test.each(sampled(["cancelled", "replaced"]))(
+  "the next run does not take the signals of one that was %s",
+  async (how) => {
+    const { graphs, settle } = await start({ confirm });
+    const submit = () => settle(graphs.confirm.submit(0, { threadId: "t", whenBusy: "interrupt", delayMs: minuteMs }));
+    const first = await submit();
+    for (let sent = 0; sent < maxPendingSignals; sent++) await settle(first.signal("go", "first"));
+    if (how === "cancelled") await settle(first.cancel());
 
-  expect(await settle((await submit()).result())).toBeUndefined();
-  const third = await submit();
-  await settle(third.signal("go", "third"));
-  expect(await settle(third.result())).toBe("third");
-});
+    expect(await settle((await submit()).result())).toBeUndefined();
+    const third = await submit();
+    await settle(third.signal("go", "third"));
+    expect(await settle(third.result())).toBe("third");
+  },
+);
 
 test("a stored signal keeps its recipient", async () => {
   const value = readFileSync(new URL("../../../fixtures/documents/addressed-signal.bin", import.meta.url));

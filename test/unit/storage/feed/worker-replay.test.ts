@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { JoinedEvent } from "../../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
-import { generator } from "../../../support/seed.ts";
+import { generator, isLong } from "../../../support/seed.ts";
 import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";
 
 const events = ["messages", "updates"] as const;
@@ -70,8 +70,9 @@ function shownSteps(received: readonly JoinedEvent[]) {
 }
 
 test("a lost worker's tokens are retracted, and no token is missing or repeated without a notice", async () => {
+  const seedCount = isLong ? 50 : 20;
   let retractions = 0;
-  for (let seed = 1; seed <= 50; seed++) {
+  for (let seed = 1; seed <= seedCount; seed++) {
     const received = await readHopping(seed, "worker");
     const context = `seed ${seed}: ${received.map(labelOf)}`;
     const steps = shownSteps(received);
@@ -86,5 +87,5 @@ test("a lost worker's tokens are retracted, and no token is missing or repeated 
       if (!isRetracted) expect(startsWithGap ? [...allowed, "bcd", "cd", "d"] : allowed, context).toContain(text);
     if (received.some(({ kind }) => kind === "retract")) retractions++;
   }
-  expect(retractions).toBeGreaterThan(10);
+  expect(retractions).toBeGreaterThan(seedCount / 5);
 });

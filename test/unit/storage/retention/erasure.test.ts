@@ -1,4 +1,4 @@
-// @tier both
+// @tier integration
 /** Checks in the store's raw files and tables that erasure removes one tenant's or caller's data and nothing else. */
 import { readFileSync } from "node:fs";
 import postgres from "postgres";
@@ -17,7 +17,6 @@ import { admitRun } from "../../../../src/testing/conformance/fixtures.ts";
 import { harness as sqlite } from "../../../integration/conformance/sqlite.ts";
 import { errorWith, mentioning } from "../../../support/error-matchers.ts";
 import { createDatabase } from "../../../support/postgres.ts";
-import { integrationOnly } from "../../../support/tier.ts";
 
 const region = "eu-west-1";
 const marker = "MARKER-7f3a";
@@ -99,27 +98,27 @@ async function queueRun(saver: Saver, threadId: string): Promise<void> {
   await saver.admit({ spec, coordinator: null, whenBusy: "enqueue" });
 }
 
-describe.each([["SQLite", inSqlite], ...integrationOnly([["Postgres", inPostgres] as const])] as const)(
-  "%s",
-  (_, make) => {
-    it("leaves no trace of an erased caller", async () => {
-      const { saver, raw } = await make();
-      await fill(saver);
-      expect(await raw()).toContain(marker);
-      const subject = { caller: "user-42" };
-      const all = { threads: 1, runs: 1, documents: 4, mentions: [] };
-      expect(await erase(saver, subject, { dryRun: true })).toEqual(all);
-      expect(await raw()).toContain(marker);
-      expect(await erase(saver, subject)).toEqual(all);
-      expect(await raw()).not.toContain(marker);
-      expect(await raw()).not.toContain("user-42");
-      expect(await raw()).toContain("user-7");
-      expect(await saver.threads({ limit: 10 })).toEqual(["acme/t-of-two"]);
-      expect(await documentsOf(saver)).toHaveLength(4);
-      expect(await erase(saver, subject)).toEqual({ ...all, threads: 0, runs: 0, documents: 0 });
-    });
-  },
-);
+describe.each([
+  ["SQLite", inSqlite],
+  ["Postgres", inPostgres],
+] as const)("%s", (_, make) => {
+  it("leaves no trace of an erased caller", async () => {
+    const { saver, raw } = await make();
+    await fill(saver);
+    expect(await raw()).toContain(marker);
+    const subject = { caller: "user-42" };
+    const all = { threads: 1, runs: 1, documents: 4, mentions: [] };
+    expect(await erase(saver, subject, { dryRun: true })).toEqual(all);
+    expect(await raw()).toContain(marker);
+    expect(await erase(saver, subject)).toEqual(all);
+    expect(await raw()).not.toContain(marker);
+    expect(await raw()).not.toContain("user-42");
+    expect(await raw()).toContain("user-7");
+    expect(await saver.threads({ limit: 10 })).toEqual(["acme/t-of-two"]);
+    expect(await documentsOf(saver)).toHaveLength(4);
+    expect(await erase(saver, subject)).toEqual({ ...all, threads: 0, runs: 0, documents: 0 });
+  });
+});
 
 it("removes nothing while a run is unfinished, unless cancel is set", async () => {
   const { saver } = await inMemory();
