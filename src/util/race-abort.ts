@@ -10,3 +10,15 @@ export function raceAbort<T>(signal: AbortSignal, work: Promise<T>): Promise<T> 
     work.then(resolve, reject).finally(() => signal.removeEventListener("abort", onAbort));
   });
 }
+
+/** Returns a function like `() => raceAbort(signal, source.next())`, whose calls share one listener. They must not overlap. */
+export function readUntilAborted<T>(source: AsyncIterator<T>, signal: AbortSignal): () => Promise<IteratorResult<T>> {
+  let rejectRead: ((reason: unknown) => void) | undefined;
+  signal.addEventListener("abort", () => rejectRead?.(signal.reason), { once: true });
+  return () =>
+    new Promise((resolve, reject) => {
+      rejectRead = reject;
+      if (signal.aborted) reject(signal.reason);
+      source.next().then(resolve, reject);
+    });
+}

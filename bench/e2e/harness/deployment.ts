@@ -37,6 +37,8 @@ export interface System {
   readonly release?: string;
   /** Whether to count promises, allocated bytes and statements in place of CPU time, which counting distorts. */
   readonly counts?: boolean;
+  /** Multiplies the number of runs in the workloads of steps and jobs, from `--scale`. */
+  readonly scale?: number;
 }
 
 /** A store, workers and an application, as separate processes with default flags. */

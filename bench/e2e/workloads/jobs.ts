@@ -45,7 +45,7 @@ function measureCost(cases: readonly Case[]): Run {
   return async function* (system, quick) {
     await using deployment = await deploy(system);
     for (const { name, size: fullSize, peer } of cases) {
-      const size = quick ? 4 : fullSize;
+      const size = quick ? 4 : Math.ceil(fullSize * (system.scale ?? 1));
       const run = () => runCase(deployment, name, size);
       await run();
       const { results, cpu } = await measureCpu(deployment, run, size);

@@ -7,7 +7,7 @@ const runs = 2_000;
 /** Runs chains of ten durable steps, 64 at a time, after as many to warm up. */
 export async function* steps(system: System, quick: boolean): AsyncGenerator<Row> {
   await using deployment = await deploy(system);
-  const body = JSON.stringify({ runs: quick ? 4 : runs, concurrency: 64 });
+  const body = JSON.stringify({ runs: quick ? 4 : Math.ceil(runs * (system.scale ?? 1)), concurrency: 64 });
   const runChains = async (): Promise<number[]> =>
     (await fetch(`${deployment.url}/chains`, { method: "POST", body })).json();
   await runChains();

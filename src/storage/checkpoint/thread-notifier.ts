@@ -9,6 +9,18 @@ const reconnectBackoff: BackoffPolicy = { initialMs: 250, maxMs: 30_000 };
 const batchWindowMs = 25;
 /** Postgres allows 8,000 bytes, and a character takes up to three. */
 const maxMessageLength = 2_000;
+/** How long a process publishes after a request. A process whose callers wait renews its request well within that. */
+const requestLifeMs = 60_000;
+const requestIntervalMs = 15_000;
+/** The latest unrequested threads are kept, because a run can end while a request is on its way. */
+const maxUnrequested = 256;
+/** The first line of these two messages is the sender's ID and one of these words. Release 0.7 reads them as an empty thread ID. */
+type Control = "request" | "joined";
+
+/** Uses `publish` for a saver that does not know which processes are waiting. */
+export function publishIfRequested(releases: Releases | undefined, threadId: string): void {
+  (releases?.publishIfRequested ?? releases?.publish)?.call(releases, threadId);
+}
 
 export interface NotificationChannel {
   /** Opens a dedicated connection, and resolves with a function that closes it. `onClose` reports that it was lost later. */
@@ -22,7 +34,11 @@ export class ThreadNotifier implements Releases {
   readonly #ports: Ports;
   readonly #listeners: Set<(threadId: string) => void> = new Set();
   readonly #unsent: Set<string> = new Set();
-  #senderId: string | undefined;
+  readonly #unrequested: string[] = [];
+  #ownId: string | undefined;
+  #isSubscribed = false;
+  #lastOwnRequestMs = Number.NEGATIVE_INFINITY;
+  #lastOtherRequestMs = Number.NEGATIVE_INFINITY;
   /** Closes the subscription, or cancels the next attempt to open it. Undefined before the first listener. */
   #stop: (() => void) | undefined;
   #tries = 0;
@@ -49,27 +65,64 @@ export class ThreadNotifier implements Releases {
     this.#unsent.add(threadId);
   }
 
+  publishIfRequested(threadId: string): void {
+    // Without a subscription, this process would miss the requests.
+    if (!this.#isSubscribed || this.#ageMs(this.#lastOtherRequestMs) < requestLifeMs) this.publish(threadId);
+    else if (this.#unrequested.push(threadId) > maxUnrequested) this.#unrequested.shift();
+  }
+
+  requestChanges(): void {
+    if (this.#ageMs(this.#lastOwnRequestMs) < requestIntervalMs) return;
+    this.#lastOwnRequestMs = this.#ports.clock.monotonicMs();
+    this.#repeatRequest();
+  }
+
   close(): void {
     this.#closed = true;
     this.#listeners.clear();
     this.#stop?.();
   }
 
+  get #senderId(): string {
+    this.#ownId ??= this.#ports.ids.next();
+    return this.#ownId;
+  }
+
+  #ageMs(timeMs: number): number {
+    return this.#ports.clock.monotonicMs() - timeMs;
+  }
+
+  #repeatRequest(): void {
+    if (this.#isSubscribed && this.#ageMs(this.#lastOwnRequestMs) < requestLifeMs) this.#sendControl("request");
+  }
+
+  #sendControl(control: Control): void {
+    this.#send(`${this.#senderId} ${control}\n`);
+  }
+
+  #send(message: string): void {
+    if (!this.#closed) this.#channel.send(message).catch(() => undefined);
+  }
+
   #flush(): void {
-    this.#senderId ??= this.#ports.ids.next();
     const messages: string[] = [];
     for (const threadId of this.#unsent) {
       const hasRoom = messages.length > 0 && messages.at(-1)!.length < maxMessageLength;
       messages.push(`${hasRoom ? messages.pop() : this.#senderId}\n${threadId}`);
     }
     this.#unsent.clear();
-    if (!this.#closed) for (const message of messages) this.#channel.send(message).catch(() => undefined);
+    for (const message of messages) this.#send(message);
   }
 
   #receive(message: string): void {
     const lines = message.split("\n");
-    if (lines.length > 1 && lines.shift() === this.#senderId) return;
-    for (const threadId of lines) for (const listener of this.#listeners) listener(threadId);
+    const [senderId, control] = lines.length > 1 ? lines.shift()!.split(" ") : [];
+    if (senderId === this.#senderId) return;
+    if (control === "joined") this.#repeatRequest();
+    else if (control === "request") {
+      this.#lastOtherRequestMs = this.#ports.clock.monotonicMs();
+      for (const threadId of this.#unrequested.splice(0)) this.publish(threadId);
+    } else for (const threadId of lines) for (const listener of this.#listeners) listener(threadId);
   }
 
   async #subscribe(): Promise<void> {
@@ -78,13 +131,16 @@ export class ThreadNotifier implements Releases {
     const reconnect = () => {
       if (isLost || this.#closed) return;
       isLost = true;
+      this.#isSubscribed = false;
       const delayMs = exponentialDelayMs(reconnectBackoff, this.#tries++);
       this.#stop = this.#ports.timers.after(delayMs, () => void this.#subscribe(), { keepAlive: false });
     };
     try {
       const close = await this.#channel.subscribe((message) => this.#receive(message), reconnect);
       if (this.#closed || isLost) return close();
-      [this.#stop, this.#tries] = [close, 0];
+      [this.#stop, this.#tries, this.#isSubscribed] = [close, 0, true];
+      this.#sendControl("joined");
+      this.#repeatRequest();
     } catch {
       reconnect();
     }

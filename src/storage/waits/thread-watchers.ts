@@ -1,14 +1,16 @@
 /** Tells the callers that poll a thread when to read it at once: when one of its runs is continued anywhere, or ends in another process. */
 
 import type { Saver } from "../checkpoint/saver.ts";
+import { publishIfRequested } from "../checkpoint/thread-notifier.ts";
 
 const watchersBySaver: WeakMap<Saver, Map<string, Set<() => void>>> = new WeakMap();
 
-/** Returns a function that stops watching. Notifications can be lost, so the caller must still poll. */
+/** Returns a function that stops watching. Notifications can be lost, so the caller must still poll, and call `requestChanges` if it watches for long. */
 export function watchThread(saver: Saver, threadId: string, onChange: () => void): () => void {
   const threads = watchersBySaver.get(saver) ?? startListening(saver);
   const watchers = threads.get(threadId) ?? new Set();
   threads.set(threadId, watchers.add(onChange));
+  saver.releases?.requestChanges?.();
   return () => {
     if (watchers.delete(onChange) && watchers.size === 0) threads.delete(threadId);
   };
@@ -17,7 +19,7 @@ export function watchThread(saver: Saver, threadId: string, onChange: () => void
 /** Call this after the change is stored. */
 export function announceThreadChange(saver: Saver, threadId: string): void {
   notifyWatchers(saver, threadId);
-  saver.releases?.publish?.(threadId);
+  publishIfRequested(saver.releases, threadId);
 }
 
 function startListening(saver: Saver): Map<string, Set<() => void>> {

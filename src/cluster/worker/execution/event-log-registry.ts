@@ -1,5 +1,5 @@
 /** The event logs of a worker's attempts. They share a memory limit, and each outlives its attempt for a while. */
-import type { Timers } from "../../../ports.ts";
+import type { Ports } from "../../../ports.ts";
 import type { RunEvent } from "../../../run/events/run-event.ts";
 import type { Dispatch, ReplayRequest } from "../../../run/worker-protocol-types.ts";
 import { AttemptEventLog } from "./attempt-event-log.ts";
@@ -9,21 +9,25 @@ export const maxWorkerReplayBytes: number = 64 * 1024 * 1024;
 export const maxRunReplayBytes: number = 8 * 1024 * 1024;
 /** Long enough for a client that was reconnecting when its answer ended. */
 export const replayRetentionMs = 30_000;
+/** Logs that expire within this time of each other are removed together. */
+const expiryWindowMs = 1_000;
 const maxFinishedLogs = 10_000;
 /** Eviction frees a quarter of the limit, so that it does not run for every event. */
 const keptFraction = 0.75;
 
 export class EventLogRegistry {
-  readonly #timers: Timers;
+  readonly #ports: Pick<Ports, "clock" | "timers">;
   readonly #logs: Map<string, AttemptEventLog> = new Map();
-  /** The logs of ended attempts, oldest first, with the functions that cancel their expiry. */
-  readonly #finished: Map<AttemptEventLog, () => void> = new Map();
+  /** The logs of ended attempts, oldest first, with the monotonic time of their expiry. */
+  readonly #finished: Map<AttemptEventLog, number> = new Map();
+  /** One timer serves all logs. Most are empty, and only show a late reader that it has missed nothing. */
+  #cancelExpiry: (() => void) | undefined;
   #bytes = 0;
   /** True once a coordinator has connected. A worker that only serves single calls is never asked to replay. */
   keepsFinished = false;
 
-  constructor(timers: Timers) {
-    this.#timers = timers;
+  constructor(ports: Pick<Ports, "clock" | "timers">) {
+    this.#ports = ports;
   }
 
   get bytes(): number {
@@ -49,17 +53,14 @@ export class EventLogRegistry {
 
   /** Starts the expiry of an ended attempt's log. */
   finish(log: AttemptEventLog): void {
-    if (this.keepsFinished)
-      this.#finished.set(
-        log,
-        this.#timers.after(replayRetentionMs, () => this.remove(log)),
-      );
-    else this.remove(log);
+    if (this.keepsFinished) {
+      this.#finished.set(log, this.#ports.clock.monotonicMs() + replayRetentionMs);
+      this.#cancelExpiry ??= this.#ports.timers.after(replayRetentionMs, () => this.#expire());
+    } else this.remove(log);
     if (this.#finished.size > maxFinishedLogs) this.remove(this.#finished.keys().next().value!);
   }
 
   remove(log: AttemptEventLog): void {
-    this.#finished.get(log)?.();
     this.#finished.delete(log);
     this.#logs.delete(log.runId);
     log.shrinkTo(0);
@@ -67,7 +68,21 @@ export class EventLogRegistry {
 
   close(): void {
     this.keepsFinished = false;
+    this.#cancelExpiry?.();
+    this.#cancelExpiry = undefined;
     for (const log of this.#finished.keys()) this.remove(log);
+  }
+
+  #expire(): void {
+    this.#cancelExpiry = undefined;
+    for (const [log, expiresAtMs] of this.#finished) {
+      const leftMs = expiresAtMs - this.#ports.clock.monotonicMs();
+      if (leftMs < expiryWindowMs) this.remove(log);
+      else {
+        this.#cancelExpiry = this.#ports.timers.after(leftMs, () => this.#expire());
+        return;
+      }
+    }
   }
 
   /** Frees the logs of ended attempts first, and then the oldest events of runs that exceed an equal share. */
