@@ -8,6 +8,8 @@ const prefixPattern = /^[ -~]{0,100}/;
 
 /** Appends an ASCII suffix. A base longer than `maxBaseBytes` is shortened with a hash, to stay within the ID limit. */
 export function deriveRunId(base: string, suffix: string, maxBaseBytes: number = maxIdBytes - suffix.length): string {
+  // UTF-8 needs at most three bytes for a UTF-16 code unit.
+  if (base.length * 3 <= maxBaseBytes) return base + suffix;
   const bytes = utf8ToBytes(base);
   const short = bytes.length > maxBaseBytes ? prefixPattern.exec(base)![0] + bytesToHex(sha256(bytes)) : base;
   return short + suffix;

@@ -55,6 +55,7 @@ export function prometheusMetrics(
 }
 
 function declaredLabels(name: MetricName, labels: Labels = {}): Attributes {
-  const entries = metricDefinitions[name].labels.map((label) => [label, labels[label]] as const);
-  return Object.fromEntries(entries.filter(([, value]) => value !== undefined));
+  const declared: Attributes = {};
+  for (const label of metricDefinitions[name].labels) if (labels[label] !== undefined) declared[label] = labels[label];
+  return declared;
 }

@@ -6,7 +6,8 @@ import { Buffer } from "node:buffer";
 
 export function textArray(values: readonly (string | null)[]): string {
   // Fast path: most values are IDs that need no escaping.
-  if (values.length > 0 && !values.includes(null) && !special.test(values.join(""))) return `{"${values.join('","')}"}`;
+  if (values.length > 0 && values.every((value) => value !== null && !special.test(value)))
+    return `{"${values.join('","')}"}`;
   return `{${values.map((value) => (value === null ? "NULL" : quote(value))).join(",")}}`;
 }
 

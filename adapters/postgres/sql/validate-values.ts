@@ -16,5 +16,5 @@ export function checkText(field: string, value: string): void {
 }
 
 export function checkTexts(texts: Readonly<Record<string, string>>): void {
-  for (const [field, text] of Object.entries(texts)) checkText(field, text);
+  for (const field in texts) checkText(field, texts[field]!);
 }

@@ -25,9 +25,8 @@ export function withWrites(stored: StoredCheckpoint, writes: readonly TaskWrites
   const { ns, checkpointId } = stored.checkpoint;
   const matching = writes.filter((write) => write.ns === ns && write.checkpointId === checkpointId);
   if (matching.length === 0) return stored;
-  const byTask = new Map(
-    [...stored.writes, ...matching].map((write) => [JSON.stringify([write.taskId, write.kind]), write]),
-  );
+  const byTask = new Map<string, TaskWrites>();
+  for (const write of stored.writes.concat(matching)) byTask.set(`${write.kind} ${write.taskId}`, write);
   return { ...stored, writes: [...byTask.values()].sort(compareWrites) };
 }
 

@@ -113,7 +113,7 @@ describe("a batch of due timers", () => {
     ["a higher priority", { tenant: "big", priority: "high" }],
   ] as const)("does not put off the wake-up of %s", async (_, options) => {
     const { start, ports, openStore } = createDeployment();
-    const [store, size] = [openStore(), 200];
+    const [store, size] = [openStore(), 400];
     const deleteDocument = store.deleteDocument.bind(store);
     store.deleteDocument = (...args) => sleep(ports.timers, 50).then(() => deleteDocument(...args));
     let started = 0;
