@@ -7,6 +7,7 @@ const typeModules = [
   "src/errors.ts",
   "src/run/api/runs-api.ts",
   "src/run/api/child-runs-api.ts",
+  "src/run/api/run-stats-api.ts",
   "src/run/api/retry-api.ts",
   "src/run/api/run-log-api.ts",
   "src/run/api/thread-search-and-store-api.ts",

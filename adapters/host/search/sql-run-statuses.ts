@@ -22,12 +22,13 @@ export function mayStartRun({ row, run, thread }: SearchDialect): string {
 }
 
 /**
- * Returns a query for the IDs of the possible first records, and a condition on such a record `r`. `statuses` must not have
- * `succeeded`, and `@runStatuses` must be the same list without `interrupted`.
+ * Returns a query for the IDs of the possible first records of unsuccessful runs, and a condition on a first record `r`.
+ * `@runStatuses` must be `statuses` without `interrupted` and `succeeded`.
  */
 export async function filterByStatus(
   sql: SearchDialect,
   statuses: readonly RunStatus[],
+  skipsUnattended = false,
 ): Promise<{ readonly candidates: string; readonly condition: string }> {
   const { row } = sql;
   const readsPauses = statuses.some((status) => ["interrupted", "queued", "cancelled"].includes(status));
@@ -36,7 +37,9 @@ export async function filterByStatus(
     const pause = `${alias}.status = 'interrupted'`;
     const open = allOf(pause, hasMarks && `${alias}.followed_by IS NULL`);
     const byStatus: Partial<Record<RunStatus, string[]>> = {
-      interrupted: [`${open} AND NOT ${row.hasNoCheckpoint(alias)}`],
+      interrupted: [
+        allOf(open, `NOT ${row.hasNoCheckpoint(alias)}`, skipsUnattended && `NOT ${row.isUnattended(alias)}`),
+      ],
       // A held run has paused without a checkpoint.
       queued: [`${open} AND ${row.hasNoCheckpoint(alias)}`],
       // A replaced run has paused, and other input has followed.
@@ -48,17 +51,28 @@ export async function filterByStatus(
     return [...row.hasStatus(alias), ...statuses.flatMap((status) => byStatus[status] ?? [])];
   };
   const mayBeLatest = (alias: string) => `(${latestTests(alias).join(" OR ")})`;
+  const succeededLater = `SELECT 1 FROM ${row.later("r", "n")} AND n.status = 'succeeded'`;
+  const mayBeUnsuccessful = allOf(
+    "r.status <> 'succeeded'",
+    `NOT EXISTS (${succeededLater} AND ${wakes(sql, "n", "r")})`,
+    `(${mayBeLatest("r")} OR EXISTS (SELECT 1 FROM ${row.later("r", "m")} AND ${mayBeLatest("m")}))`,
+  );
+  const alternatives = [
+    ...(statuses.includes("succeeded") ? [`r.status = 'succeeded' OR EXISTS (${succeededLater})`] : []),
+    ...(statuses.some((status) => status !== "succeeded") ? [mayBeUnsuccessful] : []),
+  ];
   return {
     // Each test has an index of its own.
     candidates: latestTests("z")
       .map((test) => row.unsuccessfulOnThreads("z", test))
       .join(" UNION ALL "),
-    condition: allOf(
-      "r.status <> 'succeeded'",
-      `NOT EXISTS (SELECT 1 FROM ${row.later("r", "n")} AND n.status = 'succeeded' AND ${wakes(sql, "n", "r")})`,
-      `(${mayBeLatest("r")} OR EXISTS (SELECT 1 FROM ${row.later("r", "m")} AND ${mayBeLatest("m")}))`,
-    ),
+    condition: `(${alternatives.join(" OR ")})`,
   };
+}
+
+/** Returns an expression for the mark of a pause, which is NULL while the pause is open. It is computed if it cannot be stored. */
+export async function followedBySql(sql: SearchDialect): Promise<(alias: string) => string> {
+  return (await markEndedPauses(sql)) ? (alias) => `${alias}.followed_by` : (alias) => markOf(sql, alias);
 }
 
 /**
@@ -67,14 +81,7 @@ export async function filterByStatus(
  */
 async function markEndedPauses(sql: SearchDialect): Promise<boolean> {
   const { row } = sql;
-  const later = row.later("p", "n");
-  const isHeld = row.hasNoCheckpoint("p");
-  // Only a held run is woken with input. Any other such wake-up is left from a failover, and is deleted again.
-  const isWoken = `EXISTS (SELECT 1 FROM ${later} AND ${wakes(sql, "n", "p")} AND (${isHeld} OR ${row.specHas("n", "kind", "resume")}))`;
-  const tookEffect = `n.status IN ('interrupted', 'succeeded') AND NOT ${row.hasNoCheckpoint("n")} AND NOT ${row.specHas("n", "kind", "update")}`;
-  const mark = `CASE WHEN ${isWoken} THEN 'resume' WHEN NOT ${isHeld} THEN (
-    SELECT CASE WHEN ${row.specHas("n", "chain.link", "answer")} THEN 'resume' ELSE 'input' END
-    FROM ${later} AND ${tookEffect} ORDER BY n.ticket LIMIT 1) END`;
+  const mark = markOf(sql, "p");
   const ended = `SELECT ${row.id("p")} FROM ${row.table} p WHERE p.status = 'interrupted' AND p.followed_by IS NULL
     AND ${mark} IS NOT NULL LIMIT ${maxMarksPerStatement}`;
   const statement = `UPDATE ${row.table} AS p SET followed_by = ${mark} WHERE ${row.id("p")} IN (${ended} ${row.skipLocked}) RETURNING 1`;
@@ -88,8 +95,20 @@ async function markEndedPauses(sql: SearchDialect): Promise<boolean> {
   }
 }
 
+function markOf(sql: SearchDialect, pause: string): string {
+  const { row } = sql;
+  const later = row.later(pause, "n");
+  const isHeld = row.hasNoCheckpoint(pause);
+  // Only a held run is woken with input. Any other such wake-up is left from a failover, and is deleted again.
+  const isWoken = `EXISTS (SELECT 1 FROM ${later} AND ${wakes(sql, "n", pause)} AND (${isHeld} OR ${row.specHas("n", "kind", "resume")}))`;
+  const tookEffect = `n.status IN ('interrupted', 'succeeded') AND NOT ${row.hasNoCheckpoint("n")} AND NOT ${row.specHas("n", "kind", "update")}`;
+  return `CASE WHEN ${isWoken} THEN 'resume' WHEN NOT ${isHeld} THEN (
+    SELECT CASE WHEN ${row.specHas("n", "chain.link", "answer")} THEN 'resume' ELSE 'input' END
+    FROM ${later} AND ${tookEffect} ORDER BY n.ticket LIMIT 1) END`;
+}
+
 /** Whether `later` is among the wake-ups that follow `earlier` without an answer or a retry between them. */
-function wakes({ row: { id } }: SearchDialect, later: string, earlier: string): string {
+export function wakes({ row: { id } }: SearchDialect, later: string, earlier: string): string {
   const series = `${id(earlier)} || '~wake', CASE WHEN ${isWakeId(id(earlier))} THEN ${withoutCount(id(earlier))} END`;
   return `${withoutCount(id(later))} IN (${series})`;
 }

@@ -68,6 +68,8 @@ export interface SearchRequest<Status> extends DataRequest {
   readonly threadId?: string | undefined;
   /** Matches if each of these top-level keys has an equal value. */
   readonly metadata?: JsonObject | undefined;
+  /** Like `metadata`, for values that a person has typed: `"10110"` matches that string and the number. At most four keys. */
+  readonly metadataText?: Readonly<Record<string, string>> | undefined;
   /** The earliest creation time, inclusive, in epoch milliseconds. */
   readonly sinceMs?: number | undefined;
   /** The latest creation time, exclusive, in epoch milliseconds. */
@@ -86,6 +88,16 @@ export interface SearchRunsRequest extends SearchRequest<RunStatus> {
   readonly user?: string | undefined;
   /** Only the runs whose `waiting.reason` is one of these. An empty list matches all. */
   readonly waitingFor?: readonly WaitReason[] | undefined;
+  /** Only the runs that ended at or after this time, in epoch milliseconds. */
+  readonly endedSinceMs?: number | undefined;
+  /** Only the runs that ended before this time, in epoch milliseconds. */
+  readonly endedUntilMs?: number | undefined;
+  /** Only the failed and dead runs of this failure group, as `getStats` names it. */
+  readonly errorGroup?: string | undefined;
+  /** Only the runs that hold a permit of this limit or key, as `getStats` names it. They are listed by ID. */
+  readonly holdsLine?: string | undefined;
+  /** Only the runs that wait for a permit of this limit or key. They are listed by priority and queue key, and then oldest first. */
+  readonly waitsInLine?: string | undefined;
   /** @internal Finds records instead of runs, for the LangGraph API. */
   readonly records?: "one" | undefined;
 }

@@ -3,6 +3,7 @@ import type { AttemptRecord, RunAnswer, RunStatus } from "../run-record.ts";
 import type { ChildrenPage, ListChildrenRequest } from "./child-runs-api.ts";
 import type { ModelCall, ModelCallRequest } from "./model-call.ts";
 import type { GetLogRequest, RunLog } from "./run-log-api.ts";
+import type { RunStats, RunStatsRequest } from "./run-stats-api.ts";
 import type { ListTasksRequest, TasksPage, TimelineTask } from "./run-tasks-api.ts";
 
 /** @internal A timeline's cursor is a commit number, plus this for each ticket by which its record follows the run's first. */
@@ -184,6 +185,8 @@ export interface InspectionApi {
    * @throws `NotFound` for an unknown run, or `ResidencyViolation` outside the run's regions.
    */
   listChildren?(request: ListChildrenRequest, signal?: AbortSignal): Promise<ChildrenPage>;
+  /** Counts the runs of each workflow in a period. For one workflow, it also groups the failures and describes the lines. */
+  getStats?(request: RunStatsRequest, signal?: AbortSignal): Promise<RunStats>;
   /** Lists the graph versions that workers have recorded. A tenant gets nodes and edges only for graphs that it has run. */
   listGraphs(request: object, signal?: AbortSignal): Promise<readonly GraphDescription[]>;
   /** Tells a client what its credentials allow, so that it can hide the rest. Optional only for custom implementations. */

@@ -11,5 +11,9 @@ export const importGraph: GraphRef = { name: "agentmatic.import", version: "1" }
 export const invokeGraph: GraphRef = { name: "agentmatic.langgraph", version: "1" };
 
 export function isPlaceholderRun({ graph }: RunSpec): boolean {
-  return graph.name === importGraph.name || graph.name === invokeGraph.name;
+  return isPlaceholderGraph(graph.name);
+}
+
+export function isPlaceholderGraph(name: string): boolean {
+  return name === importGraph.name || name === invokeGraph.name;
 }

@@ -2,11 +2,13 @@
 
 import { invalid } from "../../errors.ts";
 import type { SearchRequest } from "../../run/api/thread-search-and-store-api.ts";
-import { checkId, zoned, zoneOf } from "../../run/ids.ts";
+import { checkId, withoutZone, zoned, zoneOf } from "../../run/ids.ts";
 import { checkTenant } from "../../run/owner.ts";
 import { checkMetadata } from "../../run/request/check-metadata.ts";
-import { checkCount, checkLength, checkOneOf } from "../../run/request/field-validators.ts";
+import { checkCount, checkLength, checkOneOf, isObject } from "../../run/request/field-validators.ts";
+import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { metadataTerms, tenantTerm } from "../../run/request/metadata.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 import { cachedIdentity } from "../../run/store/cached-identity.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import {
@@ -22,12 +24,21 @@ const defaultLimit = 100;
 const maxLimit = 1_000;
 /** Results are loaded this many at a time, so that a large page cannot fill the store's connection queue. */
 const loadConcurrency = 16;
+/** Each key can double the number of queries. */
+const maxTextKeys = 4;
+
+export interface ParsedSearch<Status> extends Omit<SearchQuery<Status>, "terms" | "after"> {
+  /** A result has all terms of one set. There is a set for each reading of `metadataText`. */
+  readonly termSets: readonly (readonly string[])[];
+}
+
+type TenantRequest = Pick<SearchRequest<never>, "tenant" | "prefixOnly">;
 
 export interface SearchSubject<Status, Hit, View> {
   readonly statuses: readonly Status[];
   find(index: SearchIndex, query: SearchQuery<Status>, store: Saver): Promise<readonly Hit[]>;
   /** Resolves with undefined if the hit no longer matches or the caller may not see it. */
-  load(hit: Hit, query: SearchQuery<Status>): Promise<View | undefined>;
+  load(hit: Hit, search: ParsedSearch<Status>): Promise<View | undefined>;
 }
 
 /** The cursor always names a returned result, so it reveals nothing that `load` withheld. Throws `InvalidArgument`. */
@@ -36,22 +47,24 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
   request: SearchRequest<Status>,
   subject: SearchSubject<Status, Hit, View>,
 ): Promise<{ readonly views: readonly View[]; readonly next?: string }> {
-  const query = parseRequest(request, subject.statuses);
-  const { tenant, threadId } = request;
-  const allZones = saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const];
-  const zones = [...allZones].filter(([zone]) => threadId === undefined || zone === zoneOf(threadId));
+  const search = parseRequest(request, subject.statuses);
+  const { termSets, ...query } = search;
+  const { threadId, untilMs } = request;
+  const zones = (await storesOf(saver)).filter(([zone]) => threadId === undefined || zone === zoneOf(threadId));
+  // `untilMs` is the position after every ID of that millisecond.
+  const bounds: SearchHit[] = untilMs === undefined ? [] : [{ createdAtMs: untilMs, id: "" }];
+  if (request.after !== undefined) bounds.push(parseCursor(request.after));
   // One extra hit shows whether another page follows.
   let limit = query.limit + 1;
   const views: View[] = [];
-  for (let { after } = query; ; ) {
-    const pages = zones.flatMap(([zone, store]) => {
-      const byId = { tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
-      // A caller that chooses the ID of a tenant's run or thread need not start it with the tenant's name.
-      const scopes = tenant && !request.prefixOnly ? [byId, { runTerm: tenantTerm(tenant) }] : [byId];
-      return scopes.map((scope) => subject.find(searchIndexOf(store), { ...query, ...scope, after, limit }, store));
-    });
+  for (let after = bounds.sort(newestFirst).at(-1); ; ) {
+    const pages = zones.flatMap(([zone, store]) =>
+      tenantScopes(zone, request).flatMap((scope) =>
+        termSets.map((terms) => subject.find(searchIndexOf(store), { ...query, ...scope, terms, after, limit }, store)),
+      ),
+    );
     const hits = await mergeHits(pages, limit);
-    for await (const [hit, view] of loadHits(hits, query.limit, (found) => subject.load(found, query))) {
+    for await (const [hit, view] of loadHits(hits, query.limit, (found) => subject.load(found, search))) {
       if (views.push(view) < query.limit) continue;
       return hit === hits.at(-1) && hits.length < limit ? { views } : { views, next: formatCursor(hit) };
     }
@@ -60,6 +73,25 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
     // Without an index each query is a full scan, so a long stretch of skipped hits must take few queries.
     limit = Math.min(4 * limit, maxLimit + 1);
   }
+}
+
+export async function storesOf(saver: Saver): Promise<(readonly [zone: string, store: Saver])[]> {
+  return [...(saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const])];
+}
+
+/** A caller that chooses the ID of a tenant's run or thread need not start it with the tenant's name. No run is in two scopes. */
+export function tenantScopes(
+  zone: string,
+  { tenant, prefixOnly }: TenantRequest,
+): Pick<SearchQuery<never>, "tenantPrefix" | "runTerm">[] {
+  const byId = { tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
+  return tenant && !prefixOnly ? [byId, { runTerm: tenantTerm(tenant) }] : [byId];
+}
+
+/** Whether one of the `tenantScopes` has the run. */
+export function isInTenant({ threadId, terms }: RunSpec, { tenant, prefixOnly }: TenantRequest): boolean {
+  if (tenant === undefined || withoutZone(threadId).startsWith(`${tenant}/`)) return true;
+  return !prefixOnly && terms?.includes(tenantTerm(tenant)) === true;
 }
 
 export function searchIndexOf(saver: Saver): SearchIndex {
@@ -84,33 +116,57 @@ async function* loadHits<Hit, View>(
   }
 }
 
-function parseRequest<Status extends string>(
+/** Throws `InvalidArgument`. */
+export function parseRequest<Status extends string>(
   request: SearchRequest<Status>,
   known: readonly Status[],
-): SearchQuery<Status> {
-  const { graph, statuses = [], tenant, threadId, metadata = {}, sinceMs, untilMs, limit = defaultLimit } = request;
+): ParsedSearch<Status> {
+  const { graph, statuses = [], threadId, metadata = {}, metadataText = {}, sinceMs, limit = defaultLimit } = request;
   checkCount("limit", limit, 1, maxLimit);
   checkMetadata(metadata);
-  if (graph !== undefined && typeof graph !== "string") throw invalid("graph", "must be a string");
-  checkLength("graph", graph ?? "");
-  if (tenant !== undefined) checkTenant("tenant", tenant);
+  checkScope(request);
   if (threadId !== undefined) checkId("threadId", threadId);
-  if (sinceMs !== undefined) checkCount("sinceMs", sinceMs, 0, Number.MAX_SAFE_INTEGER);
-  if (untilMs !== undefined) checkCount("untilMs", untilMs, 0, Number.MAX_SAFE_INTEGER);
   if (!Array.isArray(statuses)) throw invalid("statuses", "must be a list");
   for (const status of statuses) checkOneOf("statuses", status ?? "", known);
-  // `untilMs` is the position after every ID of that millisecond.
-  const bounds: SearchHit[] = untilMs === undefined ? [] : [{ createdAtMs: untilMs, id: "" }];
-  if (request.after !== undefined) bounds.push(parseCursor(request.after));
   return {
     graph,
     statuses: statuses.length > 0 ? known.filter((status) => statuses.includes(status)) : undefined,
     threadId,
-    terms: metadataTerms(metadata),
+    termSets: readingsOf(metadataText).map((typed) => [...new Set([metadata, typed].flatMap(metadataTerms))]),
     sinceMs,
-    after: bounds.sort(newestFirst).at(-1),
     limit,
   };
+}
+
+/** Checks the filters that statistics share with searches. */
+export function checkScope(request: Pick<SearchRequest<never>, "graph" | "tenant" | "sinceMs" | "untilMs">): void {
+  const { graph, tenant, sinceMs, untilMs } = request;
+  if (graph !== undefined && typeof graph !== "string") throw invalid("graph", "must be a string");
+  checkLength("graph", graph ?? "");
+  if (tenant !== undefined) checkTenant("tenant", tenant);
+  if (sinceMs !== undefined) checkCount("sinceMs", sinceMs, 0, Number.MAX_SAFE_INTEGER);
+  if (untilMs !== undefined) checkCount("untilMs", untilMs, 0, Number.MAX_SAFE_INTEGER);
+}
+
+/** Returns every combination of the texts as strings and as JSON. */
+function readingsOf(texts: Readonly<Record<string, string>>): JsonObject[] {
+  const entries = isObject(texts) && !Array.isArray(texts) ? Object.entries(texts) : undefined;
+  if (!entries || entries.length > maxTextKeys || entries.some(([, text]) => typeof text !== "string"))
+    throw invalid("metadataText", `must be an object of at most ${maxTextKeys} strings; use metadata for other values`);
+  let readings: JsonObject[] = [{}];
+  for (const [key, text] of entries)
+    readings = readings.flatMap((reading) => valuesOf(text).map((value) => ({ ...reading, [key]: value })));
+  return readings;
+}
+
+function valuesOf(text: string): Json[] {
+  try {
+    const value: Json = JSON.parse(text);
+    // A long ID would be rounded to the number of another.
+    return typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER ? [text] : [text, value];
+  } catch {
+    return [text];
+  }
 }
 
 function formatCursor({ createdAtMs, id }: SearchHit): string {

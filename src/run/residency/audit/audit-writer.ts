@@ -170,7 +170,7 @@ export class AuditWriter {
     await this.#beforeEnd(record, next);
     return await this.#options.store.updateRun(
       record.spec.runId,
-      withEndTime(next, this.#options.ports.clock.wallMs()),
+      withEndTime(next, record.spec, this.#options.ports.clock.wallMs()),
     );
   }
 
@@ -183,7 +183,7 @@ export class AuditWriter {
     const { store, ports } = this.#options;
     const decideWithTime = (record: RunRecord) => {
       const next = decide(record);
-      return next && withEndTime(next, ports.clock.wallMs());
+      return next && withEndTime(next, record.spec, ports.clock.wallMs());
     };
     return updateRunRecord(store, runId, decideWithTime, async (record, next) => {
       if (beforeEnd && isTerminal(next.status)) await beforeEnd(record);

@@ -1,6 +1,7 @@
 /** The HTTP routes that search runs, their children and threads. */
 import type { Hono } from "hono";
 import type { ChildOutcome } from "../../../run/api/child-runs-api.ts";
+import type { RunStatsRequest } from "../../../run/api/run-stats-api.ts";
 import type { DataApi, SearchRunsRequest, SearchThreadsRequest } from "../../../run/api/thread-search-and-store-api.ts";
 import { queryOf, queryValues, type RunsEnv } from "../parse-run-options.ts";
 import { parseQueryInteger, readBody } from "../request-body.ts";
@@ -11,19 +12,32 @@ const searchFields = [
   "tenant",
   "threadId",
   "metadata",
+  "metadataText",
   "sinceMs",
   "untilMs",
   "after",
   "limit",
 ] as const;
 
+const runSearchFields = [
+  ...searchFields,
+  "excludeChildren",
+  "user",
+  "waitingFor",
+  "endedSinceMs",
+  "endedUntilMs",
+  "errorGroup",
+  "holdsLine",
+  "waitsInLine",
+] as const;
+const statsFields = ["graph", "tenant", "sinceMs", "untilMs", "intervals"] as const;
+
 export function addSearchRoutes(app: Hono<RunsEnv>, data: Required<DataApi>): void {
   app.post("/runs/search", async (c) => {
-    return c.json(
-      await data.searchRuns(
-        await readBody<SearchRunsRequest>(c.req.raw, [...searchFields, "excludeChildren", "user", "waitingFor"]),
-      ),
-    );
+    return c.json(await data.searchRuns(await readBody<SearchRunsRequest>(c.req.raw, runSearchFields)));
+  });
+  app.post("/runs/stats", async (c) => {
+    return c.json(await data.getStats(await readBody<RunStatsRequest>(c.req.raw, statsFields)));
   });
   app.get("/runs/:id/children", async (c) => {
     const { after, limit } = queryOf(c);

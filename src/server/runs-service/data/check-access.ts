@@ -11,6 +11,7 @@ import { allowsReader, intersectRules } from "../../../run/residency/rule.ts";
 import type { ResidencyRule, RunRecord } from "../../../run/run-record.ts";
 import { cachedIdentity } from "../../../run/store/cached-identity.ts";
 import { fromCompanionId, langgraphPrefix } from "../../../run/store/langgraph-thread-ids.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { runNotFound } from "../../../storage/checkpoint/store-errors.ts";
 import type { ItemAccess } from "../../../storage/long-term-store/item-visibility.ts";
 import type { DataOptions } from "./data-options.ts";
@@ -28,6 +29,12 @@ export function mayRead(
 
 export async function mayReadRun(options: DataOptions, request: DataRequest, { spec }: RunRecord): Promise<boolean> {
   return mayRead(options, request, intersectRules(spec.residency, await options.enforcer.threadRule(spec.threadId)));
+}
+
+/** Whether no rule can withhold a run of this store. Every rule in a store allows the store's region. */
+export async function mayReadStore(options: DataOptions, request: DataRequest, store: Saver): Promise<boolean> {
+  const { region } = await cachedIdentity(store);
+  return region === "" || mayRead(options, request, { regions: [region] });
 }
 
 export async function requireReadableRun(

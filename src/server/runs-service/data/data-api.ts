@@ -14,6 +14,7 @@ export function createDataApi(options: DataOptions): DataApi {
   const records = async () => (await loadRecordsApi()).createRecordsApi(options);
   return {
     searchRuns: async (request) => (await records()).searchRuns(request),
+    getStats: async (request) => (await records()).getStats(request),
     searchThreads: async (request) => (await records()).searchThreads(request),
     createThread: async (request) => (await records()).createThread(request),
     getThread: async (request) => (await records()).getThread(request),

@@ -18,6 +18,7 @@ import { listGraphs } from "../operations/list-graphs.ts";
 import { readRunLog } from "../operations/read-run-log.ts";
 import { readTasks } from "../operations/read-tasks.ts";
 import { readTimeline } from "../operations/read-timeline.ts";
+import { getStats } from "../stats/get-stats.ts";
 import { mayReadRun, requireReadableRun } from "./check-access.ts";
 import type { DataOptions } from "./data-options.ts";
 
@@ -34,6 +35,7 @@ export function createInspectionApi(options: DataOptions): Required<InspectionAp
     listTasks: (request) => listTasks(options, request),
     getLog: (request, signal) => getLog(options, request, signal),
     listChildren: (request) => listChildren(options, request),
+    getStats: (request) => getStats(options, request),
     listGraphs: () => listGraphs(options.saver),
     // The middleware of each restriction narrows this.
     getPermissions: () => Promise.resolve({ isReadOnly: false }),

@@ -38,9 +38,10 @@ export async function searchThreads(options: DataOptions, request: ThreadListing
     find: async (index, query, store) => {
       const extraTerms = request.terms?.length && (await indexesListItems(store)) ? request.terms : [];
       const statuses = inbox ? indexedAs.interrupted : query.statuses?.flatMap((status) => indexedAs[status]);
-      return await index.threads({ ...query, terms: [...new Set([...query.terms, ...extraTerms])], statuses });
+      const terms = [...new Set([...query.terms, ...extraTerms])];
+      return await index.threads({ ...query, terms, statuses, skipsUnattended: inbox });
     },
-    load: async (hit, { terms, statuses = threadStatuses }) => {
+    load: async (hit, { termSets, statuses = threadStatuses }) => {
       if (excludeChildren && isChildThread(hit.id)) return undefined;
       if (!mayRead(options, request, await options.enforcer.threadRule(hit.id))) return undefined;
       const thread = await viewThread(options, hit);
@@ -48,7 +49,7 @@ export async function searchThreads(options: DataOptions, request: ThreadListing
       if (inboxFilter && !(await inboxFilter.accepts(thread))) return undefined;
       // Applications authorize by metadata, so a thread that changed since the search must not be returned.
       const currentTerms = metadataTerms(thread.metadata);
-      return terms.every((term) => currentTerms.includes(term)) ? thread : undefined;
+      return termSets.some((terms) => terms.every((term) => currentTerms.includes(term))) ? thread : undefined;
     },
   });
   return { threads: views, ...cursor };

@@ -10,6 +10,8 @@ import {
 /** Returns the terms as stored under each encryption key, the current key first. */
 export type BlindTerms = (terms: readonly string[]) => Promise<readonly (readonly string[])[]>;
 
+type CountRuns = NonNullable<SearchIndex["countRuns"]>;
+
 /**
  * Searches an encrypted store, whose metadata terms are keyed hashes. It has no vector search, because an embedding
  * reveals much of its text and cannot be compared once encrypted.
@@ -28,7 +30,24 @@ export function blindedSearchIndex(index: SearchIndex, blind: BlindTerms): Searc
   return {
     runs: underEachKey((query) => index.runs(query)),
     threads: underEachKey((query) => index.threads(query)),
+    countRuns: index.countRuns && blindedCounter(index.countRuns.bind(index), blind),
     lister: index.lister && blindedLister(index.lister, blind),
+  };
+}
+
+function blindedCounter(countRuns: CountRuns, blind: BlindTerms): CountRuns {
+  return async (query) => {
+    if (query.runTerm === undefined) return await countRuns(query);
+    const parts = await Promise.all(
+      (await blind([query.runTerm])).map(([runTerm]) => countRuns({ ...query, runTerm })),
+    );
+    return {
+      groups: parts.flatMap(({ groups }) => groups),
+      unsettledIds: parts.flatMap(({ unsettledIds }) => unsettledIds),
+      failedIds: parts.flatMap(({ failedIds }) => failedIds),
+      unfinishedIds: parts.flatMap(({ unfinishedIds }) => unfinishedIds),
+      isPartial: parts.some(({ isPartial }) => isPartial),
+    };
   };
 }
 

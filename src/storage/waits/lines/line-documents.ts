@@ -121,6 +121,18 @@ export async function listEntries(store: DocumentStore, line: string, after?: st
   return entries;
 }
 
+/** Iterates over a line's entries in the order of their keys, except those of its holders. */
+export async function* eachWaitingEntry(
+  store: DocumentStore,
+  line: string,
+  after?: string,
+): AsyncGenerator<LineEntry, void> {
+  const holders = new Set(await readHolders(store, line));
+  const options = { limit: maxDocumentsPerQuery, ...(after && { after }) };
+  for await (const page of eachDocumentPage(storeOf(store, line), entriesOf(line), options))
+    yield* page.map(decodeEntry).filter(({ id }) => !holders.has(id));
+}
+
 export function encodeHead(line: string, head: LineHead, expected: string | null, ids: Ids): DocumentWrite {
   return { key: headKey(line), version: ids.next(), expected, value: encode(head) };
 }

@@ -19,6 +19,7 @@ export function searchToWire(request: SearchFields): WireSearchFields {
     tenant,
     threadId,
     metadata: metadata && objectToWire("metadata", metadata),
+    metadataText: { ...request.metadataText },
     since: sinceMs === undefined ? undefined : timestampFromMs(sinceMs),
     until: untilMs === undefined ? undefined : timestampFromMs(untilMs),
   });
@@ -26,9 +27,9 @@ export function searchToWire(request: SearchFields): WireSearchFields {
 }
 
 export function searchFromWire({ filter, after, limit }: WireSearchFields): SearchFields {
-  const { graph, tenant, threadId, metadata, since, until } = filter ?? {};
+  const { graph, tenant, threadId, metadata, metadataText, since, until } = filter ?? {};
   const times = { sinceMs: since && timestampMs(since), untilMs: until && timestampMs(until) };
-  return { graph, tenant, threadId, metadata, ...times, ...optionalString("after", after), limit };
+  return { graph, tenant, threadId, metadata, metadataText, ...times, ...optionalString("after", after), limit };
 }
 
 export function threadToWire({ metadata, createdAtMs, updatedAtMs, ...fields }: ThreadView): wire.Thread {

@@ -1,0 +1,72 @@
+/**
+ * Finds the records that ended in a period. Most runs end soon after their admission, so the indexes of admission times find them.
+ * Only the others are in an index of end times, which therefore costs a short run nothing.
+ */
+
+import { allOf, type Optional } from "./sql-conditions.ts";
+import type { SearchDialect, SearchParameters } from "./sql-dialect-interface.ts";
+
+/** The condition of a stored index has this number, so it must not change. */
+export const longRunMs = 600_000;
+
+/** The condition of that index. Before release 0.8, an error had a time but no duration. */
+export function isLongRunSql(endedAt: string, duration: string): string {
+  return `${endedAt} IS NOT NULL AND coalesce(${duration}, ${longRunMs}) >= ${longRunMs}`;
+}
+
+/** `endTimeOf` for the record `r` and its spec `s`. */
+export function endTimeSql({ row, spec }: SearchDialect): string {
+  return `coalesce(${row.endedAt("r")}, CAST(${spec.createdAt} AS BIGINT))`;
+}
+
+/** The parameters of `selectEnded`. A worker's clock may be behind that of the admission. */
+export function periodParameters(sinceMs = 0, untilMs = Number.MAX_SAFE_INTEGER - longRunMs): SearchParameters {
+  return {
+    endedSinceMs: sinceMs,
+    endedUntilMs: untilMs,
+    admittedSinceMs: sinceMs - longRunMs,
+    admittedUntilMs: untilMs + longRunMs,
+  };
+}
+
+export interface EndedSelection {
+  /** These are over the record `r` and its spec `s`. */
+  readonly columns: string;
+  readonly condition: string;
+  /** A condition on the graph or tenant of `s`, which selects their index. */
+  readonly group: Optional<string>;
+}
+
+/** Selects each record that ended in the period once, among others. The caller has to compare the end time. */
+export function selectEnded(sql: SearchDialect, { columns, condition, group }: EndedSelection): string {
+  const { row, spec } = sql;
+  const admittedAt = group ? spec.groupedCreatedAt : spec.createdAt;
+  const isRecent = `${admittedAt} >= @admittedSinceMs AND ${admittedAt} < @admittedUntilMs`;
+  const endedAt = row.endedAt("r");
+  const isLong = `${isLongRunSql(endedAt, row.duration("r"))} AND ${endedAt} >= @endedSinceMs AND ${endedAt} < @endedUntilMs`;
+  return `SELECT ${columns} FROM ${row.fromSpecs(allOf(group, isRecent))} AND ${condition}
+    UNION ALL SELECT ${columns} FROM ${row.fromRecords(isLong)} AND ${allOf(group, `NOT (${isRecent})`, condition)}`;
+}
+
+/** Whether the record `r` has one of `@endStatuses`, and ended in the period. */
+function endedInPeriod(sql: SearchDialect): string {
+  const time = endTimeSql(sql);
+  return `${sql.isIn("r.status", "@endStatuses")} AND ${time} >= @endedSinceMs AND ${time} < @endedUntilMs`;
+}
+
+/** A condition on a run's first record `r`, which may match too much. */
+export function mayEndInPeriod(sql: SearchDialect): string {
+  const { row, run } = sql;
+  const test = endedInPeriod(sql);
+  return `(${test} OR EXISTS (SELECT 1 FROM ${row.later("r", "q")} AND ${run.lookup(row.id("q"), test)}))`;
+}
+
+/** Selects the `id` of the possible first records of the runs that ended in the period, and were submitted long before it. */
+export function earlierRunsEndingInPeriod(sql: SearchDialect, group: Optional<string>): string {
+  const { row } = sql;
+  const mayBeEarlier = `coalesce(${row.duration("r")} >= ${longRunMs}, r.ticket > 1 OR ${row.endedAt("r")} IS NOT NULL)`;
+  const condition = `${mayBeEarlier} AND ${endedInPeriod(sql)}`;
+  const ends = selectEnded(sql, { columns: `${row.id("r")} AS id`, condition, group });
+  return `WITH ends AS MATERIALIZED (${ends}) SELECT id FROM ends
+    UNION ALL ${row.unsuccessfulOnThreads("z", `${row.id("z")} IN (SELECT id FROM ends)`)}`;
+}

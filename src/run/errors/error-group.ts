@@ -1,0 +1,23 @@
+/** Decides which failures count as the same. A group is computed from the decrypted error and never stored, so erasure needs no step for it. */
+
+import type { ErrorValue } from "../../errors.ts";
+import { hashJson } from "../request/metadata.ts";
+
+const maxComparedChars = 2_000;
+const word = /[\p{L}\d_@+-]+(?:\.[\p{L}\d_@+-]+)*/gu;
+/** An HTTP status tells failures apart, unlike the other numbers of a message. */
+const httpStatus = /(?:^|\b(?:http|status|code|error|returned|responded|answered|with)\W{1,3})([45]\d\d)\b/i;
+
+/** Errors of one node and task share a group if their messages differ only in words with a digit or an `@`. */
+export function errorGroupOf(error: ErrorValue): string {
+  const { code, details, cause } = error;
+  const message = failureMessageOf(error).slice(0, maxComparedChars);
+  const pattern = message.replace(word, (text) => (/[\d@]/.test(text) ? "#" : text));
+  const status = cause?.status ?? httpStatus.exec(message)?.[1];
+  const origin = [code, details?.node, details?.task, cause?.name, cause?.code, status];
+  return hashJson([...origin.map((part) => String(part ?? "")), pattern], 16);
+}
+
+export function failureMessageOf({ cause, message }: ErrorValue): string {
+  return cause?.message || message;
+}
