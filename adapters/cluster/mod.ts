@@ -26,6 +26,14 @@ export type {
 } from "../../src/run/api/retry-api.ts";
 export type { GetLogRequest, LogLine, RunLog } from "../../src/run/api/run-log-api.ts";
 export type {
+  EndsInterval,
+  FailureGroup,
+  LineStats,
+  RunStats,
+  RunStatsRequest,
+  WorkflowStats,
+} from "../../src/run/api/run-stats-api.ts";
+export type {
   ListTasksRequest,
   RunTaskView,
   RunWaitView,

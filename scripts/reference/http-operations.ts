@@ -74,6 +74,12 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
     response: "RunsPage",
   },
   searchRuns: { route: "POST /runs/search", summary: "Search runs", body: "SearchRunsRequest", response: "RunsPage" },
+  getStats: {
+    route: "POST /runs/stats",
+    summary: "Count runs by workflow",
+    body: "RunStatsRequest",
+    response: "RunStats",
+  },
   getRun: { route: "GET /runs/{id}", summary: "Get a run's status", response: "RunView" },
   listChildren: {
     route: "GET /runs/{id}/children",

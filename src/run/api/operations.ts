@@ -9,6 +9,7 @@ import type { ModelCall } from "./model-call.ts";
 import type { RepairPreview } from "./repair-api.ts";
 import type { RetryPreview } from "./retry-api.ts";
 import type { RunLog } from "./run-log-api.ts";
+import type { RunStats } from "./run-stats-api.ts";
 import type { TasksPage } from "./run-tasks-api.ts";
 import type {
   CheckpointRef,
@@ -36,6 +37,7 @@ export interface Results {
   runList: RunsPage;
   runMatches: RunsPage;
   children: ChildrenPage;
+  stats: RunStats;
   state: ThreadState;
   history: readonly ThreadState[];
   checkpoint: CheckpointRef;
@@ -217,6 +219,10 @@ export const operations: OperationTable = {
   searchRuns: {
     rpc: "SearchRuns", route: "POST /runs/search", parameters: ["request", "signal"], returns: "runMatches",
     permission: "read", ids: ["threadId"], content: "json", tenancy: "partition", residency: "service", retry: "safe",
+  },
+  getStats: {
+    rpc: "GetStats", route: "POST /runs/stats", parameters: ["request", "signal"], returns: "stats",
+    permission: "read", ids: [], content: "none", tenancy: "partition", residency: "service", retry: "safe",
   },
   searchThreads: {
     rpc: "SearchThreads", route: "POST /threads/search", parameters: ["request", "signal"], returns: "threadMatches",

@@ -31,7 +31,8 @@ export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): Runs
           `Tenants cannot call ${call.name}(). Use credentials without a tenant.`,
         );
       const request = withOwner(call, withStoredIds(call, namespace, ids), tenant);
-      if (call.name === "searchRuns" || call.name === "searchThreads") return { ...request, tenant, prefixOnly: true };
+      if (["searchRuns", "searchThreads", "getStats"].includes(call.name))
+        return { ...request, tenant, prefixOnly: true };
       if (tenancy === "partition") return { ...request, tenant };
       if (tenancy !== "range") return request;
       const after = request.after ? namespace.toStoredId(request.after) : await startCursor(runs, tenant, call.signal);
@@ -120,6 +121,15 @@ function tenantResults({
         runId: toTenantId(child.runId),
         run: child.run && run(child.run),
       })),
+    }),
+    stats: (stats) => ({
+      ...stats,
+      workflows: stats.workflows.map(({ oldestQueued, ...workflow }) => ({
+        ...workflow,
+        ...(oldestQueued && { oldestQueued: { ...oldestQueued, runId: toTenantId(oldestQueued.runId) } }),
+      })),
+      failures: stats.failures.map((group) => ({ ...group, runId: toTenantId(group.runId) })),
+      lines: stats.lines.map((line) => ({ ...line, holders: line.holders.map(toTenantId) })),
     }),
     fleet: () => ({ coordinatorId: "", workers: [], problems: [], queueDepth: 0 }),
     items: "keep",

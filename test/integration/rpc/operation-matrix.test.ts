@@ -41,6 +41,7 @@ const samples: Record<keyof Runs, Sample> = {
   join: [(runs) => collect(runs.join("t")), "GET /runs/t/events"],
   list: [(runs) => runs.list(), "GET /runs"],
   searchRuns: [(runs) => runs.searchRuns({}), "POST /runs/search", {}],
+  getStats: [(runs) => runs.getStats({}), "POST /runs/stats", {}],
   getTimeline: [(runs) => runs.getTimeline({ runId: "t" })],
   getModelCall: [(runs) => runs.getModelCall({ runId: "t", callId: "none" })],
   listTasks: [(runs) => runs.listTasks({ runId: "t" })],

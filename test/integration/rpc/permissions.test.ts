@@ -72,6 +72,7 @@ const rpcs: Record<Action, readonly string[]> = {
     "Workers",
     "ListSchedules",
     "SearchRuns",
+    "GetStats",
     "SearchThreads",
     "GetThread",
     "GetTimeline",

@@ -52,6 +52,7 @@ import {
 import { logToWire } from "./run-log-conversion.ts";
 import { tasksToWire } from "./run-tasks-conversion.ts";
 import { listedScheduleToWire, scheduleFromWire, scheduleToWire } from "./schedule-conversion.ts";
+import { statsToWire } from "./stats-conversion.ts";
 import { deliveryFromWire, optionsFromWire, submissionFromWire } from "./submission-conversion.ts";
 import { threadHandlers } from "./threads/handlers.ts";
 import { searchFromWire } from "./threads/proto-conversion.ts";
@@ -112,8 +113,10 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     ...longTermStoreHandlers(data, unary),
     searchRuns: unary(async ({ excludeChildren, user, records, waitingFor, ...request }) => {
       const statuses = request.statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status));
+      const { endedSinceMs, endedUntilMs, errorGroup, holdsLine, waitsInLine } = request;
       const { runs, next = "" } = await data.searchRuns({
         ...searchFromWire(request),
+        ...{ endedSinceMs, endedUntilMs, errorGroup, holdsLine, waitsInLine },
         statuses,
         ...(excludeChildren && { excludeChildren }),
         ...(user !== undefined && { user }),
@@ -122,6 +125,9 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       });
       return { runs: runs.map(runToWire), next };
     }),
+    getStats: unary(async ({ graph, tenant, sinceMs, untilMs, intervals }) =>
+      statsToWire(await data.getStats({ graph, tenant, sinceMs, untilMs, intervals })),
+    ),
     getTimeline: unary(async ({ runId, after, afterSegment }) =>
       timelineToWire(await data.getTimeline({ runId, after: afterSegment * cursorsPerRecord + after })),
     ),

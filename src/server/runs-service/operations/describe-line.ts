@@ -16,14 +16,12 @@ const maxPlace = 10_000;
 /** The caller must have checked that this process may read the run. */
 export async function describeLine(
   store: DocumentStore,
-  { spec: submitted }: RunRecord,
+  first: RunRecord,
   { spec }: RunRecord,
   { place, holders }: { readonly place: Place; readonly holders: readonly string[] },
 ): Promise<Required<Pick<RunWait, "line">>> {
   const kind = place.isKey ? "key" : "limit";
-  // A later round may have moved the run to the line of another key.
-  const isAsSubmitted = submitted.places?.some(({ line }) => line === place.line);
-  const value = isAsSubmitted ? (decodeSettings(submitted) as LineValues).lineValues?.[kind] : undefined;
+  const value = lineValueOf(first, place);
   const isHolder = holders.includes(submittedRunId(spec));
   const found = isHolder ? { place: 1 } : await findPlace(storeOf(store, place.line), entryOf(spec, place).key);
   const runAhead = found?.runAhead ?? (found && place.isKey && !isHolder ? holders[0] : undefined);
@@ -37,6 +35,12 @@ export async function describeLine(
     ...(spec.places?.some(({ latestMs }) => latestMs !== undefined) ? { isDebounced: true as const } : {}),
   } as const;
   return { line };
+}
+
+/** Returns what the key function returned for a run's first record. A later round may have moved the run to the line of another key. */
+export function lineValueOf({ spec }: RunRecord, place: Place): string | undefined {
+  if (!spec.places?.some(({ line }) => line === place.line)) return undefined;
+  return (decodeSettings(spec) as LineValues).lineValues?.[place.isKey ? "key" : "limit"];
 }
 
 async function findPlace(store: DocumentStore, key: string): Promise<{ place: number; runAhead?: string } | undefined> {
