@@ -112,6 +112,7 @@ export async function bundle(folder: string): Promise<void> {
     keepNames: false,
   });
   await build.close();
+  output.push(await bundleStandaloneClient(folder));
   for (const file of globSync("**/*.{js,js.map}", { cwd: folder })) rmSync(join(folder, file));
   for (const file of output) {
     if (file.type !== "chunk") continue;
@@ -120,6 +121,24 @@ export async function bundle(folder: string): Promise<void> {
     writeFileSync(join(folder, file.fileName), file.code);
     if (file.map) writeFileSync(join(folder, `${file.fileName}.map`), file.map.toString());
   }
+}
+
+/** A page without a bundler, such as the starter's, loads `agentmatic/ai-sdk/client` from this file, which has no imports. */
+async function bundleStandaloneClient(folder: string): Promise<OutputChunk> {
+  const build = await rolldown({
+    input: { "src/sdk/ai-sdk/client/standalone": join(folder, "src/sdk/ai-sdk/client/mod.js") },
+    platform: "browser",
+    plugins: [inputSourceMaps(folder), markConstantsPure(folder)],
+    experimental: { attachDebugInfo: "none" },
+  });
+  const { output } = await build.generate({
+    dir: join(root, "dist"),
+    sourcemap: true,
+    postFooter: licences,
+    comments: { jsdoc: false },
+  });
+  await build.close();
+  return output[0];
 }
 
 /**

@@ -16,6 +16,7 @@ export interface Page {
   selectOption(selector: string, value: string): Promise<unknown>;
   setInputFiles(selector: string, path: string): Promise<void>;
   click(selector: string): Promise<void>;
+  dblclick(selector: string): Promise<void>;
   waitForSelector(selector: string, options?: { timeout?: number }): Promise<unknown>;
   innerText(selector: string): Promise<string>;
   screenshot(options: { path: string; fullPage?: boolean }): Promise<unknown>;
@@ -33,11 +34,15 @@ interface Route {
   /** Sends the request, without giving its response to the page. */
   fetch(): Promise<unknown>;
   abort(): Promise<void>;
+  fulfill(response: { status: number; json: object }): Promise<void>;
 }
 
 /** A browser profile, whose tabs share their cookies. */
 export interface BrowserContext extends Pick<Page, "route"> {
   newPage(): Promise<Page>;
+  cookies(): Promise<object[]>;
+  addCookies(cookies: object[]): Promise<void>;
+  clearCookies(): Promise<void>;
   setOffline(isOffline: boolean): Promise<void>;
   close(): Promise<void>;
 }

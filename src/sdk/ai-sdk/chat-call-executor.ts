@@ -38,9 +38,8 @@ export class ChatCallExecutor {
       case "messages": {
         const query = new URLSearchParams(call.query);
         const revision = query.get(watchParameter);
-        const history =
-          revision === null ? chats.history(thread, readHistoryPage(query)) : chats.watch(thread, revision);
-        return Response.json(await history, { headers });
+        if (revision === null) return Response.json(await chats.history(thread, readHistoryPage(query)), { headers });
+        return Response.json({ ...(await chats.watch(thread, revision)), viewer: call.viewer }, { headers });
       }
       case "stream":
         return (await chats.resume(thread, client)) ?? new Response(null, { status: 204, headers });

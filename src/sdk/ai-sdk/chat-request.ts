@@ -35,6 +35,8 @@ export interface ChatCall extends Omit<ChatRequest, "chatId"> {
   readonly headers: Readonly<Record<string, string>>;
   /** What `messageMetadata` has returned for the start of a new answer. */
   readonly answerMetadata?: unknown;
+  /** Names the user and the thread, for a page that watches the history. */
+  readonly viewer?: string | undefined;
   /** Set if the client has chosen the thread, which must then have no other owner. */
   readonly ownerOnly?: boolean;
 }

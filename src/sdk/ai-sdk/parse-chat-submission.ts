@@ -5,11 +5,13 @@ import { isApprovalRequest } from "../../run/chat/approval-request.ts";
 import { checkOneOf, isObject } from "../../run/request/field-validators.ts";
 import type { OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { AgentMessage } from "../agent/messages.ts";
-import { findPosted } from "./ui-stream/ui-stream-protocol.ts";
+import { findPosted, resentByField } from "./ui-stream/ui-stream-protocol.ts";
 
 export interface MessageSubmission {
   readonly kind: "send" | "edit" | "regenerate";
   readonly message: AgentMessage & { readonly id: string };
+  /** Set if the user wrote the message while the handler was out of reach. */
+  readonly isResent?: true;
 }
 
 export interface Decision {
@@ -65,6 +67,7 @@ export function parseChatSubmission(body: Fields, answerMetadata?: unknown): Mes
   const kind = trigger === "regenerate-message" ? "regenerate" : messageId === id ? "edit" : "send";
   return {
     kind,
+    ...(resentByField in body && { isResent: true }),
     message: {
       id,
       role,

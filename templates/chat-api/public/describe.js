@@ -14,7 +14,15 @@ const outcomes = {
   "not-executed": { tone: "", label: "Not run" },
 };
 
-export const offlineText = "The connection was lost. Reconnecting…";
+/** The server's own messages and error codes are meant for developers. */
+const refusals = {
+  Conflict: "The chat had changed meanwhile, so that had no effect.",
+  AlreadyExists: "The chat had changed meanwhile, so that had no effect.",
+  PermissionDenied: "You do not have access to this chat.",
+  ResourceExhausted: "That message is too large, or too many are waiting.",
+};
+
+export const loadFailureText = "The chat did not load.";
 
 /**
  * Returns what a card shows of a message's tool part: its name, its state, and its arguments and result as pairs of text.
@@ -42,6 +50,16 @@ function describeDecision({ approval }, { parts }, delivery) {
   return approval.approved ? running : rejected;
 }
 
-export function describeFailure({ code, runId }) {
-  return `The assistant could not finish its answer (${code} error in run ${runId}).`;
+export function describeFailure({ runId }) {
+  return `The assistant could not finish its answer. Reference: ${runId}`;
+}
+
+/** Returns the text of the status line. `error` is the chat's own, which has a code if the server has refused a request. */
+export function describeStatus({ isOffline, isStale = false }, error, hasStopFailed) {
+  const stop = hasStopFailed ? " The answer was not stopped." : "";
+  if (isOffline) return `The connection was lost. Reconnecting…${stop}`;
+  if (isStale) return `The chat could not be updated. Trying again…${stop}`;
+  if (hasStopFailed) return stop.trim();
+  if (!error?.code || error.code === "Unavailable") return "";
+  return refusals[error.code] ?? "Something went wrong on our side. Try it again.";
 }

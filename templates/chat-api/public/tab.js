@@ -1,4 +1,4 @@
-// What each browser tab keeps for itself: its chat, and its place in the conversation.
+// What each browser tab does for itself: it opens its chat, keeps its place in the conversation, and filters its clicks.
 
 // `crypto.randomUUID` is missing on plain HTTP, except on this machine.
 export const randomId = () => crypto.getRandomValues(new Uint32Array(2)).join("-");
@@ -8,6 +8,32 @@ export function openChatId() {
   const id = new URLSearchParams(location.search).get("chat") || randomId();
   history.replaceState(history.state, "", `?${new URLSearchParams({ chat: id })}`);
   return id;
+}
+
+/** Calls `load` until it succeeds: every five seconds, or when the user calls the function that `onFailure` receives. */
+export async function loadWithRetries(load, onFailure, signal) {
+  while (!signal?.aborted) {
+    try {
+      return await load();
+    } catch (error) {
+      if (signal?.aborted) return;
+      console.error(error);
+      await new Promise((retry) => {
+        setTimeout(retry, 5000);
+        onFailure(retry);
+      });
+    }
+  }
+}
+
+/** The second click of a double click would repeat an action, or land on a button that has replaced the first. */
+export function ignoreDoubleClicks(signal) {
+  function filter(click) {
+    if (click.detail < 2 || !click.target.closest("button")) return;
+    click.preventDefault();
+    click.stopPropagation();
+  }
+  addEventListener("click", filter, { capture: true, signal });
 }
 
 /** Keeps the end of the list in view, unless the user has scrolled up to read. Returns a function that stops this. */

@@ -1,15 +1,22 @@
 // Draws the chat, and passes the user's actions to its client.
-import { ChatClient } from "./chat-client.js";
-import { describeFailure, describeTool, offlineText } from "./describe.js";
-import { followEnd, openChatId } from "./tab.js";
+import { connectChat } from "./agentmatic-client.js";
+import { describeFailure, describeStatus, describeTool, loadFailureText } from "./describe.js";
+import { listRows } from "./list-rows.js";
+import { PlainChat } from "./plain-chat.js";
+import { followEnd, ignoreDoubleClicks, loadWithRetries, openChatId } from "./tab.js";
 
 const $ = (selector) => document.querySelector(selector);
-const chat = new ChatClient(openChatId(), render);
+let chat;
+let sync = { isOffline: false, outbox: new Map() };
+let hasStopFailed = false;
 
 function render() {
-  const { isAnswering = false, failure } = chat.history;
-  const rows = chat.messages.flatMap((message) => message.parts.flatMap((part) => drawPart(message, part)));
-  if (failure) rows.push(drawProblem(describeFailure(failure), "Try again", () => chat.retry()));
+  if (!chat) return;
+  const isBusy = chat.status === "streaming";
+  const { sent, unsent } = listRows(chat.messages, sync, isBusy);
+  const retry = drawButton("Try again", "", () => chat.regenerate());
+  const failure = sync.failure && !isBusy ? [drawProblem(describeFailure(sync.failure), retry)] : [];
+  const rows = [...sent.flatMap(drawMessage), ...failure, ...unsent.flatMap(drawMessage)];
   // An unchanged row stays, and so keeps its focus and its selected text.
   const list = $("main");
   for (const [index, row] of rows.entries()) {
@@ -18,18 +25,22 @@ function render() {
     else if (!shown.isEqualNode(row)) shown.replaceWith(row);
   }
   while (list.children.length > rows.length) list.lastChild.remove();
-  list.ariaBusy = isAnswering && !chat.isOffline;
-  $("output").textContent = [chat.isOffline && offlineText, chat.refusal].filter(Boolean).join(" ");
+  list.ariaBusy = isBusy && !sync.isOffline;
+  hasStopFailed &&= isBusy || sync.isPending;
+  $("output").textContent = describeStatus(sync, chat.error, hasStopFailed);
 }
 
-function drawPart(message, part) {
-  const delivery = chat.outbox.get(message.id)?.status;
+function drawMessage({ message, delivery, note }) {
+  const rows = message.parts.flatMap((part) => drawPart(message, part, delivery));
+  if (message.role === "user" && delivery === "unsent")
+    rows.push(drawProblem("Not sent.", ...drawUnsentButtons(message)));
+  return note ? [...rows, create("p", "note", note)] : rows;
+}
+
+function drawPart(message, part, delivery) {
   if (part.toolCallId) return drawTool(message, part, delivery);
-  if (part.type !== "text") return [];
-  if (message.role !== "user") return create("p", "assistant", part.text);
-  const line = create("p", `user ${delivery ?? ""}`, part.text);
-  if (delivery !== "unsent") return line;
-  return [line, drawProblem("Not sent.", "Resend", () => chat.resend(message.id), message.id)];
+  if (part.type !== "text" || !part.text.trim()) return [];
+  return create("p", message.role === "user" ? `user ${delivery ?? ""}` : "assistant", part.text);
 }
 
 function drawTool(message, part, delivery) {
@@ -37,21 +48,24 @@ function drawTool(message, part, delivery) {
   const header = create("header", "", create("strong", "", name), create("span", `badge ${tone}`, label));
   const terms = fields.flatMap(([field, value]) => [create("dt", "", field), create("dd", "", value)]);
   const button = (text, className, action) => drawButton(text, className, action, part.approval.id);
-  const decide = (approved) => () => chat.decide(message.id, part.approval.id, approved);
-  const buttons = isUnsent ? [button("Resend", "", () => chat.resend(message.id))] : [];
+  const decide = (approved) => () => chat.addToolApprovalResponse({ id: part.approval.id, approved });
+  const buttons = isUnsent ? drawUnsentButtons(message) : [];
   if (part.state === "approval-requested")
     buttons.push(button("Approve", "primary", decide(true)), button("Reject", "", decide(false)));
   return create("section", "tool", header, create("dl", "", ...terms), create("div", "decision", ...buttons));
 }
 
-function drawProblem(text, label, action, id) {
-  return create("div", "problem", create("span", "", text), drawButton(label, "", action, id));
+function drawUnsentButtons({ id }) {
+  return [drawButton("Resend", "", () => chat.resend(id), id), drawButton("Discard", "", () => chat.discard(id), id)];
+}
+
+function drawProblem(text, ...buttons) {
+  return create("div", "problem", create("span", "", text), ...buttons);
 }
 
 /** `value` names what the button acts on, so that `render` does not mistake it for another. */
 function drawButton(text, className, action, value = "") {
-  // The second click of a double click could land on the button of the next call.
-  return Object.assign(create("button", className, text), { value, onclick: ({ detail }) => detail > 1 || action() });
+  return Object.assign(create("button", className, text), { value, onclick: action });
 }
 
 function create(tag, className, ...children) {
@@ -60,15 +74,40 @@ function create(tag, className, ...children) {
   return element;
 }
 
+function say(text) {
+  hasStopFailed = false;
+  if (text.trim()) void chat.sendMessage({ parts: [{ type: "text", text }] });
+}
+
+async function stop() {
+  hasStopFailed = false;
+  await chat.stop().catch(() => {
+    hasStopFailed = true;
+  });
+  render();
+}
+
+function onSyncState(state) {
+  sync = state;
+  render();
+}
+
 $("form").onsubmit = (event) => {
   event.preventDefault();
-  void chat.say($("input").value);
+  say($("input").value);
   $("form").reset();
 };
-for (const button of $("nav").children) button.onclick = () => chat.say(button.textContent);
-$("#stop").onclick = () => chat.stop();
+for (const button of $("nav").children) button.onclick = () => say(button.textContent);
+$("#stop").onclick = stop;
 $("#new-chat").onclick = () => location.assign(location.pathname);
 void fetch($("a").href).then(({ ok }) => $("a").toggleAttribute("hidden", !ok));
-document.onvisibilitychange = () => chat.poll();
+ignoreDoubleClicks();
 followEnd($("main"));
-void chat.poll();
+
+const options = { id: openChatId(), api: "api/chat", pollMs: 1000, maxPollMs: 60_000, onSyncState, onChange: render };
+chat = await loadWithRetries(
+  () => connectChat(PlainChat, options),
+  (retry) => $("main").replaceChildren(drawProblem(loadFailureText, drawButton("Try again", "", retry))),
+);
+for (const button of document.querySelectorAll("button")) button.disabled = false;
+render();

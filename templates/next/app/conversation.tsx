@@ -1,64 +1,77 @@
 import { type Chat, type UIMessage, useChat } from "@ai-sdk/react";
 import type { ChatSyncState } from "agentmatic/ai-sdk/client";
-import { useState } from "react";
-import { describeFailure, offlineText } from "../public/describe.js";
+import { type SubmitEvent, useState } from "react";
+import { describeFailure, describeStatus } from "../public/describe.js";
+import { listRows } from "../public/list-rows.js";
 import { followEnd } from "../public/tab.js";
-import { Message, Problem } from "./message.tsx";
+import { Button, Message, type MessageProps, Problem } from "./message.tsx";
 
-export type ConnectedChat = Chat<UIMessage> & { resend(messageId: string): Promise<void> };
+export type ConnectedChat = Chat<UIMessage> & {
+  resend(messageId: string): Promise<void>;
+  discard(messageId: string): void;
+};
+type Row = Pick<MessageProps, "message" | "delivery" | "note">;
 
 const suggestions = ["Refund order 7", "Remember that I prefer email", "What do you know about me?"];
 
 export function Conversation({ chat, sync }: { chat: ConnectedChat; sync: ChatSyncState }) {
   const { messages, status, error, sendMessage, addToolApprovalResponse, regenerate } = useChat({ chat });
-  const { isOffline, outbox, failure } = sync;
-  const [stopFailure, setStopFailure] = useState<string>();
+  const { isOffline, isPending, failure } = sync;
+  const [hasStopFailed, setHasStopFailed] = useState(false);
   const isBusy = status === "submitted" || status === "streaming";
-  // A lost connection and a failed answer have texts of their own.
-  const refusal = isOffline || failure || error instanceof TypeError ? undefined : error?.message;
+  if (hasStopFailed && !isBusy && !isPending) setHasStopFailed(false);
+  const { sent, unsent } = listRows(messages, sync, isBusy);
 
   function say(text: string) {
-    setStopFailure(undefined);
-    void sendMessage({ text });
+    setHasStopFailed(false);
+    if (text.trim()) void sendMessage({ text });
+  }
+
+  function submit(event: SubmitEvent<HTMLFormElement>) {
+    event.preventDefault();
+    say(String(new FormData(event.currentTarget).get("text")));
+    event.currentTarget.reset();
   }
 
   function stop() {
-    setStopFailure(undefined);
-    chat.stop().catch(() => setStopFailure("That did not reach the server. Try it again."));
+    setHasStopFailed(false);
+    chat.stop().catch(() => setHasStopFailed(true));
+  }
+
+  function renderRow(row: Row) {
+    const { id } = row.message;
+    const unsentButtons = (
+      <>
+        <Button label="Resend" onClick={() => chat.resend(id)} />
+        <Button label="Discard" onClick={() => chat.discard(id)} />
+      </>
+    );
+    return <Message key={id} {...row} onDecision={addToolApprovalResponse} unsentButtons={unsentButtons} />;
   }
 
   return (
     <>
       <main ref={followEnd} aria-live="polite" aria-busy={isBusy && !isOffline}>
-        {messages.map((message) => (
-          <Message
-            key={message.id}
-            message={(outbox.get(message.id)?.message as UIMessage | undefined) ?? message}
-            delivery={outbox.get(message.id)?.status}
-            onDecision={addToolApprovalResponse}
-            onResend={() => chat.resend(message.id)}
-          />
-        ))}
+        {sent.map(renderRow)}
         {failure && !isBusy && (
-          <Problem text={describeFailure(failure)} label="Try again" onClick={() => regenerate()} />
+          <Problem text={describeFailure(failure)}>
+            <Button label="Try again" onClick={() => regenerate()} />
+          </Problem>
         )}
+        {unsent.map(renderRow)}
       </main>
-      <output>{[isOffline && offlineText, stopFailure ?? refusal].filter(Boolean).join(" ")}</output>
+      <output>{describeStatus(sync, error, hasStopFailed)}</output>
       <nav aria-label="Suggestions">
         {suggestions.map((text) => (
-          <button key={text} type="button" onClick={() => say(text)}>
-            {text}
-          </button>
+          <Button key={text} label={text} onClick={() => say(text)} />
         ))}
       </nav>
-      <form action={(form) => say(String(form.get("text")))}>
-        <input name="text" aria-label="Message" placeholder="Write a message" autoComplete="off" required />
+      <form onSubmit={submit}>
+        <input name="text" aria-label="Message" placeholder="Write a message" autoComplete="off" />
         <button type="submit" className="primary">
           Send
         </button>
-        <button type="button" onClick={stop}>
-          Stop
-        </button>
+        <Button label="Stop" onClick={stop} />
       </form>
     </>
   );

@@ -1,21 +1,24 @@
 import type { UIMessage } from "@ai-sdk/react";
+import type { ReactNode } from "react";
 import { ToolCard } from "./tool-card.tsx";
 
 export interface MessageProps {
   message: UIMessage;
   /** Set until the server has the user's message, or the decisions in an assistant message. */
   delivery: "sending" | "unsent" | undefined;
+  /** Says that the answer was stopped or is incomplete. */
+  note?: string | undefined;
   onDecision(decision: { id: string; approved: boolean }): void;
-  onResend(): void;
+  unsentButtons: ReactNode;
 }
 
 export function Message(props: MessageProps) {
-  const { message, delivery = "", onResend } = props;
+  const { message, delivery = "", note, unsentButtons } = props;
   const isOwn = message.role === "user";
 
   function renderPart(part: UIMessage["parts"][number], index: number) {
     if ("toolCallId" in part) return <ToolCard key={index} part={part} {...props} />;
-    if (part.type !== "text") return null;
+    if (part.type !== "text" || !part.text.trim()) return null;
     return (
       <p key={index} className={isOwn ? `user ${delivery}` : "assistant"}>
         {part.text}
@@ -26,18 +29,25 @@ export function Message(props: MessageProps) {
   return (
     <>
       {message.parts.map(renderPart)}
-      {isOwn && delivery === "unsent" && <Problem text="Not sent." label="Resend" onClick={onResend} />}
+      {isOwn && delivery === "unsent" && <Problem text="Not sent.">{unsentButtons}</Problem>}
+      {note && <p className="note">{note}</p>}
     </>
   );
 }
 
-export function Problem({ text, label, onClick }: { text: string; label: string; onClick(): void }) {
+export function Problem({ text, children }: { text: string; children: ReactNode }) {
   return (
     <div className="problem">
       <span>{text}</span>
-      <button type="button" onClick={onClick}>
-        {label}
-      </button>
+      {children}
     </div>
+  );
+}
+
+export function Button({ label, onClick }: { label: string; onClick(): void }) {
+  return (
+    <button type="button" onClick={onClick}>
+      {label}
+    </button>
   );
 }

@@ -1,5 +1,5 @@
 import type { UIMessage } from "@ai-sdk/react";
-import { Fragment, type MouseEvent } from "react";
+import { Fragment } from "react";
 import { describeTool } from "../public/describe.js";
 import type { MessageProps } from "./message.tsx";
 
@@ -7,11 +7,9 @@ interface Props extends MessageProps {
   part: Extract<UIMessage["parts"][number], { toolCallId: string }>;
 }
 
-export function ToolCard({ part, message, delivery, onDecision, onResend }: Props) {
+export function ToolCard({ part, message, delivery, onDecision, unsentButtons }: Props) {
   const { name, tone, label, fields, isUnsent } = describeTool(part, message, delivery);
-  // The second click of a double click could land on the button of the next call.
-  const decide = (id: string, approved: boolean) => (click: MouseEvent) =>
-    click.detail > 1 || onDecision({ id, approved });
+  const decide = (id: string, approved: boolean) => () => onDecision({ id, approved });
   return (
     <section className="tool">
       <header>
@@ -36,13 +34,7 @@ export function ToolCard({ part, message, delivery, onDecision, onResend }: Prop
           </button>
         </div>
       )}
-      {isUnsent && (
-        <div className="decision">
-          <button type="button" onClick={onResend}>
-            Resend
-          </button>
-        </div>
-      )}
+      {isUnsent && <div className="decision">{unsentButtons}</div>}
     </section>
   );
 }

@@ -8,19 +8,34 @@ import { ConsolePage, desktop } from "../console/console-page.ts";
 import { expectToFitWindow } from "./starter-project.ts";
 
 const phone = { width: 320, height: 568 };
+const question = "Which order number should I refund?";
 const scriptedCases = `
     const said = JSON.stringify(last);
     if (/Order 4 is/.test(said)) return Array.from({ length: 5000 }, (_, line) => "Line " + line).join("\\n");
-    if (/Order 5 is/.test(said) && attempts++ === 0) return new Error("The model's secret");`;
+    if (/Order 5 is/.test(said) && attempts++ === 0) return new Error("The model's secret");
+    if (/Fail once/.test(said) && failures++ % 2 === 0) return new Error("The model's secret");
+    if (/Say nothing/.test(said)) return "";
+    if (/Tell a story/.test(said)) {
+      if (!process.env.STORY_ENDS) return "Once upon a time" + " and then".repeat(5000);
+      await new Promise((resolve) => {
+        process.once("SIGUSR2", resolve);
+        console.log("The story waits in process " + process.pid);
+      });
+      return "Once upon a time. The end.";
+    }`;
 
-/** Order 3 never finishes, order 4 gets an answer of several minutes, and the first answer about order 5 fails. */
+/**
+ * Order 3 never finishes, order 4 gets an answer of several minutes, and the first answer about order 5 fails, as does every
+ * other one to "Fail once". A story takes several minutes too, unless the process has STORY_ENDS and gets SIGUSR2.
+ */
 export function addScriptedCases(cwd: string): void {
   const edit = (name: string, change: (text: string) => string) =>
     writeFileSync(join(cwd, name), change(readFileSync(join(cwd, name), "utf8")));
   edit("src/agent.ts", (text) => text.replace("setTimeout(", 'setTimeout(order === "3" ? 600_000 : '));
   edit(
     "src/model.ts",
-    (text) => `let attempts = 0;\n${text.replace(/const last = .*/, (line) => line + scriptedCases)}`,
+    (text) =>
+      `let attempts = 0;\nlet failures = 0;\n${text.replace("({ prompt })", "async ({ prompt })").replace(/const last = .*/, (line) => line + scriptedCases)}`,
   );
 }
 
@@ -34,7 +49,19 @@ interface Site {
 }
 
 export async function expectTruthfulChat(site: Site): Promise<void> {
-  for (const check of [checkIdentities, checkStop, checkUnsent, checkLostResponses, checkLongAnswer, checkFailures]) {
+  const checks = [
+    checkIdentities,
+    checkStop,
+    checkUnsent,
+    checkOtherUser,
+    checkLostResponses,
+    checkLongAnswer,
+    checkFailures,
+    checkRetry,
+    checkInput,
+    checkRefusals,
+  ];
+  for (const check of checks) {
     const context = await site.browser.newContext({ viewport: phone });
     const tab = await Tab.open(site, context);
     await check(tab, site, context).catch(async (cause: unknown) => {
@@ -45,8 +72,33 @@ export async function expectTruthfulChat(site: Site): Promise<void> {
   }
 }
 
+/** Kills the server in the middle of an answer, and resends a message before the next server has finished that answer. */
+export async function expectResendToKeepAnswer(
+  site: Pick<Site, "browser" | "url">,
+  server: { kill(): Promise<unknown>; start(env: { STORY_ENDS: string }): Promise<Child>; reloadsPage: boolean },
+): Promise<void> {
+  const context = await site.browser.newContext({ viewport: phone });
+  const tab = await Tab.open(site, context);
+  await tab.say("Tell a story");
+  await tab.see("Once upon a time", ".assistant");
+  await server.kill();
+  await tab.say("Hello");
+  await tab.expectTexts(".unsent", ["Hello"]);
+  await tab.page.evaluate("document.body.classList.add('before-restart')");
+
+  const restarted = await server.start({ STORY_ENDS: "1" });
+  if (server.reloadsPage) await tab.page.waitForSelector("body:not(.before-restart) .unsent", { timeout: 120_000 });
+  await tab.press("Resend");
+  await tab.see("Hello", ".user:not(.sending, .unsent)");
+  const [, pid] = await restarted.line(/The story waits in process (\d+)/, { timeoutMs: 120_000 });
+  process.kill(Number(pid), "SIGUSR2");
+  await tab.expectTexts("main[aria-busy=false] > *", ["Tell a story", "Once upon a time. The end.", "Hello", question]);
+  await tab.expectTexts("output", [""]);
+  await context.close();
+}
+
 class Tab extends ConsolePage {
-  static async open({ url }: Site, context: BrowserContext, address = url): Promise<Tab> {
+  static async open({ url }: Pick<Site, "url">, context: BrowserContext, address = url): Promise<Tab> {
     const tab = new Tab(await context.newPage(), url);
     await tab.page.goto(address);
     return tab;
@@ -112,6 +164,7 @@ async function checkStop(tab: Tab, site: Site): Promise<void> {
   await site.executor.line(/Refunding order 3 /);
   await tab.press("Stop");
   await tab.expectTexts(".badge", ["Not run", "May have taken effect"]);
+  await tab.expectTexts(".note", ["This answer was not finished.", "This answer was not finished."]);
   await tab.expectLayout(`${site.name}-stopped`);
   await tab.page.reload();
   await tab.expectTexts(".badge", ["Not run", "May have taken effect"]);
@@ -125,34 +178,59 @@ async function checkUnsent(tab: Tab, site: Site, context: BrowserContext): Promi
   await tab.press("Approve");
   await tab.expectTexts(".badge", ["Approval not sent"]);
   await tab.see("Reconnecting", "output");
-  for (const text of ["Hello", "Anyone?"]) await tab.say(text);
+  for (const text of ["Hello", "Never mind", "Anyone?"]) await tab.say(text);
+  await tab.page.click('.unsent:has-text("Never mind") + .problem >> role=button[name="Discard"]');
   await tab.expectTexts(".unsent", ["Hello", "Anyone?"]);
   await tab.expectLayout(`${site.name}-unsent`);
 
   await context.setOffline(false);
   await tab.expectTexts("output", [""]);
-  expect([await tab.texts(".badge"), await tab.texts(".unsent")]).toEqual([
-    ["Approval not sent"],
-    ["Hello", "Anyone?"],
-  ]);
-  const answers = [
-    "Order 6 is refunded.",
-    "Which order number should I refund?",
-    "Which order number should I refund?",
-  ];
-  for (const count of [1, 2, 3]) {
-    await tab.page.click('role=button[name="Resend"] >> nth=0');
-    await tab.expectTexts("main[aria-busy=false] .assistant", answers.slice(0, count));
+  await tab.page.reload();
+  const second = await Tab.open(site, context, tab.page.url());
+  for (const each of [tab, second]) {
+    await each.expectTexts(".badge", ["Approval not sent"]);
+    await each.expectTexts(".unsent", ["Hello", "Anyone?"]);
   }
+  let posts = 0;
+  await context.route("**/api/chat", (route) => {
+    posts++;
+    return route.continue();
+  });
+  const answers = ["Order 6 is refunded.", question, question];
+  for (const count of [1, 2, 3]) {
+    // Both tabs resend, unless a poll has already shown one of them that the other has.
+    const resend = `[...document.querySelectorAll("main button")].filter((each) => each.textContent === "Resend").at(${count - 4})?.click()`;
+    await Promise.all([tab, second].map((each) => each.page.evaluate(resend)));
+    for (const each of [tab, second]) {
+      await each.expectTexts("main[aria-busy=false] .assistant", answers.slice(0, count));
+      await each.expectTexts(".unsent", ["Hello", "Anyone?"].slice(count - 1));
+    }
+  }
+  expect([posts, await tab.page.evaluate("localStorage.length")]).toEqual([3, 0]);
   await tab.page.reload();
   await tab.expectTexts(".user", ["Refund order 6", "Hello", "Anyone?"]);
   expect(countRefunds(site, 6)).toBe(1);
 }
 
+/** The cookie stands for a login, so a browser without it is another user's. */
+async function checkOtherUser(tab: Tab, site: Site, context: BrowserContext): Promise<void> {
+  await tab.page.route("**/api/chat", (route) => route.abort());
+  await tab.say("My secret");
+  await tab.expectTexts(".unsent", ["My secret"]);
+  const cookies = await context.cookies();
+  const address = tab.page.url();
+  await tab.page.goto("about:blank");
+  await context.clearCookies();
+  const other = await Tab.open(site, context, address);
+  await other.say("Hello");
+  await other.expectTexts("main[aria-busy=false] > *", ["Hello", question]);
+  await context.addCookies(cookies);
+  await other.expectTexts("main > p", ["My secret"]);
+}
+
 /** Posts arrive, but no response does. The page cannot know that, and its user resends. */
 async function checkLostResponses(tab: Tab, site: Site, context: BrowserContext): Promise<void> {
   let losesResponses = false;
-  await tab.page.waitForSelector("input");
   await tab.say("Hello");
   await tab.see("Which order number", "main[aria-busy=false]");
   await context.route("**/api/chat**", async (route) => {
@@ -171,8 +249,16 @@ async function checkLostResponses(tab: Tab, site: Site, context: BrowserContext)
     );
     await tab.page.waitForSelector("main:has(.badge.waiting, .badge.done):not(:has(.unsent, .sending))");
   }
-  await tab.expectTexts(".assistant", ["Which order number should I refund?", "Order 8 is refunded."]);
-  expect([await tab.texts(".user"), countRefunds(site, 8)]).toEqual([["Hello", "Refund order 8"], 1]);
+  await tab.expectTexts("main[aria-busy=false] .assistant", [question, "Order 8 is refunded."]);
+
+  losesResponses = true;
+  await tab.say("Thanks");
+  await tab.expectTexts(".unsent", ["Thanks"]);
+  losesResponses = false;
+  await tab.page.reload();
+  await tab.expectTexts("main[aria-busy=false] .assistant", [question, "Order 8 is refunded.", question]);
+  expect(await tab.texts(".user:not(.unsent)")).toEqual(["Hello", "Refund order 8", "Thanks"]);
+  expect([await tab.texts(".unsent"), countRefunds(site, 8)]).toEqual([[], 1]);
 }
 
 async function checkLongAnswer(tab: Tab, site: Site): Promise<void> {
@@ -200,8 +286,10 @@ async function checkLongAnswer(tab: Tab, site: Site): Promise<void> {
 
   await tab.press("Stop");
   await tab.expectTexts("main[aria-busy=false] dd", ["4", "Order 4 is refunded."]);
+  await tab.expectTexts(".note", ["This answer was stopped."]);
   await tab.page.reload();
   await tab.expectTexts(".badge", ["Done"]);
+  await tab.expectTexts(".note", ["This answer was stopped."]);
 }
 
 async function checkFailures(tab: Tab, site: Site, context: BrowserContext): Promise<void> {
@@ -210,7 +298,7 @@ async function checkFailures(tab: Tab, site: Site, context: BrowserContext): Pro
   await tab.see("could not finish its answer", ".problem");
   await tab.page.reload();
   await tab.see("could not finish its answer", ".problem");
-  expect(await tab.page.innerText("body")).not.toContain("secret");
+  expect(await tab.page.innerText("body")).not.toMatch(/secret|NodeFailed/);
   await tab.expectLayout(`${site.name}-failed`);
   await tab.press("Try again");
   await tab.expectTexts("main[aria-busy=false] :is(.assistant, .problem)", ["Order 5 is refunded."]);
@@ -229,7 +317,64 @@ async function checkFailures(tab: Tab, site: Site, context: BrowserContext): Pro
   await tab.see("Order 9 is refunded.", "main[aria-busy=false] .assistant");
   approved.resolve();
   await late.expectTexts(".badge", ["Done", "Done"]);
-  await expect
-    .poll(() => late.texts("output"), { timeout: 30_000 })
-    .toEqual([expect.stringMatching(/^This chat has no pending/)]);
+  await late.expectTexts("output", ["The chat had changed meanwhile, so that had no effect."]);
+}
+
+async function checkRetry(tab: Tab, site: Site): Promise<void> {
+  await tab.page.evaluate(`new MutationObserver(() => {
+    window.hasShownCode ||= document.body.innerText.includes("NodeFailed");
+  }).observe(document.body, { childList: true, characterData: true, subtree: true })`);
+  await tab.say("Fail once");
+  await tab.see("could not finish its answer", ".problem");
+  let losesPosts = true;
+  await tab.page.route("**/api/chat", (route) => (losesPosts ? route.abort() : route.continue()));
+  await tab.say("Refund order 10");
+  await tab.expectTexts(".unsent", ["Refund order 10"]);
+  await tab.expectLayout(`${site.name}-failed-and-unsent`);
+  losesPosts = false;
+  await tab.press("Try again");
+  await tab.expectTexts("main[aria-busy=false] > p", ["Fail once", question, "Refund order 10"]);
+  await tab.expectTexts(":is(.problem span, output)", ["Not sent.", ""]);
+  expect(await tab.page.evaluate("window.hasShownCode")).toBe(false);
+}
+
+async function checkInput(tab: Tab, site: Site): Promise<void> {
+  await tab.say("   ");
+  await tab.page.fill("input", "Say nothing");
+  await tab.page.dblclick('role=button[name="Send"]');
+  await tab.expectTexts("main > *", ["Say nothing", "No answer was given."]);
+  await tab.page.dblclick('role=button[name="What do you know about me?"]');
+  await tab.see("I know nothing", "main[aria-busy=false]");
+  await tab.expectTexts(":is(.user, .note)", ["Say nothing", "No answer was given.", "What do you know about me?"]);
+  await tab.expectLayout(`${site.name}-empty`);
+}
+
+async function checkRefusals(tab: Tab, site: Site): Promise<void> {
+  let isBroken = true;
+  const json = { error: { code: "Internal", message: "See the server's log." } };
+  await tab.page.route("**/api/chat/**", (route) =>
+    isBroken ? route.fulfill({ status: 500, json }) : route.continue(),
+  );
+  await tab.page.reload();
+  await tab.see("The chat did not load.", ".problem");
+  await tab.expectLayout(`${site.name}-not-loaded`);
+  // The page also tries again by itself, so this click is made in the same task as the count of its requests.
+  const countRequestsOfClick = `(async () => {
+    const send = fetch;
+    let count = 0;
+    window.fetch = (...args) => (count++, send(...args));
+    document.querySelector(".problem button").click();
+    for (let tick = 0; tick < 20; tick++) await undefined;
+    return count;
+  })()`;
+  await expect.poll(() => tab.page.evaluate(countRequestsOfClick), { timeout: 30_000 }).toBe(1);
+  isBroken = false;
+  await tab.say("Refund order 11");
+  await tab.see("Needs approval", "main[aria-busy=false] .tool");
+  expect(await tab.count(".problem")).toBe(0);
+
+  isBroken = true;
+  await tab.expectTexts("output", ["The chat could not be updated. Trying again…"]);
+  isBroken = false;
+  await tab.expectTexts("output", [""]);
 }

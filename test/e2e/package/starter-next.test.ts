@@ -23,7 +23,7 @@ import { createProject } from "../../support/project.ts";
 import { requirePackages } from "../../support/tools.ts";
 import { ConsolePage } from "../console/console-page.ts";
 import { checkoutRoute, expectCheckoutToOutlastSigterm } from "./checkout-during-sigterm.ts";
-import { addScriptedCases, expectTruthfulChat } from "./starter-chat-checks.ts";
+import { addScriptedCases, expectResendToKeepAnswer, expectTruthfulChat } from "./starter-chat-checks.ts";
 import { expectRefundToResume, expectToFitWindow, linkPrograms, userEnv } from "./starter-project.ts";
 
 const timeoutMs = 400_000;
@@ -134,12 +134,13 @@ async function expectRefundToSurviveKill(cwd: string, script: "dev" | "start", p
 }
 
 it(
-  "under next dev, a refund survives a kill, and the console and the chat guide's page work",
+  "under next dev, a refund and an unsent message survive a kill, and the console and the chat guide's page work",
   async () => {
     const [cwd, port] = [createNextProject(), await freePort()];
     const guide = readFileSync(join(root, "docs/backend/chat.md"), "utf8");
     mkdirSync(join(cwd, "app/guide"));
     writeFileSync(join(cwd, "app/guide/page.jsx"), /^```jsx\n(.*?)^```/ms.exec(guide)![1]!);
+    addScriptedCases(cwd);
     const server = await expectRefundToSurviveKill(cwd, "dev", port);
 
     const url = `http://127.0.0.1:${port}`;
@@ -154,6 +155,14 @@ it(
     await browserPage.evaluate("document.querySelector('form').requestSubmit()");
     await page.see("Which order number");
     expect(page.errors).toEqual([]);
+    await browserPage.goto("about:blank");
+
+    const kill = async () => {
+      process.kill(Number(/Refunding order 7 in process (\d+)/.exec(server.output)![1]), "SIGKILL");
+      await server.stop(20_000);
+    };
+    const start = (env: object) => serve(cwd, "dev", port, env);
+    await expectResendToKeepAnswer({ browser, url }, { kill, start, reloadsPage: true });
   },
   timeoutMs,
 );

@@ -12,7 +12,7 @@ import { createDatabase } from "../../support/postgres.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { sampled } from "../../support/seed.ts";
 import { ConsolePage } from "../console/console-page.ts";
-import { addScriptedCases, expectTruthfulChat } from "./starter-chat-checks.ts";
+import { addScriptedCases, expectResendToKeepAnswer, expectTruthfulChat } from "./starter-chat-checks.ts";
 import { configure, expectToFitWindow, init, startApplication, startWorker } from "./starter-project.ts";
 
 const timeoutMs = 240_000;
@@ -139,6 +139,21 @@ it(
     await chat.see("Which order number", "main");
     expect(await chat.count("output:empty")).toBe(1);
     expect(chat.errors).toEqual([]);
+  },
+  timeoutMs,
+);
+
+it(
+  "a message that is resent after a restart waits for the interrupted answer",
+  async () => {
+    const [cwd, port] = [await init(runtimes()[0]!), await freePort()];
+    addScriptedCases(cwd);
+    const { url, backend } = await startApplication(cwd, "node", port);
+    const start = async ({ STORY_ENDS }: { STORY_ENDS: string }) => {
+      configure(cwd, `STORY_ENDS=${STORY_ENDS}`);
+      return (await startApplication(cwd, "node", port)).backend;
+    };
+    await expectResendToKeepAnswer({ browser, url }, { kill: () => backend.kill(), start, reloadsPage: false });
   },
   timeoutMs,
 );

@@ -2,7 +2,13 @@
 
 import { AgentmaticError, type ErrorCode } from "../../../errors.ts";
 import { readServerEvents } from "../../../util/read-server-events.ts";
-import { findPosted, reconnectHeader, type UIChunk, watchingClient } from "../ui-stream/ui-stream-protocol.ts";
+import {
+  findPosted,
+  reconnectHeader,
+  resentByField,
+  type UIChunk,
+  watchingClient,
+} from "../ui-stream/ui-stream-protocol.ts";
 import type { ChatMessage } from "./merge-history.ts";
 import { reconnectingFetch } from "./reconnecting-fetch.ts";
 import type { Fetch } from "./reconnection.ts";
@@ -30,6 +36,7 @@ export class ChatTransport {
   #requests = 0;
   #open = 0;
   #posting: Promise<unknown> | undefined;
+  #resuming: Promise<unknown> | undefined;
 
   constructor(api: string, fetch: Fetch, tracker: SyncTracker) {
     this.#api = api;
@@ -52,15 +59,26 @@ export class ChatTransport {
     await this.#posting;
   }
 
+  /** Resolves once the latest request for the answer in progress has a response, or has failed. */
+  async waitForResume(): Promise<void> {
+    await this.#resuming;
+  }
+
   async sendMessages(options: SendOptions): Promise<ReadableStream<UIChunk>> {
-    const { chatId: id, trigger, messageId, headers = {}, body: fields = {} } = options;
-    const message = findPosted(options.messages, trigger, messageId) as ChatMessage;
-    const body = JSON.stringify({ ...fields, id, messages: [message], trigger, messageId });
+    const { chatId: id, messageId, headers = {}, body: fields = {} } = options;
+    const { outbox, isOffline } = this.#tracker.state;
+    const failedQuestion = this.#findFailedQuestion(options);
+    // Repeating the question continues a failed answer too, but never replaces one that another tab has already continued.
+    const trigger = failedQuestion ? "submit-message" : options.trigger;
+    const message = failedQuestion ?? (findPosted(options.messages, trigger, messageId) as ChatMessage);
+    // The history cannot tell whether an edit or a regeneration has arrived, so those are never sent again.
+    const isResendable =
+      options.trigger === "submit-message" && (message?.role === "assistant" || messageId === undefined);
+    const resentBy = outbox.has(message?.id) || (isResendable && isOffline) ? this.#tracker.viewer : undefined;
+    const body = JSON.stringify({ ...fields, id, messages: [message], trigger, messageId, [resentByField]: resentBy });
     const posting = this.#request(this.#api, options, { method: "POST", body });
     this.#posting = posting.catch(() => undefined);
-    // The history cannot tell whether an edit or a regeneration has arrived, so those are never sent again.
-    if (trigger === "submit-message" && message && (message.role === "assistant" || messageId === undefined))
-      this.#tracker.recordPost(message, { headers, body: fields }, posting);
+    if (isResendable && message) this.#tracker.recordPost(message, { headers, body: fields }, posting);
     const chunks = await posting;
     this.#tracker.recordAcceptance(message.id);
     if (!chunks) throw new AgentmaticError("Internal", `${this.#api} sent no answer. Check that it is a chatHandler.`);
@@ -69,11 +87,20 @@ export class ChatTransport {
 
   async reconnectToStream(options: RequestOptions): Promise<ReadableStream<UIChunk> | null> {
     const position = this.#requests + 1;
-    const chunks = await this.#request(chatUrl(this.#api, options.chatId, "stream"), options, { method: "GET" });
+    const resuming = this.#request(chatUrl(this.#api, options.chatId, "stream"), options, { method: "GET" });
+    this.#resuming = resuming.catch(() => undefined);
+    const chunks = await resuming;
     if (this.#requests === position) return chunks;
     // The user has sent a message meanwhile, and its response takes over.
     await chunks?.cancel();
     return null;
+  }
+
+  /** While the latest answer has failed, `regenerate()` means that answer, even if unsent messages follow it. */
+  #findFailedQuestion({ trigger, messageId, messages }: SendOptions): ChatMessage | undefined {
+    const { failure, outbox } = this.#tracker.state;
+    if (!failure || trigger !== "regenerate-message" || messageId !== undefined) return undefined;
+    return (messages as readonly ChatMessage[]).findLast(({ id, role }) => role === "user" && !outbox.has(id));
   }
 
   async #request(url: string, options: RequestOptions, init: RequestInit): Promise<ReadableStream<UIChunk> | null> {

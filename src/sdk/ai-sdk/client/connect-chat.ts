@@ -3,10 +3,12 @@ import { invalid } from "../../../errors.ts";
 import { watchParameter } from "../ui-stream/ui-stream-protocol.ts";
 import { approvalsAreAnswered } from "./approvals-are-answered.ts";
 import { ChatTransport, chatUrl, requireSuccess } from "./chat-transport.ts";
-import type { ChatMessage } from "./merge-history.ts";
+import { mergeHistory } from "./merge-history.ts";
+import { findLocalStorage, OutboxStorage, type WebStorage } from "./outbox-storage.ts";
 import { type Fetch, sendWithRetries, sendWithTimeout } from "./reconnection.ts";
 import { type ChatSyncState, SyncTracker } from "./sync-tracker.ts";
-import { type ConnectableChat, isIdle, showHistory, type Update, watchHistory } from "./watch-history.ts";
+import { discard, resend } from "./unsent-posts.ts";
+import { type ConnectableChat, type Update, watchHistory } from "./watch-history.ts";
 
 /** Options for `connectChat`. It passes any others, such as `onData` and `onToolCall`, to the chat's constructor. */
 export interface ConnectChatOptions {
@@ -25,6 +27,8 @@ export interface ConnectChatOptions {
   readonly maxPollMs?: number;
   /** Disconnects the page when it aborts. An answer in progress continues on the server. */
   readonly signal?: AbortSignal;
+  /** Keeps unsent messages and decisions across a reload, for each user and chat. `null` keeps none. Default: `localStorage`. */
+  readonly storage?: WebStorage | null;
   /** Called whenever the connection, the unsent messages or the failure of the latest answer change. */
   readonly onSyncState?: (state: ChatSyncState) => void;
 }
@@ -37,7 +41,8 @@ const maxRequestRetries = 3;
  * Loads a chat from a `chatHandler`, and returns an instance of your framework's `Chat` class. It resumes an answer in
  * progress, reconnects, and sends approvals and the results of browser tools. While idle, it shows what happens elsewhere:
  * a staff decision, a background agent's progress and result, or another tab's turn. Its `stop()` cancels the answer.
- * Its `resend(messageId)` posts an unsent message or decision again, unless the history shows that it has arrived.
+ * Its `resend(messageId)` posts an unsent message or decision again, unless the history shows that it has arrived,
+ * and `discard(messageId)` deletes it.
  *
  * Call it in the browser. A framework that also renders the page on a server, as Next.js does, needs it in an effect.
  *
@@ -52,7 +57,7 @@ const maxRequestRetries = 3;
 export async function connectChat<Class extends new (init: never) => ConnectableChat>(
   ChatClass: Class,
   options: ConnectChatOptions & Omit<ConstructorParameters<Class>[0], "id" | "messages" | "transport">,
-): Promise<InstanceType<Class> & { resend(messageId: string): Promise<void> }> {
+): Promise<InstanceType<Class> & { resend(messageId: string): Promise<void>; discard(messageId: string): void }> {
   if (typeof ChatClass !== "function") throw invalid("Chat", 'must be a class, such as Chat from "@ai-sdk/react"');
   if (typeof options?.id !== "string" || options.id === "") throw invalid("id", "must be the ID of the chat");
   const {
@@ -61,16 +66,22 @@ export async function connectChat<Class extends new (init: never) => Connectable
     pollMs = defaultPollMs,
     maxPollMs = pollMs,
     signal = new AbortController().signal,
+    storage = findLocalStorage(),
     onSyncState,
     ...init
   }: ConnectChatOptions = options;
   if (!Number.isFinite(pollMs) || pollMs <= 0) throw invalid("pollMs", "must be a number of milliseconds above 0");
   if (!Number.isFinite(maxPollMs) || maxPollMs < pollMs)
     throw invalid("maxPollMs", `must be a number of milliseconds of at least pollMs, which is ${pollMs}`);
+  if (storage !== null && typeof storage.setItem !== "function")
+    throw invalid("storage", "must be localStorage, sessionStorage or null");
   for (const name of ["messages", "transport"])
     if (name in init) throw invalid(name, "is set by connectChat; use the options api and fetch instead");
 
-  const tracker = new SyncTracker((state) => signal.aborted || onSyncState?.(state));
+  const tracker = new SyncTracker(
+    (state) => signal.aborted || onSyncState?.(state),
+    (viewer) => (storage ? new OutboxStorage(storage, api, init.id, viewer) : undefined),
+  );
   const send = tracker.watchConnection(ownFetch);
   const request = async (url: string, method: string) => {
     const sendOnce = () => sendWithTimeout(send, url, { method, signal });
@@ -79,12 +90,14 @@ export async function connectChat<Class extends new (init: never) => Connectable
   const load = async (revision = ""): Promise<Update> => {
     const url = chatUrl(api, init.id, "messages");
     const response = await request(`${url}${url.includes("?") ? "&" : "?"}${watchParameter}=${revision}`, "GET");
-    return (await response.json()) as Update;
+    const update = (await response.json()) as Update;
+    // Another user has signed in, whose history can have the same revision.
+    return revision !== "" && !update.messages && tracker.isOtherViewer(update) ? await load() : update;
   };
   const first = await load();
   tracker.recordHistory(first);
   const transport = new ChatTransport(api, send, tracker);
-  const messages = structuredClone(first.messages);
+  const messages = structuredClone(mergeHistory([], first.messages ?? [], tracker.state.outbox));
   const chat = new ChatClass({ sendAutomaticallyWhen: approvalsAreAnswered, ...init, messages, transport } as never);
   const disconnect = chat.stop.bind(chat);
   signal.addEventListener("abort", () => void disconnect(), { once: true });
@@ -95,27 +108,12 @@ export async function connectChat<Class extends new (init: never) => Connectable
     await request(chatUrl(api, init.id, "stop"), "POST");
     await disconnect();
   };
-  const resend = async (messageId: string) => {
-    const { requestCount } = transport;
-    // Without a history the post is still safe, because the handler applies a message or a decision only once.
-    const update = await load().catch(() => undefined);
-    if (update && isIdle(chat, transport) && transport.requestCount === requestCount)
-      showHistory(chat, tracker, update);
-    await postAgain(chat, tracker.state, messageId);
-  };
+  const connection = { chat, transport, tracker, load };
   const { onError } = init as { readonly onError?: (error: Error) => void };
   // It rejects only when the signal aborts.
-  watchHistory({ chat, transport, tracker, load, first, pollMs, maxPollMs, signal, onError }).catch(() => undefined);
-  return Object.assign(chat as InstanceType<Class>, { resend });
-}
-
-async function postAgain(chat: ConnectableChat, { outbox }: ChatSyncState, messageId: string): Promise<void> {
-  const entry = outbox.get(messageId);
-  if (entry?.status !== "unsent") return;
-  const { message, options } = entry;
-  const isQuestion = message.role === "user";
-  // `sendMessage` appends a user's message under the same ID. Without one, it posts the message that has the decisions.
-  const replacement = isQuestion ? [] : [message];
-  chat.messages = (chat.messages as ChatMessage[]).flatMap((each) => (each.id === messageId ? replacement : each));
-  await chat.sendMessage(isQuestion ? (message as never) : undefined, options);
+  watchHistory({ ...connection, first, pollMs, maxPollMs, signal, onError }).catch(() => undefined);
+  return Object.assign(chat as InstanceType<Class>, {
+    resend: (messageId: string) => resend(connection, messageId),
+    discard: (messageId: string) => discard(connection, messageId),
+  });
 }

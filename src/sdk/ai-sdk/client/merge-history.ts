@@ -19,9 +19,9 @@ interface ChatPart {
 export function mergeHistory(
   shown: readonly ChatMessage[],
   stored: readonly ChatMessage[],
-  outbox: ReadonlyMap<string, unknown>,
+  outbox: ReadonlyMap<string, { readonly message: ChatMessage }>,
 ): ChatMessage[] {
-  const unsent = shown.filter(({ id, role }) => role === "user" && outbox.has(id));
+  const unsent = [...outbox.values()].map(({ message }) => message).filter(({ role }) => role === "user");
   const merged = stored.map((message) => {
     const own = shown.find(({ id }) => id === message.id)?.parts ?? [];
     return { ...message, parts: message.parts.map((part) => own.find((each) => answers(each, part, message)) ?? part) };

@@ -21,13 +21,17 @@ export interface ConnectableChat {
 
 export type Update = HistoryUpdate<ChatMessage>;
 
-const maxBackoffMs = 30_000;
+/** A page says that it is offline until a poll succeeds, so the polls stay frequent. */
+const maxBackoffMs = 5_000;
 
-interface Watch {
+export interface Connection {
   readonly chat: ConnectableChat;
   readonly transport: ChatTransport;
   readonly tracker: SyncTracker;
-  readonly load: (revision: string | undefined) => Promise<Update>;
+  readonly load: (revision?: string) => Promise<Update>;
+}
+
+interface Watch extends Connection {
   readonly first: Update;
   readonly pollMs: number;
   readonly maxPollMs: number;
@@ -53,6 +57,7 @@ export async function watchHistory(watch: Watch): Promise<never> {
     try {
       const update = await load(requestCount === applied.requestCount ? applied.revision : undefined);
       failures = 0;
+      tracker.recordPoll(false);
       schedule.record(update);
       if (!update.messages || !isIdle(chat, transport) || transport.requestCount !== requestCount) continue;
       applied = { revision: update.revision, requestCount };
@@ -64,6 +69,7 @@ export async function watchHistory(watch: Watch): Promise<never> {
       if (update.isAnswering && (isNew || hasFailed)) await chat.resumeStream();
     } catch (thrown) {
       signal.throwIfAborted();
+      tracker.recordPoll(!tracker.state.isOffline);
       // Polling continues after a denial too, because the user may sign in again.
       if (failures++ === 0 && AgentmaticError.is(thrown) && !thrown.retryable) onError?.(thrown);
     }
@@ -74,14 +80,19 @@ export function isIdle({ status }: ConnectableChat, transport: ChatTransport): b
   return !transport.isBusy && (status === "ready" || status === "error");
 }
 
-/** Replaces the messages of an idle chat with the stored ones. */
+/** Replaces the messages of an idle chat with the stored ones, and clears an error whose cause has gone. */
 export function showHistory(chat: ConnectableChat, tracker: SyncTracker, update: Update): void {
+  const before = tracker.state;
+  const isOtherViewer = tracker.isOtherViewer(update);
   tracker.recordHistory(update);
-  const { outbox } = tracker.state;
-  const merged = mergeHistory(chat.messages as ChatMessage[], update.messages ?? [], outbox);
+  const { outbox, failure } = tracker.state;
+  const merged = mergeHistory(isOtherViewer ? [] : (chat.messages as ChatMessage[]), update.messages ?? [], outbox);
   if (JSON.stringify(merged) !== JSON.stringify(chat.messages)) chat.messages = merged;
   const wasDisconnected = chat.error instanceof TypeError || AgentmaticError.is(chat.error, "Unavailable");
-  if (wasDisconnected && outbox.size === 0) chat.clearError();
+  // A conflict says that the user's decision has lost to another, which stays true.
+  const hasArrived = before.outbox.size > 0 && !AgentmaticError.is(chat.error, "Conflict");
+  const hasRecovered = before.failure !== undefined && failure === undefined;
+  if (isOtherViewer || (outbox.size === 0 && (wasDisconnected || hasArrived || hasRecovered))) chat.clearError();
 }
 
 function isHidden(): boolean {

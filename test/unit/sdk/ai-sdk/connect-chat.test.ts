@@ -4,7 +4,7 @@ import { AbstractChat, type ChatInit, type ChatState, isToolUIPart, type UIMessa
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { z } from "zod";
 import { Agent, MemorySaver, tool } from "../../../../src/mod.ts";
-import { type ChatSyncState, connectChat } from "../../../../src/sdk/ai-sdk/client/mod.ts";
+import { type ChatSyncState, type ConnectChatOptions, connectChat } from "../../../../src/sdk/ai-sdk/client/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import type { FetchHandler } from "../../../../src/server/http/cors.ts";
 import { scriptedModel, toolCall, virtualPorts } from "../../../../src/testing/mod.ts";
@@ -30,7 +30,10 @@ class Chat extends AbstractChat<UIMessage> {
   }
 }
 
-async function openPage(handler: FetchHandler, init: ChatInit<UIMessage> & { maxPollMs?: number } = {}) {
+async function openPage(
+  handler: FetchHandler,
+  init: ChatInit<UIMessage> & Pick<ConnectChatOptions, "maxPollMs" | "storage"> = {},
+) {
   const closed = new AbortController();
   onTestFinished(() => closed.abort());
   const polls: object[] = [];
@@ -251,6 +254,113 @@ describe("a post that fails", () => {
   });
 });
 
+describe("the stored outbox", () => {
+  function createBrowser(handler?: FetchHandler) {
+    const items = new Map<string, string>();
+    const storage = {
+      get length() {
+        return items.size;
+      },
+      key: (index: number) => [...items.keys()][index] ?? null,
+      getItem: (key: string) => items.get(key) ?? null,
+      setItem: (key: string, value: string) => void items.set(key, value),
+      removeItem: (key: string) => void items.delete(key),
+    };
+    const agent = Agent.builder("a")
+      .llm(scriptedModel(() => "Hello."))
+      .checkpoint(new MemorySaver())
+      .build();
+    // The users share a thread, so only their names tell them apart.
+    const serve = handler ?? chatHandler(agent, { authorize: () => ({ threadId: "shared", user: session.user }) });
+    const session = { user: "ann", refuses: "" };
+    const send: FetchHandler = async (request) =>
+      request.method === session.refuses ? new Response(null, { status: 500 }) : await serve(request);
+    const open = () => openPage(send, { storage });
+    async function openWithUnsent(text: string) {
+      const page = await open();
+      session.refuses = "POST";
+      await page.chat.sendMessage({ text }, { headers: { authorization: "token" } });
+      session.refuses = "";
+      await page.catchUp();
+      return { ...page, id: [...page.sync.outbox.keys()].at(-1)! };
+    }
+    return { items, storage, session, open, openWithUnsent };
+  }
+  const textsOf = ({ messages }: Chat) =>
+    messages.flatMap(({ parts }) => parts.flatMap((part) => ("text" in part ? part.text : [])));
+
+  test("has the posts of every tab without their headers, and each has one effect", async () => {
+    const browser = createBrowser();
+    const [one, two] = [await browser.openWithUnsent("one"), await browser.openWithUnsent("two")];
+    expect([...browser.items.values()].join()).not.toContain("token");
+    const reloaded = await browser.open();
+    expect(reloaded.transcript()).toEqual(["one", "two"]);
+    reloaded.chat.discard(two.id);
+    await Promise.all([one.chat.resend(one.id), reloaded.chat.resend(one.id)]);
+    await expect.poll(reloaded.transcript).toEqual(["one", "Hello."]);
+    await expect.poll(one.transcript).toEqual(["one", "Hello."]);
+    expect(browser.items.size).toBe(0);
+  });
+
+  test("is neither shown to another user nor sent as theirs", async () => {
+    const browser = createBrowser();
+    const page = await browser.openWithUnsent("private");
+    // The page cannot learn of the new user, so the handler has to refuse the post.
+    Object.assign(browser.session, { user: "bob", refuses: "GET" });
+    await page.chat.resend(page.id);
+    expect(page.chat.error).toMatchObject({ code: "Conflict" });
+    browser.session.refuses = "";
+    await expect.poll(() => page.chat.messages).toEqual([]);
+    expect((await browser.open()).transcript()).toEqual([]);
+    browser.session.user = "ann";
+    await expect.poll(() => textsOf(page.chat)).toEqual(["private"]);
+    await page.chat.resend(page.id);
+    expect(page.transcript()).toEqual(["private", "Hello."]);
+  });
+
+  test("is sent if authorize names the user only for posts", async () => {
+    const agent = Agent.builder("a")
+      .llm(scriptedModel(["Hello."]))
+      .checkpoint(new MemorySaver())
+      .build();
+    const authorize = ({ action }: { action: string }) => ({
+      threadId: "t",
+      ...(action === "send" && { user: "ann" }),
+    });
+    const page = await createBrowser(chatHandler(agent, { authorize })).openWithUnsent("hi");
+    await page.chat.resend(page.id);
+    expect(page.transcript()).toEqual(["hi", "Hello."]);
+  });
+
+  test("reads the format of 0.8, drops expired and damaged items, and works in memory when it is full", async () => {
+    const browser = createBrowser();
+    const { id } = await browser.openWithUnsent("hi");
+    const prefix = [...browser.items.keys()][0]!.replace(id, "");
+    const item = (id: string, savedAtMs: number) =>
+      `{"message":{"id":"${id}","role":"user","parts":[{"type":"text","text":"${id}"}]},"body":{},"savedAtMs":${savedAtMs}}`;
+    browser.items.clear();
+    browser.items.set(`${prefix}kept`, item("kept", Date.now())).set(`${prefix}old`, item("old", 0));
+    browser.items.set(`${prefix}damaged`, "{").set("theme", "dark");
+    vi.spyOn(browser.storage, "setItem").mockImplementation(() => {
+      throw new DOMException("Full", "QuotaExceededError");
+    });
+    expect(textsOf((await browser.openWithUnsent("large")).chat)).toEqual(["kept", "large"]);
+    expect([...browser.items.keys()]).toEqual([`${prefix}kept`, "theme"]);
+  });
+
+  test("asks again for a discarded decision", async () => {
+    const desk = createDesk();
+    const browser = createBrowser(desk.customer);
+    const page = await browser.open();
+    await page.chat.sendMessage({ text: "tips" });
+    browser.session.refuses = "POST";
+    for (const approved of [true, true]) await page.decide(approved);
+    await expect.poll(() => [...page.sync.outbox.values()]).toMatchObject([{ status: "unsent" }]);
+    page.chat.discard([...page.sync.outbox.keys()][0]!);
+    expect([page.requests().length, browser.items.size, desk.paid]).toEqual([2, 0, []]);
+  });
+});
+
 test("reports a failed answer, also after a reload, until it is continued", async () => {
   const llm = scriptedModel([{ content: "Hello.", errors: [new Error("secret")] }]);
   const agent = Agent.builder("a").llm(llm).checkpoint(new MemorySaver()).build();
@@ -273,7 +383,9 @@ describe("a sub-agent's progress", () => {
     // A child's progress shows once its parent is suspended, which takes `maxResidentMs`.
     const ports = virtualPorts();
     const finished = Promise.withResolvers<void>();
-    const ticking = ports.settle(finished.promise);
+    // `settle` gives up after half a second without a timer, which an import can take on a busy machine.
+    const tick = (): Promise<void> => ports.settle(finished.promise).catch(tick);
+    const ticking = tick();
     const { lead } = (await inApp({ lead: team.createLead({ runAs }), researcher: team.researcher }, undefined, ports))
       .graphs;
     onTestFinished(() => Promise.all([finished.resolve(), ticking]).then(() => {}));
