@@ -4,7 +4,7 @@
  *   node bench/lines.ts [--runs 200000] [--keys 10000] [--sample 1000] [--idle-seconds 30]
  *
  * Each size is compared with a hundredth of it. A blocked key has a holder that waits for a signal, and one run behind it. CPU time
- * includes Postgres. Set `--runs` or `--keys` to 0 to skip its rows.
+ * includes Postgres and a proxy that counts queries. Set `--runs` or `--keys` to 0 to skip its rows.
  */
 import process from "node:process";
 import { setTimeout } from "node:timers/promises";
@@ -15,6 +15,7 @@ import { type WorkflowContext, workflow } from "../src/mod.ts";
 import { startPostgres } from "../test/support/postgres.ts";
 import { retainedMemory } from "../test/support/retained-memory.ts";
 import { countStoreCalls } from "./count-store-calls.ts";
+import { MeteringProxy } from "./e2e/harness/metering-proxy.ts";
 import { cpuTimeMs } from "./e2e/harness/process-stats.ts";
 import { markdownTable, type Row } from "./e2e/harness/report.ts";
 import { runConcurrently } from "./e2e/harness/run-concurrently.ts";
@@ -47,7 +48,8 @@ const keyed = workflow({ name: "keyed", key: (job: Job) => job.key }, body);
 
 const postgres = await startPostgres();
 const postgresPid = await queryNumber(postgres.url, "SELECT split_part(pg_read_file('postmaster.pid'), chr(10), 1)");
-const store = new PostgresSaver({ url: postgres.url });
+const meter = new MeteringProxy();
+const store = new PostgresSaver({ url: await meter.intercept(postgres.url) });
 const counted = countStoreCalls(store);
 const app = createApp({ graphs: { limited, keyed }, store: counted.saver, onRunEnd: () => void ended++ });
 const rows: Row[] = [];
@@ -111,10 +113,11 @@ async function measureKeys(keys: number): Promise<void> {
 async function measureIdle(): Promise<Row> {
   await setTimeout(settleMs);
   const heapMb = (await retainedMemory()).heapUsed / 1e6;
-  const { calls, cpuMs } = await measure(() => setTimeout(idleMs));
+  const before = meter.requests;
+  const { cpuMs } = await measure(() => setTimeout(idleMs));
   return {
     "heap, MB": heapMb,
-    "store calls per idle minute": (calls * 60_000) / idleMs,
+    "queries per idle minute": ((meter.requests - before) * 60_000) / idleMs,
     "CPU ms per idle second": (cpuMs * 1_000) / idleMs,
   };
 }

@@ -113,6 +113,25 @@ it("acts on a request to replace a run, as release 0.8 stores it", async () => {
   await expect(ports.settle(run.result())).rejects.toMatchObject({ details: { reason: "replaced" } });
 });
 
+it("an idle app lists nothing more for blocked keys, and reads 25 of their heads every ten seconds", async () => {
+  const { start, ports, openStore } = createDeployment();
+  const store = openStore();
+  const job = workflow({ name: "job", key: (id: number) => `${id}` }, (_, ctx) => ctx.waitForSignal("go"));
+  const [list, get] = [vi.spyOn(store, "listDocuments"), vi.spyOn(store, "getDocument")];
+  // An app skips its scans if it knows that time is virtual.
+  const timers = { after: ports.timers.after.bind(ports.timers) };
+  const { graphs } = await start({ job }, { store, ports: { ...ports, timers } });
+  const ids = Array.from({ length: 50 }, (_, id) => id);
+  await ports.settle(Promise.all([...ids, ...ids].map((id) => graphs.job.submit(id))));
+  await ports.advance(25_000);
+  for (const spy of [list, get]) spy.mockClear();
+  await ports.advance(20_000);
+
+  expect(list.mock.calls.filter(([{ prefix }]) => prefix.startsWith("inline/"))).toEqual([]);
+  const heads = get.mock.calls.map(([key]) => key).filter((key) => key.startsWith("line/"));
+  expect([heads.length, new Set(heads).size]).toEqual([50, 50]);
+});
+
 describe("a replica outside a run's regions", () => {
   async function deploy(options: JobOptions<string>) {
     const { start, ports, openStore } = createDeployment("eu-west-1");

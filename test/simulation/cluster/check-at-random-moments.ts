@@ -1,4 +1,5 @@
 import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
 import { generator } from "../../support/seed.ts";
@@ -16,7 +17,7 @@ export function checkAtRandomMoments(
   const random = generator(seed);
   const { ports } = new SimProcess(sim, "check");
   const store = world.open();
-  const saver = overrideMethods(store, {
+  const saver = overrideMethods<Saver>(store, {
     get: (...args) => sim.sleep(random() * meanPauseMs).then(() => store.get(...args)),
   });
   const check = async () => {

@@ -30,6 +30,8 @@ export interface LineHead {
   readonly limit: number;
   /** Their submitted IDs, oldest first. */
   readonly holders: readonly string[];
+  /** Set on a key's line, in which no run can start while another holds the permit. */
+  readonly isKey?: true | undefined;
   /** Set while a key's holder may not be stored yet. */
   readonly reservedUntilMs?: number | undefined;
   readonly rotation?: Rotation | undefined;

@@ -10,7 +10,9 @@ import {
   decodeHead,
   deleteLineDocument,
   encodeHead,
+  groupOf,
   headKey,
+  keyGroup,
   type LineEntry,
   type LineHead,
 } from "./line-documents.ts";
@@ -121,7 +123,7 @@ export class Line {
     const holders = new Set(head.holders);
     const active = await this.#removeEnded(holders, head, requests);
     const freed = head.holders.length - holders.size;
-    let { limit } = head;
+    let { limit, isKey } = head;
     let reservedUntilMs = freed > 0 ? undefined : head.reservedUntilMs;
     let mustWrite = freed > 0;
     const hasRoom = (entry: LineEntry) =>
@@ -130,6 +132,7 @@ export class Line {
     const take = (entry: LineEntry) => {
       holders.add(entry.id);
       [limit, mustWrite] = [entry.limit, true];
+      isKey = groupOf(entry.key) === keyGroup || undefined;
     };
 
     const highestLimit = requests.reduce((most, { arrival }) => Math.max(most, arrival?.limit ?? 0), limit);
@@ -154,7 +157,7 @@ export class Line {
     }
 
     if (mustWrite && holders.size > 0) {
-      const next = { limit, holders: [...holders], reservedUntilMs, rotation: picker.rotation };
+      const next = { limit, holders: [...holders], isKey, reservedUntilMs, rotation: picker.rotation };
       const write = encodeHead(this.id, next, stored?.version ?? null, ports.ids);
       await writeDocument(saver, write);
       this.#known = { stored: write, head: next };

@@ -163,18 +163,20 @@ export class LineSweeper {
 
   async #scan(store: DocumentStore): Promise<void> {
     const after = this.#scanAfter.get(store);
-    const query = { prefix: headPrefix, limit: headsPerScan, strict: false, ...(after && { after }) };
-    const heads = await store.listDocuments(query);
-    this.#scanAfter.set(store, heads[headsPerScan - 1]?.key);
+    const query = { prefix: headPrefix, limit: headsPerScan + 1, strict: false, ...(after && { after }) };
+    const page = await store.listDocuments(query);
+    const heads = page.slice(0, headsPerScan);
+    this.#scanAfter.set(store, page.length > heads.length ? heads.at(-1)!.key : undefined);
     this.#hasSeenLines ||= heads.length > 0;
     const inspect = async (head: StoredDocument) => {
-      const { holders } = decodeHead(head);
+      const { holders, isKey } = decodeHead(head);
       const pages = Math.ceil(holders.length / holdersPerScan);
       const from = (Math.floor(this.#nextScanMs / scanIntervalMs) % pages) * holdersPerScan;
       const suspects = holders.slice(from, from + holdersPerScan);
       const line = documentName(head.key);
       if (await this.#isForeign(store, { line, holders: suspects })) return;
-      await new Line(line, this.#options).advance({ suspects, looksAtEntries: true });
+      // Stores batch the other reads of a scan, but each listing of entries is a query of its own.
+      await new Line(line, this.#options).advance({ suspects, looksAtEntries: !isKey });
     };
     await Promise.all(heads.map((head) => this.#logFailure(inspect(head))));
   }
