@@ -3,11 +3,11 @@ import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
 import { BudgetReporter } from "./test/support/budget-reporter.ts";
 import { longRun } from "./test/support/long-run.ts";
-import { isInCurrentTier, mocksModules, needsOwnProcess } from "./test/support/tier.ts";
+import { isInCurrentTier, needsOwnProcess, needsVitestLoader } from "./test/support/tier.ts";
 
 const files = globSync(["test/**/*.test.ts", "examples/*/test/**/*.test.ts"], { cwd: import.meta.dirname });
 const projects = Object.groupBy(files.filter(isInCurrentTier), projectOf);
-const { e2e = [], isolated = [], mocking = [], shared = [] } = projects;
+const { e2e = [], isolated = [], loader = [], shared = [] } = projects;
 
 /**
  * Node loads the package and its earlier releases itself, from its compile cache. Vitest's loader would transform a thousand
@@ -45,17 +45,17 @@ export default defineConfig({
     projects: [
       { extends: true, test: { name: "e2e", include: e2e, ...nativeSources } },
       { extends: true, test: { name: "isolated", include: isolated, isolate: true, ...nativeSources } },
-      { extends: true, test: { name: "mocking", include: mocking, isolate: true } },
+      { extends: true, test: { name: "loader", include: loader, isolate: true } },
       { extends: true, test: { name: "shared", include: shared, ...nativeSources } },
     ],
   },
 });
 
-function projectOf(file: string): "e2e" | "isolated" | "mocking" | "shared" {
-  if (mocksModules(file)) return "mocking";
+function projectOf(file: string): "e2e" | "isolated" | "loader" | "shared" {
+  if (needsVitestLoader(file)) return "loader";
   // Examples are applications, which keep state in their modules.
   if (needsOwnProcess(file) || file.startsWith("examples/")) return "isolated";
-  return file.startsWith("test/e2e/") ? "e2e" : "shared";
+  return /^test\/(e2e|integration\/(data|scenarios))\//.test(file) ? "e2e" : "shared";
 }
 
 function sourcePattern(): RegExp {

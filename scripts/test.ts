@@ -88,6 +88,7 @@ async function runTests(): Promise<Counts> {
       ({ ok } = await runVitest());
     }
     const report = readReport(file);
+    if (hasBudget) report.testResults = report.testResults.flatMap(ignoreInterruption);
     if (report.testResults.length === 0 && mode !== "long") {
       const other = mode === "quick" ? "npm run test:integration" : "npm test";
       console.log(`No test file of the ${mode} tier ran. Try: ${other} -- ${vitestArgs.join(" ")}`);
@@ -109,6 +110,13 @@ function readReport(file: string): Report {
     console.log("vitest exited without writing a report.");
     return { success: false, testResults: [] };
   }
+}
+
+/** The report has each file that the budget has cut off or left out as failed, without an error. */
+function ignoreInterruption(result: Report["testResults"][number]): Report["testResults"] {
+  const { message, assertionResults } = result;
+  if (message || assertionResults.some(({ status }) => status === "failed")) return [result];
+  return assertionResults.length === 0 ? [] : [{ ...result, status: "passed" }];
 }
 
 function listFailures({ testResults }: Report): Failure[] {

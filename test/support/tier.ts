@@ -49,7 +49,8 @@ export function needsOwnProcess(file: string): boolean {
   return /^\/\/ @isolate \S/m.test(readFileSync(join(root, file), "utf8"));
 }
 
-/** Only vitest's own loader can replace, reload or track a module, so it loads the sources for such a file. */
-export function mocksModules(file: string): boolean {
-  return /\bvi\.(mock|doMock|resetModules|dynamicImportSettled)\(/.test(readFileSync(join(root, file), "utf8"));
+/** Returns whether a file replaces, reloads or tracks modules, or has a line `// @vitest-loader REASON`. */
+export function needsVitestLoader(file: string): boolean {
+  const pattern = /\bvi\.(mock|doMock|resetModules|dynamicImportSettled)\(|^\/\/ @vitest-loader \S/m;
+  return pattern.test(readFileSync(join(root, file), "utf8"));
 }

@@ -1,3 +1,4 @@
+// @vitest-loader It gets a second copy of the package from Node's loader.
 /** A globally installed worker runs graphs that import the project's own copy of the package. */
 import { expect, test } from "vitest";
 import { messagesReducer } from "../../../src/engine/graph/state/messages-channel.ts";

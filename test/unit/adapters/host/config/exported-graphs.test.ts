@@ -1,3 +1,4 @@
+// @vitest-loader It gets a second copy of the package from Node's loader.
 import { createRequire } from "node:module";
 import { expect, test } from "vitest";
 import { createApp } from "../../../../../adapters/app/mod.ts";
