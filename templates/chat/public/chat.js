@@ -1,5 +1,5 @@
 // Draws the chat, and passes the user's actions to its client.
-import { connectChat } from "./agentmatic-client.js";
+import { connectChat } from "agentmatic/ai-sdk/client";
 import { describeFailure, describeStatus, describeTool, loadFailureText } from "./describe.js";
 import { listRows } from "./list-rows.js";
 import { PlainChat } from "./plain-chat.js";
@@ -87,6 +87,13 @@ async function stop() {
   render();
 }
 
+async function connect() {
+  const options = { id: openChatId(), api: "api/chat", pollMs: 1000, maxPollMs: 60_000, onSyncState, onChange: render };
+  chat = await connectChat(PlainChat, options);
+  for (const button of document.querySelectorAll("button")) button.disabled = false;
+  render();
+}
+
 function onSyncState(state) {
   sync = state;
   render();
@@ -103,11 +110,6 @@ $("#new-chat").onclick = () => location.assign(location.pathname);
 void fetch($("a").href).then(({ ok }) => $("a").toggleAttribute("hidden", !ok));
 ignoreDoubleClicks();
 followEnd($("main"));
-
-const options = { id: openChatId(), api: "api/chat", pollMs: 1000, maxPollMs: 60_000, onSyncState, onChange: render };
-chat = await loadWithRetries(
-  () => connectChat(PlainChat, options),
-  (retry) => $("main").replaceChildren(drawProblem(loadFailureText, drawButton("Try again", "", retry))),
+void loadWithRetries(connect, (retry) =>
+  $("main").replaceChildren(drawProblem(loadFailureText, drawButton("Try again", "", retry))),
 );
-for (const button of document.querySelectorAll("button")) button.disabled = false;
-render();

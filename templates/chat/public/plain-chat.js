@@ -58,7 +58,7 @@ export class PlainChat {
   }
 
   /** This only disconnects. `connectChat` makes it cancel the answer on the server first. */
-  async stop() {
+  stop() {
     for (const response of this.#responses) response.abort();
   }
 
