@@ -14,6 +14,7 @@ import {
 import { loadProgress, readProgress } from "../../../src/storage/checkpoint/format/stored-progress.ts";
 import { collect } from "../../support/collect.ts";
 import { inApp } from "../../support/in-app.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
 
 const config = { threadId: "t", streamMode: "custom" } as const;
 const resume = new Command({ resume: true });
@@ -133,6 +134,26 @@ describe("ctx.progress", () => {
     const marks = [["task", [2, 1]]];
     expect(readProgress([write], "r")).toEqual({ value: { at: new Date(0) }, position: [1, 3], chainId: "r", marks });
     expect(readProgress([write], "another chain")).toBeUndefined();
+  });
+
+  it("reaches a watcher that joins after a wake run has reported it", async () => {
+    const [reported, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+    const job = workflow("job", async (_: number, ctx) => {
+      await pauseBriefly(ctx);
+      await ctx.task("work", () => {
+        ctx.progress("halfway");
+        reported.resolve();
+        return released.promise;
+      });
+    });
+    const run = await (await inApp({ job })).graphs.job.submit(0);
+    await reported.promise;
+    let last: unknown;
+    for await (const { progress, status } of run.watch()) {
+      if (progress === "halfway") released.resolve();
+      last = status;
+    }
+    expect(last).toBe("succeeded");
   });
 
   it("streams without a store", async () => {
