@@ -19,6 +19,7 @@ import { addReleasePermit } from "./release-permit.ts";
 import { addRetry } from "./retry-runs.ts";
 import { addRunSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
+import { addStats } from "./run-stats.ts";
 import { addLogs } from "./show-log.ts";
 import { addShow } from "./show-run.ts";
 import { addStoreFlags } from "./store-connection.ts";
@@ -88,6 +89,7 @@ export function defineRuns(runs: Command): void {
       });
     });
 
+  addStats(runs);
   addShow(runs);
   addLogs(runs);
 

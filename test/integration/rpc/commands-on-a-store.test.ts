@@ -211,3 +211,20 @@ test("logErrors logs the message and stack of a run without a residency rule", a
     stack: expect.stringContaining("commands-on-a-store"),
   });
 });
+
+test("runs stats counts and groups failures, except for a caller outside their region", async () => {
+  const { start, cli } = createProject(eu);
+  const app = await start();
+  await reach(await app.graphs.ship.submit("in"), "failed");
+
+  const { output } = await cli("runs stats --graph ship --since 1h --app", { AGENTMATIC_REGION: eu.region });
+
+  expect(output).toMatch(/^ship +0 +1 +0/m);
+  expect(output).toMatch(/^[0-9a-f]{16} +1 .* ship it +private-error/m);
+  const readIn = (readerRegion: string) => app.runs.getStats({ graph: "ship", readerRegion });
+  expect(await readIn("eu-north-1")).toMatchObject({
+    workflows: [{ counts: { failed: 1 } }],
+    failures: [{ count: 1 }],
+  });
+  expect(await readIn("us-east-1")).toMatchObject({ workflows: [], failures: [] });
+}, 60_000);
