@@ -9,6 +9,7 @@ import { setProcessTitle } from "../adapters/host/processes/runtime-arguments.ts
 import { AgentmaticError, errorValue } from "../src/errors.ts";
 import { packageVersion } from "../src/util/package-version.ts";
 import { handleClosedPipes } from "./closed-pipes.ts";
+import { explainMissingStore } from "./settings/explain-missing-store.ts";
 import { makeProgram } from "./commands/program.ts";
 
 const { dirname, filename } = import.meta;
@@ -35,7 +36,8 @@ async function main(): Promise<void> {
   });
   try {
     await program.parseAsync();
-  } catch (thrown) {
+  } catch (caught) {
+    const thrown = explainMissingStore(caught);
     if (program.opts().json && AgentmaticError.is(thrown))
       process.stdout.write(`${escapeControls(JSON.stringify({ error: errorValue(thrown) }))}\n`);
     process.exitCode = exitCodeOf(thrown);

@@ -12,7 +12,7 @@ import { withConfiguredStore } from "../settings/configured-store.ts";
 import { checkInStoreZone } from "../settings/machine-location.ts";
 import { formatCount } from "./format-count.ts";
 import { formatTable, outputFor } from "./output.ts";
-import { storeOption } from "./store-option.ts";
+import { appOption, storeOption } from "./store-option.ts";
 
 interface Options {
   readonly store?: string;
@@ -23,6 +23,7 @@ export function defineKeys(keys: Command): void {
     .command("status")
     .description("count what each key protects; exits with 1 if a key is missing")
     .option(...storeOption)
+    .option(...appOption)
     .action(async (options: Options, command: Command) => {
       const usage = await withStoreInZone(options, (store) => countKeyUsage(store));
       outputFor(command).print({ keys: usage }, () => [formatUsage(usage), ...usage.flatMap(adviceFor)].join("\n"));
@@ -33,6 +34,7 @@ export function defineKeys(keys: Command): void {
     .command("rewrap")
     .description("encrypt the documents that outlive threads with the current key; exits with 1 if some are unreadable")
     .option(...storeOption)
+    .option(...appOption)
     .action(async (options: Options, command: Command) => {
       const result = await withStoreInZone(options, async (store) => {
         const ports = withStoreClock(systemPorts, store);

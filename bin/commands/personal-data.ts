@@ -10,6 +10,7 @@ import type { DataSubject } from "../../src/run/data-subject.ts";
 import { omitUndefined } from "../../src/server/http/request-body.ts";
 import { type Erased, erase } from "../../src/storage/retention/erasure/erasure.ts";
 import { exportPersonalData, onlyInTenantsError } from "../../src/storage/retention/personal-export/personal-export.ts";
+import { appOption, storeOption } from "./store-option.ts";
 import { withConfiguredStore } from "../settings/configured-store.ts";
 import { formatCount } from "./format-count.ts";
 import { outputFor } from "./output.ts";
@@ -60,7 +61,8 @@ function addSubjectOptions(command: Command): Command {
       new Option("--user <name>", "the person, including every thread on which they had a run").conflicts("subject"),
     )
     .option("--subject <name>", "like --user, and also match records that have this name as their caller")
-    .option("--store <url>", "store URL (default: the same as for agentmatic-worker)");
+    .option(...storeOption)
+    .option(...appOption);
 }
 
 function subjectOf({ tenant, user, subject: caller }: Options): DataSubject {

@@ -21,7 +21,7 @@ import { timeOption } from "../settings/option-parsers.ts";
 import { addAllowList } from "./allow-list.ts";
 import { formatCount } from "./format-count.ts";
 import { formatTable, outputFor } from "./output.ts";
-import { storeOption } from "./store-option.ts";
+import { appOption, storeOption } from "./store-option.ts";
 
 interface Options {
   readonly store?: string;
@@ -38,6 +38,7 @@ export function defineResidency(residency: Command): void {
     .description("permanently set the region of a store that was set up without one")
     .option("--yes", "confirm that every process using the store is stopped")
     .option(...storeOption)
+    .option(...appOption)
     .action(async (name: string, options: Options & { readonly yes?: boolean }, command: Command) => {
       const region = parseRegion(name);
       const unknown = new Zones(zonesFrom(environment())).explainUnknown(region);
@@ -56,6 +57,7 @@ export function defineResidency(residency: Command): void {
     .command("show <run>")
     .description("show and verify a run's residency record")
     .option(...storeOption)
+    .option(...appOption)
     .action(async (runId: string, options: Options, command: Command) => {
       await withStoreAndAuditKey(options, async (store, key) => {
         const finding = await auditRun(store, runId, key);
@@ -76,6 +78,7 @@ export function defineResidency(residency: Command): void {
     .addOption(timeOption("--before <time>", "select records last written before this date or age, such as 400d"))
     .option("--rules", "delete the rules of all threads that are gone; a thread that reuses an ID then has no rule")
     .option(...storeOption)
+    .option(...appOption)
     .action(async ({ before, rules: forgetsRules, ...options }: ForgetOptions, command: Command) => {
       if (before === undefined && !forgetsRules) throw invalid("--before", "is required, unless you pass --rules");
       await withStoreAndAuditKey(options, async (store) => {
@@ -95,6 +98,7 @@ export function defineAudit(audit: Command): void {
       timeOption("--since <time>", "select runs accepted since this date or age, such as 7d").makeOptionMandatory(),
     )
     .option(...storeOption)
+    .option(...appOption)
     .action(async ({ since, ...options }: Options & { readonly since: number }, command: Command) => {
       await withStoreAndAuditKey(options, async (store, key) => {
         const output = outputFor(command);

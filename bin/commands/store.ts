@@ -47,6 +47,8 @@ async function copy(options: { readonly from: string; readonly to: string }, com
       "FailedPrecondition",
       "The source is in use. Stop every process that uses it, and copy again.",
     );
+  // A mistyped source must fail before the target is created.
+  await from.identity();
   await checkInStoreZone(from);
   await to.setup();
   let nextNoteMs = 0;

@@ -14,6 +14,7 @@ import { findConfigFile, findDefaultModule, flagError, loadGraphs } from "../loa
 /** The value of --store, or a store that the command has chosen itself. */
 interface StoreChoice {
   readonly store?: Saver | string | undefined;
+  readonly app?: boolean | undefined;
   /** Set by a command that checks the store's identity itself. */
   readonly skipsProbe?: boolean;
 }
@@ -59,6 +60,8 @@ export async function storeSetting(flags: StoreChoice, env: Env, folder: string)
 }
 
 export async function findStore(flags: StoreChoice, env: Env, folder: string): Promise<Saver | string | undefined> {
+  if (flags.app && flags.store) throw flagError("--app", "cannot be combined with --store");
+  if (flags.app) return (await findAppStore(env, folder)).store;
   const config = findConfigFile(folder);
   const configured = config === undefined ? undefined : storeOf(await loadGraphs(config, folder));
   const warn = (message: string) => process.stderr.write(`warning: ${message}\n`);

@@ -42,3 +42,15 @@ function offsetMs(atMs: number, timeZone: string): number {
   const [, sign = "+", hours = 0, minutes = 0] = /GMT([+-])(\d\d):(\d\d)/.exec(formatted) ?? [];
   return (sign === "-" ? -1 : 1) * (Number(hours) * 60 + Number(minutes)) * 60_000;
 }
+
+const unitMs: Readonly<Record<string, number>> = { s: 1_000, m: 60_000, h: 3_600_000, d: 86_400_000 };
+
+/** Parses an ISO date, or an age such as `2h`. Throws `InvalidArgument` that names the flag. */
+export function parseTimeOrAge(flag: string, text: string | undefined): number | undefined {
+  if (text === undefined) return undefined;
+  const [, count, unit] = /^(\d+)([smhd])$/.exec(text) ?? [];
+  if (unit) return Math.max(0, Date.now() - Number(count) * unitMs[unit]!);
+  const atMs = parseTime(text);
+  if (atMs !== undefined && atMs >= 0) return atMs;
+  throw invalid(flag, `"${text}" is neither an ISO date such as 2027-01-31 nor an age such as 30m, 2h or 7d`);
+}

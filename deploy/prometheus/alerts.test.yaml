@@ -94,6 +94,25 @@ tests:
         eval_time: 20m
         exp_samples: [{ labels: '{alertname="AgentmaticRunsFail"}', value: 1 }]
 
+  # A busy job does not hide one that always fails, or one whose backlog is old.
+  - interval: 1m
+    input_series:
+      - { series: 'agentmatic_info{instance="a"}', values: "1x30" }
+      - { series: 'agentmatic_runs_total{graph="mail",status="succeeded"}', values: "0+999x30" }
+      - { series: 'agentmatic_runs_total{graph="mail",status="failed"}', values: "0+1x30" }
+      - { series: 'agentmatic_runs_total{graph="billing",status="succeeded"}', values: "0x30" }
+      - { series: 'agentmatic_runs_total{graph="billing",status="failed"}', values: "0x11 1x19" }
+      - { series: 'agentmatic_runs_total{graph="report",status="failed"}', values: "_x11 1x19" }
+      - { series: 'agentmatic_backlog_age_seconds{graph="mail"}', values: "20x30" }
+      - { series: 'agentmatic_backlog_age_seconds{graph="export"}', values: "3000+60x30" }
+    promql_expr_test:
+      - expr: count by (alertname, graph) (ALERTS{alertstate="firing"})
+        eval_time: 19m
+        exp_samples:
+          - { labels: '{alertname="AgentmaticRunsFail",graph="billing"}', value: 1 }
+          - { labels: '{alertname="AgentmaticRunsFail",graph="report"}', value: 1 }
+          - { labels: '{alertname="AgentmaticBacklogOld",graph="export"}', value: 1 }
+
   - interval: 1m
     input_series:
       - { series: 'agentmatic_info{instance="a"}', values: "1x30" }

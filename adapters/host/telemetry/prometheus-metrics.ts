@@ -12,6 +12,8 @@ import type { Labels, Metrics } from "../../../src/run/telemetry/metrics/metrics
 
 /** Cardinality limit per metric. Further series are merged into one overflow series. */
 export const maxSeries = 200;
+/** The limit for metrics by graph, whose names come only from the code. */
+const maxGraphSeries = 10_000;
 
 class PullReader extends MetricReader {
   protected override async onShutdown(): Promise<void> {}
@@ -24,7 +26,10 @@ export function prometheusMetrics(
   resource: Resource = defaultResource(),
 ): { metrics: Metrics; render(): Promise<string> } {
   const reader = new PullReader({ cardinalitySelector: () => maxSeries });
-  const meter = new MeterProvider({ readers: [reader, ...extraReaders], resource }).getMeter(scopeName);
+  const views = Object.entries(metricDefinitions)
+    .filter(([, { labels }]) => labels.includes("graph"))
+    .map(([name]) => ({ instrumentName: name.replace(/_total$/, ""), aggregationCardinalityLimit: maxGraphSeries }));
+  const meter = new MeterProvider({ readers: [reader, ...extraReaders], resource, views }).getMeter(scopeName);
   const instruments = new Map<MetricName, Counter | Gauge | Histogram>();
   for (const [name, { kind, help, buckets }] of Object.entries(metricDefinitions)) {
     const options = { description: help, ...(buckets ? { advice: { explicitBucketBoundaries: [...buckets] } } : {}) };

@@ -7,7 +7,7 @@ import { versionsJson } from "../../../src/storage/checkpoint/deltas/channel-com
 import { type BulkAccess, pageSize, type StoreRows } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import { openDatabase, type SqlValue } from "../connection/driver.ts";
-import { isBusy } from "../connection/errors.ts";
+import { isBusy, toSaverError } from "../connection/errors.ts";
 import { indexRun } from "./search.ts";
 import { findThread, headOf } from "./thread-row.ts";
 
@@ -22,7 +22,7 @@ export function createBulkAccess(path: string, read: Transact, write: Transact):
         for (const row of rows) insertRow(session, row);
       });
   return {
-    isInUse: () => isOpenElsewhere(path),
+    isInUse: () => isOpenElsewhere(path).catch((thrown: unknown) => Promise.reject(toSaverError(path, thrown))),
     revision: async () => String(await scalar("PRAGMA data_version")),
     count: async (table) =>
       (await scalar(`SELECT count(*) FROM agentmatic_${table}`)) +

@@ -91,7 +91,7 @@ function toCell(label: string): string {
   return label.charAt(0).toLowerCase() + label.slice(1);
 }
 
-function shorten(text: string, maxChars: number): string {
+export function shorten(text: string, maxChars: number): string {
   return text.length > maxChars ? `${text.slice(0, maxChars)}…` : text;
 }
 

@@ -1,4 +1,4 @@
-/** `agentmatic runs move` and `runs cancel`: for one run, or for all that are stranded on a version that no worker serves. */
+/** `agentmatic runs move` and `runs cancel`: for one run, or for all that are stranded on a version that no worker serves. `cancel` also takes filters. */
 
 import process from "node:process";
 import type { Command } from "commander";
@@ -7,15 +7,16 @@ import { moveRun } from "../../../src/run/api/move-run-to-version.ts";
 import type { RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { servesVersion } from "../../../src/run/versions/graph-version.ts";
 import { formatTable } from "../output.ts";
+import { addRunFilters, hasRunFilter, parseRunFilters, type RunFilterFlags } from "./filter-flags.ts";
+import { type ConfirmFlags, repairGroup } from "./repair-group.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
 import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 
-interface Options {
+interface Options extends RunFilterFlags, ConfirmFlags {
   readonly stranded?: boolean;
-  readonly graph?: string;
+  readonly children?: boolean;
   readonly from?: string;
   readonly to?: string;
-  readonly dryRun?: boolean;
 }
 
 type Action = (client: RunsApi, runId: string, options: Options) => Promise<RunView>;
@@ -26,26 +27,39 @@ interface Result {
 }
 
 export function addMoveAndCancel(runs: Command): void {
-  const cancel = addStoreFlags(runs.command("cancel [run]")).description("cancel a run, or all stranded runs");
+  const cancel = addRunFilters(addStoreFlags(runs.command("cancel [run]")), [
+    "queued",
+    "running",
+    "interrupted",
+    "failed",
+  ])
+    .description("cancel a run, all unfinished runs that match the filters, or all stranded runs")
+    .option("--children", "also select child runs, unless their parent is selected")
+    .option("--yes", "with filters: cancel the runs without asking");
   addAction(cancel, (client, runId) => client.cancel(runId));
 
-  const move = runs
-    .command("move [run]")
+  const move = addStoreFlags(runs.command("move [run]"))
     .description("continue a queued run, or all stranded runs, on another version of the graph")
-    .option("--to <version>", "the version to move to (default: the newest that workers serve)");
+    .option("--to <version>", "the version to move to (default: the newest that workers serve)")
+    .option("--graph <name>", "with --stranded: select only runs of this graph");
   addAction(move, (client, runId, { to }) => moveRun(client, runId, to === undefined ? {} : { version: to }));
 }
 
 function addAction(command: Command, action: Action): void {
   command
     .option("--stranded", "select all runs whose version no worker serves and that cannot move automatically")
-    .option("--graph <name>", "with --stranded: select only runs of this graph")
     .option("--from <version>", "with --stranded: select only runs of this version")
-    .option("--dry-run", "with --stranded: list the runs without changing them")
+    .option("--dry-run", "list the selected runs without changing them")
     .action(async (runId: string | undefined, options: Options) => {
+      const isMove = command.name() === "move";
+      if (!isMove && runId === undefined && !options.stranded && hasRunFilter(options))
+        return await cancelGroup(command, options);
       checkSelection(runId, options);
-      if (options.stranded && storeFlagOf(command))
-        throw invalid("--stranded", "needs a server, which knows the versions that workers serve");
+      if ((isMove || options.stranded) && storeFlagOf(command)) {
+        const text =
+          "needs the versions that workers serve, which a store does not have. Pass the URL of the app's handler as --server";
+        throw invalid(isMove ? "runs move" : "--stranded", text);
+      }
       await withRunsClient(command, async (client, output) => {
         if (runId !== undefined) {
           const run = await action(client, runId, options);
@@ -62,11 +76,17 @@ function addAction(command: Command, action: Action): void {
     });
 }
 
-function checkSelection(runId: string | undefined, { stranded, graph, from, dryRun }: Options): void {
-  if (runId === undefined && !stranded) throw invalid("run", "is required unless --stranded is given");
-  if (runId !== undefined && (stranded ?? graph ?? from ?? dryRun) !== undefined) {
-    throw invalid("run", "cannot be combined with --stranded, --graph, --from or --dry-run");
-  }
+function cancelGroup(command: Command, options: Options): Promise<void> {
+  if (options.from !== undefined) throw invalid("--from", "requires --stranded");
+  const where = { ...parseRunFilters(options), excludeChildren: !options.children };
+  return withRunsClient(command, (client, output) => repairGroup(client, output, { action: "cancel", where }, options));
+}
+
+function checkSelection(runId: string | undefined, { stranded, graph, from, dryRun, ...others }: Options): void {
+  if (runId === undefined && !stranded) throw invalid("run", "is required unless --stranded or a filter selects runs");
+  if (runId !== undefined && ((stranded ?? graph ?? from ?? dryRun) !== undefined || hasRunFilter(others)))
+    throw invalid("run", "cannot be combined with --stranded, --from, --dry-run or filters");
+  if (hasRunFilter(others)) throw invalid("--stranded", "takes only the filters --graph and --from");
 }
 
 /** A run that fails does not stop the others. */

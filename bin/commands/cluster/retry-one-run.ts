@@ -1,6 +1,4 @@
 /** `agentmatic runs retry RUN`: retries one run, plainly or from a task, and asks before it discards finished work. */
-import process from "node:process";
-import { createInterface } from "node:readline/promises";
 import { START } from "../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError, invalid } from "../../../src/errors.ts";
 import { describeRetryPreview } from "../../../src/run/api/describe-retry-preview.ts";
@@ -8,6 +6,7 @@ import type { RetryFrom, RetryOptions, RetryPreview } from "../../../src/run/api
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { refuseRetry } from "../../../src/run/errors/retry-refusals.ts";
 import { type Output, quoteArgument } from "../output.ts";
+import { ask, askToConfirm, canAsk } from "./ask.ts";
 import { parseJson } from "./json-arguments.ts";
 
 export interface OneRunFlags extends Pick<RetryOptions, "siblings" | "confirm" | "afterCleanup"> {
@@ -49,7 +48,7 @@ export async function retryOneRun(
 }
 
 /** Returns undefined if the server is too old, if the caller may not see the run's content, or if the retry will be refused anyway. */
-export async function previewPlainRetry(runs: Required<RunsApi>, runId: string): Promise<RetryPreview | undefined> {
+async function previewPlainRetry(runs: Required<RunsApi>, runId: string): Promise<RetryPreview | undefined> {
   try {
     return await runs.previewRetry(runId);
   } catch (thrown) {
@@ -87,11 +86,10 @@ async function decide(
   options: RetryOptions,
   isConfirmed: boolean,
 ): Promise<RetryOptions> {
-  const canAsk = process.stdin.isTTY === true && process.stderr.isTTY === true && !output.isJson;
   const preview = await runs.previewRetry(runId, options);
   output.note(describeRetryPreview(preview).join("\n"));
   if (preview.siblingCount > 0 && !options.siblings) {
-    const siblings = canAsk ? await ask("Keep the results of those calls, or rerun them? [keep/rerun]") : "";
+    const siblings = await ask(output, "Keep the results of those calls, or rerun them? [keep/rerun]");
     if (siblings !== "keep" && siblings !== "rerun")
       throw refuseRetry(
         "needs-siblings",
@@ -100,18 +98,9 @@ async function decide(
     return await decide(runs, output, runId, { ...options, siblings }, isConfirmed);
   }
   const losesWork = preview.discarded.some(({ status }) => status === "finished");
-  if (!isConfirmed && (preview.needsConfirm || (canAsk && losesWork))) {
-    const answer = canAsk ? await ask("Discard this and retry? [y/N]") : "";
-    if (answer !== "y" && answer !== "yes")
+  if (!isConfirmed && (preview.needsConfirm || (canAsk(output) && losesWork))) {
+    if (!(await askToConfirm(output, "Discard this and retry?")))
       throw refuseRetry("needs-confirm", `it was not confirmed. Add --yes, or --confirm ${preview.confirm}`);
   }
   return { ...options, confirm: preview.confirm };
-}
-
-/** Returns "" if the input ends first. */
-async function ask(question: string): Promise<string> {
-  const terminal = createInterface({ input: process.stdin, output: process.stderr });
-  const answer = await terminal.question(`${question} `).catch(() => "");
-  terminal.close();
-  return answer.trim().toLowerCase();
 }

@@ -5,6 +5,8 @@ import { AgentmaticError } from "../../../src/errors.ts";
 import { type ListTasksRequest, maxTasksPerPage } from "../../../src/run/api/run-tasks-api.ts";
 import type { RunResult, RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
+import type { Timeline, TimelineSpan } from "../../../src/run/api/timeline-and-graph-api.ts";
+import { formatCalls, formatChildren } from "./format-calls.ts";
 import { formatPresent, formatRun } from "./format-run.ts";
 import { formatTimeline } from "./format-timeline.ts";
 import { withRunsClient } from "./server-connection.ts";
@@ -12,12 +14,22 @@ import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 
 type ShowFlags = Pick<ListTasksRequest, "after" | "limit" | "latest">;
 
+/** The largest page of `listChildren`. */
+const maxChildren = 200;
+const maxTimelinePages = 20;
+
 export function addShow(runs: Command): void {
   addStoreFlags(runs.command("show <run>"))
-    .description("show what a run is waiting for, or its error or output, and its timeline")
+    .description("show what a run is waiting for, or its error or output, and its tasks, children and model calls")
     .option("--latest", "start with the end of the timeline")
     .option("--after <cursor>", "continue an earlier timeline")
-    .addOption(integerOption("--limit <n>", "maximum number of tasks and waits", maxTasksPerPage).default(50))
+    .addOption(
+      integerOption(
+        "--limit <n>",
+        "maximum number of tasks and waits, of children and of calls",
+        maxTasksPerPage,
+      ).default(50),
+    )
     .action(async (runId: string, { after, limit, latest: fromEnd }: ShowFlags, command: Command) => {
       await withRunsClient(command, async (client, output) => {
         const run = await client.get(runId);
@@ -27,20 +39,27 @@ export function addShow(runs: Command): void {
         const { waits = [], ...tasks } = page ?? { tasks: [], running: [] };
         const hasTasks = tasks.tasks.length > 0 || tasks.input !== undefined || tasks.next !== undefined;
         const waitsFor = run.waiting?.message;
+        const family = await ifReadable(client.listChildren({ runId, limit: Math.min(limit!, maxChildren) }));
+        const timeline = await ifReadable(readTimeline(client, runId));
+        const allCalls = timeline?.calls ?? [];
+        const calls = fromEnd ? allCalls.slice(-limit!) : allCalls.slice(0, limit);
         const shown = {
           ...run,
+          ...(family && family.counts.total > 0 && { children: family.children, childCounts: family.counts }),
+          ...(calls.length > 0 && { calls }),
           ...(waitsFor && { waitsFor }),
           ...(hasTasks && tasks),
           ...(waits.length > 0 && { waits }),
         };
         if (output.isJson) return output.print(shown, () => "");
         const result = await ifReadable(readResult(client, run));
-        const timeline = await ifReadable(client.getTimeline({ runId }));
         const handoffs = timeline?.segments.length ? timeline.segments.flatMap(({ history }) => history) : run.history;
         const blocks = [
           formatPresent(run, result, storeFlagOf(command)),
           formatRun(run),
           ...formatTimeline({ ...tasks, waits }, handoffs, { isContinued: after !== undefined, fromEnd }),
+          ...(family?.children.length && after === undefined ? [formatChildren(family)] : []),
+          ...(calls.length > 0 && after === undefined ? [formatCalls(calls, allCalls.length)] : []),
         ];
         output.print(shown, () => blocks.join("\n\n"));
         if (!page)
@@ -49,6 +68,19 @@ export function addShow(runs: Command): void {
           );
       });
     });
+}
+
+/** Returns the first page's segments, and the model and tool calls of all pages up to a limit. */
+async function readTimeline(
+  client: Required<RunsApi>,
+  runId: string,
+): Promise<Pick<Timeline, "segments"> & { readonly calls: TimelineSpan[] }> {
+  const pages = [await client.getTimeline({ runId })];
+  while (pages.at(-1)!.progress === "more" && pages.length < maxTimelinePages)
+    pages.push(await client.getTimeline({ runId, after: pages.at(-1)!.cursor }));
+  const spans = pages.flatMap(({ steps }) => steps.flatMap((step) => step.spans));
+  const calls = spans.filter(({ kind }) => kind === "model" || kind === "tool").sort((a, b) => a.startMs - b.startMs);
+  return { segments: pages[0]!.segments, calls };
 }
 
 /** `wait` would stay until a paused run continues, so its questions are read from its checkpoint. */

@@ -15,6 +15,7 @@ import type { RunRecord } from "../../../src/run/run-record.ts";
 import { explainPatchNeed, listPatchNeeds, waitsForCode } from "../../../src/run/versions/patch-needs.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
+import { appOption } from "../store-option.ts";
 import { findAppStore, withStore } from "../../settings/configured-store.ts";
 
 export interface StoreFlags {
@@ -25,7 +26,7 @@ export interface StoreFlags {
 export function addStoreFlags(command: Command): Command {
   return command
     .option("--store <url>", "use this store directly instead of a server")
-    .addOption(new Option("--app", "use the store of the app that agentmatic.config.ts exports").conflicts("store"));
+    .addOption(new Option(...appOption).conflicts("store"));
 }
 
 /** Returns the flag that a suggested command needs to reach the same store. It leaves out the URL, which may have a password. */

@@ -7,13 +7,13 @@ import { formatTable, previewJson } from "../output.ts";
 import { parseMetadata } from "./json-arguments.ts";
 import { addThreadSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
+import { addStoreFlags } from "./store-connection.ts";
 
 export function defineThreads(threads: Command): void {
   addThreadSearch(threads);
   addCrudCommands(threads);
 
-  threads
-    .command("list")
+  addStoreFlags(threads.command("list"))
     .description("list thread IDs")
     .option("--after <thread>", "start after this thread ID")
     .addOption(integerOption("--limit <n>", "maximum number of threads", maxPageSize).default(100))
@@ -24,8 +24,7 @@ export function defineThreads(threads: Command): void {
       });
     });
 
-  threads
-    .command("show <thread>")
+  addStoreFlags(threads.command("show <thread>"))
     .description("show a thread's state")
     .option("--checkpoint <id>", "show the state at this checkpoint (default: the latest)")
     .action(async (threadId: string, { checkpoint }: { checkpoint?: string }, command: Command) => {
@@ -35,8 +34,7 @@ export function defineThreads(threads: Command): void {
       });
     });
 
-  threads
-    .command("history <thread>")
+  addStoreFlags(threads.command("history <thread>"))
     .description("list a thread's checkpoints, newest first")
     .addOption(integerOption("--limit <n>", "maximum number of checkpoints", maxPageSize).default(20))
     .action(async (threadId: string, { limit }: { limit: number }, command: Command) => {
@@ -52,8 +50,7 @@ export function defineThreads(threads: Command): void {
       });
     });
 
-  threads
-    .command("fork <thread> [new-thread]")
+  addStoreFlags(threads.command("fork <thread> [new-thread]"))
     .description("create a new thread from this thread's state")
     .option("--checkpoint <id>", "fork from this checkpoint (default: the latest)")
     .option("--keep-progress", "keep the finished work of the current step instead of running it again")
@@ -87,8 +84,7 @@ function formatState({ checkpointId, next, interrupts, values }: ThreadState): s
 }
 
 function addCrudCommands(threads: Command): void {
-  threads
-    .command("create [thread]")
+  addStoreFlags(threads.command("create [thread]"))
     .description("create a thread before its first run")
     .option("--metadata <json>", "the thread's metadata", "{}")
     .action(async (threadId: string | undefined, flags: { metadata: string }, command: Command) => {
@@ -98,8 +94,7 @@ function addCrudCommands(threads: Command): void {
       });
     });
 
-  threads
-    .command("get <thread>")
+  addStoreFlags(threads.command("get <thread>"))
     .description("show a thread's status and metadata")
     .action(async (threadId: string, _flags: object, command: Command) => {
       await withRunsClient(command, async (client, output) => {
@@ -108,8 +103,7 @@ function addCrudCommands(threads: Command): void {
       });
     });
 
-  threads
-    .command("update <thread>")
+  addStoreFlags(threads.command("update <thread>"))
     .description("change a thread's metadata")
     .requiredOption("--metadata <json>", "the keys to replace; null removes a key")
     .action(async (threadId: string, flags: { metadata: string }, command: Command) => {
@@ -119,8 +113,7 @@ function addCrudCommands(threads: Command): void {
       });
     });
 
-  threads
-    .command("delete <thread>")
+  addStoreFlags(threads.command("delete <thread>"))
     .description("delete a thread with its checkpoints and runs")
     .action(async (threadId: string, _flags: object, command: Command) => {
       await withRunsClient(command, async (client, output) => {

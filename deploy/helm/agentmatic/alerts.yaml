@@ -38,26 +38,41 @@ groups:
           description: Runs will queue at the next peak. Add workers. If there is spare CPU, add memory or remove --slots.
 
       - alert: AgentmaticRunsFail
+        # The second condition is for a job that runs rarely: most of its runs in the last hour have failed. A series that is new
+        # counts in full, because `increase` misses its first value.
         expr: >-
-          sum by (namespace) (rate(agentmatic_runs_total{status="failed"}[10m]))
-          / sum by (namespace) (rate(agentmatic_runs_total[10m])) > 0.05
-          and sum by (namespace) (increase(agentmatic_runs_total[10m])) > 20
+          (sum by (namespace, graph) (rate(agentmatic_runs_total{status="failed"}[10m]))
+          / sum by (namespace, graph) (rate(agentmatic_runs_total[10m])) > 0.05
+          and sum by (namespace, graph) (increase(agentmatic_runs_total[10m])) > 20)
+          or sum by (namespace, graph) (increase(agentmatic_runs_total{status="failed"}[1h]))
+          / sum by (namespace, graph) (increase(agentmatic_runs_total[1h])) > 0.5
+          or sum by (namespace, graph) (agentmatic_runs_total{status="failed"} unless agentmatic_runs_total{status="failed"} offset 10m)
+          / sum by (namespace, graph) (agentmatic_runs_total) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
           runbook: docs/operations/monitoring.md#agentmaticrunsfail
-          summary: "{{ $value | humanizePercentage }} of runs are failing"
-          description: "List them with `agentmatic runs search --status failed`, and continue them with `agentmatic runs retry --status failed --since 1h`."
+          summary: "{{ $value | humanizePercentage }} of the runs of {{ or $labels.graph \"graphs that no worker serves\" }} are failing"
+          description: "Group them by error with `agentmatic runs stats --graph NAME`, and repair a group with `agentmatic runs retry --graph NAME --error GROUP`."
+
+      - alert: AgentmaticBacklogOld
+        expr: max by (namespace, graph) (agentmatic_backlog_age_seconds) > 3600
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          runbook: docs/operations/monitoring.md#agentmaticbacklogold
+          summary: "A run of {{ $labels.graph }} has been queued for {{ $value | humanizeDuration }}"
+          description: "`agentmatic runs stats --graph NAME` shows the oldest run, and the runs that hold the workflow's keys and limits."
 
       - alert: AgentmaticRunsDead
-        # The first dead-lettered run creates the series, which `increase` does not count.
+        # The first dead-lettered run may create the series, which `increase` does not count.
         expr: >-
-          sum by (namespace) ((agentmatic_runs_total{status="dead"} unless agentmatic_runs_total{status="dead"} offset 15m)
+          sum by (namespace, graph) ((agentmatic_runs_total{status="dead"} unless agentmatic_runs_total{status="dead"} offset 15m)
           or increase(agentmatic_runs_total{status="dead"}[15m])) > 0
         labels: { severity: critical }
         annotations:
           runbook: docs/operations/monitoring.md#agentmaticrunsdead
-          summary: Runs were dead-lettered after repeated attempts
+          summary: "Runs of {{ or $labels.graph \"a graph\" }} were dead-lettered after repeated attempts"
           description: They may be crashing their workers. List them with `agentmatic runs search --status dead`, and read their history with `runs show`.
 
       - alert: AgentmaticWorkersLost

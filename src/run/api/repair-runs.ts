@@ -1,5 +1,5 @@
 /** Repairs all runs that match a search. Each run gets its own calls, so permissions, tenants and residency apply to it as usual. */
-import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
+import { AgentmaticError, type ErrorCode, type ErrorValue, errorValue } from "../../errors.ts";
 import { checkObject } from "../request/field-validators.ts";
 import { withMiddleware } from "./middleware.ts";
 import { checkRepairOptions, type RepairOptions, type RepairPreview } from "./repair-api.ts";
@@ -11,7 +11,10 @@ export interface RepairRequest extends RepairOptions {
    * The filters of `searchRuns`, such as `{ graph, errorGroup }`. `statuses` defaults to failed and dead runs, or with `cancel`
    * to unfinished ones. `excludeChildren` defaults to false; a child whose parent matches is left to that parent.
    */
-  readonly where: Omit<SearchRunsRequest, "after" | "limit">;
+  readonly where: Omit<SearchRunsRequest, "after" | "limit"> & {
+    /** Only the runs whose error has one of these codes. */
+    readonly errorCodes?: readonly ErrorCode[] | undefined;
+  };
 }
 
 /** The previews of a group of runs, oldest first. It is JSON, so it can be stored or reviewed before it is applied. */
@@ -20,7 +23,11 @@ export interface RepairPlan {
   readonly runs: readonly PlannedRepair[];
 }
 
-export interface PlannedRepair extends RepairPreview, Pick<RunView, "runId" | "graph" | "error"> {}
+export interface PlannedRepair extends RepairPreview {
+  readonly runId: string;
+  /** The run as the search found it. */
+  readonly run: RunView;
+}
 
 export interface RepairOutcome {
   readonly runId: string;
@@ -58,25 +65,24 @@ export async function previewRepairs(
   const api = withMiddleware(runs, {});
   const usual =
     options.action === "cancel" ? (["queued", "running", "interrupted"] as const) : (["failed", "dead"] as const);
-  const statuses = where.statuses ?? usual;
+  const { errorCodes, statuses = where.errorGroup === undefined ? usual : undefined, ...filters } = where;
   const found = new Map<string, RunView>();
   let after: string | undefined;
   do {
-    const page = await api.searchRuns({ ...where, statuses, after, limit: pageSize }, progress.signal);
-    for (const run of page.runs) found.set(run.runId, run);
+    const page = await api.searchRuns({ ...filters, statuses, after, limit: pageSize }, progress.signal);
+    for (const run of page.runs)
+      if (!errorCodes || errorCodes.some((code) => code === run.error?.code)) found.set(run.runId, run);
     after = page.next;
   } while (after !== undefined);
-  const previewed = await mapRuns([...found.values()].reverse(), progress, async ({ runId, graph, error }) => {
-    const preview = await api.previewRepair(runId, options, progress.signal).catch(skipAfterError);
-    return { runId, graph, ...(error && { error }), ...preview };
+  const previewed = await mapRuns([...found.values()].reverse(), progress, async (run) => {
+    const { runId, parentRunId = "" } = run;
+    // A parent's repair continues, replaces or cancels the children that it still needs.
+    const preview = found.has(parentRunId)
+      ? skip({ reason: "child", message: "The parent run is selected too, and decides what happens to its child." })
+      : await api.previewRepair(runId, options, progress.signal).catch(skipAfterError);
+    return { runId, run, ...preview };
   });
-  // A parent's repair continues, replaces or cancels the children that it still needs.
-  const byParent = previewed.map((planned) => {
-    const { parentRunId = "" } = found.get(planned.runId)!;
-    const skipped = { reason: "child", message: "Its parent run is selected too, and decides what happens to it." };
-    return found.has(parentRunId) ? { ...planned, ...skip(skipped) } : planned;
-  });
-  return { options, runs: byParent };
+  return { options, runs: previewed };
 }
 
 /**

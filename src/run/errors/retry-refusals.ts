@@ -8,6 +8,7 @@ export type RetryRefusal =
   | "thread-advanced"
   | "not-found"
   | "no-input"
+  | "replaced"
   | "ambiguous"
   | "needs-siblings"
   | "needs-confirm"

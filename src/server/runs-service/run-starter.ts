@@ -82,7 +82,8 @@ export class RunStarter {
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;
     if (name === undefined) throw await this.#unknownThreadError(runFields.threadId);
-    checkId("threadId", runFields.threadId);
+    // A thread takes its run's ID by default.
+    checkId(runFields.threadId === options.runId ? "runId" : "threadId", runFields.threadId);
     // A remote runner also sends wake-ups and retries, and has checked the IDs that its own callers chose.
     if (!options.encoded) checkChosenRunId(options.runId);
     if (version !== undefined) checkId("version", version);

@@ -115,7 +115,7 @@ describe("a handler in workerd", () => {
     expect(await (await fetch(`${url}/readyz`)).json()).toEqual({ ok: true });
     expect((await fetch(`${url}/metrics`)).status).toBe(401);
     const metrics = await fetch(`${url}/metrics`, { headers: { authorization: `Bearer ${readerToken}` } });
-    expect(await metrics.text()).toMatch(/^agentmatic_runs_total\{status="succeeded"\} \d+$/m);
+    expect(await metrics.text()).toMatch(/^agentmatic_runs_total\{status="succeeded",graph="trip"\} \d+$/m);
   });
 
   test("accepts only coordinators whose token has the work permission", async () => {

@@ -93,7 +93,7 @@ describe.each(runtimes())("a worker on $name", (runtime) => {
     expect((await fetch(`http://${metrics}/healthz`)).status).toBe(200);
     expect((await fetch(`http://${metrics}/readyz`)).status).toBe(200);
     const text = await (await fetch(`http://${metrics}/metrics`)).text();
-    expect(text).toContain('agentmatic_runs_total{status="succeeded"} 4\n');
+    expect(text).toContain('agentmatic_runs_total{status="succeeded",graph="echo"} 1\n');
     expect(text).toContain(`runtime="${runtime.name}"`);
   });
 

@@ -164,7 +164,7 @@ describe("a retry of a group", () => {
     bank.recover();
     const { plan, ends } = await repair(runs, { action: "retry", where: {} });
     const reasons = Object.fromEntries(plan.runs.map(({ runId, skipped }) => [runId, skipped?.reason]));
-    expect([reasons, ends]).toEqual([{ old: "thread-advanced", new: undefined, tidy: "cleaned-up" }, ["new"]]);
+    expect([reasons, ends]).toEqual([{ old: "replaced", new: undefined, tidy: "cleaned-up" }, ["new"]]);
     expect((await repair(runs, { action: "retry", afterCleanup: true, where: {} })).ends).toEqual(["tidy"]);
     const wrong = runs.repair!("old", { action: "retry", confirm: plan.runs.find(({ confirm }) => confirm)!.confirm });
     await expect(wrong).rejects.toEqual(errorWith("FailedPrecondition"));

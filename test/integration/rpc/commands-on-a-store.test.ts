@@ -10,6 +10,10 @@ import { expect, onTestFinished, test } from "vitest";
 import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { toNodeHandler } from "../../../adapters/node/mod.ts";
 import { type SubmittedRun, workflow } from "../../../src/mod.ts";
+import { generateText } from "ai";
+import { durableCall } from "../../../src/sdk/ai-sdk/durable/durable-call.ts";
+import { scriptedModel } from "../../../src/testing/mod.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { bundled } from "../../support/bundle.ts";
 import { run } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";
@@ -52,9 +56,14 @@ function createProject(options: Omit<AppOptions, "graphs"> = {}) {
   const seat = workflow({ name: "seat", cleanup: () => {} }, (_input: string, ctx) =>
     ctx.task("ticket", () => check(read())),
   );
+  const model = scriptedModel(() => "text");
+  const post = workflow("post", async (prompt: string, ctx) => {
+    await durableCall(ctx, { id: "draft" }, (wrap) => generateText(wrap({ model, prompt })));
+    await ctx.runChild(ship, prompt).catch(() => undefined);
+  });
   const start = async () => {
     const logger = { log: (...line: unknown[]) => void world.logs.push(JSON.stringify(line)) };
-    const app = createApp({ graphs: { invoice, ship, seat }, store, logger, takeoverMs: 600, ...options });
+    const app = createApp({ graphs: { invoice, ship, seat, post }, store, logger, takeoverMs: 600, ...options });
     onTestFinished(() => app.close({ drainMs: 0 }));
     await app.start();
     return app;
@@ -115,22 +124,44 @@ test("repairs a run from a task, answers it and signals it, while only the app e
   expect(world.charges).toBe(1);
 }, 120_000);
 
-test("a bulk retry skips final failures, and without a flag the runs that were cleaned up", async () => {
+test("a bulk repair discards finished work and follows a cleanup only with a flag", async () => {
   const { store, world, start, cli } = createProject();
   const app = await start();
-  for (const name of ["ship", "seat"] as const)
-    await reach(await app.graphs[name].submit("in", { runId: name }), "failed");
+  for (const name of ["ship", "seat", "invoice"] as const)
+    await reach(await app.graphs[name].submit("in", { runId: name, metadata: { customer: 7 } }), "failed");
   world.isBroken = false;
-  const retry = async (args: string) => (await cli(`runs retry ${args} --store ${store}`)).output;
-  const preview = await retry("--since 1h --dry-run --after-cleanup");
-  expect(preview).toMatch(
-    /1 would be retried, 1 skipped\n1 run skipped for a final failure.*\n1 run would be retried after a cleanup/,
-  );
-  expect(await retry("--since 1h")).toMatch(/0 retried, 2 skipped.*1 run skipped after a cleanup/s);
-  expect(await retry("seat")).toContain("--after-cleanup");
-  expect(await retry("--since 1h --after-cleanup")).toMatch(/^seat .* retried, after its cleanup$/m);
-  expect(await retry("ship")).toContain("agentmatic runs retry ship --from 'ship it' --store URL");
+  const runs = async (args: string) => (await cli(`runs ${args} --store ${store}`)).output;
+  expect(await runs("restart --graph invoice")).toMatch(/"charge", "extract", "notify".*Add --yes/s);
+  expect(await runs("restart invoice --yes")).toContain("1 restarted");
+  await reach(app.graphs.invoice.run("invoice"), "interrupted");
+  expect(await runs("retry --ended-since 1h")).toMatch(/needs-yes.*--after-cleanup.*0 retried, 2 skipped/s);
+  expect(await runs("retry ship --dry-run")).toContain("agentmatic runs retry ship --from 'ship it' --store URL");
+  expect(await runs("retry --metadata customer=7 --after-cleanup --yes")).toMatch(/"mark failed".*2 retried/s);
+  expect(await runs("watch ship")).toContain('succeeded\n"private-total"');
   expect(await app.graphs.seat.run("seat").result()).toBe("private-total");
+  expect(await runs("cancel --graph invoice --yes")).toContain("1 cancelled");
+  expect(world.charges).toBe(2);
+}, 120_000);
+
+test("submits and awaits a run, and shows its children and model calls", async () => {
+  const { start, cli } = createProject();
+  await start();
+  expect(await cli('runs submit post --run p --input "hi" --wait --app')).toMatchObject({ code: 0 });
+  const { output } = await cli("runs show p --app");
+  expect(output).toMatch(/^\S+ +ship +failed .*private-error/m);
+  expect(output).toMatch(/^model \S+ +ok /m);
+  expect((await cli("threads fork p copy --app")).output).toContain("copy");
+}, 120_000);
+
+test("names a mistyped store, a file that is no database, and an invalid run ID", async () => {
+  const { start, cli } = createProject();
+  const { output } = await cli("store copy --from sqlite:typo.db --to sqlite:new.db");
+  expect(output).toMatch(/no such file\. Check the store's URL/);
+  const wrong = await cli("store copy --from sqlite:agentmatic.config.mjs --to sqlite:new.db");
+  expect(wrong.output).toMatch(/not a database\s*$/);
+  const [app, runId] = [await start(), "x".repeat(257)];
+  await expect(app.graphs.ship.submit("in", { runId })).rejects.toEqual(invalidField("runId"));
+  await expect(app.runs.submit({ graph: "ship", runId })).rejects.toEqual(invalidField("runId"));
 }, 120_000);
 
 test("cancels a waiting run, and manages schedules under the app's residency rule", async () => {

@@ -50,13 +50,12 @@ test("retries the selected runs once, and skips and marks those that were recove
   expect(await retry(...filters, "--dry-run")).toEqual({ ...skipped, plain: "selected", twice: "selected" });
   expect(await retry("--until", "1h")).toEqual({});
   const { output } = await cli("runs", "retry", ...filters);
-  expect(output).toContain("retrying 1 of 2");
   expect(output).toContain("2 retried, 1 skipped");
   for (const runId of ["plain", "twice"]) expect((await runs.wait(runId)).run.status).toBe("succeeded");
   expect(await retry(...filters)).toEqual(skipped);
 
   const listed = (await cli("runs", "list", "--status", "failed")).output;
-  expect(listed).toMatch(/^elsewhere +failed +other.*^old +failed \(replaced\)/ms);
+  expect(listed).toMatch(/^elsewhere +failed +other.*^costly .*^old +failed \(replaced\)/ms);
   for (const args of [[], ["--dry-run"], ["plain", "--graph", "support"]])
     expect((await cli("runs", "retry", ...args)).code).not.toBe(0);
 });

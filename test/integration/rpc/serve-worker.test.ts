@@ -89,7 +89,7 @@ describe("serveWorker", () => {
     expect(end?.type === "end" && end.values && valueToJson(end.values)).toEqual({ text: "hi", shouted: "HI" });
     const { text } = await get(server, "/metrics");
     expect(text).toContain("agentmatic_slots 3\n");
-    expect(text).toContain('agentmatic_runs_total{status="succeeded"} 1\n');
+    expect(text).toContain('agentmatic_runs_total{status="succeeded",graph="echo"} 1\n');
     expect(text).toMatch(/agentmatic_checkpoint_write_seconds_count\{store="memory"\} [1-9]/);
     expect(text).toMatch(
       /agentmatic_info\{version="\d+\.\d+\.\d+[^"]*",runtime="node",runtime_version="2[0-9.]+",region="eu-west-1",store="memory"\} 1/,

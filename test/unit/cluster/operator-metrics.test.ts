@@ -87,11 +87,11 @@ test("each run is counted once, whether a worker or the coordinator ends it", as
   await cluster.settle(coordinator.cancel("r5"));
   await cluster.settle(coordinator.cancel("r5"));
   await cluster.advance(70_000);
-  expect(series("runs_total")!.sort()).toEqual([
-    '{status="cancelled"} 1',
-    '{status="failed"} 4',
-    '{status="succeeded"} 1',
-  ]);
+  expect(
+    series("runs_total")!
+      .filter((line) => !line.endsWith(" 0"))
+      .sort(),
+  ).toEqual(['{status="cancelled",graph="a"} 1', '{status="failed",graph="a"} 4', '{status="succeeded",graph="a"} 1']);
 });
 
 test("rejected submissions are counted by code", async () => {

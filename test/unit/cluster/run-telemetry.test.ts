@@ -43,7 +43,7 @@ test("a run with a sleep and a rejected answer is counted once, and its spans ha
   expect(counts()).toEqual([]);
   await cluster.settle(runs.resume({ threadId: "r", answer: "yes" }));
   await cluster.settle(runs.wait("r"));
-  expect(counts()).toEqual(['{status="succeeded"} 1']);
+  expect(counts()).toEqual(['{status="succeeded",graph="steps"} 1']);
   expect([...runIds]).toEqual(["r"]);
 });
 

@@ -36,7 +36,7 @@ const maxListedNames = 8;
 export async function planRepair(store: RetryStore, run: RunRecord, options: RepairOptions): Promise<RepairPlan> {
   const { saver } = store;
   if (await isFailureReplaced(saver, run))
-    throw refuseRetry("thread-advanced", "newer input for its thread or key has replaced it");
+    throw refuseRetry("replaced", "newer input for its thread or key has replaced it");
   const { request, step } = await readFailedStep(saver, run);
   const calls = step ? await listStepCalls(saver, step) : new Map<string, StepCall>();
   if (options.action === "restart") return await planRestart(saver, run, request, step, [...calls.values()]);

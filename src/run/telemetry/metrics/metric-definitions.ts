@@ -9,6 +9,8 @@ export const metricNames = {
   queueDepth: "agentmatic_queue_depth",
   /** The metric that autoscalers scale on. */
   startableRuns: "agentmatic_startable_runs",
+  backlogRuns: "agentmatic_backlog_runs",
+  backlogAgeSeconds: "agentmatic_backlog_age_seconds",
   activeRuns: "agentmatic_active_runs",
   slots: "agentmatic_slots",
   runs: "agentmatic_runs_total",
@@ -20,6 +22,7 @@ export const metricNames = {
   fencedOut: "agentmatic_fenced_out_total",
   checkpointWriteSeconds: "agentmatic_checkpoint_write_seconds",
   runSeconds: "agentmatic_run_seconds",
+  runDurationSeconds: "agentmatic_run_duration_seconds",
   stepSeconds: "agentmatic_step_seconds",
   retries: "agentmatic_retries_total",
   breakers: "agentmatic_breakers",
@@ -43,7 +46,7 @@ export type MetricName = (typeof metricNames)[keyof typeof metricNames];
 export interface MetricDefinition {
   readonly kind: "counter" | "gauge" | "histogram";
   readonly help: string;
-  /** The allowed labels. Each must have low cardinality. */
+  /** The allowed labels. Each must have low cardinality, so `graph` takes only the names that the code declares. */
   readonly labels: readonly string[];
   /** Upper bounds of a histogram's buckets. */
   readonly buckets?: readonly number[];
@@ -58,6 +61,7 @@ const waitBuckets = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5,
 const stepBuckets = [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300];
 const tokenBuckets = Array.from({ length: 14 }, (_, power) => 4 ** power);
 const runBuckets = [0.01, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30, 60, 300, 900, 3600];
+const durationBuckets = [0.1, 0.5, 1, 5, 15, 60, 300, 900, 3_600, 21_600, 86_400, 604_800];
 
 export const metricDefinitions: Readonly<Record<MetricName, MetricDefinition>> = {
   agentmatic_residency_refusals_total: {
@@ -83,6 +87,18 @@ export const metricDefinitions: Readonly<Record<MetricName, MetricDefinition>> =
     labels: [],
     shared: true,
   },
+  agentmatic_backlog_runs: {
+    kind: "gauge",
+    help: "A graph's queued runs, cluster-wide, including those that wait for a key or limit but not for their start time. Aggregate with max.",
+    labels: ["graph"],
+    shared: true,
+  },
+  agentmatic_backlog_age_seconds: {
+    kind: "gauge",
+    help: "How long the oldest run of a graph's backlog has been queued, or 0. Aggregate with max.",
+    labels: ["graph"],
+    shared: true,
+  },
   agentmatic_active_runs: { kind: "gauge", help: "Runs currently executing on this worker.", labels: [] },
   agentmatic_slots: {
     kind: "gauge",
@@ -91,8 +107,8 @@ export const metricDefinitions: Readonly<Record<MetricName, MetricDefinition>> =
   },
   agentmatic_runs_total: {
     kind: "counter",
-    help: "Runs that finished in this process, by final status. A coordinator counts those that it ends itself, such as at a timeout in the queue.",
-    labels: ["status"],
+    help: "Runs that finished in this process, by final status and graph. A coordinator counts those that it ends itself, such as at a timeout in the queue.",
+    labels: ["status", "graph"],
     startsAtZero: ["succeeded", "interrupted", "failed", "cancelled", "dead"],
   },
   agentmatic_rejected_submissions_total: {
@@ -150,6 +166,12 @@ export const metricDefinitions: Readonly<Record<MetricName, MetricDefinition>> =
     help: "Duration of a run attempt on a worker.",
     labels: [],
     buckets: runBuckets,
+  },
+  agentmatic_run_duration_seconds: {
+    kind: "histogram",
+    help: "Time from a run's submission until it succeeded or failed on this worker, including waits and retries.",
+    labels: ["graph"],
+    buckets: durationBuckets,
   },
   agentmatic_step_seconds: {
     kind: "histogram",

@@ -31,6 +31,7 @@ export function blindedSearchIndex(index: SearchIndex, blind: BlindTerms): Searc
     runs: underEachKey((query) => index.runs(query)),
     threads: underEachKey((query) => index.threads(query)),
     countRuns: index.countRuns && blindedCounter(index.countRuns.bind(index), blind),
+    countQueued: index.countQueued?.bind(index),
     lister: index.lister && blindedLister(index.lister, blind),
   };
 }

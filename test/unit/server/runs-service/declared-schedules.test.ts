@@ -123,6 +123,15 @@ test("a schedule of release 0.6 keeps its missed tick, and that release can disp
   expect(runs()).toEqual(["0 new", "60 new"]);
 });
 
+test("a key that release 0.8 has stored with a schedule still names its run", async () => {
+  const { start, advanceTo, runs, collection } = await deploy();
+  const stored = JSON.parse(readFileSync(new URL("../../../fixtures/jobs/manual-runs.json", import.meta.url), "utf8"));
+  await collection.put(scheduleId, stored, null);
+  await advanceTo(30);
+  await (await start("old", "1 * * * *")).runNow(scheduleId, "a", undefined);
+  expect(runs()).toEqual(["5 old"]);
+});
+
 test("the replaced times and the deleted pause that release 0.7 has stored still apply", async () => {
   const { start, advanceTo, runs, collection } = await deploy();
   const fixture = new URL("../../../fixtures/jobs/declared-schedules.json", import.meta.url);

@@ -1,0 +1,33 @@
+/** Formats a run's children, and its model and tool calls. */
+
+import type { ChildrenPage } from "../../../src/run/api/child-runs-api.ts";
+import type { TimelineSpan } from "../../../src/run/api/timeline-and-graph-api.ts";
+import { formatTable } from "../output.ts";
+import { formatDuration, shorten } from "./format-timeline.ts";
+
+const maxErrorChars = 200;
+
+export function formatChildren({ counts, children }: ChildrenPage): string {
+  const rows = children.map(({ runId, graph, status, detached, run, problem }) => [
+    runId,
+    graph,
+    detached ? `${status} (detached)` : status,
+    shorten(run?.error?.message ?? run?.waiting?.message ?? problem ?? "", maxErrorChars),
+  ]);
+  const table = formatTable(["CHILD", "GRAPH", "STATUS", "DETAILS"], rows);
+  if (counts.total === children.length) return table;
+  const { total, unfinished, succeeded, failed, cancelled } = counts;
+  return `${table}\n${children.length} of ${total} children: ${unfinished} unfinished, ${succeeded} succeeded, ${failed} failed, ${cancelled} cancelled`;
+}
+
+/** `total` includes the calls that are not shown. */
+export function formatCalls(calls: readonly TimelineSpan[], total: number): string {
+  const rows = calls.map(({ kind, name, outcome, durationMs, inputTokens, outputTokens }) => [
+    `${kind} ${name}`,
+    outcome,
+    formatDuration(durationMs),
+    kind === "model" ? `${inputTokens} in, ${outputTokens} out` : "",
+  ]);
+  const table = formatTable(["CALL", "OUTCOME", "DURATION", "TOKENS"], rows);
+  return calls.length === total ? table : `${table}\n${calls.length} of ${total} calls`;
+}

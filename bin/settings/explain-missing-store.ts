@@ -1,0 +1,15 @@
+import { AgentmaticError } from "../../src/errors.ts";
+
+const advice = {
+  "not-set-up": "Check the store's URL. A store is created when an app or a worker first starts on it.",
+  "older-format": "Start an app or a worker of this release on it first, which migrates it.",
+} as const;
+
+/** A store that is missing or outdated advises `setup()`, which an operator at the command line cannot call. */
+export function explainMissingStore(thrown: unknown): unknown {
+  if (!AgentmaticError.is(thrown, "FailedPrecondition")) return thrown;
+  const { code, message, details } = thrown;
+  const fact = message.replace(/[;:] (run|call) setup\(\).*$/, "");
+  const fix = advice[details.reason as keyof typeof advice];
+  return fix && fact !== message ? new AgentmaticError(code, `${fact}. ${fix}`, { details }) : thrown;
+}

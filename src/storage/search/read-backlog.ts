@@ -1,0 +1,29 @@
+/** Counts each graph's queued runs with one call per store, however many there are. Most of them wait in lines, which no process tracks. */
+
+import { startMsOf } from "../../run/run-places.ts";
+import { zoneStores } from "../../run/store/document-index.ts";
+import { maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import type { Backlog } from "../checkpoint/search-index-interface.ts";
+
+/** S3 takes a request for each record. */
+const maxRunsOnS3 = 100;
+
+/** A delayed run counts from its start time. A store without SQL counts only the first page of its queued runs. */
+export async function readBacklog(saver: Saver, nowMs: number): Promise<Map<string, Backlog>> {
+  const byGraph = new Map<string, Backlog>();
+  for (const store of zoneStores(saver))
+    for (const { graph, count, oldestMs } of await (store.searchIndex?.countQueued?.(nowMs) ?? scan(store, nowMs))) {
+      const known = byGraph.get(graph) ?? { count: 0, oldestMs };
+      byGraph.set(graph, { graph, count: known.count + count, oldestMs: Math.min(known.oldestMs, oldestMs) });
+    }
+  return byGraph;
+}
+
+async function scan(store: Saver, nowMs: number): Promise<Backlog[]> {
+  const limit = store.kind === "s3" ? maxRunsOnS3 : maxRunsPerQuery;
+  const runs = await store.listRuns({ statuses: ["queued"], limit, omitInput: true, strict: false });
+  return runs
+    .filter((run) => startMsOf(run) <= nowMs)
+    .map((run) => ({ graph: run.spec.graph.name, count: 1, oldestMs: Math.max(run.spec.createdAtMs, startMsOf(run)) }));
+}

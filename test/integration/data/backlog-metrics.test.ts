@@ -1,0 +1,45 @@
+/** An app's metrics name its workflows, and count a backlog that no process tracks. */
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { expect, onTestFinished, test } from "vitest";
+import { createApp } from "../../../adapters/app/mod.ts";
+import { workflow } from "../../../src/mod.ts";
+import { createDatabase } from "../../support/postgres.ts";
+
+const stores = {
+  memory: async () => "memory:",
+  sqlite: async () => {
+    const folder = mkdtempSync(join(tmpdir(), "agentmatic-backlog-"));
+    onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
+    return `sqlite:${join(folder, "runs.db")}`;
+  },
+  postgres: createDatabase,
+};
+
+test.each(Object.entries(stores))(
+  "on %s",
+  async (_name, open) => {
+    const sync = workflow({ name: "sync", concurrency: 1 }, (_: number, ctx) => ctx.interrupt("Go?"));
+    const billing = workflow("billing", () => Promise.reject(new Error("down")));
+    await using app = createApp({ graphs: { sync, billing }, store: await open(), logger: { log() {} } });
+    await app.start();
+    for (const n of [1, 2, 3]) await app.graphs.sync.submit(n);
+    await app.graphs.sync.submit(4, { delayMs: 3_600_000 });
+    await app.runs.wait((await app.graphs.billing.submit({})).id);
+    const handler = app.handler({ access: "open" });
+    const wanted = [
+      /^agentmatic_runs_total\{status="failed",graph="billing"\} 1$/m,
+      /^agentmatic_runs_total\{status="failed",graph="sync"\} 0$/m,
+      /^agentmatic_run_duration_seconds_count\{graph="billing"\} 1$/m,
+      /^agentmatic_backlog_runs\{graph="sync"\} 2$/m,
+      /^agentmatic_backlog_runs\{graph="billing"\} 0$/m,
+      /^agentmatic_backlog_age_seconds\{graph="sync"\} (?!0$)[\d.]+$/m,
+    ];
+    const scrape = async () => await (await handler(new Request("http://localhost/metrics"))).text();
+    await expect
+      .poll(() => scrape().then((text) => wanted.filter((line) => !line.test(text))), { timeout: 90_000 })
+      .toEqual([]);
+  },
+  120_000,
+);
