@@ -11,10 +11,11 @@ import type { System } from "./harness/deployment.ts";
 import { addRatios, addReleaseRatios, markdownTable, medianRow, type Row } from "./harness/report.ts";
 import { unpackRelease } from "./harness/unpack-release.ts";
 import { chat } from "./workloads/chat.ts";
+import { features } from "./workloads/features.ts";
 import { files } from "./workloads/files.ts";
 import { growth } from "./workloads/growth.ts";
 import { idle } from "./workloads/idle.ts";
-import { alone, limits, loops, pauses, replicas } from "./workloads/jobs.ts";
+import { alone, limits, lonePauses, loops, pauses, replicas } from "./workloads/jobs.ts";
 import { lag } from "./workloads/lag.ts";
 import { startup } from "./workloads/startup.ts";
 import { steps } from "./workloads/steps.ts";
@@ -109,6 +110,15 @@ const workloads: Readonly<Record<string, Workload>> = {
   loops: { run: loops, systems: { app: jobs, restate } },
   limits: { run: limits, systems: { app: jobs } },
   alone: { run: alone, systems: { app: { ...jobs, peer: "dbos" }, dbos, floor } },
+  "lone-pauses": { run: lonePauses, systems: { app: { ...jobs, peer: "dbos" }, dbos } },
+  features: {
+    run: features,
+    systems: {
+      handle: { app: "features", isNew: true },
+      http: { app: "features-http", isNew: true },
+      workers: { app: "features", workers: 2, isNew: true },
+    },
+  },
   replicas: {
     run: replicas,
     systems: { postgres: { app: "replicas" }, redis: { app: "replicas", store: "redis" }, dbos },

@@ -26,4 +26,6 @@ export interface Backend {
   /** Runs a workflow with this many tasks or rounds, and returns the bytes that it read from the store. */
   runWorkflow?(name: WorkflowName, size: number): Promise<number>;
   readonly jobs?: JobClient;
+  /** `run` does the work that `prepare` has set up, and returns the number of operations. */
+  readonly features?: { prepare(name: string, size: number): Promise<void>; run(): Promise<number> };
 }

@@ -8,6 +8,7 @@ interface Entries {
   "/ai-sdk": typeof import("../../../src/sdk/ai-sdk/mod.ts");
   "/ai-sdk/turn": typeof import("../../../src/sdk/ai-sdk/turn/mod.ts");
   "/app": typeof import("../../../adapters/app/mod.ts");
+  "/client": typeof import("../../../src/sdk/agent/remote/mod.ts");
   "/cluster": typeof import("../../../adapters/cluster/mod.ts");
   "/langgraph": typeof import("../../../adapters/langgraph/mod.ts");
   "/node": typeof import("../../../adapters/node/mod.ts");

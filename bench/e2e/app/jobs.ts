@@ -7,7 +7,7 @@ export interface JobInput {
   /** The number of tasks before the last one. */
   readonly rounds: number;
   /** What follows each of them. */
-  readonly wait?: "sleep" | "short sleep" | "signal";
+  readonly wait?: keyof typeof sleepsMs | "signal";
 }
 
 /** The durable calls of a system. */
@@ -28,13 +28,17 @@ export interface JobClient {
 
 /** Long enough for every system to take the run out of memory. */
 const pauseMs = 3_000;
+/** A second is the shortest sleep at which agentmatic pauses. */
+const sleepsMs = { sleep: pauseMs, "sleep of a second": 1_000, "short sleep": 1 };
+/** The time between two lone runs. It does not divide a second, so that no wake-up coincides with a start. */
+const loneGapMs = 47;
 /** When each run has reached its last task. */
 const lastTaskMs: Map<string, number> = new Map();
 
 export async function runJob({ id, rounds, wait }: JobInput, steps: Steps): Promise<void> {
   for (let round = 0; round < rounds; round++) {
     await steps.task("item", () => "a");
-    if (wait) await (wait === "signal" ? steps.waitForSignal() : steps.sleep(wait === "sleep" ? pauseMs : 1));
+    if (wait) await (wait === "signal" ? steps.waitForSignal() : steps.sleep(sleepsMs[wait]));
   }
   await steps.task("last", () => void lastTaskMs.set(id, performance.now()));
 }
@@ -54,6 +58,8 @@ export const cases = {
       await client.invoke({ id: crypto.randomUUID(), rounds: 0 });
       return performance.now() - startMs;
     }),
+  "one sleep, alone": (client, size) => submitApart(client, size, "sleep of a second"),
+  "one signal, alone": (client, size) => submitApart(client, size, "signal"),
   "signal to next task": (client, size) => signalCallers(client, size, ({ signalMs, taskMs }) => taskMs - signalMs),
   "last task to result": (client, size) => signalCallers(client, size, ({ taskMs, resultMs }) => resultMs - taskMs),
 } satisfies Record<string, (client: JobClient, size: number) => Promise<number[]>>;
@@ -76,6 +82,19 @@ async function submitAll(
   // Waiting for each result would add a subscriber's cost. The last half second covers what follows a run's last task.
   while (lastTaskMs.size < finalCount) await sleep(50);
   await sleep(500);
+  return [];
+}
+
+async function submitApart(client: JobClient, runs: number, wait: NonNullable<JobInput["wait"]>): Promise<number[]> {
+  const finalCount = lastTaskMs.size + runs;
+  await runConcurrently(runs, runs, async (index) => {
+    const id = crypto.randomUUID();
+    await sleep(index * loneGapMs);
+    await client.submit({ id, rounds: 1, wait });
+    if (wait === "signal") await sleep(5.5 * loneGapMs).then(() => client.signal(id));
+  });
+  while (lastTaskMs.size < finalCount) await sleep(50);
+  await sleep(100);
   return [];
 }
 

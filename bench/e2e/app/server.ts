@@ -35,6 +35,8 @@ const backends = {
   workflows: async () => (await import("./long-workflows.ts")).workflowsBackend(await connect()),
   jobs: async () => (await import("./native-jobs.ts")).jobsBackend(1),
   replicas: async () => (await import("./native-jobs.ts")).jobsBackend(2),
+  features: async () => (await import("./features.ts")).featuresBackend(await connect(), false),
+  "features-http": async () => (await import("./features.ts")).featuresBackend(await connect(), true),
   hosted: async () => (await import("./hosted-graphs.ts")).hostedBackend(await connect()),
 };
 
@@ -57,6 +59,7 @@ if (app === "service") {
     "/chains": runChains,
     "/workflows": runWorkflow,
     "/cases": runCase,
+    "/features": runFeature,
   };
   // A failure is an unhandled rejection, which ends this process and fails the benchmark.
   const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
@@ -108,6 +111,11 @@ async function runChains(backend: Backend, request: IncomingMessage, response: S
 async function runWorkflow(backend: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {
   const { name, size } = (await json(request)) as { name: WorkflowName; size: number };
   response.end(JSON.stringify(await backend.runWorkflow!(name, size)));
+}
+
+async function runFeature({ features }: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {
+  const { name, size } = (await json(request)) as { name?: string; size: number };
+  response.end(JSON.stringify((await (name ? features!.prepare(name, size) : features!.run())) ?? null));
 }
 
 async function runCase({ jobs }: Backend, request: IncomingMessage, response: ServerResponse): Promise<void> {

@@ -55,6 +55,7 @@ export interface Deployment extends AsyncDisposable {
 
 const appFolder = join(import.meta.dirname, "../app");
 const graphModules: Partial<Record<System["app"], string>> = {
+  features: "feature-jobs.ts",
   hosted: "hosted-graphs.ts",
   serve: "langgraph.json",
   turn: "turn-route.ts",

@@ -32,6 +32,12 @@ export const limits: Run = measureCost([
 
 export const alone: Run = measureCost([{ name: "one task, alone", size: 500 }]);
 
+/** Runs of a task, a wait and a task, spread so that no two share a statement. The figures include the idle app's polls. */
+export const lonePauses: Run = measureCost([
+  { name: "one sleep, alone", size: 40 },
+  { name: "one signal, alone", size: 40 },
+]);
+
 /** A caller waits for a run at one replica, and another replica signals that run. */
 export async function* replicas(system: System, quick: boolean): AsyncGenerator<Row> {
   await using deployment = await deploy(system);

@@ -11,15 +11,20 @@ const minPausedSleepMs = 1_000;
 const maxSleptInMemoryMs = 10_000;
 
 /**
- * Returns whether the sleep stays in memory, and if so counts it. Timeouts and a graph's step limit cover the work between two pauses,
- * so a sleep under one of them pauses. A turn refuses every sleep alike.
+ * Whether a wait of this function may end without a pause. Timeouts and a graph's step limit cover the work between two pauses, so a
+ * wait under one of them pauses. A turn refuses every wait alike.
  */
-export function admitShortSleep(attempt: TaskAttempt, { args: [time] }: CallRequest, untilMs: number): boolean {
+export function maySkipPause(attempt: TaskAttempt): boolean {
   const { scope, location } = attempt.options;
-  const { waits, deadlineMs, ports } = scope;
-  if (!waits || attempt.outer || !location.plan.functional || location.plan.isTurn) return false;
-  if (attempt.timeout || deadlineMs !== undefined) return false;
-  if (scope.draining() || scope.drainLeftMs?.() !== undefined) return false;
+  if (attempt.outer || !location.plan.functional || location.plan.isTurn) return false;
+  if (attempt.timeout || scope.deadlineMs !== undefined) return false;
+  return !scope.draining() && scope.drainLeftMs?.() === undefined;
+}
+
+/** Returns whether the sleep stays in memory, and if so counts it. */
+export function admitShortSleep(attempt: TaskAttempt, { args: [time] }: CallRequest, untilMs: number): boolean {
+  const { waits, ports } = attempt.options.scope;
+  if (!waits || !maySkipPause(attempt)) return false;
   // The time that is left of a duration would depend on the machine's load.
   const delayMs = Math.max(1, typeof time === "number" ? time : untilMs - ports.clock.wallMs());
   if (delayMs >= minPausedSleepMs || waits.sleptInMemoryMs + delayMs > maxSleptInMemoryMs) return false;

@@ -2,9 +2,9 @@ import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { submittedRunId } from "../../run/chain-links.ts";
 import type { SignalReceipt } from "../../run/request/signal-request.ts";
-import { isEnding, type RunRecord } from "../../run/run-record.ts";
+import { isEnding } from "../../run/run-record.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { readRunStanding } from "./chain/run-standing.ts";
+import type { RunStanding } from "./chain/run-standing.ts";
 import { SignalInbox } from "./signal-inbox.ts";
 
 /**
@@ -13,13 +13,13 @@ import { SignalInbox } from "./signal-inbox.ts";
  */
 export async function checkSignalRecipient(
   saver: Saver,
-  run: RunRecord,
+  { status, latest }: RunStanding,
   { name, idempotencyKey }: { readonly name: string; readonly idempotencyKey?: string | undefined },
   ports: Ports,
 ): Promise<SignalReceipt | undefined> {
-  if (!isEnding((await readRunStanding(saver, run)).status)) return undefined;
-  const inbox = new SignalInbox(saver, run.spec.threadId, ports);
-  if (idempotencyKey && (await inbox.wasConsumed(name, idempotencyKey, submittedRunId(run.spec))))
+  if (!isEnding(status)) return undefined;
+  const inbox = new SignalInbox(saver, latest.spec.threadId, ports);
+  if (idempotencyKey && (await inbox.wasConsumed(name, idempotencyKey, submittedRunId(latest.spec))))
     return { duplicate: true };
   throw new AgentmaticError("FailedPrecondition", "The run has ended, and cannot receive a signal.");
 }

@@ -12,6 +12,7 @@ async function deploy(options: object = {}, region?: string) {
   const admitNow = store.admit.bind(store);
   const [admit, claim] = [vi.spyOn(store, "admit"), vi.spyOn(store, "claim")];
   const started: number[] = [];
+  const waiter = workflow("waiter", async (_: null, ctx) => ctx.task("after", (n) => n, await ctx.waitForSignal("go")));
   const job = workflow("job", (n: number, ctx) =>
     ctx.task("work", async () => {
       started.push(n);
@@ -21,12 +22,21 @@ async function deploy(options: object = {}, region?: string) {
   );
   // An app whose timers are marked as virtual makes no recovery sweeps.
   const timers = { after: ports.timers.after.bind(ports.timers) };
-  const replica = (more: object = {}) => start({ job }, { ports: { ...ports, timers }, ...more });
+  const replica = (more: object = {}) => start({ job, waiter }, { ports: { ...ports, timers }, ...more });
   const app = await replica({ store, ...options });
   const invoke = (n: number, threadId = `t${n}`) => app.graphs.job.invoke(n, { threadId, runId: `r${n}`, user: "u" });
   const stateOf = async (n: number) => (await store.getRun(`r${n}`))!.state;
   return { app, replica, ports, admit, admitNow, claim, started, invoke, stateOf };
 }
+
+it("a submitted run and its wake run need no claim of their own", async () => {
+  const { app, ports, claim } = await deploy();
+  const run = await app.graphs.waiter.submit(null);
+  await ports.advance(1_000);
+  await ports.settle(run.signal("go", 1));
+  expect(await ports.settle(run.result())).toBe(1);
+  expect(claim).not.toHaveBeenCalled();
+});
 
 describe("a run that is invoked in an app", () => {
   it("needs no claim of its own, and executes once if it is repeated", async () => {

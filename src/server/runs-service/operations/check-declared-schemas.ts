@@ -40,13 +40,16 @@ export async function checkScheduledInput(
 /**
  * Throws `InvalidArgument`. Without the workflow's code, the catalog still has the names of its signals. A thread without a run has no
  * workflow yet, so it takes any signal.
+ *
+ * @param recipient The latest record of the run that the signal names, if it names one.
  */
 export async function checkDeclaredSignal(
   coordinator: CoordinatorCore,
   { threadId, name, payload }: Pick<OutgoingSignal, "threadId" | "name" | "payload">,
+  recipient: RunRecord | undefined,
 ): Promise<void> {
   const { loadedPlans, saver } = coordinator;
-  const run = (await readLastAdmitted(saver, threadId)) ?? (await readWritingRun(saver, threadId));
+  const run = recipient ?? (await readLastAdmitted(saver, threadId)) ?? (await readWritingRun(saver, threadId));
   if (!run) return;
   const graph = currentGraph(run);
   const plan = findPlan(loadedPlans, graph);

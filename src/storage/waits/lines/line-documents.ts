@@ -135,6 +135,12 @@ export async function* eachWaitingEntry(
     yield* page.map(decodeEntry).filter(({ id }) => !holders.has(id));
 }
 
+export async function hasEntries(store: DocumentStore, line: string): Promise<boolean> {
+  const within = entriesOf(line);
+  const [first] = await storeOf(store, line).listDocuments({ prefix: entryPrefix, within, after: within, limit: 1 });
+  return first?.key.startsWith(within) === true;
+}
+
 export function encodeHead(line: string, head: LineHead, expected: string | null, ids: Ids): DocumentWrite {
   return { key: headKey(line), version: ids.next(), expected, value: encode(head) };
 }

@@ -15,6 +15,7 @@ import {
   keyGroup,
   type LineEntry,
   type LineHead,
+  hasEntries,
 } from "./line-documents.ts";
 
 /** `active`: some process works for the holder, and could die. `paused`: nothing happens until a record is admitted or a reminder is due. */
@@ -70,6 +71,8 @@ export class Line {
   #isWorking = false;
   /** The head as this process last read or wrote it. */
   #known: { readonly stored: StoredDocument | undefined; readonly head: LineHead } | undefined;
+  /** Whether the last decision found that no run waits. */
+  #wasEmpty = false;
 
   constructor(id: string, host: LineHost) {
     this.id = id;
@@ -109,9 +112,12 @@ export class Line {
         await deleteLineDocument(this.#host.saver, key);
       };
       await Promise.all(decision.granted.map(start));
-      if (suspects.length === 0 && !decision.mustRepeat) return { holders: decision.holders, active };
       // A permit that an ended run has left may go to an arrival.
       const arrivals = requests.filter(({ arrival }) => arrival && !decision.holders.has(arrival.id));
+      const mustRepeat =
+        suspects.length > 0 ||
+        (decision.mustRepeat && (arrivals.length > 0 || (await hasEntries(this.#host.saver, this.id))));
+      if (!mustRepeat) return { holders: decision.holders, active };
       round = [{ suspects }, ...arrivals.map(({ suspects: _inspected, ...request }) => request)];
     }
   }
@@ -141,7 +147,9 @@ export class Line {
     const granted: LineEntry[] = [];
     const mayGrant =
       freed > 0 || holders.size < Math.max(1, highestLimit) || requests.some(({ looksAtEntries }) => looksAtEntries);
-    while (mayGrant && granted.length < batchSize) {
+    // A release lists the entries after its write anyway, so it need not look first if it expects none.
+    const expectsNone = this.#wasEmpty && freed > 0 && requests.every(({ released }) => released);
+    while (mayGrant && !expectsNone && granted.length < batchSize) {
       const entry = await picker.pick(hasRoom);
       if (!entry) break;
       take(entry);
@@ -156,6 +164,7 @@ export class Line {
       reservedUntilMs = untilMs;
     }
 
+    this.#wasEmpty = picker.isEmpty;
     if (mustWrite && holders.size > 0) {
       const next = { limit, holders: [...holders], isKey, reservedUntilMs, rotation: picker.rotation };
       const write = encodeHead(this.id, next, stored?.version ?? null, ports.ids);

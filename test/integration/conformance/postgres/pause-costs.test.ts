@@ -58,10 +58,10 @@ async function countCalls(wait: (ctx: NodeRunContext) => unknown, sendsSignal = 
 }
 
 test.each<[string, (ctx: NodeRunContext) => unknown, number]>([
-  ["no wait", () => {}, 7],
-  ["a short sleep", (ctx) => ctx.sleep(1), 8],
-  ["a sleep", (ctx) => ctx.sleep(1_200), 19],
-  ["a signal", (ctx) => ctx.waitForSignal("go"), 36],
+  ["no wait", () => {}, 6],
+  ["a short sleep", (ctx) => ctx.sleep(1), 7],
+  ["a sleep", (ctx) => ctx.sleep(1_200), 17],
+  ["a signal", (ctx) => ctx.waitForSignal("go"), 30],
 ])("two tasks with %s", async (name, wait, maxCalls) => {
   const calls = await countCalls(wait, name === "a signal");
   expect(calls.length, calls.join()).toBeLessThanOrEqual(maxCalls);

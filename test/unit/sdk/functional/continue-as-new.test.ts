@@ -186,7 +186,8 @@ test("a loop that wakes while its handle is being read is not listed either", as
   });
   const { app } = await startApp({ loop }, store);
   const listRuns = vi.spyOn(store, "listRuns");
-  await app.graphs.loop.submit(0, { runId: "loop", threadId: "t" });
+  const run = await app.graphs.loop.submit(0, { runId: "loop", threadId: "t" });
   expect(await checked.promise).toBeOneOf(["interrupted", "running"]);
   expect(listRuns.mock.calls.filter(([{ threadId }]) => threadId)).toEqual([]);
+  await run.result();
 });

@@ -1,0 +1,98 @@
+/** The cases that drive `feature-jobs.ts`, through an app's graphs or through the URL client. */
+import { once } from "node:events";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
+import { getRequestListener } from "@hono/node-server";
+import { runConcurrently } from "../harness/run-concurrently.ts";
+import type { Backend, Binding } from "./backend.ts";
+import { importBuilt } from "./built-package.ts";
+import * as featureJobs from "./feature-jobs.ts";
+
+const { progressReports, ...definitions } = featureJobs;
+type Jobs = typeof definitions;
+/** Does the measured work, and returns how many operations that was. */
+type Work = () => Promise<number>;
+
+const statusReads = 20;
+
+/** Each case prepares what is not measured, and returns the rest. */
+const features = {
+  "a run of one key": async (jobs, size) => {
+    const key = crypto.randomUUID();
+    return () => submitAll(size, () => jobs.keyed.submit(key));
+  },
+  "a run of a shared limit": async (jobs, size) => () =>
+    submitAll(size, (index) => (index % 2 ? jobs.sharedA : jobs.sharedB).submit(null)),
+  "joining a busy key": async (jobs, size) => {
+    const key = crypto.randomUUID();
+    await jobs.blocked.submit(key);
+    return () => repeat(size, () => jobs.blocked.submit(key, { whenBusy: "join" }));
+  },
+  "the status of the last run in a line": async (jobs, size) => {
+    const key = crypto.randomUUID();
+    await runConcurrently(size, 16, () => jobs.blocked.submit(key));
+    const last = await jobs.blocked.submit(key);
+    return () => repeat(statusReads, () => last.get());
+  },
+  "a task after Date, random and a UUID": async (jobs, size) => () => finish(jobs.bodyValues.submit(size), size),
+  "ctx.store in a body": async (jobs, size) => () => finish(jobs.storeCalls.submit(size), size),
+  "a task without an id in an async map": async (jobs, size) => () => finish(jobs.asyncMap.submit(size), size),
+  "a task with one attempt": async (jobs, size) => () => finish(jobs.singleAttempts.submit(size), size),
+  "a task with progress of that many KiB": async (jobs, size) => () =>
+    finish(jobs.progress.submit(size), progressReports),
+  "sending a signal that queues": async (jobs, size) => {
+    const run = await jobs.consumer.submit({ left: size, waits: true });
+    return () => repeat(size, (index) => run.signal("item", index));
+  },
+  "consuming a queued signal": async (jobs, size) => {
+    const run = await jobs.consumer.submit({ left: size, waits: true });
+    await repeat(size, (index) => run.signal("item", index));
+    return () => run.signal("go").then(() => finish(run, size));
+  },
+} satisfies Record<string, (jobs: Jobs, size: number) => Promise<Work>>;
+
+export type FeatureName = keyof typeof features;
+
+interface Handle {
+  result(): Promise<unknown>;
+}
+
+async function finish(run: Handle | Promise<Handle>, operations: number): Promise<number> {
+  await (await run).result();
+  return operations;
+}
+
+async function repeat(count: number, operation: (index: number) => Promise<unknown>): Promise<number> {
+  return (await runConcurrently(count, 1, operation)).length;
+}
+
+/** Waits only for the run that was submitted last, because each waiting caller adds a cost of its own. */
+async function submitAll(runs: number, submit: (index: number) => Promise<Handle>): Promise<number> {
+  await runConcurrently(runs - 1, 16, submit);
+  return await finish(submit(runs - 1), runs);
+}
+
+/** With `overHttp`, the client is in the application's process, so its cost counts too. */
+export async function featuresBackend({ checkpointer: store, cluster }: Binding, overHttp: boolean): Promise<Backend> {
+  const app = (await importBuilt("/app")).createApp({ graphs: definitions, store, cluster });
+  await app.start();
+  const jobs = (overHttp ? await connectJobs(app.handler({ access: "open" })) : app.graphs) as Jobs;
+  let work: Work;
+  return {
+    features: {
+      async prepare(name, size) {
+        work = await features[name as FeatureName](jobs, size);
+      },
+      run: () => work(),
+    },
+  };
+}
+
+async function connectJobs(handler: (request: Request) => Promise<Response>): Promise<unknown> {
+  const { connectGraph } = await importBuilt("/client");
+  const server = createServer(getRequestListener((request) => handler(request)));
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+  const connect = async (name: string) => [name, await connectGraph(name, { url })];
+  return Object.fromEntries(await Promise.all(Object.keys(definitions).map(connect)));
+}

@@ -1,0 +1,95 @@
+/** A woken workflow takes the signals that are already in its inbox without further pauses. */
+import { expect, test } from "vitest";
+import { z } from "zod";
+import { AgentmaticError, type NodeRunContext, type Saver, workflow } from "../../../src/mod.ts";
+import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
+import { overrideMethods } from "../../../src/util/override-methods.ts";
+import { createDeployment } from "./job-apps.ts";
+
+const range = (length: number) => Array.from({ length }, (_, index) => index);
+type Wait = (ctx: NodeRunContext) => Promise<unknown>;
+
+/** Collects `count` payloads, in rounds of `perRound`. */
+const defineCollector = (count: number, perRound: number, wait: Wait = (ctx) => ctx.waitForSignal("item")) =>
+  workflow("job", async (earlier: unknown[], ctx): Promise<unknown[]> => {
+    const items = [...earlier];
+    do items.push(await wait(ctx));
+    while (items.length < count && items.length % perRound !== 0);
+    return items.length < count ? await ctx.continueAsNew(items) : items;
+  });
+
+async function deployWithSignals(payloads: readonly unknown[]) {
+  const deployment = createDeployment();
+  const inbox = new SignalInbox(deployment.openStore(), "r", deployment.ports);
+  for (const payload of payloads) await inbox.append("item", payload);
+  return { ...deployment, listLeft: async () => (await inbox.list()).map(({ payload }) => payload) };
+}
+
+async function collect(job: ReturnType<typeof defineCollector>, payloads: readonly unknown[]) {
+  const { ports, start, openStore, listLeft } = await deployWithSignals(payloads);
+  const run = await (await start({ job })).graphs.job.submit([], { runId: "r" });
+  const items = await ports.settle(run.result());
+  const pauses = (await openStore().listRuns({ threadId: "r", limit: 1_000 })).length - 1;
+  return { items, pauses, left: await listLeft() };
+}
+
+test("a backlog costs one pause for every hundred signals, across rounds and pages of the inbox", async () => {
+  expect(await collect(defineCollector(210, 20), range(211))).toEqual({ items: range(210), pauses: 3, left: [210] });
+});
+
+test("a wait pauses once the inbox is empty, and then times out", async () => {
+  const job = defineCollector(3, 3, async (ctx) => (await ctx.waitForSignal("item", { timeoutMs: 5_000 })) ?? "late");
+  expect(await collect(job, range(2))).toEqual({ items: [0, 1, "late"], pauses: 2, left: [] });
+});
+
+test("a queued signal that fails the wait's schema is discarded", async () => {
+  const job = defineCollector(3, 3, (ctx) => ctx.waitForSignal("item", { schema: z.number() }));
+  expect(await collect(job, [0, "bad", 1, "bad", 2])).toMatchObject({ items: [0, 1, 2], pauses: 1, left: [] });
+});
+
+test("a wait in a race pauses", async () => {
+  const job = defineCollector(3, 3, (ctx) => Promise.race([ctx.waitForSignal("item"), new Promise(() => {})]));
+  expect(await collect(job, range(3))).toEqual({ items: range(3), pauses: 3, left: [] });
+});
+
+/** Returns a store that is unreachable from its `at`th write on. */
+function cutAtWrite(saver: Saver, kind: string, at: number): { store: Saver; isCut: () => boolean } {
+  let writes = 0;
+  const guard =
+    <Args extends unknown[], T>(call: (...args: Args) => T | Promise<T>, isWrite = true) =>
+    async (...args: Args) => {
+      if ((isWrite ? ++writes : writes) >= at) throw new AgentmaticError("Unavailable", "The store is cut off.");
+      return await call.apply(saver, args);
+    };
+  const store = overrideMethods<Saver>(saver, {
+    kind,
+    commit: guard(saver.commit),
+    putWrites: guard(saver.putWrites),
+    putDocument: guard(saver.putDocument),
+    claim: guard(saver.claim, false),
+    renew: guard(saver.renew, false),
+    updateRun: guard(saver.updateRun, false),
+    beat: guard(saver.beat, false),
+  });
+  return { store, isCut: () => writes >= at };
+}
+
+// A store of the kind `s3` keeps no receipts, which would also remove a delivered signal from the inbox.
+test.each(["memory", "s3"])("each signal is taken once, whichever write of a %s store fails", async (kind) => {
+  const job = defineCollector(5, 2);
+  let at = 1;
+  for (; ; at++) {
+    const { ports, start, openStore, listLeft } = await deployWithSignals(range(6));
+    const { store, isCut } = cutAtWrite(openStore(), kind, at);
+    const dying = await start({ job }, { store });
+    await dying.graphs.job.submit([], { runId: "r" });
+    await ports.advance(500);
+    await ports.settle(dying.close({ drainMs: 0 }));
+    const next = await start({ job }, { store: overrideMethods<Saver>(openStore(), { kind }) });
+    expect(await ports.settle(next.graphs.job.run("r").result()), `write ${at}`).toEqual(range(5));
+    expect(await listLeft(), `write ${at}`).toEqual([5]);
+    await ports.settle(next.close({ drainMs: 0 }));
+    if (!isCut()) break;
+  }
+  expect(at).toBeGreaterThan(20);
+});
