@@ -1,5 +1,15 @@
 import { Code } from "@connectrpc/connect";
-import { Brain, CalendarClock, FlaskConical, Inbox, ListChecks, LogOut, MessagesSquare, Server } from "lucide-react";
+import {
+  Brain,
+  CalendarClock,
+  FlaskConical,
+  Inbox,
+  ListChecks,
+  LogOut,
+  MessagesSquare,
+  Server,
+  Workflow,
+} from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { hasCode, hasToken, setToken } from "./api/client.ts";
 import { useGraphs, usePermissions } from "./api/queries.ts";
@@ -21,16 +31,19 @@ import { SchedulesPage } from "./pages/schedules-page.tsx";
 import { SignInPage } from "./pages/sign-in-page.tsx";
 import { ThreadPage } from "./pages/thread/thread-page.tsx";
 import { ThreadsPage } from "./pages/threads-page.tsx";
+import { WorkflowPage } from "./pages/workflows/workflow-page.tsx";
+import { WorkflowsPage } from "./pages/workflows/workflows-page.tsx";
 import { href, useRoute } from "./router.ts";
 
 const sections = [
-  { page: "cluster", label: "Cluster", Icon: Server, Main: ClusterPage },
+  { page: "workflows", label: "Workflows", Icon: Workflow, Main: WorkflowsPage, Detail: WorkflowPage },
   { page: "runs", label: "Runs", Icon: ListChecks, Main: RunsPage, Detail: RunPage },
   { page: "threads", label: "Threads", Icon: MessagesSquare, Main: ThreadsPage, Detail: ThreadPage },
   { page: "inbox", label: "Inbox", Icon: Inbox, Main: InboxPage },
   { page: "memory", label: "Memory", Icon: Brain, Main: MemoryPage },
   { page: "playground", label: "Playground", Icon: FlaskConical, Main: PlaygroundPage },
   { page: "schedules", label: "Schedules", Icon: CalendarClock, Main: SchedulesPage },
+  { page: "cluster", label: "Cluster", Icon: Server, Main: ClusterPage },
 ];
 
 export function App(): ReactNode {
@@ -44,7 +57,7 @@ export function App(): ReactNode {
   const [signInError, setSignInError] = useState<Error | null>(null);
   if (!signInError && hasCode(error, Code.Unauthenticated)) setSignInError(error);
   if (signInError) return <SignInPage error={signInError} />;
-  const current = sections.find((section) => section.page === (page || "runs"));
+  const current = sections.find((section) => section.page === (page || "workflows"));
   const { Main = NotFoundPage, Detail } = current ?? {};
   return (
     <div className="shell">

@@ -12,6 +12,11 @@ export function formatTime(ms: number | undefined): string {
   return ms ? timeFormat.format(ms) : "–";
 }
 
+/** The server's messages give times in UTC. A time that is part of an ID, as in `nightly@2027-…`, stays. */
+export function withLocalTimes(message: string): string {
+  return message.replace(/(?<=\s)\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => formatTime(Date.parse(time)));
+}
+
 /** Returns "" if the server knows no name. */
 export function formatAnswerer({ subject, user, caller }: { subject: string; user: string; caller: string }): string {
   return [...new Set([user, subject || caller])].filter(Boolean).join(" via ");

@@ -10,6 +10,7 @@ import "./styles/layout.css";
 import "./styles/components.css";
 import "./styles/run.css";
 import "./styles/run-log.css";
+import "./styles/workflows.css";
 
 if (isOidcCallback) void finishSignIn();
 else

@@ -13,7 +13,7 @@ export interface Page {
   url(): string;
   route(pattern: string, handler: (route: Route) => unknown): Promise<unknown>;
   fill(selector: string, text: string): Promise<void>;
-  selectOption(selector: string, value: string): Promise<unknown>;
+  selectOption(selector: string, value: string | { label: string }): Promise<unknown>;
   setInputFiles(selector: string, path: string): Promise<void>;
   click(selector: string): Promise<void>;
   dblclick(selector: string): Promise<void>;
@@ -49,7 +49,11 @@ export interface BrowserContext extends Pick<Page, "route"> {
 
 interface Browser {
   newContext(options: { viewport: { width: number; height: number } }): Promise<BrowserContext>;
-  newPage(options: { viewport: { width: number; height: number }; deviceScaleFactor?: number }): Promise<Page>;
+  newPage(options: {
+    viewport: { width: number; height: number };
+    deviceScaleFactor?: number;
+    timezoneId?: string;
+  }): Promise<Page>;
   close(): Promise<void>;
 }
 

@@ -1,6 +1,7 @@
 /** The console's only way to the server: the public `RunService`, called with the user's token. */
 import { Code, ConnectError, createClient } from "@connectrpc/connect";
 import { createConnectTransport } from "@connectrpc/connect-web";
+import { withLocalTimes } from "../format.ts";
 import { RunService } from "./messages.ts";
 import { currentIdToken, forgetSession, hasOidcSession, signOut } from "./oidc-session.ts";
 
@@ -20,8 +21,15 @@ export const client = createClient(
     interceptors: [
       (next) => async (request) => {
         const bearer = hasOidcSession ? await currentIdToken() : token;
-        if (bearer) request.header.set("authorization", `Bearer ${bearer}`);
-        return await next(request);
+        if (!bearer) return await next(request);
+        // The browser would throw a `TypeError`, which looks like a lost connection.
+        const unsendable = /[^ -~]/u.exec(bearer);
+        if (unsendable)
+          throw refuseToken(`Character ${unsendable.index + 1} of the token cannot be sent in an HTTP header.`);
+        request.header.set("authorization", `Bearer ${bearer}`);
+        return await next(request).catch((error: unknown) => {
+          throw messageOf(error) === "HTTP 431" ? refuseToken("The token is too long for the server.") : error;
+        });
       },
     ],
   }),
@@ -34,11 +42,6 @@ export function setToken(next: string | undefined): void {
   if (hasOidcSession && !next) return void signOut();
   forgetSession();
   location.reload();
-}
-
-/** `randomUUID` would need HTTPS. */
-export function randomKey(): string {
-  return [...crypto.getRandomValues(new BigUint64Array(2))].map((part) => part.toString(36)).join("");
 }
 
 export function hasCode(error: unknown, code: Code): boolean {
@@ -55,5 +58,9 @@ export function isOutcomeUnknown(error: unknown): boolean {
 }
 
 export function messageOf(error: unknown): string {
-  return ConnectError.from(error).rawMessage;
+  return withLocalTimes(ConnectError.from(error).rawMessage);
+}
+
+function refuseToken(problem: string): ConnectError {
+  return new ConnectError(`${problem} Copy the token again.`, Code.Unauthenticated);
 }

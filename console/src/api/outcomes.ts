@@ -1,9 +1,9 @@
-/** What became of the user's answers. An outcome outlasts its question and its page, until the user dismisses it. */
+/** What became of the user's actions. An outcome outlasts its question, its dialog and its page, until the user dismisses it. */
 import { useSyncExternalStore } from "react";
 
 interface Outcome {
   readonly id: string;
-  readonly runId: string;
+  readonly runId?: string;
   readonly tone: "info" | "warn" | "bad";
   readonly title: string;
   readonly text: string;
@@ -19,6 +19,10 @@ export function useOutcomes(): readonly Outcome[] {
 /** Replaces the outcome with the same ID. */
 export function postOutcome(outcome: Outcome): void {
   publish([...outcomes.filter(({ id }) => id !== outcome.id), outcome]);
+}
+
+export function hasOutcome(text: string): boolean {
+  return outcomes.some((outcome) => outcome.text === text);
 }
 
 export function dismissOutcome(outcomeId: string): void {

@@ -2,8 +2,9 @@
 import { QueryClient, useMutation, useQuery } from "@tanstack/react-query";
 import { useEffect, useRef, useState } from "react";
 import type { Progress } from "./bulk-actions.ts";
-import { client, isDisconnected } from "./client.ts";
+import { client, isDisconnected, isOutcomeUnknown, messageOf } from "./client.ts";
 import { isUnfinished, valuesOf } from "./messages.ts";
+import { hasOutcome, postOutcome } from "./outcomes.ts";
 
 export const pageSize = 50;
 export const refreshMs = 3_000;
@@ -28,14 +29,31 @@ export function useAction<Input = void>(act: (input: Input) => Promise<unknown>)
   return useMutation({ mutationFn: act, onSettled: () => void queryClient.invalidateQueries() });
 }
 
-/** An action that reports its progress, and is told to stop when its component unmounts. */
-export function useLongAction<Input = void>(act: (input: Input, progress: Progress) => Promise<unknown>) {
+/**
+ * An action that reports its progress, and whose signal aborts when its component unmounts. An error that arrives after that is
+ * posted as an outcome with this `title`.
+ */
+export function useLongAction<Input = void>(
+  title: string,
+  act: (input: Input, progress: Progress) => Promise<unknown>,
+) {
   const [progress, setProgress] = useState({ done: 0, total: 0 });
   const running = useRef<AbortController>(undefined);
   useEffect(() => () => running.current?.abort(), []);
-  const action = useAction((input: Input) => {
+  const action = useAction(async (input: Input) => {
     running.current = new AbortController();
-    return act(input, { signal: running.current.signal, report: (done, total = 0) => setProgress({ done, total }) });
+    const { signal } = running.current;
+    try {
+      await act(input, { signal, report: (done, total = 0) => setProgress({ done, total }) });
+    } catch (error) {
+      const text = messageOf(error);
+      const [tone, verdict] = isOutcomeUnknown(error)
+        ? (["warn", "Not confirmed"] as const)
+        : (["bad", "Failed"] as const);
+      if (signal.aborted && error !== signal.reason && !hasOutcome(text))
+        postOutcome({ id: title, tone, title: `${verdict}: ${title}`, text });
+      throw error;
+    }
   });
   return { ...action, ...progress };
 }
@@ -93,6 +111,16 @@ export function useRun(runId: string) {
     enabled: runId !== "",
     refetchInterval: ({ state }) => (state.data && isUnfinished(state.data) ? liveRefreshMs : refreshMs),
   });
+}
+
+/** Reads a run for a row of a list, which has less than `Get` returns. */
+export function useListedRun(runId: string, enabled: boolean) {
+  return useQuery({
+    queryKey: ["listed-run", runId],
+    queryFn: async ({ signal }) => (await client.get({ runId }, { signal })).run!,
+    enabled,
+    refetchInterval: slowRefreshMs,
+  }).data;
 }
 
 export interface StateKey {

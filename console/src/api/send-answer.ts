@@ -1,12 +1,12 @@
 /** Sends an answer to one interrupt, and finds out what became of it. */
 import type { JsonValue, MessageInitShape } from "@bufbuild/protobuf";
 import { Code, ConnectError } from "@connectrpc/connect";
-import { zoned, zoneOf } from "../../../src/run/ids.ts";
 import { formatAnswerer, formatPreview, formatTime } from "../format.ts";
-import { client, isOutcomeUnknown, messageOf, randomKey } from "./client.ts";
+import { client, isOutcomeUnknown, messageOf } from "./client.ts";
 import { isObject, type Run, type RunOptionsSchema, RunStatus, type TimelineWait, toMs, toValue } from "./messages.ts";
 import { dismissOutcome, postOutcome } from "./outcomes.ts";
 import { queryClient } from "./queries.ts";
+import { randomId, sendOnce } from "./send-once.ts";
 
 export interface AnswerRequest {
   readonly threadId: string;
@@ -29,9 +29,15 @@ const repeatDelayMs = 500;
  * Resolves only once a worker has taken the answer, and the page has fetched its data again. The question may have left the page
  * by then, so a delay or a loss is also posted as an outcome.
  */
-export async function sendAnswer({ threadId, runId, options }: AnswerRequest, answer: Answer): Promise<Run> {
+export function sendAnswer(request: AnswerRequest, answer: Answer): Promise<Run> {
+  return sendOnce(["answer", request, answer], () => {
+    const id = randomId(request.threadId);
+    return () => deliverAnswer(id, request, answer);
+  });
+}
+
+async function deliverAnswer(id: string, { threadId, runId, options }: AnswerRequest, answer: Answer): Promise<Run> {
   const { interruptId, value, title } = answer;
-  const id = zoned(zoneOf(threadId), randomKey());
   const request = { threadId, answer: toValue({ [interruptId]: value }), options: { ...options, runId: id } };
   const post = (tone: "info" | "warn" | "bad", verdict: string, text: string) =>
     postOutcome({ id, runId, tone, title: `Your answer to "${title}" ${verdict}`, text });
@@ -58,7 +64,9 @@ export async function sendAnswer({ threadId, runId, options }: AnswerRequest, an
     const text = loss ?? withoutInterruptId(messageOf(error), interruptId);
     const { code } = ConnectError.from(error);
     // A form shows why its value is invalid, and the question stays open.
-    if (loss || wasPending || code !== Code.InvalidArgument) post("bad", "was not applied", text);
+    const staysInForm = !loss && !wasPending && code === Code.InvalidArgument && (await isOpen(threadId, interruptId));
+    if (staysInForm) dismissOutcome(id);
+    else post("bad", "was not applied", text);
     throw new ConnectError(text, code);
   }
 }
@@ -67,12 +75,22 @@ export function withoutInterruptId(message: string, interruptId: string): string
   return message.replaceAll(`resume.${interruptId}: `, "").replaceAll(`interrupt ${interruptId}`, "the run");
 }
 
+async function isOpen(threadId: string, interruptId: string): Promise<boolean> {
+  const response = await client.getState({ threadId }).catch(() => undefined);
+  return response?.state?.interrupts.some(({ id }) => id === interruptId) ?? false;
+}
+
 /** Returns undefined unless something else has ended the wait. */
 async function explainLoss(runId: string, interruptId: string): Promise<string | undefined> {
   const page = await client.listTasks({ runId, waits: true, latest: true }).catch(() => undefined);
   const wait = page?.waits.findLast((each) => each.interruptId === interruptId);
   if (wait?.status === "timed-out") return "The wait had already timed out.";
-  if (wait?.status !== "ended" && wait?.status !== "invalid") return undefined;
+  if (wait?.status !== "ended" && wait?.status !== "invalid") {
+    const run = (await client.get({ runId }).catch(() => undefined))?.run;
+    return run?.superseded === "replaced"
+      ? "Newer input had gone to the thread, and replaced the question."
+      : undefined;
+  }
   if (!wait.answer) return "The wait had already ended.";
   return `${formatAnswerer(wait.answer) || "Someone"} ${describeDecision(wait)} on ${formatTime(toMs(wait.answer.at))}.`;
 }

@@ -4,55 +4,59 @@ import { useLongAction, usePermissions } from "../api/queries.ts";
 import { type Fields, withFields } from "./form.tsx";
 import { ActionError } from "./notice.tsx";
 
-interface Props extends PropsWithChildren {
+interface ButtonProps extends PropsWithChildren {
   readonly label: string;
+  readonly tone?: "primary" | "danger" | undefined;
+  readonly disabled?: boolean;
+}
+
+interface DialogProps extends Omit<ButtonProps, "label"> {
   readonly title: string;
   /** The label of the button that performs the action. */
   readonly confirm: string;
-  readonly tone?: "primary" | "danger";
-  readonly disabled?: boolean;
   readonly action: (fields: Fields, progress: Progress) => Promise<unknown>;
 }
 
-const OpenContext = createContext<(dialog: Props) => void>(() => {});
+const OpenContext = createContext<(dialog: ReactNode) => void>(() => {});
 
-/**
- * A button that asks before it acts, for a token that may write. `children` explain the action, and may contain form fields. If
- * the action throws, the dialog stays open with its fields and shows the error.
- */
-export function ActionDialog(props: Props): ReactNode {
+/** A button that asks before it acts. `children` explain the action, and may contain form fields. */
+export function ActionDialog({ label, disabled = false, ...dialog }: ButtonProps & DialogProps): ReactNode {
+  return (
+    <DialogButton label={label} tone={dialog.tone} disabled={disabled}>
+      <Dialog {...dialog} />
+    </DialogButton>
+  );
+}
+
+/** Opens `children`, which render a `Dialog`. Only a token that may write sees the button. */
+export function DialogButton({ label, tone, disabled, children }: ButtonProps): ReactNode {
   const open = use(OpenContext);
   if (!usePermissions().mayWrite) return null;
   return (
-    <button type="button" className={props.tone} disabled={props.disabled} onClick={() => open(props)}>
-      {props.label}
+    <button type="button" className={tone} disabled={disabled} onClick={() => open(children)}>
+      {label}
     </button>
   );
 }
 
 /** Holds a page's open dialog with the props that it had then, so a refresh can neither close it nor change what the user confirms. */
 export function DialogHost({ children }: PropsWithChildren): ReactNode {
-  const [opened, setOpened] = useState<Props>();
+  const [opened, setOpened] = useState<ReactNode>();
   return (
     <OpenContext value={setOpened}>
       {children}
-      {opened && <OpenDialog {...opened} onClose={() => setOpened(undefined)} />}
+      {opened}
     </OpenContext>
   );
 }
 
-function OpenDialog({
-  title,
-  confirm,
-  tone = "primary",
-  action,
-  children,
-  onClose,
-}: Props & { onClose(): void }): ReactNode {
+/** If the action throws, the dialog stays open with its fields and shows the error. */
+export function Dialog({ title, confirm, tone = "primary", disabled, action, children }: DialogProps): ReactNode {
+  const open = use(OpenContext);
   const titleId = useId();
-  const { mutate, error, isPending, done, total } = useLongAction(action);
+  const { mutate, error, isPending, done, total } = useLongAction(title, action);
   return (
-    <dialog ref={showModal} aria-labelledby={titleId} onClose={onClose}>
+    <dialog ref={showModal} aria-labelledby={titleId} onClose={() => open(undefined)}>
       <form
         className="stack"
         onSubmit={withFields((fields, form) => mutate(fields, { onSuccess: () => closeAround(form) }))}
@@ -70,7 +74,7 @@ function OpenDialog({
           <button type="button" onClick={({ currentTarget }) => closeAround(currentTarget)}>
             {isPending && total > 1 ? "Stop" : "Back"}
           </button>
-          <button type="submit" className={tone} disabled={isPending}>
+          <button type="submit" className={tone} disabled={isPending || disabled}>
             {confirm}
           </button>
         </div>

@@ -36,7 +36,7 @@ export function ActionError({ error }: { error: unknown }): ReactNode {
   if (!isOutcomeUnknown(error)) return <ErrorNotice error={error} />;
   return (
     <Notice tone="warn" title="Not confirmed">
-      This may or may not have taken effect. Check before you try again. ({messageOf(error)})
+      This may or may not have taken effect. If you repeat it unchanged, it takes effect only once. ({messageOf(error)})
     </Notice>
   );
 }

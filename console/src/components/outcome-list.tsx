@@ -14,7 +14,7 @@ export function OutcomeList(): ReactNode {
             <button type="button" onClick={() => dismissOutcome(id)}>
               Dismiss
             </button>
-            <a href={href("runs", { id: runId })}>Open the run</a>
+            {runId && <a href={href("runs", { id: runId })}>Open the run</a>}
           </div>
         </Notice>
       ))}

@@ -38,18 +38,24 @@ export function Card({ title, note, actions, tone, children }: Titled & { tone?:
   );
 }
 
-/** Labelled values. Empty ones are left out. */
-export function Facts({ facts }: { facts: Readonly<Record<string, ReactNode>> }): ReactNode {
+/** Labelled values, in a card unless `isPlain` is set. Empty ones are left out. */
+export function Facts({
+  facts,
+  isPlain,
+}: {
+  facts: Readonly<Record<string, ReactNode>>;
+  isPlain?: boolean;
+}): ReactNode {
+  const entries = Object.entries(facts).filter(([, value]) => value);
+  if (entries.length === 0) return null;
   return (
-    <dl className="card facts">
-      {Object.entries(facts)
-        .filter(([, value]) => value)
-        .map(([label, value]) => (
-          <div key={label}>
-            <dt>{label}</dt>
-            <dd>{value}</dd>
-          </div>
-        ))}
+    <dl className={isPlain ? "facts plain" : "card facts"}>
+      {entries.map(([label, value]) => (
+        <div key={label}>
+          <dt>{label}</dt>
+          <dd>{value}</dd>
+        </div>
+      ))}
     </dl>
   );
 }

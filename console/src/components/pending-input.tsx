@@ -3,6 +3,7 @@ import { client } from "../api/client.ts";
 import { type Thread, type ThreadState, WhenBusy } from "../api/messages.ts";
 import { usePermissions, useRun } from "../api/queries.ts";
 import { type Answer, sendAnswer } from "../api/send-answer.ts";
+import { randomId, sendOnce } from "../api/send-once.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { NewContextField, toRunOptions } from "./context-fields.tsx";
 import { type Fields, readFields } from "./form.tsx";
@@ -35,12 +36,14 @@ export function PendingInput({
   const isHidden = status === "busy" || run.isLoading;
   const hasCards = !state.interrupts.every(isChildWait);
   const canContinue = !waiting && state.interrupts.length === 0 && state.next.length > 0;
-  const proceed = async (fields: Fields) => {
-    // A breakpoint has no ID to name, so an outdated dialog would pass the next one too.
-    const { checkpointId } = (await client.getState({ threadId })).state!;
-    if (checkpointId !== state.checkpointId) throw new Error("Someone has already continued or changed this thread.");
-    await client.resume({ threadId, options: { ...toRunOptions(fields), whenBusy: WhenBusy.REJECT } });
-  };
+  const proceed = (fields: Fields) =>
+    sendOnce(["continue", threadId, state.checkpointId, fields], async () => {
+      // A breakpoint has no ID to name, so an outdated dialog would pass the next one too.
+      const { checkpointId } = (await client.getState({ threadId })).state!;
+      if (checkpointId !== state.checkpointId) throw new Error("Someone has already continued or changed this thread.");
+      const options = { ...toRunOptions(fields), runId: randomId(threadId), whenBusy: WhenBusy.REJECT };
+      return () => client.resume({ threadId, options });
+    });
   const continueButton = (
     <ActionDialog label="Continue" title="Continue this thread?" confirm="Start run" action={proceed}>
       <p>The run continues from the thread's current checkpoint.</p>

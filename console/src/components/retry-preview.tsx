@@ -29,8 +29,28 @@ export function PreviewLines({ preview }: { preview: PreviewRetryResponse }): Re
   );
 }
 
-/** Warns about a final failure, or a cleanup that has run. */
-export function PlainRetryPreview({ runId }: { runId: string }): ReactNode {
-  const { data } = useRetryPreview({ runId });
-  return data && <PreviewLines preview={data} />;
+const siblingChoices = {
+  keep: "Keep their results. They did not use this task's result.",
+  rerun: "Discard them too.",
+};
+
+/** Asks about the later calls that may be independent of the task that runs again. */
+export function SiblingChoice({
+  onChange,
+  required,
+}: {
+  onChange(choice: string): void;
+  required?: boolean;
+}): ReactNode {
+  return (
+    <fieldset className="stack choice-group">
+      <legend>What should happen to those calls?</legend>
+      {Object.entries(siblingChoices).map(([value, label]) => (
+        <label key={value}>
+          <input type="radio" name="siblings" value={value} required={required} onChange={() => onChange(value)} />{" "}
+          {label}
+        </label>
+      ))}
+    </fieldset>
+  );
 }

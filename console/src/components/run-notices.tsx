@@ -1,41 +1,60 @@
 import type { PropsWithChildren, ReactNode } from "react";
-import { labelLine, labelRun } from "../../../src/run/api/run-labels.ts";
-import { isHalted, type Run, type RunError, type RunWait } from "../api/messages.ts";
-import { formatCount } from "../format.ts";
+import { formatMoment, labelLine, labelRun } from "../../../src/run/api/run-labels.ts";
+import { isHalted, type Run, type RunError, type RunLine, type RunWait } from "../api/messages.ts";
+import { formatCount, formatDuration, formatTime, withLocalTimes } from "../format.ts";
+import { JsonView } from "./json-view.tsx";
 import { IdLink, Tags } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
+import { Facts } from "./page.tsx";
 
 /** The start of a message that says where it was thrown. */
 const locationPattern = /^graph ".*?", node ".*?"(, task ".*?")*: /;
 
 export function WaitNotice({ waiting }: { waiting: RunWait | undefined }): ReactNode {
+  if (!waiting) return null;
+  const { line, untilMs, inputJson, blockedBy } = waiting;
+  const leftMs = (untilMs ?? 0) - Date.now();
+  const holders = blockedBy.map(({ runId, reason }) => (
+    <div key={runId}>
+      <IdLink page="runs" id={runId} /> {labelHolder(reason)}
+    </div>
+  ));
   return (
-    waiting && (
-      <Notice tone="info" title={labelRun({ status: "", waiting }, Date.now())}>
-        {waiting.message}
-        {waiting.line && (
-          <div>
-            {labelLine(waiting.line)}
-            {waiting.line.runAhead && (
-              <>
-                , after <IdLink page="runs" id={waiting.line.runAhead} />
-              </>
-            )}
-          </div>
-        )}
-        {waiting.inputJson && (
-          <div>
-            Input: <code>{waiting.inputJson}</code>
-          </div>
-        )}
-        {waiting.blockedBy.map(({ runId, reason }) => (
-          <div key={runId}>
-            Behind <IdLink page="runs" id={runId} />: {labelHolder(reason)}
-          </div>
-        ))}
-      </Notice>
-    )
+    <Notice tone="info" title={labelWaiting(waiting)}>
+      {isDebounced(waiting)
+        ? "A newer run with the same key replaces this one, and starts the delay again."
+        : withLocalTimes(waiting.message)}
+      <Facts
+        isPlain
+        facts={{
+          [line?.kind === "key" ? "Key" : "Limit"]: line && describeLine(line),
+          Place: line?.place,
+          "Run ahead": line?.runAhead && <IdLink page="runs" id={line.runAhead} />,
+          "Held by": holders.length > 0 && holders,
+          Until: leftMs > 0 && `${formatTime(untilMs)}, in ${formatDuration(leftMs)}`,
+        }}
+      />
+      {inputJson && inputJson !== "null" && (
+        <Facts isPlain facts={{ Input: <JsonView value={JSON.parse(inputJson)} /> }} />
+      )}
+    </Notice>
   );
+}
+
+function isDebounced({ reason, line }: RunWait): boolean {
+  return reason === "start" && line?.isDebounced === true;
+}
+
+function labelWaiting(waiting: RunWait): string {
+  return isDebounced(waiting) && waiting.untilMs !== undefined
+    ? `Debounced until ${formatMoment(waiting.untilMs, Date.now())}`
+    : labelRun({ status: "", waiting }, Date.now());
+}
+
+/** Returns, for example, `"acme" of sync` for a key, and `crm for "acme", 2 at a time` for a limit. */
+export function describeLine({ kind, name, value, limit }: Pick<RunLine, "kind" | "name" | "value" | "limit">): string {
+  if (kind === "key") return value === undefined ? name : `"${value}" of ${name}`;
+  return `${name}${value === undefined ? "" : ` for "${value}"`}, ${limit.toLocaleString()} at a time`;
 }
 
 function labelHolder(reason: string): string {
@@ -59,7 +78,7 @@ export function FailureNotice({
   const summary = code === "NodeFailed" ? "The run failed" : code;
   return (
     <Notice tone="bad" title={title ?? (isRefusal ? "The deployed code cannot continue this run" : summary)}>
-      {title ? message.replace(locationPattern, "") : message}
+      {title ? message.replace(locationPattern, "") : causes.length > 0 ? message : withLocalTimes(message)}
       {stacks.length > 0 && (
         <details open={!isRefusal}>
           <summary>Stack trace</summary>
@@ -82,7 +101,11 @@ export function RunDetails({ run: { error, waiting, history, metadata } }: { run
         {error.causes[0]?.message || error.message}
       </span>
     );
-  if (waiting) return <span title={waiting.message}>{waiting.message}</span>;
+  if (waiting) {
+    const { line, message } = waiting;
+    const text = line ? `${labelWaiting(waiting)}. ${labelLine(line)}` : withLocalTimes(message);
+    return <span title={text}>{text}</span>;
+  }
   return (
     <>
       <Tags values={metadata} />

@@ -3,13 +3,14 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { PropsWithChildren, ReactNode } from "react";
 import { pageSize, useGraphs } from "../api/queries.ts";
 import { type Params, setParams, useRoute } from "../router.ts";
-import { parseFilter, withFields } from "./form.tsx";
+import { withFields } from "./form.tsx";
 
 export function toSearchRequest({ graph, thread, metadata, hours, after }: Params) {
+  const [key, ...value] = metadata?.split("=") ?? [];
   const filter = {
     graph,
     threadId: thread,
-    metadata: parseFilter(metadata),
+    metadataText: key ? { [key]: value.join("=") } : {},
     since: hours ? timestampFromMs(Date.now() - Number(hours) * 3_600_000) : undefined,
   };
   return { filter, after, limit: pageSize };
@@ -23,7 +24,12 @@ export function SearchFilters({ statuses, children }: PropsWithChildren<{ status
     <search className="stack">
       <div className="tabs">
         {["", ...statuses].map((name) => (
-          <button type="button" key={name} aria-pressed={name === status} onClick={() => filter({ status: name })}>
+          <button
+            type="button"
+            key={name}
+            aria-pressed={status.split(",").includes(name)}
+            onClick={() => filter({ status: name })}
+          >
             {name || "all"}
           </button>
         ))}
@@ -36,10 +42,10 @@ export function SearchFilters({ statuses, children }: PropsWithChildren<{ status
           ))}
         </select>
         <select aria-label="Created" value={hours} onChange={({ target }) => filter({ hours: target.value })}>
-          <option value="">Any time</option>
-          <option value="1">Last hour</option>
-          <option value="24">Last 24 hours</option>
-          <option value="168">Last 7 days</option>
+          <option value="">Created at any time</option>
+          <option value="1">Created in the last hour</option>
+          <option value="24">Created in the last 24 hours</option>
+          <option value="168">Created in the last 7 days</option>
         </select>
         {children}
         <input

@@ -1,25 +1,18 @@
-import { type ReactNode, useId, useState } from "react";
-import { client, randomKey } from "../api/client.ts";
+import type { JsonValue } from "@bufbuild/protobuf";
+import { type ReactNode, useId } from "react";
+import { client } from "../api/client.ts";
 import { fromValue, type Interrupt, isObject, RunStatus, toValue } from "../api/messages.ts";
 import { postOutcome } from "../api/outcomes.ts";
 import { useThreadState } from "../api/queries.ts";
 import { sendAnswer } from "../api/send-answer.ts";
+import { randomId, sendOnce } from "../api/send-once.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { type Fields, parseJsonOrText, TextField } from "./form.tsx";
 
 export function SignalDialog({ threadId, runId }: { threadId: string; runId: string }): ReactNode {
-  const send = async ({ name = "", payload, idempotencyKey }: Fields) => {
-    const value = payload ? parseJsonOrText(payload) : null;
-    const isWaiting = (await client.get({ runId })).run?.status === RunStatus.INTERRUPTED;
-    const open = isWaiting ? (await client.getState({ threadId })).state!.interrupts : [];
-    const wait = open.find((interrupt) => signalOf(interrupt) === name);
-    // Only the worker has the wait's schema, and it tells the sender of an answer what is wrong.
-    if (wait)
-      return void (await sendAnswer({ threadId, runId }, { interruptId: wait.id, value, title: `Signal ${name}` }));
-    const { duplicate } = await client.signal({ threadId, runId, name, payload: toValue(value), idempotencyKey });
-    const title = duplicate ? `Your first try had already stored the signal ${name}` : `The signal ${name} is stored`;
-    const text = "When the run waits for it, the timeline says whether it was received, or discarded as invalid.";
-    postOutcome({ id: idempotencyKey!, runId, tone: "info", title, text });
+  const send = ({ name = "", payload }: Fields) => {
+    const signal = { threadId, runId, name, value: payload ? parseJsonOrText(payload) : null };
+    return sendOnce(["signal", signal], () => prepareSignal(signal));
   };
   return (
     <ActionDialog label="Signal" title="Send a signal" confirm="Send signal" disabled={!runId} action={send}>
@@ -29,10 +22,30 @@ export function SignalDialog({ threadId, runId }: { threadId: string; runId: str
   );
 }
 
+interface Signal {
+  readonly threadId: string;
+  readonly runId: string;
+  readonly name: string;
+  readonly value: JsonValue;
+}
+
+async function prepareSignal({ threadId, runId, name, value }: Signal): Promise<() => Promise<unknown>> {
+  const isWaiting = (await client.get({ runId })).run?.status === RunStatus.INTERRUPTED;
+  const open = isWaiting ? (await client.getState({ threadId })).state!.interrupts : [];
+  const wait = open.find((interrupt) => signalOf(interrupt) === name);
+  // Only the worker has the wait's schema, and it tells the sender of an answer what is wrong.
+  if (wait) return () => sendAnswer({ threadId, runId }, { interruptId: wait.id, value, title: `Signal ${name}` });
+  const idempotencyKey = randomId();
+  return async () => {
+    const { duplicate } = await client.signal({ threadId, runId, name, payload: toValue(value), idempotencyKey });
+    const title = duplicate ? `Your first try had already stored the signal ${name}` : `The signal ${name} is stored`;
+    const text = "When the run waits for it, the timeline says whether it was received, or discarded as invalid.";
+    postOutcome({ id: idempotencyKey, runId, tone: "info", title, text });
+  };
+}
+
 function SignalFields({ threadId }: { threadId: string }): ReactNode {
   const listId = useId();
-  // Confirming again after a lost response must not send a second signal.
-  const [key] = useState(randomKey);
   const awaited = (useThreadState({ threadId }).data?.interrupts ?? []).flatMap((each) => signalOf(each) ?? []);
   return (
     <>
@@ -46,7 +59,6 @@ function SignalFields({ threadId }: { threadId: string }): ReactNode {
         Payload
         <textarea className="mono" name="payload" rows={4} spellCheck={false} placeholder="Text or JSON" />
       </label>
-      <input type="hidden" name="idempotencyKey" value={key} />
     </>
   );
 }

@@ -1,7 +1,7 @@
 import { type ReactNode, useState } from "react";
 import { chatMessagesOf } from "../api/chat-messages.ts";
 import { type SearchThreadsResponse, type Thread, toMs } from "../api/messages.ts";
-import { useInbox, useThreadState } from "../api/queries.ts";
+import { useInbox, useListedRun, useThreadState } from "../api/queries.ts";
 import { Chat } from "../components/chat.tsx";
 import { isQuestion, summarizeInterrupt } from "../components/interrupt-card.tsx";
 import { JsonView } from "../components/json-view.tsx";
@@ -62,15 +62,25 @@ function InboxRow({ thread, isSelected }: { thread: Thread; isSelected: boolean 
   const { threadId, graph, updatedAt } = thread;
   const { after } = useRoute().params;
   const [ref, isSeen] = useSeen();
+  const requester = useRequester(thread, isSeen);
   return (
     <a ref={ref} href={href("inbox", { after, thread: threadId })} aria-current={isSelected}>
       {isSeen && <FirstQuestion thread={thread} />}
       <span className="one-line">
         {shortId(threadId)} <span className="muted">· {graph}</span>
       </span>
-      <small className="muted">{formatTime(toMs(updatedAt))}</small>
+      <small className="muted">
+        {requester && `${requester} · `}
+        {formatTime(toMs(updatedAt))}
+      </small>
     </a>
   );
+}
+
+/** The person that the waiting run acts for, or else its caller. */
+function useRequester({ lastRunId }: Thread, enabled = true): string | undefined {
+  const run = useListedRun(lastRunId, enabled);
+  return run?.user || run?.caller;
 }
 
 function FirstQuestion({ thread: { threadId, updatedAt } }: { thread: Thread }): ReactNode {
@@ -91,6 +101,7 @@ function FirstQuestion({ thread: { threadId, updatedAt } }: { thread: Thread }):
 function InboxItem({ thread }: { thread: Thread }): ReactNode {
   const query = useThreadState({ threadId: thread.threadId }, String(toMs(thread.updatedAt)));
   const messages = chatMessagesOf(query.data?.values ?? null);
+  const requester = useRequester(thread);
   return (
     <QueryView query={query}>
       {(state) => (
@@ -100,6 +111,7 @@ function InboxItem({ thread }: { thread: Thread }): ReactNode {
           </div>
           <Card
             title={messages.length > 0 ? "Conversation" : "State"}
+            note={requester && `Requested by ${requester}`}
             actions={<IdLink page="threads" id={thread.threadId} />}
           >
             {messages.length > 0 ? (

@@ -1,41 +1,21 @@
 import { type ReactNode, useState } from "react";
 import { findAllRuns, maxSelectedRuns } from "../api/bulk-actions.ts";
 import { client } from "../api/client.ts";
-import { type Run, RunStatus, runStatusName, statusName, toMs } from "../api/messages.ts";
-import { useLongAction, usePermissions, useSearch } from "../api/queries.ts";
+import { type Run, runStatusName, toMs } from "../api/messages.ts";
+import { useListedRun, useLongAction, usePermissions, useSearch } from "../api/queries.ts";
 import { withFields } from "../components/form.tsx";
 import { IdLink, StatusBadge } from "../components/labels.tsx";
 import { ErrorNotice, Notice } from "../components/notice.tsx";
 import { Card, Page, Table } from "../components/page.tsx";
 import { Empty, QueryView } from "../components/query-view.tsx";
 import { RunActions } from "../components/run-actions.tsx";
+import { RunFilters, toRunSearch } from "../components/run-filters.tsx";
 import { RunDetails } from "../components/run-notices.tsx";
-import {
-  ChildFilter,
-  excludesChildren,
-  Pager,
-  SearchFilters,
-  toSearchRequest,
-} from "../components/search-controls.tsx";
+import { Pager } from "../components/search-controls.tsx";
 import { useSeen } from "../components/use-seen.ts";
 import { formatCost, formatDuration, formatTime } from "../format.ts";
-import { href, navigate, type Params, setParams, useRoute } from "../router.ts";
+import { href, navigate, type Params, useRoute } from "../router.ts";
 import { useRunSummary } from "./run/use-run-summary.ts";
-
-const { QUEUED, RUNNING, INTERRUPTED, SUCCEEDED, FAILED, DEAD, CANCELLED } = RunStatus;
-const statuses = [QUEUED, RUNNING, INTERRUPTED, SUCCEEDED, FAILED, DEAD, CANCELLED];
-
-/** The reasons of `RunWait` that each choice finds. */
-const waits: Readonly<Record<string, string[]>> = {
-  "an answer": ["answer", "deadline"],
-  "a signal": ["signal"],
-  "a time": ["sleep", "start", "retry"],
-  children: ["child"],
-  "its key": ["key"],
-  "a limit": ["limit"],
-  "its thread": ["thread"],
-  "a worker": ["no-worker", "capacity", "residency", "version"],
-};
 
 export function RunsPage(): ReactNode {
   const { params } = useRoute();
@@ -46,28 +26,7 @@ export function RunsPage(): ReactNode {
   );
   return (
     <Page title="Runs" actions={openById}>
-      <SearchFilters statuses={statuses.map(statusName)}>
-        <select
-          aria-label="Waiting for"
-          value={params.waiting ?? ""}
-          onChange={({ target }) => setParams({ waiting: target.value, after: "" })}
-        >
-          <option value="">Waiting or not</option>
-          {Object.keys(waits).map((name) => (
-            <option key={name} value={name}>
-              Waiting for {name}
-            </option>
-          ))}
-        </select>
-        <ChildFilter noun="runs" />
-        <input
-          key={`user ${params.user}`}
-          name="user"
-          aria-label="User"
-          placeholder="User"
-          defaultValue={params.user}
-        />
-      </SearchFilters>
+      <RunFilters />
       <RunList key={href("runs", params)} params={params} />
     </Page>
   );
@@ -86,7 +45,9 @@ function RunList({ params }: { params: Params }): ReactNode {
   const selectedIds = new Set(selected.map(({ runId }) => runId));
   const toggle = (run: Run) =>
     select(selectedIds.has(run.runId) ? selected.filter(({ runId }) => runId !== run.runId) : [...selected, run]);
-  const search = useLongAction((_input, progress) => findAllRuns(toRunSearch(params), progress).then(select));
+  const search = useLongAction("Select all matching", (_input, progress) =>
+    findAllRuns(toRunSearch(params), progress).then(select),
+  );
   const selectMatching = (
     <button type="button" className="link" disabled={search.isPending} onClick={() => search.mutate()}>
       {search.isPending ? `Found ${search.done.toLocaleString()}…` : "Select all matching"}
@@ -102,9 +63,9 @@ function RunList({ params }: { params: Params }): ReactNode {
   );
   return (
     <Card
-      title={selected.length > 0 ? `${selected.length.toLocaleString()} selected` : "Newest first"}
+      title={selected.length > 0 ? `${selected.length.toLocaleString()} selected` : orderOf(params)}
       note={mayWrite && selectMatching}
-      actions={<RunActions runs={selected} onDone={() => select([])} />}
+      actions={<RunActions subject={{ runs: selected }} onDone={() => select([])} />}
     >
       <ErrorNotice error={search.error} />
       {selected.length === maxSelectedRuns && (
@@ -138,10 +99,16 @@ function RunList({ params }: { params: Params }): ReactNode {
   );
 }
 
+function orderOf({ waitsIn, holds }: Params): string {
+  return waitsIn ? "In the order of the line" : holds ? "Holders" : "Newest first";
+}
+
 function RunRow({ run, isSelected, onToggle }: { run: Run; isSelected: boolean; onToggle: () => void }): ReactNode {
   const { mayWrite } = usePermissions();
   const [ref, isSeen] = useSeen();
   const { durationMs, cost, isPartial, message } = useRunSummary(run, isSeen);
+  const reason = run.waiting?.reason ?? "";
+  const detailed = useListedRun(run.runId, isSeen && ["key", "limit", "start"].includes(reason));
   return (
     <tr ref={ref} className="run-row">
       {mayWrite && (
@@ -174,19 +141,9 @@ function RunRow({ run, isSelected, onToggle }: { run: Run; isSelected: boolean; 
         <div className="one-line muted">
           {run.parentRunId && <span className="tag">child</span>}
           {run.superseded && <span className="tag">{run.superseded}</span>}
-          <RunDetails run={run} />
+          <RunDetails run={detailed?.waiting?.reason === reason ? detailed : run} />
         </div>
       </td>
     </tr>
   );
-}
-
-function toRunSearch(params: Params) {
-  return {
-    ...toSearchRequest(params),
-    statuses: statuses.filter((status) => statusName(status) === params.status),
-    excludeChildren: excludesChildren(params),
-    user: params.user,
-    waitingFor: waits[params.waiting ?? ""] ?? [],
-  };
 }

@@ -4,6 +4,7 @@ import type { ReactNode } from "react";
 import { client } from "../api/client.ts";
 import { fromValue, type Schedule, toMs, toValue } from "../api/messages.ts";
 import { refreshMs, useGraphs } from "../api/queries.ts";
+import { randomId, sendOnce } from "../api/send-once.ts";
 import { ActionDialog } from "../components/action-dialog.tsx";
 import { ContextFields, toRunOptions } from "../components/context-fields.tsx";
 import { type Fields, JsonField, TextField } from "../components/form.tsx";
@@ -11,7 +12,7 @@ import { JsonView } from "../components/json-view.tsx";
 import { IdLink } from "../components/labels.tsx";
 import { Page, Table } from "../components/page.tsx";
 import { Empty, QueryView } from "../components/query-view.tsx";
-import { formatPreview, formatTime } from "../format.ts";
+import { formatPreview, formatTime, withLocalTimes } from "../format.ts";
 import { navigate } from "../router.ts";
 
 export function SchedulesPage(): ReactNode {
@@ -70,7 +71,7 @@ function ScheduleRow(schedule: Schedule): ReactNode {
       <td data-label="Last run">
         <IdLink page="runs" id={lastRunId} />
         {skipped && <div className="muted">Skipped {formatTime(toMs(skipped))}</div>}
-        {problem && <div className="error-text">{problem}</div>}
+        {problem && <div className="error-text">{withLocalTimes(problem)}</div>}
       </td>
       <td className="narrow">
         <ScheduleActions {...schedule} />
@@ -90,7 +91,13 @@ function InputPreview({ input }: { input: JsonValue }): ReactNode {
 
 /** A declared schedule cannot be deleted here, because its code would store it again. */
 function ScheduleActions({ scheduleId, run, cron, paused, declared }: Schedule): ReactNode {
-  const runNow = async () => navigate("runs", { id: (await client.runSchedule({ scheduleId })).run!.runId });
+  const runNow = async () => {
+    const started = await sendOnce(["run-schedule", scheduleId], () => {
+      const idempotencyKey = randomId();
+      return () => client.runSchedule({ scheduleId, idempotencyKey });
+    });
+    navigate("runs", { id: started.run!.runId });
+  };
   return (
     <>
       {cron && (
@@ -153,18 +160,14 @@ function ScheduleFields(): ReactNode {
   );
 }
 
-async function createSchedule({ scheduleId, graph, cron, timeZone, overlap, input, ...fields }: Fields): Promise<void> {
-  // PutSchedule would replace it without asking.
-  const { schedules } = await client.listSchedules({});
-  if (schedules.some((schedule) => schedule.scheduleId === scheduleId))
-    throw new Error(`Schedule ${scheduleId} already exists. Choose another name.`);
-  await client.putSchedule({
-    schedule: {
-      scheduleId,
-      cron,
-      timeZone,
-      overlap,
-      run: { graph, input: toValue(JSON.parse(input!)), options: toRunOptions(fields) },
-    },
+function createSchedule(fields: Fields): Promise<unknown> {
+  const { scheduleId, graph, cron, timeZone, overlap, input } = fields;
+  return sendOnce(["create-schedule", fields], async () => {
+    // PutSchedule would replace it without asking.
+    const { schedules } = await client.listSchedules({});
+    if (schedules.some((schedule) => schedule.scheduleId === scheduleId))
+      throw new Error(`Schedule ${scheduleId} already exists. Choose another name.`);
+    const run = { graph, input: toValue(JSON.parse(input!)), options: toRunOptions(fields) };
+    return () => client.putSchedule({ schedule: { scheduleId, cron, timeZone, overlap, run } });
   });
 }

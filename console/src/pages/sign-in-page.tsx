@@ -17,7 +17,7 @@ export function SignInPage({ error }: { error: Error }): ReactNode {
         <p className="muted">The console has your token's permissions. It forgets the token when you close this tab.</p>
         {hasToken && <ErrorNotice error={error} />}
         {isOidcEnabled && <OidcSignIn />}
-        <TextField label="Access token" name="token" type="password" required />
+        <TextField label="Access token" name="token" type="password" pattern=".*\S.*" required />
         <button type="submit" className={isOidcEnabled ? undefined : "primary"}>
           Sign in
         </button>

@@ -256,6 +256,8 @@ it("retries every match of a query, within the token's tenant and permissions", 
   await ui.see("53 selected");
   await ui.audit("bulk");
   await ui.press("Retry", "Retry 53 runs");
+  await ui.see("Retried 53 runs", ".outcomes");
+  await ui.press("Dismiss");
   await ui.see("No runs");
   expect((await dataApiOf(acme).searchRuns({ metadata, limit: 200 })).runs).toHaveLength(53);
   for (const runs of [acme, globex]) expect((await runs.get("other")).status).toBe("failed");

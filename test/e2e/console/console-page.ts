@@ -58,6 +58,30 @@ export class ConsolePage {
     await this.page.waitForSelector(`${within}:has-text(${JSON.stringify(text)})`);
   }
 
+  /** Lets the next call of this method reach the server, and then fails it in the page. */
+  async loseResponse(method: string): Promise<void> {
+    await this.#wrapNextCall(method, 'await send(url, init); throw new TypeError("Failed to fetch");');
+  }
+
+  /** Delays the next call of this method until the returned function is called. */
+  async holdRequest(method: string): Promise<() => Promise<void>> {
+    await this.page.evaluate("globalThis.held = Promise.withResolvers()");
+    await this.#wrapNextCall(method, "await held.promise; return send(url, init);");
+    return () => this.page.evaluate("held.resolve()");
+  }
+
+  async #wrapNextCall(method: string, body: string): Promise<void> {
+    await this.page.evaluate(`{
+      const send = fetch;
+      globalThis.fetch = async (url, init) => {
+        if (!String(url).endsWith("/${method}")) return send(url, init);
+        globalThis.fetch = send;
+        ${body}
+      };
+      undefined;
+    }`);
+  }
+
   count(selector: string): Promise<number> {
     return this.page.evaluate(`document.querySelectorAll(${JSON.stringify(selector)}).length`);
   }

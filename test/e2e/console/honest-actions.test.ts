@@ -150,15 +150,7 @@ it("says that an action without a response may have taken effect", async () => {
   await pause("one", "offline");
   await alice.open("runs?id=offline");
   await alice.see("Approve refund?");
-  await alice.page.evaluate(`{
-    const send = fetch;
-    globalThis.fetch = async (url, init) => {
-      const response = await send(url, init);
-      if (!String(url).endsWith("/Resume")) return response;
-      globalThis.fetch = send;
-      throw new TypeError("Failed to fetch");
-    };
-  }`);
+  await alice.loseResponse("Resume");
   await alice.press("Approve");
   await alice.see("may or may not have been applied", ".outcomes");
   await alice.press("Dismiss");
@@ -346,6 +338,7 @@ it("does not report the cancellation of a run that has ended meanwhile", async (
   await Promise.all([alice.open("runs?id=woken"), bob.open("runs?id=woken")]);
   await alice.see("Sleeping until");
   await alice.press("Cancel");
+  await alice.see("Cancel 1 run?", "dialog");
   await bob.press("Wake now");
   await bob.see("Succeeded", ".badge");
   await alice.press("Cancel 1 run");

@@ -1,15 +1,10 @@
 /** The console's page for schedules, in Chromium, against an app in this process. */
-import { once } from "node:events";
-import type { AddressInfo } from "node:net";
-import { serve } from "@hono/node-server";
 import { afterAll, afterEach, beforeAll, expect, it, vi } from "vitest";
 import { z } from "zod";
 import { createApp } from "../../../adapters/app/mod.ts";
-import { buildConsole } from "../../../scripts/build-console.ts";
 import { workflow } from "../../../src/mod.ts";
-import { tokenAccess } from "../../../src/run/auth/bearer-tokens.ts";
-import { openBrowser } from "../../support/browser.ts";
-import { ConsolePage, desktop } from "./console-page.ts";
+import type { ConsolePage } from "./console-page.ts";
+import { serveConsole, tokens } from "./served-console.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
 
@@ -19,31 +14,13 @@ const nightly = { shop: "berlin", tables: ["orders", "customers", "invoices", "p
 const schedule = { cron: leapDay, timeZone: "Europe/Berlin", overlap: "skip", input: nightly } as const;
 const sync = workflow({ name: "sync", input, schedule }, (_input, ctx) => ctx.waitForSignal("done"));
 const app = createApp({ graphs: { sync }, store: "memory:" });
-const tokens = { operator: "o".repeat(40), reader: "r".repeat(40) };
 const stack = new AsyncDisposableStack();
 let operator: ConsolePage;
 let reader: ConsolePage;
 
 beforeAll(async () => {
-  expect(await buildConsole()).toMatchObject({ ok: true });
-  await app.start();
-  stack.defer(() => app.close({ drainMs: 0 }));
-  const access = tokenAccess([
-    { subject: "operator", token: tokens.operator, actions: ["read", "run"] },
-    { subject: "reader", token: tokens.reader, actions: ["read"] },
-  ]);
-  const server = serve({ fetch: app.handler({ access, console: true }), hostname: "127.0.0.1", port: 0 });
-  stack.defer(() => void server.close());
-  await once(server, "listening");
-  const browser = stack.adopt(await openBrowser(), (opened) => opened.close());
-  const signIn = async (token: string) => {
-    const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/console`;
-    const ui = new ConsolePage(await browser.newPage({ viewport: desktop }), url);
-    await ui.open("schedules");
-    await ui.signIn(token);
-    return ui;
-  };
-  [operator, reader] = [await signIn(tokens.operator), await signIn(tokens.reader)];
+  const open = await serveConsole(app, stack);
+  [operator, reader] = [await open("schedules", tokens.operator), await open("schedules", tokens.reader)];
 });
 afterAll(() => stack.disposeAsync());
 afterEach(() => expect([...operator.errors, ...reader.errors]).toEqual([]));

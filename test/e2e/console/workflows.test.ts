@@ -243,7 +243,7 @@ it("takes an invoice through a failed task, a retry from an earlier one, and an 
   await ui.page.selectOption("label:has-text('approved') select", "Yes");
   await ui.page.selectOption("label:has-text('costCenter') select", "IT");
   await ui.page.click("[aria-expanded=true]");
-  await ui.audit("console");
+  await ui.audit("workflow-run");
   await ui.press("Resume");
 
   await ui.see('entry: "IT/990"', ".run-output");

@@ -2,6 +2,7 @@ import { Code } from "@connectrpc/connect";
 import type { ReactNode } from "react";
 import { client, hasCode } from "../../api/client.ts";
 import { type Item, type ItemScope, toMs } from "../../api/messages.ts";
+import { sendOnce } from "../../api/send-once.ts";
 import { ActionDialog } from "../../components/action-dialog.tsx";
 import { ResidencyField, toRunOptions } from "../../components/context-fields.tsx";
 import { type Fields, JsonField, parseJsonObject, TextField } from "../../components/form.tsx";
@@ -86,8 +87,15 @@ export function ItemActions({ scope, item }: { scope: MemoryLocation["scope"]; i
   );
 }
 
-async function putItem(request: Parameters<typeof client.putItem>[0], conflictMessage: string): Promise<void> {
-  await client.putItem(request).catch((error: unknown) => {
-    throw hasCode(error, Code.Aborted) ? new Error(conflictMessage) : error;
+function putItem(request: Parameters<typeof client.putItem>[0], conflictMessage: string): Promise<void> {
+  const { scope, namespace, key, value } = request;
+  const isStored = async () =>
+    (await client.getItem({ scope, namespace, key })).item?.valueJson === JSON.stringify(value);
+  return sendOnce(["put-item", { ...request, ttlMs: undefined }], () => async (isRepeat) => {
+    await client.putItem(request).catch(async (error: unknown) => {
+      if (!hasCode(error, Code.Aborted)) throw error;
+      // A repeated request conflicts with its own first copy.
+      if (!(isRepeat && (await isStored()))) throw new Error(conflictMessage);
+    });
   });
 }

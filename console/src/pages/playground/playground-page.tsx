@@ -3,8 +3,9 @@ import { type ReactNode, useRef, useState } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
 import { type GraphDescription, type Run, revisionOf, runStatusName, toValue } from "../../api/messages.ts";
-import { useAction, useGraphs, usePermissions, useRun, useThreadState } from "../../api/queries.ts";
+import { useGraphs, useLongAction, usePermissions, useRun, useThreadState } from "../../api/queries.ts";
 import { type Answer, sendAnswer } from "../../api/send-answer.ts";
+import { randomId, sendOnce } from "../../api/send-once.ts";
 import { Chat } from "../../components/chat.tsx";
 import { ContextFields, toRunOptions } from "../../components/context-fields.tsx";
 import { readFields } from "../../components/form.tsx";
@@ -77,12 +78,13 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
     threadId: run?.threadId,
     options: { ...streamOptions, ...toRunOptions(readFields(contextForm.current)) },
   });
-  const submit = useAction(async (readInput: () => JsonValue) => {
-    setParams({
-      graph: graph.name,
-      after: undefined,
-      run: (await client.submit({ ...readRequest(), input: toValue(readInput()) })).run?.runId,
+  const submit = useLongAction(`Start a run of ${graph.name}`, async (readInput: () => JsonValue) => {
+    const [request, input] = [readRequest(), readInput()];
+    const started = await sendOnce(["submit", request, input], () => {
+      const options = { ...request.options, runId: randomId(request.threadId) };
+      return () => client.submit({ ...request, options, input: toValue(input) });
     });
+    setParams({ graph: graph.name, after: undefined, run: started.run?.runId });
   });
   const { mayWrite } = usePermissions();
   const send = async (answer: Answer) => {

@@ -5,12 +5,7 @@ import { canRetry, type Run } from "../../api/messages.ts";
 import { ActionDialog } from "../../components/action-dialog.tsx";
 import type { Fields } from "../../components/form.tsx";
 import { QueryView } from "../../components/query-view.tsx";
-import { PreviewLines, useRetryPreview } from "../../components/retry-preview.tsx";
-
-const siblingChoices = {
-  keep: "Keep their results. They did not use this task's result.",
-  rerun: "Discard them too.",
-};
+import { PreviewLines, SiblingChoice, useRetryPreview } from "../../components/retry-preview.tsx";
 
 /** Renders nothing unless the run can be retried. */
 export function RetryFromDialog({ run, from, tone }: { run: Run; from: RetryFrom; tone?: "primary" }): ReactNode {
@@ -49,16 +44,7 @@ function Preview({ runId, from }: { runId: string; from: RetryFrom }): ReactNode
           </>
         )}
       </QueryView>
-      {(whole.data?.siblingCount ?? 0) > 0 && (
-        <fieldset className="stack choice-group">
-          <legend>What should happen to those calls?</legend>
-          {Object.entries(siblingChoices).map(([value, label]) => (
-            <label key={value}>
-              <input type="radio" name="siblings" value={value} required onChange={() => setSiblings(value)} /> {label}
-            </label>
-          ))}
-        </fieldset>
-      )}
+      {(whole.data?.siblingCount ?? 0) > 0 && <SiblingChoice required onChange={setSiblings} />}
     </>
   );
 }

@@ -52,6 +52,7 @@ function Result({ run }: { run: Run }): ReactNode {
     <>
       {(isWaiting || isUnfinished(run)) && <OpenWaits run={run} isWaiting={isWaiting} />}
       {run.error && <Failure run={run} error={run.error} />}
+      {run.status === RunStatus.CANCELLED && <LastTaskError run={run} />}
       {run.superseded === "replaced" && <Replaced />}
       {!isWaiting && <WaitNotice waiting={run.waiting} />}
     </>
@@ -122,6 +123,27 @@ function Failure({ run, error }: { run: Run; error: RunError }): ReactNode {
         </>
       )}
     </FailureNotice>
+  );
+}
+
+/** A cancellation replaces the run's error, but the reason why a task was waiting to retry is often why it was cancelled. */
+function LastTaskError({ run }: { run: Run }): ReactNode {
+  const { runId } = run;
+  const { data: task } = useQuery({
+    queryKey: ["stopped-task", runId, revisionOf(run)],
+    queryFn: async ({ signal }) => {
+      const request = { runId, latest: true, search: "stopped", limit: maxFailedTasks };
+      const { tasks } = await client.listTasks(request, { signal });
+      return tasks.findLast(({ status, error, discarded }) => status === "stopped" && error && !discarded) ?? null;
+    },
+    staleTime: Infinity,
+  });
+  return (
+    task && (
+      <Notice tone="warn" title={`The task ${task.name} was waiting to retry after attempt ${task.attempts}`}>
+        {task.error}
+      </Notice>
+    )
   );
 }
 

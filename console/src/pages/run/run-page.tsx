@@ -18,7 +18,7 @@ export function RunPage({ id }: { id: string }): ReactNode {
       {(isUnfinished(data) || data.status === RunStatus.INTERRUPTED) && (
         <SignalDialog threadId={data.threadId} runId={data.runId} />
       )}
-      <RunActions runs={[data]} onDone={() => void query.refetch()} />
+      <RunActions subject={{ runs: [data] }} />
     </>
   );
   return (

@@ -2,8 +2,9 @@ import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
 import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
-import { type Thread, toMs, toValue } from "../../api/messages.ts";
-import { liveRefreshMs, refreshMs, useThreadState } from "../../api/queries.ts";
+import { RunStatus, type Thread, toMs, toValue } from "../../api/messages.ts";
+import { liveRefreshMs, refreshMs, useRun, useThreadState } from "../../api/queries.ts";
+import { randomId, sendOnce } from "../../api/send-once.ts";
 import { ActionDialog } from "../../components/action-dialog.tsx";
 import { Chat } from "../../components/chat.tsx";
 import { type Fields, JsonField, TextField } from "../../components/form.tsx";
@@ -12,6 +13,7 @@ import { IdLink, StatusBadge, Tags } from "../../components/labels.tsx";
 import { Facts, Page } from "../../components/page.tsx";
 import { PendingInput } from "../../components/pending-input.tsx";
 import { QueryView } from "../../components/query-view.tsx";
+import { WaitNotice } from "../../components/run-notices.tsx";
 import { SignalDialog } from "../../components/signal-dialog.tsx";
 import { TabCard } from "../../components/tab-card.tsx";
 import { formatTime } from "../../format.ts";
@@ -41,6 +43,7 @@ function ThreadContent({ thread, checkpointId }: { thread: Thread; checkpointId:
   const { threadId, lastRunId, status, metadata = {} } = thread;
   const revision = `${toMs(thread.updatedAt)} ${status}`;
   const query = useThreadState({ threadId, checkpointId }, revision);
+  const lastRun = useRun(lastRunId).data;
   const messages = chatMessagesOf(query.data?.values ?? null);
   return (
     <>
@@ -53,6 +56,7 @@ function ThreadContent({ thread, checkpointId }: { thread: Thread; checkpointId:
           Metadata: Object.keys(metadata).length > 0 && <Tags values={metadata} />,
         }}
       />
+      {lastRun?.status === RunStatus.QUEUED && <WaitNotice waiting={lastRun.waiting} />}
       <div className="split">
         <CheckpointList threadId={threadId} revision={revision} selectedId={checkpointId ?? query.data?.checkpointId} />
         <div className="stack">
@@ -83,14 +87,22 @@ function ThreadActions({ thread, checkpointId }: { thread: Thread; checkpointId:
   const { threadId, lastRunId } = thread;
   const base = checkpointId ? "the selected checkpoint" : "the latest checkpoint";
   const edit = async ({ values, asNode }: Fields) => {
-    await client.updateState({ threadId, checkpointId, asNode, values: toValue(JSON.parse(values!)) });
+    const request = { threadId, checkpointId, asNode, values: toValue(JSON.parse(values!)) };
+    await sendOnce(["edit", threadId, checkpointId, asNode, values], () => {
+      const options = { runId: randomId(threadId) };
+      return () => client.updateState({ ...request, options });
+    });
     navigate("threads", { id: threadId });
   };
   const fork = async ({ newThreadId }: Fields) => {
-    // Fork would take an earlier fork of this thread for a repeated request, and copy nothing.
-    if (newThreadId && (await client.getThread({ threadId: newThreadId }).catch(() => undefined)))
-      throw new Error(`Thread ${newThreadId} already exists. Choose another ID.`);
-    navigate("threads", { id: (await client.fork({ threadId, checkpointId, newThreadId })).threadId });
+    const created = await sendOnce(["fork", threadId, checkpointId, newThreadId], async () => {
+      // Fork would take an earlier fork of this thread for a repeated request, and copy nothing.
+      if (newThreadId && (await client.getThread({ threadId: newThreadId }).catch(() => undefined)))
+        throw new Error(`Thread ${newThreadId} already exists. Choose another ID.`);
+      const request = { threadId, checkpointId, newThreadId: newThreadId || randomId(threadId) };
+      return () => client.fork(request);
+    });
+    navigate("threads", { id: created.threadId });
   };
   const remove = async () => {
     await client.deleteThread({ threadId });

@@ -313,7 +313,8 @@ function mergeExecutions(executions: readonly ReportedTask[], { latest, nowMs }:
     startMs,
     durationMs,
     result,
-    ...(error && status !== "stopped" && { error }),
+    // A task that was stopped between two attempts keeps the error of the last one.
+    ...(error && (status !== "stopped" || retryAtMs !== undefined) && { error }),
     ...(retryAtMs !== undefined && status !== "stopped" && { retryAtMs }),
     ...(attempts > 1 && { history: listTaskAttempts(executions, statusOf) }),
   };

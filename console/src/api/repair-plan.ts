@@ -1,0 +1,79 @@
+/** Previews a retry, restart or cancellation of many runs, and carries out what the preview has shown. */
+import { type RepairSummary, summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
+import { callForEach, failsEveryCall, type Progress } from "./bulk-actions.ts";
+import { client, messageOf } from "./client.ts";
+import { isHalted, isUnfinished, type Run, RunStatus, statusName } from "./messages.ts";
+
+export type RepairAction = "retry" | "restart" | "cancel";
+
+export interface RepairOptions {
+  readonly action: RepairAction;
+  readonly afterCleanup: boolean;
+  /** `keep`, `rerun`, or empty until the user has chosen. */
+  readonly siblings: string;
+}
+
+export interface RepairPlan extends RepairSummary {
+  readonly options: RepairOptions;
+  /** The runs that are not left out, with the tokens that make a repeated repair have no second effect. */
+  readonly targets: readonly { readonly runId: string; readonly confirm: string }[];
+  readonly discardsWork: boolean;
+}
+
+const leftToParent = {
+  reason: "child",
+  message: "Its parent is among these runs, and passes the action on. Select a detached child separately.",
+};
+
+export async function planRepair(
+  runs: readonly Run[],
+  options: RepairOptions,
+  progress: Progress,
+): Promise<RepairPlan> {
+  const previews = new Map<string, Preview>();
+  const read = async ({ runId }: Run) => previews.set(runId, await readPreview(runId, options, progress.signal));
+  await callForEach(read, runs, progress);
+  const entries = runs.map(({ runId, parentRunId }) => {
+    const preview = previews.get(runId)!;
+    const parent = previews.get(parentRunId);
+    // A retry of the child as well would repeat a failure that the parent has handled.
+    return { runId, ...preview, ...(parent && !parent.skipped && !preview.skipped && { skipped: leftToParent }) };
+  });
+  const targets = entries.filter(({ skipped }) => !skipped);
+  return { ...summarizeRepairs(entries), options, targets, discardsWork: targets.some((each) => each.discardsWork) };
+}
+
+export function applyRepair({ options, targets }: RepairPlan, progress: Progress): Promise<void> {
+  return callForEach(
+    async ({ runId, confirm }) => {
+      const run = (await client.repair({ runId, confirm, ...options })).run!;
+      // The API leaves a run that has ended as it is, which must not look like a cancellation.
+      if (options.action === "cancel" && !canCancel(run) && run.status !== RunStatus.CANCELLED)
+        throw new Error(`The run was not cancelled, because it had already ended as ${statusName(run.status)}.`);
+    },
+    targets,
+    progress,
+  );
+}
+
+export function canCancel(run: Run): boolean {
+  return isUnfinished(run) || run.status === RunStatus.INTERRUPTED || isHalted(run.error);
+}
+
+interface Preview {
+  readonly skipped?: { readonly reason: string; readonly message: string };
+  readonly effects: readonly string[];
+  readonly discardsWork: boolean;
+  readonly confirm: string;
+}
+
+async function readPreview(runId: string, options: RepairOptions, signal: AbortSignal): Promise<Preview> {
+  try {
+    const { skipReason, skipMessage, ...preview } = await client.previewRepair({ runId, ...options }, { signal });
+    return { ...preview, ...(skipReason && { skipped: { reason: skipReason, message: skipMessage } }) };
+  } catch (error) {
+    if (signal.aborted || failsEveryCall(error)) throw error;
+    const skipped = { reason: "unreadable", message: `The preview failed: ${messageOf(error)}` };
+    return { skipped, effects: [], discardsWork: false, confirm: "" };
+  }
+}
