@@ -9,8 +9,8 @@ import { setProcessTitle } from "../adapters/host/processes/runtime-arguments.ts
 import { AgentmaticError, errorValue } from "../src/errors.ts";
 import { packageVersion } from "../src/util/package-version.ts";
 import { handleClosedPipes } from "./closed-pipes.ts";
-import { explainMissingStore } from "./settings/explain-missing-store.ts";
 import { makeProgram } from "./commands/program.ts";
+import { explainMissingStore } from "./settings/explain-missing-store.ts";
 
 const { dirname, filename } = import.meta;
 const extension = extname(filename);

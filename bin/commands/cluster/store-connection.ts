@@ -15,8 +15,8 @@ import type { RunRecord } from "../../../src/run/run-record.ts";
 import { explainPatchNeed, listPatchNeeds, waitsForCode } from "../../../src/run/versions/patch-needs.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
-import { appOption } from "../store-option.ts";
 import { findAppStore, withStore } from "../../settings/configured-store.ts";
+import { appOption } from "../store-option.ts";
 
 export interface StoreFlags {
   readonly store?: string;

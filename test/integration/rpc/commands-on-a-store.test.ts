@@ -6,15 +6,15 @@ import type { AddressInfo } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { generateText } from "ai";
 import { expect, onTestFinished, test } from "vitest";
 import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { toNodeHandler } from "../../../adapters/node/mod.ts";
 import { type SubmittedRun, workflow } from "../../../src/mod.ts";
-import { generateText } from "ai";
 import { durableCall } from "../../../src/sdk/ai-sdk/durable/durable-call.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
-import { invalidField } from "../../support/error-matchers.ts";
 import { bundled } from "../../support/bundle.ts";
+import { invalidField } from "../../support/error-matchers.ts";
 import { run } from "../../support/process.ts";
 import { until } from "../../support/wait.ts";
 

@@ -11,11 +11,11 @@ import {
   deleteLineDocument,
   encodeHead,
   groupOf,
+  hasEntries,
   headKey,
   keyGroup,
   type LineEntry,
   type LineHead,
-  hasEntries,
 } from "./line-documents.ts";
 
 /** `active`: some process works for the holder, and could die. `paused`: nothing happens until a record is admitted or a reminder is due. */
