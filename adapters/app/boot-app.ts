@@ -3,7 +3,7 @@
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../src/errors.ts";
 import { type Logger, sleep, systemPorts } from "../../src/ports.ts";
 import { checkCount, checkObject } from "../../src/run/request/field-validators.ts";
-import { defaultDrainMs } from "../host/config/worker-options.ts";
+import { defaultDrainMs } from "../host/options/worker-options.ts";
 import { type AppLifecycle, findLifecycle } from "./app-lifecycle.ts";
 import type { App } from "./create-app.ts";
 import { drainOnSignals } from "./drain-on-signals.ts";

@@ -8,17 +8,17 @@ import { type Ports, systemPorts } from "../../src/ports.ts";
 import { checkBooleanOptions, isObject } from "../../src/run/request/field-validators.ts";
 import type { ZoneTable } from "../../src/run/residency/zones.ts";
 import type { Dialer } from "../../src/run/worker-protocol-types.ts";
-import type { OnRunEnd } from "../../src/server/runs-service/run-end/read-ended-runs.ts";
+import type { OnRunEnd } from "../../src/scheduler/run-end/read-ended-runs.ts";
 import {
   checkHosts,
   checkRegions,
   decodeWebhookSecret,
   type WebhookSettings,
-} from "../../src/server/runs-service/webhooks/webhook-settings.ts";
+} from "../../src/scheduler/webhooks/webhook-settings.ts";
 import type { Token } from "../host/auth/client-bearer-interceptor.ts";
 import type { JwtIssuer } from "../host/auth/jwt.ts";
 import { type ClientTls, checkTls } from "../host/auth/tls.ts";
-import { type Consensus, consensusBackends } from "../host/config/peer-options.ts";
+import { type Consensus, consensusBackends } from "../host/options/peer-options.ts";
 import { type ApplicationLogger, adaptLogger } from "../host/logging/application-logger.ts";
 import type { DnsOptions } from "../host/network/dns-discovery.ts";
 import type { DialProtocol } from "./transport/rpc-connection.ts";

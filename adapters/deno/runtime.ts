@@ -1,8 +1,8 @@
 import process from "node:process";
 import type { Ports } from "../../src/ports.ts";
-import { checkWorkerOptions, type ServeWorkerOptions } from "../host/config/worker-options.ts";
+import { checkWorkerOptions, type ServeWorkerOptions } from "../host/options/worker-options.ts";
 import { createRuntime, type Runtime } from "../host/create-runtime.ts";
-import { serveWorker as serve, type WorkerServer } from "../host/serve-worker.ts";
+import { serveWorker as serve, type WorkerServer } from "../worker/serve-worker.ts";
 
 /** The runtime adapter for Deno. */
 export const deno: Runtime = createRuntime("deno", process.versions.deno ?? "");

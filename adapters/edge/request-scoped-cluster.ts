@@ -18,7 +18,7 @@ import type { Metrics } from "../../src/run/telemetry/metrics/metrics-interface.
 import { otelSpans } from "../../src/run/telemetry/tracing/otel-spans.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../src/server/runs-service/runs-service.ts";
-import type { WebhookSettings } from "../../src/server/runs-service/webhooks/webhook-settings.ts";
+import type { WebhookSettings } from "../../src/scheduler/webhooks/webhook-settings.ts";
 import type { Saver, StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 import { RegionBoundary } from "../host/auth/caller-authorization.ts";

@@ -4,7 +4,7 @@ import type { RunRecord } from "../../src/run/run-record.ts";
 import { zoneStores } from "../../src/run/store/document-index.ts";
 import { isUnreadable } from "../../src/run/store/document-scans-and-updates.ts";
 import { eachRun, maxRunsPerQuery, type RunQuery } from "../../src/run/store/run-store-interface.ts";
-import { isInStoreZone, type ProcessLocation } from "../../src/server/runs-service/is-in-store-zone.ts";
+import { isInStoreZone, type ProcessLocation } from "../../src/scheduler/cleanup/is-in-store-zone.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import type { SearchHit } from "../../src/storage/checkpoint/search-index-interface.ts";
 import { keyIdOf } from "../../src/storage/saver-wrappers/encryption/cipher.ts";

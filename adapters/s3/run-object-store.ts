@@ -5,9 +5,9 @@ import type { RunSpec, RunState } from "../../src/run/run-record.ts";
 import { runSpecFromJson, runSpecToJson } from "../../src/storage/checkpoint/codec/run-spec-json.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
 import { createObjectCache, type ObjectCache } from "./create-object-cache.ts";
-import type { EndEntry } from "./history/log-entries.ts";
+import type { EndEntry } from "./format/log-entries.ts";
 import type { S3Keys } from "./keys.ts";
-import { corruptObjectError, pack, unpack } from "./object-format.ts";
+import { corruptObjectError, pack, unpack } from "./format/object-format.ts";
 
 export interface RunObject {
   readonly spec: RunSpec;

@@ -10,7 +10,7 @@ import { probeConditionalWrites } from "./connection/conditional-write-probe.ts"
 import { HeadStore } from "./head/head-store.ts";
 import { HistoryReader } from "./history/history-reader.ts";
 import type { S3Keys } from "./keys.ts";
-import { corruptObjectError } from "./object-format.ts";
+import { corruptObjectError } from "./format/object-format.ts";
 import { RunObjectStore } from "./run-object-store.ts";
 
 /**

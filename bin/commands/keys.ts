@@ -8,7 +8,7 @@ import { withStoreClock } from "../../src/run/store/store-clock.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { countKeyUsage, type KeyUsage } from "../../src/storage/key-rotation/count-key-usage.ts";
 import { rewrapDocuments, rewrappedCollections } from "../../src/storage/key-rotation/rewrap-documents.ts";
-import { withConfiguredStore } from "../settings/configured-store.ts";
+import { withConfiguredStore } from "../project/configured-store.ts";
 import { checkInStoreZone } from "../settings/machine-location.ts";
 import { formatCount } from "./format-count.ts";
 import { formatTable, outputFor } from "./output.ts";

@@ -10,7 +10,7 @@ import type { DataSubject } from "../../src/run/data-subject.ts";
 import { omitUndefined } from "../../src/server/http/request-body.ts";
 import { type Erased, erase } from "../../src/storage/retention/erasure/erasure.ts";
 import { exportPersonalData, onlyInTenantsError } from "../../src/storage/retention/personal-export/personal-export.ts";
-import { withConfiguredStore } from "../settings/configured-store.ts";
+import { withConfiguredStore } from "../project/configured-store.ts";
 import { formatCount } from "./format-count.ts";
 import { outputFor } from "./output.ts";
 import { appOption, storeOption } from "./store-option.ts";

@@ -4,7 +4,7 @@ import { environment, splitList } from "../../adapters/host/config/environment.t
 import { type Address, formatAddress, parseAddress } from "../../adapters/host/network/address.ts";
 import { bind } from "../../adapters/host/network/bind.ts";
 import { announceApiUrl, selfKeyVariable, selfUrlVariable } from "../../adapters/host/network/self-calls.ts";
-import { createSecret } from "../../adapters/host/processes/parent-authentication.ts";
+import { createSecret } from "../../adapters/host/auth/parent-authentication.ts";
 import type { Fetch } from "../../adapters/host/server/request-listener.ts";
 import { type Listener, type ListenOptions, listen } from "../../adapters/host/server/rpc-server.ts";
 import { checkSelfCallKey, verifyCallingRun } from "../../src/run/auth/calling-run.ts";

@@ -1,7 +1,7 @@
 /** Defines the flags of `agentmatic serve`. */
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { splitList } from "../../adapters/host/config/environment.ts";
-import type { TlsFlags } from "../../adapters/host/config/tls-options.ts";
+import type { TlsFlags } from "../../adapters/host/options/tls-options.ts";
 import { loadBalancings } from "../../src/cluster/placement/strategies.ts";
 import type { AuthFlags } from "../settings/auth-options.ts";
 import type { OidcFlags } from "../settings/oidc-options.ts";

@@ -1,6 +1,6 @@
 import { createServer } from "node:net";
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
-import { tlsFrom } from "../../adapters/host/config/tls-options.ts";
+import { tlsFrom } from "../../adapters/host/options/tls-options.ts";
 import { parseAddress } from "../../adapters/host/network/address.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Flags } from "../worker-cli/flags.ts";

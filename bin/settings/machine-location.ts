@@ -2,7 +2,7 @@ import { environment } from "../../adapters/host/config/environment.ts";
 import { zonesFrom } from "../../adapters/host/config/residency-zones.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { Zones } from "../../src/run/residency/zones.ts";
-import { isInStoreZone, type ProcessLocation } from "../../src/server/runs-service/is-in-store-zone.ts";
+import { isInStoreZone, type ProcessLocation } from "../../src/scheduler/cleanup/is-in-store-zone.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 
 export function machineLocation(): ProcessLocation {

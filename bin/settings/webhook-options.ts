@@ -1,6 +1,6 @@
 /** Reads the webhook settings from the environment. */
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
-import type { PeerOptions } from "../../adapters/host/config/peer-options.ts";
+import type { PeerOptions } from "../../adapters/host/options/peer-options.ts";
 import { invalid } from "../../src/errors.ts";
 
 /** Returns undefined without a signing secret. Throws `InvalidArgument` for an entry that is not a host. */

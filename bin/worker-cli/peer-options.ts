@@ -1,6 +1,6 @@
 /** Builds the peer options from flags and the environment. */
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
-import type { EtcdSettings, PeerOptions } from "../../adapters/host/config/peer-options.ts";
+import type { EtcdSettings, PeerOptions } from "../../adapters/host/options/peer-options.ts";
 import { normalizePem, readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { jwtFrom } from "../settings/auth-options.ts";
 import { queueFrom } from "../settings/queue-flags.ts";

@@ -1,6 +1,6 @@
 /** Settings and errors of hosted stores. No test here opens a connection. */
 import { expect, test } from "vitest";
-import { openStore } from "../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../adapters/open-store/open-store-from-url.ts";
 import * as redis from "../../adapters/redis/connection/config.ts";
 import { findUnsafeSettings } from "../../adapters/redis/durability-check.ts";
 import * as s3 from "../../adapters/s3/connection/config.ts";

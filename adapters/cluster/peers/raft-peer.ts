@@ -5,7 +5,7 @@ import { resolveTiming } from "../../../src/cluster/peer/failure-detection-timeo
 import { defaultLogSizes } from "../../../src/cluster/peer/log/disk-log.ts";
 import { parseInitialCluster } from "../../../src/cluster/peer/membership/bootstrap.ts";
 import { Peer } from "../../../src/cluster/peer/peer.ts";
-import type { Introduction, PeerFrame } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
+import type { Introduction, PeerFrame } from "../../../src/cluster/peer/peer-protocol-types.ts";
 import { type AgentmaticError, invalid } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import type { Ownership } from "../../../src/run/peer-ownership-interface.ts";

@@ -1,7 +1,7 @@
 /** Resolves webhook hosts, and connects only to the addresses that were checked. */
 import { lookup } from "node:dns/promises";
 import { isIP, type LookupFunction } from "node:net";
-import type { WebhookNetwork, WebhookRequest } from "../../../src/server/runs-service/webhooks/webhooks.ts";
+import type { WebhookNetwork, WebhookRequest } from "../../../src/scheduler/webhooks/webhooks.ts";
 import { isPrivateHost } from "../../host/network/private-hosts.ts";
 
 export const webhookNetwork: WebhookNetwork = { isPrivateHost, resolve, post };

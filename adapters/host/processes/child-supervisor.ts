@@ -10,7 +10,7 @@ import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backof
 import type { Exposure } from "../auth/port-exposure.ts";
 import { isInDenoExecutable, isInExecutable } from "../package-info.ts";
 import type { Backend } from "./connection-router.ts";
-import { createSecret, secretHeader } from "./parent-authentication.ts";
+import { createSecret, secretHeader } from "../auth/parent-authentication.ts";
 import { runtimeArguments } from "./runtime-arguments.ts";
 
 /** A child's position in the process pool, passed to it in an environment variable. */

@@ -14,7 +14,7 @@ import { proxyToLoopback } from "../network/proxy-to-loopback.ts";
 import { limitConnections } from "../server/connection-limit.ts";
 import { connectionQuota, defaultFirstBytesMs, type Listener, type PortLimits } from "../server/rpc-server.ts";
 import { detectTargetProcess, type Route } from "./detect-target-process.ts";
-import { prependSecret } from "./parent-authentication.ts";
+import { prependSecret } from "../auth/parent-authentication.ts";
 
 /** A running child process and its loopback ports. */
 export interface Backend {

@@ -3,7 +3,7 @@
 import { createServer } from "node:http";
 import type { Address } from "../network/address.ts";
 import { bind } from "../network/bind.ts";
-import { matchesSecret, secretHeader } from "../processes/parent-authentication.ts";
+import { matchesSecret, secretHeader } from "../auth/parent-authentication.ts";
 import { CallLimiter } from "./call-limiter.ts";
 import { clientKey } from "./client-quota.ts";
 import { limitConnections } from "./connection-limit.ts";

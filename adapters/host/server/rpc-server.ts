@@ -26,7 +26,7 @@ import { closeGracefully, maxSessionMegabytes, trackAbandonedBytes } from "../ne
 import { isHttp2 } from "../network/protocol-detection.ts";
 import { defaultStalledMs, proxyToLoopback } from "../network/proxy-to-loopback.ts";
 import { watchForStall } from "../network/stalled-client-detection.ts";
-import { peekAfterSecret } from "../processes/parent-authentication.ts";
+import { peekAfterSecret } from "../auth/parent-authentication.ts";
 import { CallLimiter, type RequestListener } from "./call-limiter.ts";
 import { type ClientQuotaOptions, clientKey } from "./client-quota.ts";
 import { limitConnections } from "./connection-limit.ts";

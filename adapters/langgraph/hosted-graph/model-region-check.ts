@@ -4,13 +4,13 @@ import { BaseCallbackHandler } from "@langchain/core/callbacks/base";
 import { mergeConfigs, type RunnableConfig } from "@langchain/core/runnables";
 import { AsyncLocalStorageProviderSingleton } from "@langchain/core/singletons";
 import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
-import { checkEmbeddingRequests } from "../../../src/run/globals/langchain/check-langchain-calls.ts";
+import { checkEmbeddingRequests } from "../../../src/run/globals/outbound/check-langchain-calls.ts";
 import {
   checkLangChainModel,
   type ModelStart,
   regionKey,
 } from "../../../src/run/residency/langchain/check-langchain-model.ts";
-import { scopeVariable } from "../../../src/run/residency/langchain/langchain-scope.ts";
+import { scopeVariable } from "../../../src/run/residency/outbound/langchain-scope.ts";
 
 export class ModelRegionCheck extends BaseCallbackHandler {
   readonly name = "agentmatic_residency";

@@ -8,7 +8,7 @@ import { allowsRegion } from "../../../src/run/residency/rule.ts";
 import type { ErasableCache } from "../../../src/storage/checkpoint/erasure/erasable-caches.ts";
 import { readProperty } from "../../../src/util/read-property.ts";
 import { wrapMethodOnce } from "../../../src/util/wrap-method-once.ts";
-import { type CompiledLangGraph, findPrototype } from "./definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, findPrototype } from "./compiled-graph-helpers.ts";
 
 interface PregelPrototype {
   /** Resolves the options of one invocation, including its cache. */

@@ -2,7 +2,7 @@
 import type { PendingQuery, Row, Sql, TransactionSql } from "postgres";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { SerializedValue } from "../../../src/storage/checkpoint/langgraph/multi-value-envelope.ts";
-import { openExternalPostgres } from "../../host/config/open-external-postgres.ts";
+import { openExternalPostgres } from "../../open-store/open-external-postgres.ts";
 import { type CheckpointKey, keyPages, keysPerPage, rowsPerPage } from "./checkpoint-key-pages.ts";
 import type { Source, SourceCheckpoint, SourceWrite } from "./source-database-interface.ts";
 import { missingTablesError, sourceChangedError, toSerializedValue } from "./source-errors.ts";

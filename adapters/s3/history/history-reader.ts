@@ -10,8 +10,8 @@ import {
 import type { StoredCheckpoint, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
 import { createObjectCache, type ObjectCache } from "../create-object-cache.ts";
-import type { ThreadHeadObject } from "../head/thread-head-object.ts";
-import { mayContain } from "./bloom-filter.ts";
+import type { ThreadHeadObject } from "../format/thread-head-object.ts";
+import { mayContain } from "../format/bloom-filter.ts";
 import {
   type CommitEntry,
   checkpointKey,
@@ -22,7 +22,7 @@ import {
   unpackNode,
   unpackPage,
   type WriteEntry,
-} from "./log-entries.ts";
+} from "../format/log-entries.ts";
 import { unpackCommit, unpackData } from "./payloads.ts";
 
 /** Signals that a referenced object is missing, usually because the history was rewritten after the head was read. */

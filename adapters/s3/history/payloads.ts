@@ -11,8 +11,8 @@ import type { Commit, Fence, TaskWrites } from "../../../src/storage/checkpoint/
 import type { BucketClient } from "../connection/bucket-client.ts";
 import type { NewCommitEntry, NewWrite } from "../head/head-changes.ts";
 import type { S3Keys } from "../keys.ts";
-import { pack, unpack } from "../object-format.ts";
-import type { Payload } from "./log-entries.ts";
+import { pack, unpack } from "../format/object-format.ts";
+import type { Payload } from "../format/log-entries.ts";
 
 /** A larger payload gets its own object, at the cost of a second request. */
 export const maxInlineBytes: number = 16 * 1024;

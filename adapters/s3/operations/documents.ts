@@ -18,7 +18,7 @@ import {
 import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
 import { createObjectCache, type ObjectCache } from "../create-object-cache.ts";
-import { pack, unpack, unpackJson } from "../object-format.ts";
+import { pack, unpack, unpackJson } from "../format/object-format.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";
 

@@ -1,7 +1,7 @@
 /** Lists threads by reading their head objects. */
 
 import type { ExpireRequest, ThreadsQuery } from "../../../src/storage/checkpoint/saver.ts";
-import { type ThreadHeadObject, unpackThread } from "../head/thread-head-object.ts";
+import { type ThreadHeadObject, unpackThread } from "../format/thread-head-object.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listAndLoad } from "./scan-prefix.ts";
 

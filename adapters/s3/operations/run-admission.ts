@@ -18,7 +18,7 @@ import {
   revokeAdmission,
   StaleReadError,
 } from "../head/head-changes.ts";
-import type { ThreadHeadObject } from "../head/thread-head-object.ts";
+import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { copySpec, type LoadedRunObject, type RunObject } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";
 import { maxConflictAttempts } from "./retry-on-conflict.ts";

@@ -5,7 +5,7 @@ import { connectRuns, type RunsClient } from "../../../adapters/cluster/runs-cli
 import { isMountedService, originOf } from "../../../adapters/cluster/transport/mounted-service-transport.ts";
 import { environment, splitList } from "../../../adapters/host/config/environment.ts";
 import { outgoingTokenFrom } from "../../../adapters/host/config/outgoing-token.ts";
-import { tlsFrom } from "../../../adapters/host/config/tls-options.ts";
+import { tlsFrom } from "../../../adapters/host/options/tls-options.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";

@@ -15,7 +15,7 @@ import type { RunRecord } from "../../../src/run/run-record.ts";
 import { explainPatchNeed, listPatchNeeds, waitsForCode } from "../../../src/run/versions/patch-needs.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
-import { findAppStore, withStore } from "../../settings/configured-store.ts";
+import { findAppStore, withStore } from "../../project/configured-store.ts";
 import { appOption } from "../store-option.ts";
 
 export interface StoreFlags {

@@ -1,7 +1,7 @@
 import { checkStoreReadable } from "../../../adapters/host/check-store-readable.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { zoneStores } from "../../../src/run/store/document-index.ts";
-import { isInStoreZone, type ProcessLocation } from "../../../src/server/runs-service/is-in-store-zone.ts";
+import { isInStoreZone, type ProcessLocation } from "../../../src/scheduler/cleanup/is-in-store-zone.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { countKeyUsage } from "../../../src/storage/key-rotation/count-key-usage.ts";
 import { encryptedStoreOf } from "../../../src/storage/saver-wrappers/transform/content-transform-interface.ts";

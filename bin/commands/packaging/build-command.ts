@@ -7,7 +7,7 @@ import { type Command, Option } from "commander";
 import { environment } from "../../../adapters/host/config/environment.ts";
 import { invalid } from "../../../src/errors.ts";
 import { packageManagerNames } from "../../image/package-managers.ts";
-import { defaultModule } from "../../loader/load-graphs.ts";
+import { defaultModule } from "../../project/load-graphs.ts";
 import { buildExecutable, type CompileFlags, type WorkerModules } from "./build-executable.ts";
 import type { ImageFlags } from "./build-image.ts";
 

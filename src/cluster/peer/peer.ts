@@ -29,7 +29,7 @@ import type {
   PeerDialer,
   PeerEndpoint,
   PeerFrame,
-} from "./transport/peer-protocol-types.ts";
+} from "./peer-protocol-types.ts";
 
 export interface PeerCoreOptions {
   /** This peer's address, exactly as given in the peer list or to `peers add`. */

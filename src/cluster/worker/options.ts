@@ -8,7 +8,7 @@ import { checkCount, checkMs } from "../../run/request/field-validators.ts";
 import type { EnforcementPoint } from "../../run/residency/enforcement-points.ts";
 import type { Zones } from "../../run/residency/zones.ts";
 import type { RunSpec } from "../../run/run-record.ts";
-import type { Retention } from "../../run/store/graph-version-catalog.ts";
+import type { Retention } from "../../run/versions/graph-version-catalog.ts";
 import type { Metrics } from "../../run/telemetry/metrics/metrics-interface.ts";
 import type { Spans } from "../../run/telemetry/tracing/tracing-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";

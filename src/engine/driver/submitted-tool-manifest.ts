@@ -1,7 +1,7 @@
 /** Finds the tools and approval settings that a run was submitted with, once it has moved to another release. */
 
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
-import { readCatalog } from "../../run/store/graph-version-catalog.ts";
+import { readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { toolFingerprint } from "../../run/versions/graph-version.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import type { Plan, ToolManifest } from "../graph/execution-plan.ts";

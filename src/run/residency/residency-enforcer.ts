@@ -11,7 +11,7 @@ import {
   type GraphCatalog,
   indexOfVersion,
   readCatalog,
-} from "../store/graph-version-catalog.ts";
+} from "../versions/graph-version-catalog.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import type { GraphRef } from "../worker-protocol-types.ts";
 import { AuditWriter, type AuditWriterStore } from "./audit/audit-writer.ts";

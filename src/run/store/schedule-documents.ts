@@ -2,7 +2,7 @@
 import { bytesToHex, hexToBytes } from "@noble/hashes/utils.js";
 import type { ScheduleRequest, ScheduleView } from "../api/runs-api.ts";
 import { isResidencyShorthand } from "../request/normalize-run-context.ts";
-import { normalizeScheduledRun } from "../request/normalize-scheduled-run.ts";
+import { normalizeScheduledRun } from "../api/normalize-scheduled-run.ts";
 
 export const schedulePrefix = "schedule/";
 /** The `nextMs` of a schedule that will not fire again. */

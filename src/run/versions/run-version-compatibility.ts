@@ -7,7 +7,7 @@ import {
   indexOfVersion,
   normalizeVersion,
   servesEquivalent,
-} from "../store/graph-version-catalog.ts";
+} from "./graph-version-catalog.ts";
 import { baseVersion } from "./graph-version.ts";
 
 /** What a run's checkpoint and input require of the version that continues it. */

@@ -2,7 +2,7 @@ import type { AgentDescription, Plan } from "../../engine/graph/execution-plan.t
 import { hash } from "../../util/string-hash.ts";
 import { fingerprintJson } from "./fingerprint-json.ts";
 import { readCallSettings } from "./model/call-settings.ts";
-import type { ModelSettings } from "./model/model-settings.ts";
+import type { ModelSettings } from "./model-turn/model-settings.ts";
 import type { Tool } from "./tools/tool.ts";
 
 /** Describes a prebuilt agent, so that a backend can call it by name or compare it with its own copy. */

@@ -17,8 +17,8 @@ import {
 import { invalid } from "../../errors.ts";
 import type { CallDetails, StepDetails } from "../../run/chat/chat-details.ts";
 import type { StaffRequest, UnfinishedCall } from "../../run/chat/unfinished-calls.ts";
-import { convertBuffers, readFileData } from "./context/read-file-data.ts";
-import { type SdkPart, upgradeResultPart } from "./context/upgrade-result-part.ts";
+import { convertBuffers, readFileData } from "./model/files/read-file-data.ts";
+import { type SdkPart, upgradeResultPart } from "./prompt/upgrade-result-part.ts";
 
 /**
  * A `user`, `assistant` or `tool` message. The system prompt is an agent setting and is not stored in the thread. A

@@ -16,9 +16,9 @@ import {
   type ModelSettings,
   pickCompileOptions,
   readModelSettings,
-} from "./model/model-settings.ts";
-import { type ModelTurn, runModelTurn } from "./model/model-turn.ts";
-import type { Conversation } from "./model/prepare-step.ts";
+} from "./model-turn/model-settings.ts";
+import { type ModelTurn, runModelTurn } from "./model-turn/model-turn.ts";
+import type { Conversation } from "./model-turn/prepare-step.ts";
 import { createStructuredOutput } from "./model/response/structured-output.ts";
 import type { AgentGraphInput } from "./model-message-types.ts";
 import { planAgent } from "./supervisor/background-tasks.ts";

@@ -16,7 +16,7 @@ import { endInterrupts } from "../../storage/checkpoint/format/decode-stored-int
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { FollowOutcome, FollowPolicy } from "../../storage/waits/chain/follow-policy.ts";
 import type { RunChain } from "../../storage/waits/chain/run-chain.ts";
-import { HeldRunPoller } from "../../storage/waits/held/held-run-poller.ts";
+import { HeldRunPoller } from "../../scheduler/held-runs/held-run-poller.ts";
 import type { HeldRun } from "../../storage/waits/held/held-run-queue.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
 import type { WaitStatus } from "../../storage/waits/read-wait-status.ts";

@@ -3,7 +3,7 @@
 import { INTERRUPT, type Plan } from "../../engine/graph/execution-plan.ts";
 import type { ChannelSpec } from "../../engine/graph/state/channels.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import type { CatalogEntry } from "../../run/store/graph-version-catalog.ts";
+import type { CatalogEntry } from "../../run/versions/graph-version-catalog.ts";
 import { readProperty } from "../../util/read-property.ts";
 import {
   publicAgentChannels,

@@ -9,7 +9,7 @@ import { findRoute, maxBodyBytes } from "../../run/api/operations.ts";
 import type { ContextOf, RunsApi } from "../../run/api/runs-api.ts";
 import { overridingOwner } from "../../run/owner.ts";
 import { pickContextFields } from "../../run/request/normalize-run-context.ts";
-import { rejectIdentityKeys } from "../../run/request/reject-identity-keys.ts";
+import { rejectIdentityKeys } from "../../run/api/reject-identity-keys.ts";
 import { checkCsrf } from "./csrf.ts";
 import { toErrorResponse } from "./error-response.ts";
 import { limitBodySize } from "./limit-body-size.ts";

@@ -12,7 +12,7 @@ import {
   type HostedTask,
   readPendingState,
   readPublishedDetails,
-} from "../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+} from "../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import {
   interpretCheckpoint,
   readOrigin,

@@ -12,7 +12,7 @@ import { tenantOf } from "../../run/owner.ts";
 import { checkKinds, checkOneOf } from "../../run/request/field-validators.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
-import { timeOfScheduledRun } from "../../run/request/normalize-scheduled-run.ts";
+import { timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import { pickRunOptions } from "../../run/request/run-options.ts";
 import { checkSettings } from "../../run/request/run-settings.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
@@ -23,11 +23,11 @@ import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
 import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
-import { checkDeclaredInput } from "./operations/check-declared-schemas.ts";
-import { resolveGraphVersion } from "./operations/resolve-graph-version.ts";
-import type { ChainWebhooks } from "./webhooks/chain-webhooks.ts";
-import { storeReplacementTimer } from "./webhooks/replacement-timer.ts";
-import type { Webhooks } from "./webhooks/webhooks.ts";
+import { checkDeclaredInput } from "../../scheduler/validation/check-declared-schemas.ts";
+import { resolveGraphVersion } from "../../scheduler/validation/resolve-graph-version.ts";
+import type { ChainWebhooks } from "../../scheduler/webhooks/chain-webhooks.ts";
+import { storeReplacementTimer } from "../../scheduler/webhooks/replacement-timer.ts";
+import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;

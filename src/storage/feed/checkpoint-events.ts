@@ -12,7 +12,7 @@ import {
   sendTargets,
 } from "../checkpoint/format/checkpoint-body.ts";
 import { decodeChannelValues } from "../checkpoint/format/decode-channel-values.ts";
-import { isPublished, publishedEvents } from "../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { isPublished, publishedEvents } from "../checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import type { StoredCheckpoint } from "../checkpoint/saver.ts";
 
 interface EventSelection extends Pick<RunEvent, "runId" | "attempt"> {

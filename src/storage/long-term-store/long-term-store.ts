@@ -10,7 +10,7 @@ import type {
 } from "../../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../run/request/json-types.ts";
 import { ambientRun, inDeclaredRegion } from "../../run/residency/ambient-run.ts";
-import { withDeclaredRegion } from "../../run/residency/langchain/langchain-scope.ts";
+import { withDeclaredRegion } from "../../run/residency/outbound/langchain-scope.ts";
 import { allowsRegion } from "../../run/residency/rule.ts";
 import { embeddingTexts } from "./embedding-text.ts";
 

@@ -6,7 +6,7 @@ import { decodeRule, threadRulePrefix } from "../../run/residency/thread-rule-st
 import type { Zones } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import { type CollectionName, type DocumentKey, writeDocument } from "../../run/store/collections.ts";
-import { decodeCatalog } from "../../run/store/graph-version-catalog.ts";
+import { decodeCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { eachItem, eachPage } from "../../util/each-page.ts";
 import { collectionPolicies } from "../retention/collections/collection-policies.ts";
 import { type CollectionPolicy, isOwnedPolicy } from "../retention/collections/collection-policy.ts";

@@ -2,7 +2,7 @@
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it, test } from "vitest";
-import { defaultDrainMs } from "../../../adapters/host/config/worker-options.ts";
+import { defaultDrainMs } from "../../../adapters/host/options/worker-options.ts";
 import { root } from "../../support/imports.ts";
 import { kustomize, type Manifest, podOf, validateManifest } from "./manifests.ts";
 

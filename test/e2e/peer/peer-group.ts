@@ -3,7 +3,7 @@ import { mkdir } from "node:fs/promises";
 import { join } from "node:path";
 import { ClusterConfig, connectRuns } from "../../../adapters/cluster/mod.ts";
 import { createMembershipAdminClient } from "../../../adapters/cluster/peers/membership-admin-client.ts";
-import type { Consensus } from "../../../adapters/host/config/peer-options.ts";
+import type { Consensus } from "../../../adapters/host/options/peer-options.ts";
 import { AgentmaticError } from "../../../src/mod.ts";
 import type { Runner } from "../../../src/run/runner-interface.ts";
 import { type EtcdCluster, startEtcd } from "../../support/etcd.ts";

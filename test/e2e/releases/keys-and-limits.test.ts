@@ -4,7 +4,7 @@ import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { NodeRunContext } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { markEarlierReleasesStopped } from "../../../src/run/store/graph-version-catalog.ts";
+import { markEarlierReleasesStopped } from "../../../src/run/versions/graph-version-catalog.ts";
 import { type AppApi, loadAppApi } from "../../integration/compatibility/steps-in-flight.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";

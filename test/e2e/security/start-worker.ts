@@ -1,6 +1,6 @@
 /** Starts a worker process with limits low enough for a test to reach. */
 import { readFileSync } from "node:fs";
-import type { ServeWorkerOptions } from "../../../adapters/host/config/worker-options.ts";
+import type { ServeWorkerOptions } from "../../../adapters/host/options/worker-options.ts";
 import { bundled } from "../../support/bundle.ts";
 import { type Child, start } from "../../support/process.ts";
 import type { Runtime } from "../../support/runtimes.ts";

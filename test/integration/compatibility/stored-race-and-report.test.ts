@@ -7,7 +7,7 @@ import type { EndedRun } from "../../../adapters/app/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { CompiledGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
+import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
 import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
 import { buildAuction, invoice } from "../../fixtures/race-and-report/graphs.ts";
 import { errorWith } from "../../support/error-matchers.ts";

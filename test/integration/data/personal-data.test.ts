@@ -2,7 +2,7 @@
 import { expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
 import { InputReaders } from "../../../src/run/residency/input-readers.ts";
-import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
+import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
 import { ownedCollections } from "../../../src/storage/retention/collections/declared-documents.ts";
 import {
   deleteThread,

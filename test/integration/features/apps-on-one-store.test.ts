@@ -5,7 +5,7 @@ import { type AppOptions, createApp } from "../../../adapters/app/mod.ts";
 import { checkApps } from "../../../bin/commands/doctor/app-checks.ts";
 import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { type Ports, silentLogger, systemPorts } from "../../../src/ports.ts";
-import { readCatalog } from "../../../src/run/store/graph-version-catalog.ts";
+import { readCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { collectionPolicies } from "../../../src/storage/retention/collections/collection-policies.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";

@@ -4,7 +4,7 @@ import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { LocalRunner } from "../../../src/engine/local/local-runner.ts";
 import { Annotation, type CompileOptions, START, StateGraph } from "../../../src/mod.ts";
 import { currentGraph } from "../../../src/run/run-record.ts";
-import { readCatalog } from "../../../src/run/store/graph-version-catalog.ts";
+import { readCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { listGraphs } from "../../../src/server/runs-service/operations/list-graphs.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { listChannel, TestCluster } from "../../unit/cluster/test-cluster.ts";

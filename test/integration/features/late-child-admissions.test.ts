@@ -9,7 +9,7 @@ import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { deleteThread } from "../../../src/storage/retention/deletion/delete-thread.ts";
 import { ChildLog } from "../../../src/storage/waits/children/child-log.ts";
-import { buildFailureEntry } from "../../../src/storage/waits/children/child-outcomes.ts";
+import { buildFailureEntry } from "../../../src/scheduler/children/child-outcomes.ts";
 import { inApp } from "../../support/in-app.ts";
 import { until } from "../../support/wait.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";

@@ -4,7 +4,7 @@ import { createApp } from "../../../adapters/app/mod.ts";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { workflow } from "../../../src/mod.ts";
-import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
+import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 

@@ -17,7 +17,7 @@ import {
   StateGraph,
   tool,
 } from "../../../src/mod.ts";
-import { type CatalogEntry, linkEquivalents, readCatalog } from "../../../src/run/store/graph-version-catalog.ts";
+import { type CatalogEntry, linkEquivalents, readCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { obstacleToAutomaticMove, startPosition } from "../../../src/run/versions/run-version-compatibility.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { Site } from "../../support/site.ts";

@@ -6,7 +6,7 @@ import { type JobOptions, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { writeDocument } from "../../../src/run/store/collections.ts";
 import { workflowQuotaKey } from "../../../src/run/store/workflow-quota.ts";
-import { sweepQuotas } from "../../../src/server/runs-service/cleanup-sweeps.ts";
+import { sweepQuotas } from "../../../src/scheduler/cleanup/cleanup-sweeps.ts";
 import { erase } from "../../../src/storage/savers.ts";
 import { checkCrashes } from "../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";

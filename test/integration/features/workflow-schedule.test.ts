@@ -2,7 +2,7 @@
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { type JobOptions, MemorySaver, workflow } from "../../../src/mod.ts";
-import { warnAboutUnstartedSchedules } from "../../../src/server/runs-service/workflow-schedules.ts";
+import { warnAboutUnstartedSchedules } from "../../../src/scheduler/schedules/workflow-schedules.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 

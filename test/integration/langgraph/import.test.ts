@@ -7,7 +7,7 @@ import { inspect } from "node:util";
 import { type BaseCheckpointSaver, type CheckpointTuple, Command, type StateSnapshot } from "@langchain/langgraph";
 import postgres from "postgres";
 import { afterEach, beforeEach, describe, expect, it } from "vitest";
-import { openStore } from "../../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../../adapters/open-store/open-store-from-url.ts";
 import { keysPerPage, rowsPerPage } from "../../../adapters/langgraph/import/checkpoint-key-pages.ts";
 import { AgentmaticSaver, importThreads, openSource } from "../../../adapters/langgraph/mod.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";

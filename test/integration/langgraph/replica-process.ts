@@ -7,7 +7,7 @@
  */
 import { once } from "node:events";
 import { Annotation, END, START, StateGraph } from "@langchain/langgraph";
-import { openStore } from "../../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../../adapters/open-store/open-store-from-url.ts";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
 
 const [url = "", name = "", hold] = process.argv.slice(2);

@@ -2,7 +2,7 @@
  * LangGraph's serializer passes `lc` objects to LangChain's loader. Input must not reach secrets or modules that way.
  */
 import { afterEach, expect, test, vi } from "vitest";
-import { fromPlainData } from "../../../adapters/langgraph/hosted-graph/state/wire-values.ts";
+import { fromPlainData } from "../../../adapters/langgraph/hosted-graph/values/wire-values.ts";
 
 const serializedConstructor = (id: readonly string[], kwargs: object) => ({ lc: 1, type: "constructor", id, kwargs });
 const message = (content: unknown) =>

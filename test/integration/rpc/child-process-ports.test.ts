@@ -6,8 +6,8 @@ import type { DialOptions } from "../../../adapters/cluster/transport/rpc-connec
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { type Address, formatAddress } from "../../../adapters/host/network/address.ts";
 import { startConnectionRouter } from "../../../adapters/host/processes/connection-router.ts";
-import { createSecret, secretHeader } from "../../../adapters/host/processes/parent-authentication.ts";
-import { serveWorker } from "../../../adapters/host/serve-worker.ts";
+import { createSecret, secretHeader } from "../../../adapters/host/auth/parent-authentication.ts";
+import { serveWorker } from "../../../adapters/worker/serve-worker.ts";
 import { node } from "../../../adapters/node/runtime.ts";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";

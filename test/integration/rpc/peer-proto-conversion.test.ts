@@ -1,6 +1,6 @@
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { describe, expect, it } from "vitest";
-import type { PeerFrame } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
+import type { PeerFrame } from "../../../src/cluster/peer/peer-protocol-types.ts";
 import type { Entry, Message } from "../../../src/cluster/raft/types.ts";
 import { ExchangeRequestSchema, RaftMessageSchema } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";
 import { frameFromWire, frameToWire } from "../../../src/server/rpc/peer/proto-conversion.ts";

@@ -9,7 +9,7 @@ import {
 } from "@bufbuild/protobuf";
 import { Code, ConnectError, createRouterTransport } from "@connectrpc/connect";
 import { describe, expect, test } from "vitest";
-import type { PeerEndpoint } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
+import type { PeerEndpoint } from "../../../src/cluster/peer/peer-protocol-types.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import type { WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { PeerService } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";

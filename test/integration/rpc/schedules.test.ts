@@ -4,7 +4,7 @@ import { ClusterConfig, connectRuns, runsFetch, serveRuns } from "../../../adapt
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
+import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
 import { until } from "../../support/wait.ts";
 
 const eu = "eu-west-1";

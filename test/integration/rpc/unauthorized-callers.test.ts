@@ -12,7 +12,7 @@ import {
   serveRuns,
   tokenAccess,
 } from "../../../adapters/cluster/mod.ts";
-import { tlsFrom } from "../../../adapters/host/config/tls-options.ts";
+import { tlsFrom } from "../../../adapters/host/options/tls-options.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { accessFrom } from "../../../bin/settings/auth-options.ts";

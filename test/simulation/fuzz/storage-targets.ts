@@ -3,7 +3,7 @@ import { HumanMessage } from "@langchain/core/messages";
 import { JsonPlusSerializer } from "@langchain/langgraph-checkpoint";
 import { deserializeCheckpoint, readChannels, readMetadata } from "../../../adapters/langgraph/codec/checkpoint.ts";
 import { readPendingWrites, toTaskWrites } from "../../../adapters/langgraph/codec/pending-writes.ts";
-import { fromWire } from "../../../adapters/langgraph/hosted-graph/state/wire-values.ts";
+import { fromWire } from "../../../adapters/langgraph/hosted-graph/values/wire-values.ts";
 import { Annotation, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { eventKinds } from "../../../src/run/events/run-event.ts";
@@ -11,7 +11,7 @@ import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts
 import type { DocumentStore, StoredDocument } from "../../../src/run/store/document-store-interface.ts";
 import { depthValue, readQueueDepths } from "../../../src/run/store/queue-depth-reports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
-import { Schedules } from "../../../src/server/runs-service/schedules.ts";
+import { Schedules } from "../../../src/scheduler/schedules/schedules.ts";
 import { packChanged, unpackChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { toJson } from "../../../src/storage/checkpoint/codec/to-lossy-json.ts";

@@ -1,6 +1,6 @@
 /** Fuzz targets for the frames between coordinators, workers and peers, which no fetch handler receives. */
 import { type DescMessage, fromBinary, type MessageShape, toBinary } from "@bufbuild/protobuf";
-import type { PeerFrame } from "../../../src/cluster/peer/transport/peer-protocol-types.ts";
+import type { PeerFrame } from "../../../src/cluster/peer/peer-protocol-types.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { ToCoordinator, ToWorker } from "../../../src/run/worker-protocol-types.ts";
 import { ExchangeRequestSchema } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";

@@ -4,7 +4,7 @@ import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
 import { readHeldWebhook } from "../../../src/run/store/webhook-documents.ts";
-import { DocumentCollection } from "../../../src/server/runs-service/document-collection.ts";
+import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 

@@ -8,7 +8,7 @@ import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { ThreadHistory } from "../../../src/storage/retention/deletion/thread-history.ts";
 import { maxHeldRuns } from "../../../src/storage/waits/held/held-run-queue.ts";
-import { restoreWakeUp } from "../../../src/storage/waits/repair/restore-wake-up.ts";
+import { restoreWakeUp } from "../../../src/scheduler/repair/restore-wake-up.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { inApp } from "../../support/in-app.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { resolvePeerOptions } from "../../../adapters/host/config/peer-options.ts";
+import { resolvePeerOptions } from "../../../adapters/host/options/peer-options.ts";
 import { parseFlags } from "../../../bin/worker-cli/flags.ts";
 import { errorWith, invalidBecause, invalidField } from "../../support/error-matchers.ts";
 

@@ -3,8 +3,8 @@ import type { CoordinatorCore } from "../../../src/cluster/coordinator/coordinat
 import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { noProgress } from "../../../src/run/store/sweep-progress.ts";
 import { temporaryKey } from "../../../src/run/store/thread-record.ts";
-import { createCleanupJobs } from "../../../src/server/runs-service/cleanup-jobs.ts";
-import { deleteTemporaryThreads } from "../../../src/server/runs-service/operations/delete-temporary-threads.ts";
+import { createCleanupJobs } from "../../../src/scheduler/cleanup/cleanup-jobs.ts";
+import { deleteTemporaryThreads } from "../../../src/scheduler/cleanup/delete-temporary-threads.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { searchIndexOf } from "../../../src/storage/search/execute-search.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";

@@ -3,7 +3,7 @@ import { afterEach, expect, test, vi } from "vitest";
 import { RunScope } from "../../../src/cluster/coordinator/recovery/run-scope.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { findPreview } from "../../../src/run/preview.ts";
-import { decodeCatalog } from "../../../src/run/store/graph-version-catalog.ts";
+import { decodeCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { runSpecFromJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 
 afterEach(() => void vi.unstubAllEnvs().unstubAllGlobals());

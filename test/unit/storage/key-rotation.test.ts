@@ -6,7 +6,7 @@ import { Zones } from "../../../src/run/residency/zones.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { countKeyUsage } from "../../../src/storage/key-rotation/count-key-usage.ts";
 import { rewrapDocuments } from "../../../src/storage/key-rotation/rewrap-documents.ts";
-import { forgetThreadRules } from "../../../src/storage/retention/deletion/forget-thread-rules.ts";
+import { forgetThreadRules } from "../../../src/storage/retention/expiry/forget-thread-rules.ts";
 import { compressed, deleteThread, encrypted, erase, longTermStore } from "../../../src/storage/savers.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";

@@ -3,7 +3,7 @@ import {
   describeChannels,
   type GraphInspector,
 } from "../../../../src/server/langgraph-api/graphs/served-graph-inspector.ts";
-import { type CompiledLangGraph, stateChannels } from "./compiled-graph-helpers.ts";
+import { type CompiledLangGraph, stateChannels } from "../compiled-graph-helpers.ts";
 
 export function describeForAssistantApi(graph: CompiledLangGraph): GraphInspector {
   return {

@@ -1,7 +1,7 @@
 /** Turns whatever a LangGraph.js project exports into a compiled graph. */
 import type { LangGraphRunnableConfig } from "@langchain/langgraph";
 import { invalid } from "../../../../src/errors.ts";
-import type { CompiledLangGraph } from "./compiled-graph-helpers.ts";
+import type { CompiledLangGraph } from "../compiled-graph-helpers.ts";
 
 /** Why a factory is called, in the terms of LangGraph's server. It can skip expensive setup unless the graph will run. */
 export type AccessContext = "threads.create_run" | "threads.update" | "threads.read" | "assistants.read";

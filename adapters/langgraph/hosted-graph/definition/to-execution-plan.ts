@@ -12,7 +12,7 @@ import {
 } from "../../../../src/engine/graph/execution-plan.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { packageVersion } from "../../../../src/util/package-version.ts";
-import { type CompiledLangGraph, stateChannels } from "./compiled-graph-helpers.ts";
+import { type CompiledLangGraph, stateChannels } from "../compiled-graph-helpers.ts";
 
 interface Edge {
   readonly source: string;

@@ -3,7 +3,7 @@
  * store breakpoints, and skips them when it loads a checkpoint.
  */
 import type { BaseCheckpointSaver, Checkpoint, CheckpointTuple } from "@langchain/langgraph-checkpoint";
-import { type CompiledLangGraph, findSubgraph } from "../definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, findSubgraph } from "../compiled-graph-helpers.ts";
 
 export type Breakpoints = readonly string[] | "*";
 

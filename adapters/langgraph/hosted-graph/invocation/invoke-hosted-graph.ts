@@ -4,15 +4,15 @@ import { type CheckpointTuple, INTERRUPT } from "@langchain/langgraph-checkpoint
 import type { OpenInterrupt } from "../../../../src/storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
+import type { CompiledLangGraph } from "../compiled-graph-helpers.ts";
 import { unknownInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { hitsInterruptAfter } from "../interrupts/reapply-breakpoints.ts";
 import { importLangGraph } from "../lazy-import-langgraph.ts";
 import { AttemptSaver, type AttemptSaverOptions } from "../persistence/attempt-saver.ts";
-import { fromWire, unpackResumeValue } from "../state/wire-values.ts";
+import { fromWire, unpackResumeValue } from "../values/wire-values.ts";
 import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
-import type { InvocationInput, LangGraphCommandFields } from "./decode-run-request.ts";
-import type { InvocationConfig, StreamSettings } from "./decode-run-settings.ts";
+import type { InvocationInput, LangGraphCommandFields } from "../request/decode-run-request.ts";
+import type { InvocationConfig, StreamSettings } from "../request/decode-run-settings.ts";
 import { enforceBoundaries } from "./superstep-boundaries.ts";
 
 export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {

@@ -8,8 +8,8 @@ import { readEnvironmentVariable } from "../../../../src/util/optional-runtime-a
 import { readProperty } from "../../../../src/util/read-property.ts";
 import { langGraphVersion } from "../../../host/config/langgraph-version.ts";
 import { AgentmaticStore, type AgentmaticStoreOptions } from "../../agentmatic-store.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
-import type { InvocationConfig } from "./decode-run-settings.ts";
+import type { CompiledLangGraph } from "../compiled-graph-helpers.ts";
+import type { InvocationConfig } from "../request/decode-run-settings.ts";
 
 export interface HostedStoreOptions extends AgentmaticStoreOptions {
   /**

@@ -6,7 +6,7 @@
  */
 import type { RunControl } from "@langchain/langgraph";
 import { wrapMethodOnce } from "../../../../src/util/wrap-method-once.ts";
-import { type CompiledLangGraph, findPrototype } from "../definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, findPrototype } from "../compiled-graph-helpers.ts";
 import { importLangGraph } from "../lazy-import-langgraph.ts";
 
 export interface SuperstepBoundaries {

@@ -27,11 +27,11 @@ import { AgentmaticSaver, type HostedInvocation } from "../../checkpointer/agent
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { storedIdOf } from "../../codec/checkpoint-tuple.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
+import type { CompiledLangGraph } from "../compiled-graph-helpers.ts";
 import { isInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { addBreakpointSentinel, removeBreakpointSentinel } from "../interrupts/reapply-breakpoints.ts";
 import { withoutKeys } from "../remove-keys-from-errors.ts";
-import { messageCachingSerde } from "../state/serialized-messages.ts";
+import { messageCachingSerde } from "../values/serialized-messages.ts";
 import { addDeltaValues, needsDeltaValues, type PutArguments } from "./subgraph-delta-values.ts";
 
 export interface AttemptSaverOptions {

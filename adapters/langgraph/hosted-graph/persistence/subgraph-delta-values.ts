@@ -7,7 +7,7 @@ import type { BaseCheckpointSaver, CheckpointMetadata, DeltaChannelHistory } fro
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { deltaValuePrefix } from "../../../../src/storage/checkpoint/langgraph/interpret-checkpoint.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
-import { type CompiledLangGraph, deltaChannelNames, findSubgraph } from "../definition/compiled-graph-helpers.ts";
+import { type CompiledLangGraph, deltaChannelNames, findSubgraph } from "../compiled-graph-helpers.ts";
 import { readGraphState } from "../state/read-graph-state.ts";
 
 export type PutArguments = Parameters<BaseCheckpointSaver["put"]>;

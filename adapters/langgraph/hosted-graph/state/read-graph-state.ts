@@ -3,10 +3,10 @@ import type { StateSnapshot } from "@langchain/langgraph";
 import { type BaseCheckpointSaver, type CheckpointTuple, copyCheckpoint } from "@langchain/langgraph-checkpoint";
 import { END } from "../../../../src/engine/graph/execution-plan.ts";
 import type { OpenInterrupt } from "../../../../src/storage/checkpoint/format/decode-stored-interrupts.ts";
-import type { HostedTask } from "../../../../src/storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import type { HostedTask } from "../../../../src/storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
-import { type CompiledLangGraph, copyGraph, deltaChannelNames } from "../definition/compiled-graph-helpers.ts";
-import { toPlainData } from "./wire-values.ts";
+import { type CompiledLangGraph, copyGraph, deltaChannelNames } from "../compiled-graph-helpers.ts";
+import { toPlainData } from "../values/wire-values.ts";
 
 export interface GraphState {
   /** LangGraph's own objects, keyed as in `stateChannels`. */

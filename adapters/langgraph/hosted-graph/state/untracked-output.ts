@@ -1,7 +1,7 @@
 /** Delivers the `UntrackedValue`s that LangGraph returns to its caller but never stores. */
 import { isObject } from "../../../../src/run/request/field-validators.ts";
-import { type CompiledLangGraph, copyGraph, outputChannels } from "../definition/compiled-graph-helpers.ts";
-import { toPlainData } from "./wire-values.ts";
+import { type CompiledLangGraph, copyGraph, outputChannels } from "../compiled-graph-helpers.ts";
+import { toPlainData } from "../values/wire-values.ts";
 
 /**
  * Makes an agent's `structuredResponse` durable: it is the run's answer, and must survive a worker crash. Each run must

@@ -2,7 +2,7 @@
 import { findTokenOffset, maxTokenLength, packToken } from "../../../../src/run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../../src/run/events/run-event.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
-import { type Fingerprint, fingerprintOf, isLangChainMessage, isSameFingerprint } from "../state/value-fingerprint.ts";
+import { type Fingerprint, fingerprintOf, isLangChainMessage, isSameFingerprint } from "../values/value-fingerprint.ts";
 import type { LangGraphChunk } from "./stream-graph.ts";
 
 type Message = Readonly<Record<string, unknown>>;

@@ -1,8 +1,8 @@
 /** Runs a graph through whichever of LangGraph's streaming methods yields the requested modes. */
 import { invalid } from "../../../../src/errors.ts";
 import { hiddenTag } from "../../../../src/run/events/run-event.ts";
-import type { CompiledLangGraph } from "../definition/compiled-graph-helpers.ts";
-import type { StreamSettings } from "../invocation/decode-run-settings.ts";
+import type { CompiledLangGraph } from "../compiled-graph-helpers.ts";
+import type { StreamSettings } from "../request/decode-run-settings.ts";
 import { importProtocolStreaming } from "../lazy-import-langgraph.ts";
 
 export type LangGraphChunk = readonly [path: readonly string[], mode: string, data: unknown];

@@ -16,7 +16,7 @@ import type { MissedEvents } from "../../../storage/feed/run-event-stream.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../util/backoff.ts";
 import type { Fleet } from "../workers/fleet.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
-import type { TrackedRun } from "./tracked-run.ts";
+import type { TrackedRun } from "../tracking/tracked-run.ts";
 
 export interface CatchUpOptions {
   readonly saver: Saver;

@@ -15,7 +15,7 @@ import type { RunSummary, SpecSummary } from "../../../run/run-summary.ts";
 import type { RunHandle } from "../../../run/runner-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../util/backoff.ts";
 import type { Fleet } from "../workers/fleet.ts";
-import type { TrackedRun } from "./tracked-run.ts";
+import type { TrackedRun } from "../tracking/tracked-run.ts";
 
 export interface ResidencyReadGuardOptions {
   readonly enforcer: ResidencyEnforcer;

@@ -1,7 +1,7 @@
 /** The coordinator's backoff delays for failed store calls and rejected placements. */
 
 import { type BackoffPolicy, exponentialDelayMs } from "../../../util/backoff.ts";
-import type { TrackedRun } from "./tracked-run.ts";
+import type { TrackedRun } from "../tracking/tracked-run.ts";
 
 export const storeBackoff: BackoffPolicy = { initialMs: 50, maxMs: 2_000 };
 export const placementBackoff: BackoffPolicy = { initialMs: 20, maxMs: 2_000 };

@@ -21,7 +21,7 @@ import {
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
 import { readCatalogEntry } from "../../../storage/waits/chain/needs-cleanup.ts";
-import type { TrackedRun } from "./tracked-run.ts";
+import type { TrackedRun } from "../tracking/tracked-run.ts";
 
 /** Claims the thread for the lost attempt, which fences out its worker. Returns the record after that claim. */
 export async function saveStoppedText(

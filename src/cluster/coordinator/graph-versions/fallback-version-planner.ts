@@ -13,7 +13,7 @@ import {
   indexOfVersion,
   isRetired,
   readCatalog,
-} from "../../../run/store/graph-version-catalog.ts";
+} from "../../../run/versions/graph-version-catalog.ts";
 import { withInput } from "../../../run/store/run-store-interface.ts";
 import { servesVersion } from "../../../run/versions/graph-version.ts";
 import {

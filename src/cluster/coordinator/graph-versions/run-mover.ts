@@ -16,7 +16,7 @@ import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { Placeable, WorkerView } from "../../placement/placement-input-types.ts";
 import { availableVersions } from "../../placement/served-versions.ts";
 import { placementClass } from "../../placement/worker-filters.ts";
-import type { TrackedRun } from "../dispatch/tracked-run.ts";
+import type { TrackedRun } from "../tracking/tracked-run.ts";
 import { type FallbackVersionPlanner, versionKey } from "./fallback-version-planner.ts";
 
 export interface RunMoverOptions {

@@ -6,7 +6,7 @@
 import type { RunRecord } from "../../../run/run-record.ts";
 import { payloadBytesOf } from "../../../run/run-summary.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
-import type { TrackedRun } from "../dispatch/tracked-run.ts";
+import type { TrackedRun } from "../tracking/tracked-run.ts";
 import type { ProcessLivenessTracker } from "./process-liveness-tracker.ts";
 import type { StrandedRuns } from "./stranded-runs.ts";
 

@@ -2,7 +2,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import type { MemberId } from "../../raft/types.ts";
 import type { OwnershipState } from "../state/ownership-state.ts";
-import type { Hello, Introduction, IntroductionReply } from "../transport/peer-protocol-types.ts";
+import type { Hello, Introduction, IntroductionReply } from "../peer-protocol-types.ts";
 import type { InitialCluster } from "./bootstrap.ts";
 import type { MemberIdentity } from "./member-identity.ts";
 

@@ -6,7 +6,7 @@ import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
 import type { MemberId } from "../../raft/types.ts";
 import type { DataDirectory } from "../log/file-system-interface.ts";
-import type { Hello, Introduction } from "../transport/peer-protocol-types.ts";
+import type { Hello, Introduction } from "../peer-protocol-types.ts";
 
 const fileName = "member.json";
 const format = 1;

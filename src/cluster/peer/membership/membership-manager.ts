@@ -5,7 +5,7 @@ import type { ConfChangeStep, MemberId, Status } from "../../raft/types.ts";
 import type { PeerLoad, PeerMember, PeersApi, RemoveOptions } from "../admin-api-types.ts";
 import type { RaftDriver } from "../raft-driver.ts";
 import type { MemberState, OwnershipState } from "../state/ownership-state.ts";
-import { encodeChangePayload } from "./membership-change-payload.ts";
+import { encodeChangePayload } from "../state/membership-change-payload.ts";
 
 export interface MembershipOptions {
   readonly driver: RaftDriver;

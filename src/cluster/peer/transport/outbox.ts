@@ -4,7 +4,7 @@
  */
 import type { MemberId, Message } from "../../raft/types.ts";
 import type { PeerLoad } from "../admin-api-types.ts";
-import type { Hello, PeerFrame, SnapshotMessage } from "./peer-protocol-types.ts";
+import type { Hello, PeerFrame, SnapshotMessage } from "../peer-protocol-types.ts";
 
 export interface OutboxOptions {
   /** Returns the load reports to attach to heartbeats and their responses. */

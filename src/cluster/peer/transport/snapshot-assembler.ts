@@ -1,6 +1,6 @@
 /** Reassembles a snapshot from the chunks received on one connection. */
 import { AgentmaticError, invalid } from "../../../errors.ts";
-import type { PeerFrame, SnapshotMessage } from "./peer-protocol-types.ts";
+import type { PeerFrame, SnapshotMessage } from "../peer-protocol-types.ts";
 
 /** The size limit, which is larger than a snapshot with the maximum number of runs. */
 const maxSnapshotBytes = 512 * 1024 * 1024;

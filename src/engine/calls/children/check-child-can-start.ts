@@ -7,7 +7,7 @@ import { expandRule, intersectAllRules } from "../../../run/residency/rule.ts";
 import { Zones } from "../../../run/residency/zones.ts";
 import { cachedIdentity } from "../../../run/store/cached-identity.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
-import { type CatalogEntry, defaultEntry, readCatalog } from "../../../run/store/graph-version-catalog.ts";
+import { type CatalogEntry, defaultEntry, readCatalog } from "../../../run/versions/graph-version-catalog.ts";
 import { keyBypassError } from "../../../run/workflow-key.ts";
 import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import type { RunScope } from "../../scope/run-scope.ts";

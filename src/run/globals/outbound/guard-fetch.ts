@@ -2,7 +2,7 @@
 
 import { readProperty } from "../../../util/read-property.ts";
 import { ambientRun } from "../../residency/ambient-run.ts";
-import { langChainScope } from "../../residency/langchain/langchain-scope.ts";
+import { langChainScope } from "../../residency/outbound/langchain-scope.ts";
 import { checkAndRecordRequest, isGuarded } from "../../residency/outbound/check-request.ts";
 import { followRedirects } from "./follow-redirects.ts";
 

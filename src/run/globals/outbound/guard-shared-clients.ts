@@ -2,7 +2,7 @@
  * Installs the checks that attribute requests to runs where clients share connections or queues between runs. Only pinned
  * processes and runs with a residency rule need them, so this module is loaded on demand.
  */
-import { guardLangChain } from "../langchain/guard-langchain.ts";
+import { guardLangChain } from "./guard-langchain.ts";
 import { isLangChainLoaded } from "../langchain/langchain-presence.ts";
 import { guardHttp2 } from "./guard-http2.ts";
 import { guardNodeHttp } from "./guard-node-http.ts";

@@ -6,7 +6,7 @@ import type { ResidencyRule } from "../../run-record.ts";
 import { metricNames } from "../../telemetry/metrics/metric-definitions.ts";
 import { installedMetrics } from "../../telemetry/metrics/metrics-interface.ts";
 import { type AmbientRun, ambientRun } from "../ambient-run.ts";
-import { langChainScope } from "../langchain/langchain-scope.ts";
+import { langChainScope } from "./langchain-scope.ts";
 import { allowsRegion, formatRegions } from "../rule.ts";
 import { describeHostDeclaration, outboundSettings } from "./outbound-settings.ts";
 import { isOwnHost, isParentServer } from "./own-hosts.ts";

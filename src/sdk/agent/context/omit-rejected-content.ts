@@ -1,7 +1,7 @@
 /** Leaves rejected content out of prompts, so that one bad message cannot fail every later turn. */
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
 import { type AgentMessage, getToolCalls, type PromptEdits } from "../messages.ts";
-import { hasFiles, listFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
+import { hasFiles, listFiles, omittedFileNote, replaceFiles } from "../model/files/message-files.ts";
 
 const omittedNote = "[Content omitted because the model provider rejected it]";
 const omittedResultNote = "[The tool ran, but the model provider rejected its result. Do not repeat the call.]";

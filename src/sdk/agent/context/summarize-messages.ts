@@ -4,7 +4,7 @@ import { AgentmaticError } from "../../../errors.ts";
 import { summaryHeading } from "../../../run/telemetry/tracing/gen-ai-messages.ts";
 import { formatMessage } from "../format-message.ts";
 import { type AgentMessage, userMessage } from "../messages.ts";
-import { buildPrompt } from "../model/build-prompt.ts";
+import { buildPrompt } from "../prompt/build-prompt.ts";
 import { truncateMiddle } from "./limit-tool-output.ts";
 
 export type GenerateText = (prompt: LanguageModelV4Prompt) => Promise<string>;

@@ -1,6 +1,6 @@
 /** Chooses the part of a conversation that fits a token budget. */
 import { type AgentMessage, userMessage } from "../messages.ts";
-import { listFiles, omittedFileNote, replaceFiles } from "./message-files.ts";
+import { listFiles, omittedFileNote, replaceFiles } from "../model/files/message-files.ts";
 
 export const charsPerToken = 4;
 /** About the cost of a full-size image. A file's size in bytes says little about its tokens. */

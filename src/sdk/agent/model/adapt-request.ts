@@ -18,7 +18,7 @@ import {
   omitTextBesideCalls,
   shortenToolCallIds,
 } from "./prompt-rewrites.ts";
-import { isContextLengthError, isPromptRejection, mentions } from "./retry/classify-model-errors.ts";
+import { isContextLengthError, isPromptRejection, mentions } from "./classify-model-errors.ts";
 
 /** The part of a request that is the same for every model. */
 export interface ModelRequest

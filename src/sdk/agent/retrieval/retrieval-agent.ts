@@ -9,7 +9,7 @@ import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { checkCount } from "../../../run/request/field-validators.ts";
 import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
-import { convertBuffers } from "../context/read-file-data.ts";
+import { convertBuffers } from "../model/files/read-file-data.ts";
 import { describeAgent } from "../describe-agent.ts";
 import { type AgentMessage, addMessages, type MessagesUpdate, textOf } from "../messages.ts";
 import {
@@ -19,8 +19,8 @@ import {
   nodePolicies,
   pickCompileOptions,
   readModelSettings,
-} from "../model/model-settings.ts";
-import { runModelTurn } from "../model/model-turn.ts";
+} from "../model-turn/model-settings.ts";
+import { runModelTurn } from "../model-turn/model-turn.ts";
 import type { AgentGraphInput } from "../model-message-types.ts";
 import { checkRegionName } from "../tools/tool.ts";
 import { type Usage, usageChannel } from "../usage/token-usage.ts";

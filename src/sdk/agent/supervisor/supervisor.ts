@@ -21,9 +21,9 @@ import {
   type ModelSettings,
   pickCompileOptions,
   readModelSettings,
-} from "../model/model-settings.ts";
-import { runModelTurn } from "../model/model-turn.ts";
-import type { Conversation } from "../model/prepare-step.ts";
+} from "../model-turn/model-settings.ts";
+import { runModelTurn } from "../model-turn/model-turn.ts";
+import type { Conversation } from "../model-turn/prepare-step.ts";
 import type { AgentGraphInput } from "../model-message-types.ts";
 import { attachToolManifest } from "../tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "../tools/plan-tool-call-tasks.ts";

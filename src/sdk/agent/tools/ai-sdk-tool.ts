@@ -7,7 +7,7 @@ import { isStandardSchema, parseWithSchema } from "../../../engine/graph/standar
 import { AgentmaticError, invalid } from "../../../errors.ts";
 import { toIdempotencyUuid } from "../../../run/idempotency-uuid.ts";
 import { convertSchemaWithSdk, loadSdkUtilities } from "../load-ai-sdk-utilities.ts";
-import { buildPrompt } from "../model/build-prompt.ts";
+import { buildPrompt } from "../prompt/build-prompt.ts";
 import { fromSdkOutput } from "./output/ai-sdk-tool-output.ts";
 import { ResultConversionError } from "./output/to-tool-output.ts";
 import { readPolicies, type Tool, type ToolContext, type ToolDefinition, type ToolPolicies } from "./tool.ts";

@@ -2,7 +2,7 @@
 
 import { invalid } from "../../../errors.ts";
 import { checkId, zoned, zoneOf } from "../../../run/ids.ts";
-import { removeDueTime } from "../runs/delayed-run-ids.ts";
+import { removeDueTime } from "./delayed-run-ids.ts";
 import type { ApiCall } from "./api-call-context.ts";
 
 /** LangGraph clients choose plain UUIDs, so the server adds and removes the zone prefix. */

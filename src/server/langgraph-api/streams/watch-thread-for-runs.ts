@@ -10,7 +10,7 @@ import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import { type FoundRun, listRunRecords } from "../runs/find-runs.ts";
 import { clientRunId, withLatestStatus } from "../runs/follow-run.ts";
 import { failureOf } from "../runs/run-views.ts";
-import { authorizeThread } from "../threads/thread-access.ts";
+import { authorizeThread } from "../thread-records/thread-access.ts";
 
 interface WatchOptions {
   readonly includes?: (run: RunView) => boolean;

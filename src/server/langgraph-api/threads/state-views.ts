@@ -13,7 +13,7 @@ import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { isQuestion } from "../runs/follow-run.ts";
 import { isCopyRun } from "../runs/run-views.ts";
 import { regenerateFields } from "./stopped-answers.ts";
-import { graphOfThread } from "./thread-access.ts";
+import { graphOfThread } from "../thread-records/thread-access.ts";
 
 export interface WireState extends Readonly<Record<string, unknown>> {
   readonly values: Json;

@@ -8,7 +8,7 @@ import { isTerminal } from "../../../run/run-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { detailsOf } from "../runs/run-views.ts";
-import { isMessagesMode } from "../streams/stream-modes.ts";
+import { isMessagesMode } from "../request/stream-modes.ts";
 
 /** The key in `checkpoint_map` that names the checkpoint from which a run without input starts. */
 export const regenerateKey = "__regenerate__";

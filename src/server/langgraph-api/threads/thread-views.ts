@@ -13,7 +13,7 @@ import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { findDelayedThreads } from "../runs/find-runs.ts";
 import { isQuestion } from "../runs/follow-run.ts";
 import { tasksOf } from "./state-views.ts";
-import { graphOfThread } from "./thread-access.ts";
+import { graphOfThread } from "../thread-records/thread-access.ts";
 
 export function toThreadSummary(
   call: ApiCall,

@@ -1,6 +1,6 @@
 /** Implements `PeerEndpoint` for a remote peer over a Connect transport. */
 import { createClient, type Transport } from "@connectrpc/connect";
-import type { PeerEndpoint } from "../../../cluster/peer/transport/peer-protocol-types.ts";
+import type { PeerEndpoint } from "../../../cluster/peer/peer-protocol-types.ts";
 import { toSafeInteger } from "../conversion/common-proto-messages.ts";
 import { fromConnectError } from "../conversion/errors.ts";
 import { PeerService } from "../gen/agentmatic/v1/raft_pb.ts";

@@ -1,7 +1,7 @@
 /** Converts peer frames and Raft messages to and from protobuf. `path` is the field path to report in errors. */
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import type { PeerLoad, PeerMember } from "../../../cluster/peer/admin-api-types.ts";
-import type { Hello, PeerFrame } from "../../../cluster/peer/transport/peer-protocol-types.ts";
+import type { Hello, PeerFrame } from "../../../cluster/peer/peer-protocol-types.ts";
 import type {
   ConfChange,
   ConfState,

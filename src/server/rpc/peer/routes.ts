@@ -1,7 +1,7 @@
 /** Serves this process's `PeerEndpoint` as `PeerService`. */
 import type { Message } from "@bufbuild/protobuf";
 import type { ConnectRouter, HandlerContext, ServiceImpl } from "@connectrpc/connect";
-import type { PeerEndpoint } from "../../../cluster/peer/transport/peer-protocol-types.ts";
+import type { PeerEndpoint } from "../../../cluster/peer/peer-protocol-types.ts";
 import { fromConnectError } from "../conversion/errors.ts";
 import { type ExchangeRequest, PeerService } from "../gen/agentmatic/v1/raft_pb.ts";
 import { createErrorMapper, mapStreamErrors } from "../handler-errors.ts";

@@ -17,7 +17,7 @@ import type {
   WaitReason,
 } from "../../../run/api/runs-api.ts";
 import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
-import { rejectIdentityKeys } from "../../../run/request/reject-identity-keys.ts";
+import { rejectIdentityKeys } from "../../../run/api/reject-identity-keys.ts";
 import { withHeartbeats } from "../../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";

@@ -1,5 +1,5 @@
 import type { GraphDescription } from "../../../run/api/timeline-and-graph-api.ts";
-import { type CatalogEntry, eachCatalogEntry, type GraphOutline } from "../../../run/store/graph-version-catalog.ts";
+import { type CatalogEntry, eachCatalogEntry, type GraphOutline } from "../../../run/versions/graph-version-catalog.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 
 /** Lists the graph versions in the catalog, by name and then in deployment order. */

@@ -18,7 +18,7 @@ import {
 import {
   isPublished,
   readPublishedDetails,
-} from "../../../storage/checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+} from "../../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import { encodeNamespace } from "../../../storage/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import { withOpenQuestions } from "../../../storage/waits/chain/answer-binding.ts";

@@ -19,7 +19,7 @@ import {
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
 import { hasRunsOrState } from "../read/has-runs-or-state.ts";
 import type { Checkpoint, Saver, ThreadHead } from "../saver.ts";
-import { isPublished } from "./hosted-graph-checkpoint-copy.ts";
+import { isPublished } from "../format/hosted-graph-checkpoint-copy.ts";
 import { hasWrapperChannels } from "./legacy-wrapper-state.ts";
 
 export interface CompanionToRead {

@@ -8,7 +8,7 @@ import { applyByteDeltas } from "../../../util/byte-deltas.ts";
 import type { OpenInterrupt } from "../format/decode-stored-interrupts.ts";
 import type { Checkpoint, StoredCheckpoint, TaskWrites } from "../saver.ts";
 import { unpackValue } from "./channel-value-codec.ts";
-import type { HostedTask } from "./hosted-graph-checkpoint-copy.ts";
+import type { HostedTask } from "../format/hosted-graph-checkpoint-copy.ts";
 import { unpackEnvelope } from "./multi-value-envelope.ts";
 import { parseSerialized } from "./plain-message-conversion.ts";
 import { unpackWrites } from "./writes-envelope.ts";

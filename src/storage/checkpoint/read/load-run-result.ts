@@ -7,7 +7,7 @@ import { encodeOutcome } from "../codec/event-payload.ts";
 import { decodeBody, selectOutputValues } from "../format/checkpoint-body.ts";
 import { decodeChannelValues } from "../format/decode-channel-values.ts";
 import { pendingInterrupts } from "../format/decode-stored-interrupts.ts";
-import { isPublished, publishedOutput, readPendingState } from "../langgraph/hosted-graph-checkpoint-copy.ts";
+import { isPublished, publishedOutput, readPendingState } from "../format/hosted-graph-checkpoint-copy.ts";
 import type { Saver, StoredCheckpoint } from "../saver.ts";
 
 /** Throws `Unavailable` if a failover has lost the run's end since `state` was read. The caller must read the record again. */

@@ -2,12 +2,12 @@
 
 import { isPlainObject } from "../../../run/request/field-validators.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
-import type { CatalogEntry } from "../../../run/store/graph-version-catalog.ts";
+import type { CatalogEntry } from "../../../run/versions/graph-version-catalog.ts";
 import { type RunPosition, startPosition } from "../../../run/versions/run-version-compatibility.ts";
 import { decodeValue } from "../codec/state-codec.ts";
 import { isDone, seqBeforeSubgraphs } from "../commit-types.ts";
 import { decodeBody, receiptPrefix, sendTargets } from "../format/checkpoint-body.ts";
-import { isPublished } from "../langgraph/hosted-graph-checkpoint-copy.ts";
+import { isPublished } from "../format/hosted-graph-checkpoint-copy.ts";
 import type { Checkpoint, Saver, TaskWrites } from "../saver.ts";
 
 const maxSubgraphsRead = 200;

@@ -12,7 +12,7 @@ import { ownersOf } from "../../checkpoint/erasure/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { ExportReader } from "../collections/collection-policy.ts";
 import { factsOf, ownedCollections } from "../collections/declared-documents.ts";
-import { exportRun, parseWireValue } from "../personal-export/exported-content.ts";
+import { exportRun, parseWireValue } from "../collections/exported-content.ts";
 import type { SubjectRecords } from "./subject-records.ts";
 
 const maxMentions = 100;

@@ -1,6 +1,6 @@
 /** Applies the collections' expiry policies on behalf of thread expiry. */
 
-import { scheduledRunId } from "../../../run/request/normalize-scheduled-run.ts";
+import { scheduledRunId } from "../../../run/api/normalize-scheduled-run.ts";
 import { documentName } from "../../../run/store/collections.ts";
 import { decodeIndexEntry, linkPrefix, writeGraceMs, zoneStores } from "../../../run/store/document-index.ts";
 import { sweepDocuments } from "../../../run/store/document-scans-and-updates.ts";

@@ -19,7 +19,7 @@ import type { ExportReader } from "../collections/collection-policy.ts";
 import { ownedCollections } from "../collections/declared-documents.ts";
 import { SubjectRecords } from "../erasure/subject-records.ts";
 import { withoutRefresh } from "../expiry/ttl-refreshing-saver.ts";
-import { exportRun } from "./exported-content.ts";
+import { exportRun } from "../collections/exported-content.ts";
 import { readableHistory } from "./readable-history.ts";
 import { redactCallOptions, redactContext, redactUrl } from "./redact-credentials.ts";
 

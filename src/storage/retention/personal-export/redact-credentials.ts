@@ -4,7 +4,7 @@ import { hasCallOptions } from "../../../run/call-options.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import type { Json } from "../../../run/request/json-types.ts";
 import { isSecretName } from "../../model-calls/credential-filter.ts";
-import { parseWireValue } from "./exported-content.ts";
+import { parseWireValue } from "../collections/exported-content.ts";
 
 const redacted = "[redacted]";
 const authorizationValue = /^(bearer|basic) \S+$|^eyJ[\w-]+\.[\w-]+\.[\w-]*$/i;

@@ -6,7 +6,7 @@
  * 3. The coordinator writes the run's audit record. It dies before it stores the run.
  */
 
-import { mayBeScheduledRunId } from "../../../run/request/normalize-scheduled-run.ts";
+import { mayBeScheduledRunId } from "../../../run/api/normalize-scheduled-run.ts";
 import {
   auditRecordPrefix,
   decodeAuditRecord,

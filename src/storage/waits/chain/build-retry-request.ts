@@ -5,7 +5,7 @@ import { refuseRetry } from "../../../run/errors/retry-refusals.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import { readPublishedDetails } from "../../checkpoint/langgraph/hosted-graph-checkpoint-copy.ts";
+import { readPublishedDetails } from "../../checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { hasDelivered } from "./answer-binding.ts";
 import { inheritOptions } from "./inherit-options.ts";

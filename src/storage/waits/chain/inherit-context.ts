@@ -4,7 +4,7 @@
  */
 import { callOptionsKey } from "../../../run/call-options.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import { identityKeyPrefix } from "../../../run/request/reject-identity-keys.ts";
+import { identityKeyPrefix } from "../../../run/api/reject-identity-keys.ts";
 import type { ResumeSettings } from "../../../run/request/run-settings.ts";
 
 type Fields = Readonly<Record<string, unknown>>;

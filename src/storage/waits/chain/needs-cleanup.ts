@@ -4,7 +4,7 @@ import { currentGraph } from "../../../run/run-record.ts";
 import type { RunSummary } from "../../../run/run-summary.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
-import { type CatalogEntry, indexOfVersion, readCatalog } from "../../../run/store/graph-version-catalog.ts";
+import { type CatalogEntry, indexOfVersion, readCatalog } from "../../../run/versions/graph-version-catalog.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 
 /** Whether any node may have executed for this run, or for the work that it resumes. */

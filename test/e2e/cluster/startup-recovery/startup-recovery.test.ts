@@ -1,12 +1,12 @@
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { ClusterConfig } from "../../../../adapters/cluster/mod.ts";
-import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../../../adapters/open-store/open-store-from-url.ts";
 import { formatAddress } from "../../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../../adapters/node/mod.ts";
 import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { Schedules } from "../../../../src/server/runs-service/schedules.ts";
+import { Schedules } from "../../../../src/scheduler/schedules/schedules.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { start } from "../../../support/process.ts";

@@ -4,7 +4,7 @@
  */
 import process from "node:process";
 import { ClusterConfig, Coordinator } from "../../../../adapters/cluster/mod.ts";
-import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../../../adapters/open-store/open-store-from-url.ts";
 import type { QueueOptions } from "../../../../src/cluster/coordinator/queue/limits.ts";
 import { AgentmaticError } from "../../../../src/mod.ts";
 import type { RunHandle } from "../../../../src/run/runner-interface.ts";

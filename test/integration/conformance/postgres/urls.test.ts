@@ -7,7 +7,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../../../adapters/open-store/open-store-from-url.ts";
 import { rejectsSessionSettings, toSaverError } from "../../../../adapters/postgres/connection/errors.ts";
 import { parseUrl } from "../../../../adapters/postgres/connection/url.ts";
 import { admitAndClaim, commitStep } from "../../../../src/testing/conformance/fixtures.ts";

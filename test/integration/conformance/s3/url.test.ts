@@ -1,6 +1,6 @@
 // Opens S3 stores from a URL or the environment, in which case the saver creates its own client.
 import { afterEach, beforeAll, beforeEach, expect, test, vi } from "vitest";
-import { openStore } from "../../../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../../../adapters/open-store/open-store-from-url.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
 import { admitAndClaim, admitRun, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";

@@ -5,8 +5,8 @@ import { serde } from "../../../../adapters/langgraph/codec/default-serializer.t
 import {
   messageCachingSerde,
   toSharedPlainData,
-} from "../../../../adapters/langgraph/hosted-graph/state/serialized-messages.ts";
-import { toPlainData } from "../../../../adapters/langgraph/hosted-graph/state/wire-values.ts";
+} from "../../../../adapters/langgraph/hosted-graph/values/serialized-messages.ts";
+import { toPlainData } from "../../../../adapters/langgraph/hosted-graph/values/wire-values.ts";
 import { MessageChunkPacker } from "../../../../adapters/langgraph/hosted-graph/streaming/message-chunk-packer.ts";
 import type { LangGraphChunk } from "../../../../adapters/langgraph/hosted-graph/streaming/stream-graph.ts";
 import { unpackTokens } from "../../../../src/run/events/packed-model-tokens.ts";

@@ -4,7 +4,7 @@ import { type AddressInfo, createServer } from "node:net";
 import { afterEach, expect, it, vi } from "vitest";
 import { storeUrlFromEnv } from "../../../../adapters/host/config/store-url-from-env.ts";
 import { applyProjectEnv, isSetByProject } from "../../../../bin/loader/env-files.ts";
-import { withConfiguredStore } from "../../../../bin/settings/configured-store.ts";
+import { withConfiguredStore } from "../../../../bin/project/configured-store.ts";
 import { defaultServer } from "../../../../bin/settings/default-server.ts";
 import { chooseServerAddress } from "../../../../bin/settings/listen-address.ts";
 

@@ -4,7 +4,7 @@ import { resolveTiming } from "../../../../src/cluster/peer/failure-detection-ti
 import { defaultLogSizes, type LogSizes } from "../../../../src/cluster/peer/log/disk-log.ts";
 import { parseInitialCluster } from "../../../../src/cluster/peer/membership/bootstrap.ts";
 import { Peer } from "../../../../src/cluster/peer/peer.ts";
-import type { PeerDialer, PeerFrame } from "../../../../src/cluster/peer/transport/peer-protocol-types.ts";
+import type { PeerDialer, PeerFrame } from "../../../../src/cluster/peer/peer-protocol-types.ts";
 import { AgentmaticError, invalid } from "../../../../src/errors.ts";
 import { type Ports, sleep, type Timers } from "../../../../src/ports.ts";
 import type { OwnershipListener, PeerProcess } from "../../../../src/run/peer-ownership-interface.ts";

@@ -4,8 +4,8 @@ import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.
 import { type JobName, jobIntervalsMs } from "../../../../src/run/background-job.ts";
 import type { Ownership, OwnershipListener } from "../../../../src/run/peer-ownership-interface.ts";
 import { unknownScopeDelayMs } from "../../../../src/run/residency/background-reader.ts";
-import { startJobs } from "../../../../src/server/runs-service/background-jobs.ts";
-import { createRetentionJobs } from "../../../../src/server/runs-service/retention-jobs.ts";
+import { startJobs } from "../../../../src/scheduler/background-jobs.ts";
+import { createRetentionJobs } from "../../../../src/scheduler/cleanup/retention-jobs.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { SimProcess } from "../../../simulation/cluster/simulated-cluster.ts";

@@ -2,7 +2,7 @@ import type { LanguageModelV3, LanguageModelV3CallOptions } from "@ai-sdk/provid
 import { expect, test } from "vitest";
 import { type AgentMessage, createReactAgent } from "../../../../src/mod.ts";
 import { addMessages, readMessages, textOf } from "../../../../src/sdk/agent/messages.ts";
-import { buildPrompt } from "../../../../src/sdk/agent/model/build-prompt.ts";
+import { buildPrompt } from "../../../../src/sdk/agent/prompt/build-prompt.ts";
 import { decodeValue, encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { errorWith, invalidField, type Mention } from "../../../support/error-matchers.ts";
 import { generateResult } from "./model-helpers.ts";

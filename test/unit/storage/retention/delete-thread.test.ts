@@ -2,7 +2,7 @@ import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import type { DocumentKey } from "../../../../src/run/store/collections.ts";
-import { DocumentCollection } from "../../../../src/server/runs-service/document-collection.ts";
+import { DocumentCollection } from "../../../../src/scheduler/documents/document-collection.ts";
 import { collectionPolicies } from "../../../../src/storage/retention/collections/collection-policies.ts";
 import type { CollectionPolicy } from "../../../../src/storage/retention/collections/collection-policy.ts";
 import { ownedCollections } from "../../../../src/storage/retention/collections/declared-documents.ts";

@@ -1,7 +1,7 @@
 /** A tick's run ends and is deleted while its schedule is still due, because the submitting coordinator has stalled. */
 import { describe, expect, test, vi } from "vitest";
 import { MemorySaver, type Ports, type Saver } from "../../../../src/mod.ts";
-import { scheduledRunId } from "../../../../src/run/request/normalize-scheduled-run.ts";
+import { scheduledRunId } from "../../../../src/run/api/normalize-scheduled-run.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { ThreadHistory } from "../../../../src/storage/retention/deletion/thread-history.ts";
 import { ThreadExpiry } from "../../../../src/storage/retention/expiry/thread-expiry.ts";

@@ -8,7 +8,7 @@ import type { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { buildRunSpec } from "../../../../src/run/request/build-run-spec.ts";
-import { DocumentCollection } from "../../../../src/server/runs-service/document-collection.ts";
+import { DocumentCollection } from "../../../../src/scheduler/documents/document-collection.ts";
 import { MemoryStore } from "../../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { encrypted, erase, KeyRing } from "../../../../src/storage/savers.ts";

@@ -4,7 +4,7 @@ import { beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { MemorySaver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { decodeIndexEntry } from "../../../../src/run/store/document-index.ts";
-import { DueDocuments } from "../../../../src/storage/retention/collections/due-documents.ts";
+import { DueDocuments } from "../../../../src/scheduler/documents/due-documents.ts";
 import { finishThreadDeletions } from "../../../../src/storage/retention/deletion/delete-thread.ts";
 import { deleteThread, erase } from "../../../../src/storage/savers.ts";
 import { region } from "../../../fixtures/documents/graph.ts";

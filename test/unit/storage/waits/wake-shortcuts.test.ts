@@ -6,7 +6,7 @@ import { MemorySaver, workflow } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { encrypted, KeyRing } from "../../../../src/storage/savers.ts";
-import { FailoverDetector } from "../../../../src/storage/waits/repair/failover-detector.ts";
+import { FailoverDetector } from "../../../../src/scheduler/repair/failover-detector.ts";
 import { sendSignal } from "../../../../src/storage/waits/send-signal.ts";
 import { SignalInbox } from "../../../../src/storage/waits/signal-inbox.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";

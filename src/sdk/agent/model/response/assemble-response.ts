@@ -9,7 +9,7 @@ import type {
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../../../errors.ts";
 import { isObject } from "../../../../run/request/field-validators.ts";
-import { inferStreamErrorStatus } from "../retry/classify-model-errors.ts";
+import { inferStreamErrorStatus } from "../classify-model-errors.ts";
 import { checkResponse, hasContent, malformedResponseError } from "./to-assistant-message.ts";
 
 export interface AssembleOptions {

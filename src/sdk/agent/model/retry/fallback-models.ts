@@ -13,7 +13,7 @@ import { checkModel, type LanguageModel } from "../ai-sdk-version-adapter.ts";
 import { mergeCallSettings, type ProviderSettings, providerSettingNames, readCallSettings } from "../call-settings.ts";
 import { type ModelRequestOptions, type ModelResponse, requestModel } from "../request-model.ts";
 import type { AssistantMessageStream } from "../response/assistant-message-stream.ts";
-import { isPromptRejection, toLogFields } from "./classify-model-errors.ts";
+import { isPromptRejection, toLogFields } from "../classify-model-errors.ts";
 
 /** A model to use instead of the agent's own. It inherits the agent's call settings, except for `headers`. */
 export interface AlternativeModel extends ProviderSettings {

@@ -4,7 +4,7 @@ import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts
 import { sleepWithHeartbeat } from "../../../../engine/policy/sleep-with-heartbeat.ts";
 import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../../../errors.ts";
 import { backoffDelayMs, withJitter } from "../../../../util/backoff.ts";
-import { isContextLengthError } from "./classify-model-errors.ts";
+import { isContextLengthError } from "../classify-model-errors.ts";
 
 /** Configures retries after a model provider returns HTTP 429, 503 or 529. */
 export interface RateLimitPolicy {

@@ -3,7 +3,7 @@ import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts
 import { requestedDelayMs } from "../../../../engine/policy/requested-delay.ts";
 import { sleepWithHeartbeat } from "../../../../engine/policy/sleep-with-heartbeat.ts";
 import { backoffDelayMs } from "../../../../util/backoff.ts";
-import { isPromptRejection, isRetryableModelError } from "./classify-model-errors.ts";
+import { isPromptRejection, isRetryableModelError } from "../classify-model-errors.ts";
 import { parseRateLimitError, type RateLimitPolicy, waitForRateLimit } from "./provider-rate-limit.ts";
 
 export interface RequestRetryOptions {

@@ -2,7 +2,7 @@
 import type { LanguageModelV4ToolResultOutput } from "@ai-sdk/provider";
 import type { ToolResultOutput } from "@ai-sdk/provider-utils";
 import { invalid } from "../../../../errors.ts";
-import { upgradeResultPart } from "../../context/upgrade-result-part.ts";
+import { upgradeResultPart } from "../../prompt/upgrade-result-part.ts";
 import { ToolOutput } from "./multimodal-tool-output.ts";
 import { PreparedOutput } from "./to-tool-output.ts";
 

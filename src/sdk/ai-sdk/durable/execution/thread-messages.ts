@@ -2,8 +2,8 @@
 import type { ModelMessage, ToolApprovalRequest, ToolModelMessage } from "ai";
 import { AgentmaticError, invalid } from "../../../../errors.ts";
 import { type AgentMessage, getToolCalls, readMessages, textOf } from "../../../agent/messages.ts";
-import { buildPrompt } from "../../../agent/model/build-prompt.ts";
-import { explainMissingResult } from "../../../agent/model/explain-unfinished-calls.ts";
+import { buildPrompt } from "../../../agent/prompt/build-prompt.ts";
+import { explainMissingResult } from "../../../agent/prompt/explain-unfinished-calls.ts";
 import type { HistoryShape } from "../agent-state.ts";
 import type { CallParameters } from "../call-protocol.ts";
 import type { AiSdk } from "../load-ai-sdk.ts";

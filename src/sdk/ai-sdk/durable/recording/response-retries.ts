@@ -1,7 +1,7 @@
 /** Retries the broken responses that the AI SDK gives up on, under the rules of our own agents. */
 import type { NodeContext } from "../../../../engine/graph/nodes/node-context.ts";
 import { readProperty } from "../../../../util/read-property.ts";
-import { isPromptRejection, isRetryableModelError } from "../../../agent/model/retry/classify-model-errors.ts";
+import { isPromptRejection, isRetryableModelError } from "../../../agent/model/classify-model-errors.ts";
 import { RequestRetries } from "../../../agent/model/retry/request-retries.ts";
 
 /** Ends an execution of an agent's loop that has got part of a broken response. A new execution requests it again. */

@@ -11,7 +11,7 @@ import type { MessageTuple } from "../chunk-decoder.ts";
 import { EarlierMessageReader } from "../earlier-message-reader.ts";
 import type { EventBatches, ServerSentEvent } from "../event-stream-response.ts";
 import { joinRun } from "../join-run.ts";
-import { isMessagesMode, toEventKinds } from "../stream-modes.ts";
+import { isMessagesMode, toEventKinds } from "../../request/stream-modes.ts";
 import { V1EventEncoder } from "./event-encoder.ts";
 import { ModelEndSynthesizer } from "./model-end-synthesizer.ts";
 

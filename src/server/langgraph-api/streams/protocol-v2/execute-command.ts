@@ -5,10 +5,10 @@ import type { ApiCall } from "../../request/api-call-context.ts";
 import { ignoreNotFound } from "../../request/api-errors.ts";
 import { RequestFields } from "../../request/request-fields.ts";
 import { toPublicId } from "../../request/zone-prefixed-ids.ts";
-import { createRun } from "../../runs/create-run.ts";
+import { createRun } from "../../actions/create-run.ts";
 import { detailsOf } from "../../runs/run-views.ts";
 import { readWireState } from "../../threads/state-views.ts";
-import { authorizeThread } from "../../threads/thread-access.ts";
+import { authorizeThread } from "../../thread-records/thread-access.ts";
 import { seqsPerRun } from "./event-encoder.ts";
 
 type Reply = { type: "success"; result: object; meta?: object } | { type: "error"; error: string; message: string };

@@ -5,7 +5,7 @@ import type { ApiCall } from "../../request/api-call-context.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { EarlierMessageReader } from "../earlier-message-reader.ts";
 import { joinRun } from "../join-run.ts";
-import { allEventKinds } from "../stream-modes.ts";
+import { allEventKinds } from "../../request/stream-modes.ts";
 import { AbandonedMessageRemover } from "./abandoned-message-remover.ts";
 import { type SequencedEvent, V2EventEncoder } from "./event-encoder.ts";
 import { continuationsOf } from "./missed-run-events.ts";

@@ -1,6 +1,6 @@
 import { join } from "node:path";
 import { afterEach, expect, test, vi } from "vitest";
-import { openStore } from "../../../../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../../../../adapters/open-store/open-store-from-url.ts";
 import { PostgresSaver } from "../../../../../adapters/postgres/mod.ts";
 import { SqliteSaver } from "../../../../../adapters/sqlite/mod.ts";
 import type { Saver } from "../../../../../src/storage/checkpoint/saver.ts";

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { openStore } from "../../../../../adapters/host/config/open-store-from-url.ts";
+import { openStore } from "../../../../../adapters/open-store/open-store-from-url.ts";
 import { fromEnvironment, parseUrl } from "../../../../../adapters/redis/connection/config.ts";
 import { defaultDurabilityOf } from "../../../../../adapters/redis/durability-levels.ts";
 import { RedisSaver } from "../../../../../adapters/redis/mod.ts";

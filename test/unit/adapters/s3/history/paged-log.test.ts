@@ -4,8 +4,8 @@ import {
   packThread,
   type ThreadHeadObject,
   unpackThread,
-} from "../../../../../adapters/s3/head/thread-head-object.ts";
-import { makeBloom, mayContain } from "../../../../../adapters/s3/history/bloom-filter.ts";
+} from "../../../../../adapters/s3/format/thread-head-object.ts";
+import { makeBloom, mayContain } from "../../../../../adapters/s3/format/bloom-filter.ts";
 import {
   type CommitEntry,
   checkpointKey,
@@ -14,7 +14,7 @@ import {
   type TreeRef,
   unpackNode,
   unpackPage,
-} from "../../../../../adapters/s3/history/log-entries.ts";
+} from "../../../../../adapters/s3/format/log-entries.ts";
 import {
   append,
   fanout,

@@ -3,7 +3,7 @@ import { expect, test } from "vitest";
 import { systemPorts } from "../../../../../src/ports.ts";
 import { runClient } from "../../../../../src/server/rpc/runs/client.ts";
 import { runRoutes } from "../../../../../src/server/rpc/runs/routes.ts";
-import { DocumentCollection } from "../../../../../src/server/runs-service/document-collection.ts";
+import { DocumentCollection } from "../../../../../src/scheduler/documents/document-collection.ts";
 import { startCluster } from "../../runs-service/eu-cluster.ts";
 
 async function connect(stack: AsyncDisposableStack) {

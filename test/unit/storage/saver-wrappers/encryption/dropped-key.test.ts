@@ -3,7 +3,7 @@
 import { expect, test, vi } from "vitest";
 import { registerGraphsInCatalog } from "../../../../../src/cluster/worker/register-graphs-in-catalog.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../../src/mod.ts";
-import { readCatalog } from "../../../../../src/run/store/graph-version-catalog.ts";
+import { readCatalog } from "../../../../../src/run/versions/graph-version-catalog.ts";
 import { listGraphs } from "../../../../../src/server/runs-service/operations/list-graphs.ts";
 import { deleteExpiredItems } from "../../../../../src/storage/long-term-store/delete-expired-items.ts";
 import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../../src/storage/savers.ts";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, it } from "vitest";
 import { ClusterConfig } from "../../../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../../../adapters/host/network/address.ts";
-import { serveWorker } from "../../../../../adapters/host/serve-worker.ts";
+import { serveWorker } from "../../../../../adapters/worker/serve-worker.ts";
 import { node } from "../../../../../adapters/node/runtime.ts";
 import { SqliteSaver } from "../../../../../adapters/sqlite/mod.ts";
 import { Annotation, type Saver, START, StateGraph } from "../../../../../src/mod.ts";

@@ -10,7 +10,7 @@ import { placesOf } from "../../../../../run/run-places.ts";
 import type { Place, RunRecord } from "../../../../../run/run-record.ts";
 import type { SpecSummary } from "../../../../../run/run-summary.ts";
 import { writeDocument } from "../../../../../run/store/collections.ts";
-import type { GraphCatalog } from "../../../../../run/store/graph-version-catalog.ts";
+import type { GraphCatalog } from "../../../../../run/versions/graph-version-catalog.ts";
 import { inLine } from "../../../../../run/store/in-line.ts";
 import { type EarlierReleases, readEarlierReleases } from "../../../../../run/versions/earlier-releases.ts";
 import { waitsForCode } from "../../../../../run/versions/patch-needs.ts";

@@ -1,0 +1,176 @@
+/** Carries out a log's signals, answers and follow-ups. Each has a derived ID, so repeating it has no effect. */
+
+import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
+import { isHeldRun } from "../../run/chain-links.ts";
+import { deriveRunId } from "../../run/derive-run-id.ts";
+import { allowsRegion, intersectRules } from "../../run/residency/rule.ts";
+import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
+import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
+import { activeRun } from "../../run/store/run-store-interface.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
+import { inheritOptions } from "../../storage/waits/chain/inherit-options.ts";
+import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
+import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
+import { sendSignal } from "../../storage/waits/send-signal.ts";
+import { maxPendingBytes, maxPendingSignals } from "../../storage/waits/signal-inbox.ts";
+import type { ChildHost } from "../../storage/waits/children/child-host.ts";
+import type { ChildLog } from "../../storage/waits/children/child-log.ts";
+import { breakpointPrefix, type ChildTry, type CommandEntry } from "../../storage/waits/children/child-log-entries.ts";
+import { answerRunId, buildAnswerOptions } from "./child-run-request.ts";
+import { mustDropFollowUp, mustPostponeFollowUp, postponedReason } from "../../storage/waits/children/follow-up-postponement.ts";
+
+type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
+
+/** Returns false if the command must be tried again later. */
+export async function executeCommand(host: ChildHost, log: ChildLog, command: CommandEntry): Promise<boolean> {
+  if (command.type === "follow-up") return await startFollowUp(host, log, command);
+  const child = log.state.children[command.index]!;
+  // A retried child needs its unsent signals, but asks its questions again.
+  const mayBeDropped = command.type === "answer";
+  if (child.end || child.cancelError) return mayBeDropped;
+  if (!(await host.isInRegion(log.idOf(command)))) return false;
+  try {
+    await narrowToParent(host, log, command);
+  } catch (thrown) {
+    if (!AgentmaticError.is(thrown, "ResidencyViolation")) throw thrown;
+    await failChild(log, command, errorValue(thrown));
+    return mayBeDropped;
+  }
+  await (command.type === "signal" ? forwardSignal(host, log, command) : forwardAnswer(host, log, command));
+  return mayBeDropped || !child.cancelError;
+}
+
+/**
+ * A command carries the parent's data, whose rule may have been narrowed since the child's admission. Throws
+ * `ResidencyViolation`, and changes nothing, if no worker could then continue or even cancel the child.
+ */
+async function narrowToParent(host: ChildHost, log: ChildLog, child: ChildTry): Promise<void> {
+  const childId = log.idOf(child);
+  const rules = new ThreadRuleStore(host.saver, host.ports.ids);
+  const parentRule = await rules.get(log.parent.threadId);
+  if (!parentRule) return;
+  const own = await rules.get(childId);
+  if (own?.regions.every((region) => allowsRegion(parentRule, region))) return;
+  const first = await host.saver.getRun(childId);
+  if (first) {
+    const latest = await readLatestRun(host.saver, first);
+    const { name, version } = currentGraph(latest);
+    const graph = await host.resolveGraph(name, childId, version);
+    host.checkPlaceable?.({ ...latest.spec, graph, residency: intersectRules(own, parentRule)! });
+  }
+  await rules.narrow(childId, undefined, parentRule);
+}
+
+function failChild(log: ChildLog, { index, retries }: ChildTry, error: ErrorValue): Promise<void> {
+  return log.append([{ type: "cancel", index, retries, cause: "error", error }]);
+}
+
+/** A signal is retried while the inbox is full. A child that awaits an undelivered signal would deadlock, so it fails. */
+async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<void> {
+  const send = () =>
+    sendToChild(host, log, command).catch((thrown: unknown) => {
+      if (AgentmaticError.is(thrown, "ResourceExhausted") && thrown.details.limit === "signals") return thrown;
+      throw thrown;
+    });
+  const full = await send();
+  if (!full) return;
+  if (!(await awaitsUnsentSignal(host, log, command))) throw full;
+  // The child may have emptied its inbox just before it began to wait.
+  if (!(await send())) return;
+  const message = `it awaits a signal, but its inbox is full of others that it has not consumed. The limit is ${maxPendingSignals} signals of ${maxPendingBytes} bytes in total.`;
+  await failChild(log, command, { code: "ResourceExhausted", message });
+}
+
+async function awaitsUnsentSignal({ saver, ports }: ChildHost, log: ChildLog, { index }: ChildTry): Promise<boolean> {
+  const first = await saver.getRun(log.idOf({ index }));
+  const run = first && (await readLatestRun(saver, first));
+  const status = run && (await readWaitStatus(saver, run, ports));
+  if (status?.kind !== "waiting" || status.waits.some(({ wait }) => wait.kind !== "signal")) return false;
+  const awaited = new Set(status.waits.map(({ wait }) => wait.signal));
+  const commands = [...log.state.commands.values()];
+  return commands.some((each) => each.type === "signal" && each.index === index && awaited.has(each.name));
+}
+
+async function sendToChild(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<void> {
+  const { saver, ports } = host;
+  const { owner } = log.state.origins.get(log.state.children[command.index]!.start.origin)!;
+  const { memoryScope: _scope, ...sender } = owner;
+  const options = { idempotencyKey: command.key, ...sender };
+  const payload = await log.readPayload(command.value);
+  const { runId } = await sendSignal(
+    saver,
+    { threadId: log.idOf(command), name: command.name, payload, options },
+    ports,
+  );
+  const waiting = runId !== undefined && (await saver.getRun(runId));
+  if (waiting && (await readWaitStatus(saver, waiting, ports)).kind === "due") await host.wake(waiting);
+}
+
+async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"answer">): Promise<void> {
+  const { saver } = host;
+  const threadId = log.idOf(command);
+  const [first, answering] = await Promise.all([saver.getRun(threadId), saver.getRun(command.answeredIn)]);
+  if (!first) return;
+  const latest = await readLatestRun(saver, first);
+  const { name, version } = currentGraph(latest);
+  const values = await log.readPayload<object>(command.value);
+  const breakpoint = Object.keys(values).find((id) => id.startsWith(breakpointPrefix));
+  // The child has been continued already, and may have stopped at another breakpoint.
+  if (breakpoint && breakpoint !== breakpointPrefix + latest.spec.runId) return;
+  const approver = answering && (await readAnswer(saver, answering.spec));
+  const subject = approver?.subject ?? approver?.user ?? approver?.caller;
+  try {
+    await host.start({
+      ...(command.inherited && (await buildAnswerOptions(host, log, log.state.children[command.index]!, first))),
+      runId: answerRunId(threadId, command.key),
+      threadId,
+      graph: await host.resolveGraph(name, threadId, version),
+      kind: "resume",
+      input: encodeValue(breakpoint ? { kind: "none" } : { kind: "byId", values }),
+      events: [],
+      ...(subject && { subject }),
+    });
+  } catch (thrown) {
+    const isCancelled = AgentmaticError.is(thrown, "FailedPrecondition") && thrown.details.reason === "cancelled";
+    // Another process has admitted the answer, with timeouts computed at a different time.
+    if (!isCancelled && !AgentmaticError.is(thrown, "AlreadyExists")) throw thrown;
+  }
+}
+
+/**
+ * Returns true only once the follow-up's run has ended. If another turn overtakes that run, it cancels itself and must
+ * be submitted again.
+ */
+async function startFollowUp(host: ChildHost, log: ChildLog, command: Command<"follow-up">): Promise<boolean> {
+  const { saver, ports } = host;
+  const { threadId } = log.parent;
+  const parent = await saver.getRun(log.parent.runId);
+  if (parent?.spec.threadId !== threadId) return true;
+  const { runId, run } = await findFollowUp(saver, log, command);
+  if (run) return isTerminal(run.state.status) && !isHeldRun(run);
+  if (await activeRun(saver, threadId)) return false;
+  const head = await saver.get(threadId, "");
+  if (await mustPostponeFollowUp(saver, head, ports.clock.wallMs())) return false;
+  const input = await log.readEncoded(command.value);
+  if (await mustDropFollowUp(saver, head, input)) return true;
+  const { chain: _chain, webhook: _webhook, parent: _parent, ...options } = inheritOptions(parent.spec, "retry");
+  const graph = await host.resolveGraph(parent.spec.graph.name, threadId, undefined);
+  await host.start({ ...options, runId, threadId, graph, kind: "input", input, events: [], whenBusy: "hold" });
+  return false;
+}
+
+/** Returns the ID of the first try that was not postponed, and its run if it has been admitted. */
+async function findFollowUp(
+  saver: Saver,
+  log: ChildLog,
+  command: Command<"follow-up">,
+): Promise<{ readonly runId: string; readonly run: RunRecord | undefined }> {
+  for (let tries = 0; ; tries++) {
+    const runId = deriveRunId(log.idOf(command), `~follow-up${command.key}${tries > 0 ? `-${tries}` : ""}`);
+    const first = await saver.getRun(runId);
+    const run = first && isHeldRun(first) ? await readLatestRun(saver, first) : first;
+    if (run?.state.outcome?.error?.details?.reason !== postponedReason) return { runId, run };
+  }
+}

@@ -1,0 +1,132 @@
+/** Builds the request that admits, retries or answers a child, with everything that it inherits. */
+
+import { AgentmaticError } from "../../errors.ts";
+import { retryRunId } from "../../run/chain-links.ts";
+import { deriveRunId } from "../../run/derive-run-id.ts";
+import { zoned, zoneOf } from "../../run/ids.ts";
+import { tenantOf } from "../../run/owner.ts";
+import { pickParentOptions } from "../../run/request/child-options.ts";
+import { type ChildOptionName, pickRunOptions, type RunOptions } from "../../run/request/run-options.ts";
+import { allowsRegion, formatRegions } from "../../run/residency/rule.ts";
+import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
+import type { GraphRef } from "../../run/worker-protocol-types.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { inheritOptions } from "../../storage/waits/chain/inherit-options.ts";
+import type { ChildHost } from "../../storage/waits/children/child-host.ts";
+import { computeChildLimits } from "../../storage/waits/children/child-limits.ts";
+import type { ChildLog } from "../../storage/waits/children/child-log.ts";
+import type { ChildExtras } from "../../storage/waits/children/child-log-entries.ts";
+import type { Child } from "../../storage/waits/children/child-log-state.ts";
+
+/** The run options that, by the table of run options, depend on both the parent and the call. The call's own are in `ChildExtras`. */
+type DerivedOptions = Record<ChildOptionName<"both" | "computed"> & keyof RunOptions, unknown>;
+
+/** `failed` is the run to retry. Throws `DeadlineExceeded` if the parent's deadline has passed, or `ResidencyViolation`. */
+export async function buildChildRequest(
+  { saver, ports }: ChildHost,
+  log: ChildLog,
+  child: Child,
+  graph: GraphRef,
+  failed: RunRecord | undefined,
+): Promise<BoundRequest> {
+  const { start } = child;
+  const { owner, correlationId, depth, queueKey, ...origin } = log.state.origins.get(start.origin)!;
+  const extras = await readExtras(log, child);
+  const { residency = origin.residency } = extras;
+  // The caller of `startChild` has its ID already, and may never wait. If it does, it adopts the child's rule first.
+  if (!start.hasHandle) checkGraphRule(graph, residency);
+  const chain = failed && inheritOptions(failed.spec, "retry").chain;
+  const times = { nowMs: ports.clock.wallMs(), chainStartedAtMs: chain?.startedAtMs };
+  const { deadlineMs, chainLimits } = computeChildLimits(log.state, child, extras, times);
+  const context = await readContext(log, child, extras);
+  const settings = {
+    ...(Object.keys(context).length > 0 && { context }),
+    ...(Object.keys(chainLimits).length > 0 && { chainLimits }),
+  };
+  const inherited = { ...pickParentOptions(origin), key: queueKey };
+  const derived = { priority: start.priority, deadlineMs } satisfies DerivedOptions;
+  const threadId = log.idOf(child);
+  const hasState = failed && (await saver.head(threadId))?.checkpointId;
+  return {
+    runId: failed ? retryRunId(failed.spec.runId) : threadId,
+    threadId,
+    graph: { name: graph.name, version: graph.version },
+    kind: hasState ? "resume" : "input",
+    input: hasState ? encodeValue({ kind: "none" }) : await log.readEncoded(start.input),
+    events: [],
+    parent: { ...log.parent, depth, callKey: start.key },
+    context: { ...owner, correlationId, ...(start.trace && { trace: start.trace }) },
+    within: residency ? [residency] : [],
+    ...(Object.keys(settings).length > 0 && { settings: encodeValue(settings, "context") }),
+    ...(chain && { chain }),
+    ...pickRunOptions({ ...extras, ...inherited, ...derived } as RunOptions),
+  };
+}
+
+/** Builds the run of a `ctx.submit`. Of its caller's options, it has only the residency rule and the trace. */
+export async function buildSubmissionRequest(
+  log: ChildLog,
+  child: Child,
+  { name, version }: GraphRef,
+): Promise<BoundRequest> {
+  const { submissionId, origin, input, trace } = child.start;
+  const { correlationId, residency } = log.state.origins.get(origin)!;
+  const { submission, metadata } = await readExtras(log, child);
+  const { owner, start, ...route } = submission!;
+  const tenant = tenantOf(owner);
+  const runId = zoned(zoneOf(log.parent.threadId), tenant ? `${tenant}/${submissionId}` : submissionId!);
+  return {
+    runId,
+    threadId: runId,
+    ...route,
+    graph: { name, version },
+    kind: "input",
+    input: await log.readEncoded(input),
+    events: [],
+    streams: ["custom"],
+    submittedBy: log.parent.runId,
+    context: { ...owner, correlationId, ...(trace && { trace }) },
+    within: residency ? [residency] : [],
+    ...(start && { settings: encodeValue({ start }) }),
+    ...(metadata && { metadata }),
+  };
+}
+
+/** Returns the options of an answer that brings a new context and new limits from the parent. `first` is the child's first run. */
+export async function buildAnswerOptions(
+  { saver, ports }: ChildHost,
+  log: ChildLog,
+  child: Child,
+  first: RunRecord,
+): Promise<Pick<BoundRequest, "settings" | "deadlineMs">> {
+  const extras = await readExtras(log, child);
+  const retry = child.retryOf === undefined ? undefined : await saver.getRun(retryRunId(child.retryOf));
+  const { deadlineMs, chainLimits } = computeChildLimits(log.state, child, extras, {
+    nowMs: ports.clock.wallMs(),
+    admittedAtMs: (retry ?? first).spec.createdAtMs,
+    chainStartedAtMs: first.spec.createdAtMs,
+  });
+  const settings = encodeValue({ chainLimits, context: await readContext(log, child, extras) }, "context");
+  return { settings, ...(deadlineMs && { deadlineMs }) };
+}
+
+export function answerRunId(childId: string, commandKey: string): string {
+  return deriveRunId(childId, `~answer-${commandKey}`);
+}
+
+export async function readExtras(log: ChildLog, { start }: Child): Promise<ChildExtras> {
+  return start.extras ? await log.readPayload<ChildExtras>(start.extras) : {};
+}
+
+async function readContext(log: ChildLog, { origin }: Child, extras: ChildExtras): Promise<object> {
+  const { context } = log.state.origins.get(origin)!;
+  return { ...(context && (await log.readPayload<object>(context))), ...extras.context };
+}
+
+/** The output returns to the parent, so a graph with a stricter rule than the caller's must be called deliberately. */
+function checkGraphRule({ name, residency }: GraphRef, rule: ResidencyRule | undefined): void {
+  if (!residency || rule?.regions.every((region) => allowsRegion(residency, region))) return;
+  const text = `graph "${name}" is restricted to ${formatRegions(residency.regions)}, but its output would return to a parent that is not. Give the parent the same residency, or pass the residency option to allow this.`;
+  throw new AgentmaticError("ResidencyViolation", text, { details: { graph: name } });
+}

@@ -1,0 +1,56 @@
+/** Runs children through a coordinator's ordinary admission, queue and placement. */
+
+import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
+import { BackgroundReader } from "../../run/residency/background-reader.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
+import type { RunChain } from "../../storage/waits/chain/run-chain.ts";
+import type { ChildHost } from "../../storage/waits/children/child-host.ts";
+import { resolveGraphVersion } from "../validation/resolve-graph-version.ts";
+
+/** The most queued children per queue key. The others wait in their logs, which leaves the queue to other callers. */
+const maxQueuedChildren = 256;
+/** The share of a smaller queue that they may take. */
+const queueShare = 0.25;
+
+/** `accept` starts a run and buffers its events. */
+export function createChildHost(
+  coordinator: CoordinatorCore,
+  chain: RunChain,
+  accept: (request: BoundRequest) => Promise<unknown>,
+): ChildHost {
+  const { saver, ports, enforcer } = coordinator;
+  const reader = new BackgroundReader(saver, enforcer);
+  return {
+    saver,
+    ports,
+    firesTimers: true,
+    isInRegion: async (threadId) => !enforcer.canBeExcluded(threadId) || (await reader.mayReadThread(threadId)),
+    async resolveGraph(name, threadId, preferredVersion) {
+      await coordinator.connect();
+      const graph = await resolveGraphVersion(coordinator, name, threadId, preferredVersion);
+      const residency = await enforcer.graphRule(threadId, name, graph.version);
+      return residency ? { ...graph, residency } : graph;
+    },
+    capacity(queueKey, inFlight) {
+      const { waiting, limit } = coordinator.queueUsage(queueKey);
+      // The key's other queued runs, perhaps for a pool that is down, must not keep these children out.
+      return Math.min(maxQueuedChildren, Math.ceil(limit * queueShare)) - Math.min(waiting, inFlight);
+    },
+    checkPlaceable: (spec) => coordinator.checkPlaceable(spec),
+    async start(request) {
+      const openSaver = async () => ((await reader.mayReadThread(request.threadId)) ? saver : undefined);
+      if (request.submittedBy) await refuseWaitingThread(request, ports, openSaver);
+      if (!request.streams || request.submittedBy) return (await coordinator.start(request)).runId;
+      await accept({ ...request, events: [...request.streams, "updates"], earlyUpdates: true });
+      return undefined;
+    },
+    async storeRefused(request, refusal) {
+      (await coordinator.start({ ...request, refusal })).end.catch(() => undefined);
+    },
+    // The recovery sweeper and the timers do this for all runs.
+    recover: async () => undefined,
+    wake: (run) => chain.wake(run),
+    cancel: async (run) => void (await chain.cancel(run)),
+  };
+}

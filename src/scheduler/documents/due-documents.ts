@@ -1,0 +1,91 @@
+import type { Ports } from "../../ports.ts";
+import { mayRunJob } from "../../run/background-job.ts";
+import type { BackgroundReader } from "../../run/residency/background-reader.ts";
+import { type CollectionName, documentName } from "../../run/store/collections.ts";
+import {
+  decodeIndexEntry,
+  dueKeyPrefix,
+  type ReadScope,
+  repairIndexEntries,
+  writeGraceMs,
+  type ZonedDocuments,
+} from "../../run/store/document-index.ts";
+import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import { DueTimePoller, type FireOutcome } from "../../run/store/due-time-poller.ts";
+import { dueTimeOf } from "../../run/store/timer-documents.ts";
+import { indexedVersionOf } from "../../storage/retention/collections/declared-documents.ts";
+import type { IndexRepair } from "./index-repair.ts";
+
+export interface DueDocumentsOptions {
+  readonly documents: ZonedDocuments;
+  readonly collection: CollectionName;
+  readonly ports: Ports;
+  /** Documents that other processes write are noticed within this interval. */
+  readonly intervalMs: number;
+  /** What the documents are, as in "schedules". Appears in warnings. */
+  readonly subject: string;
+  readonly repair?: IndexRepair;
+  /** For documents that hold a run's input. Those that this process may not read are left to others. */
+  readonly reader?: BackgroundReader | undefined;
+  /** Called again after each interval, until the document is replaced or deleted. */
+  readonly handle: (document: StoredDocument) => Promise<void>;
+}
+
+export class DueDocuments {
+  readonly #options: DueDocumentsOptions;
+  readonly #poller: DueTimePoller;
+
+  constructor(options: DueDocumentsOptions) {
+    const { collection, repair } = options;
+    this.#options = options;
+    this.#poller = new DueTimePoller({
+      ...options,
+      keyPrefix: dueKeyPrefix(`${collection}/`),
+      fire: (entry) => this.#fire(entry),
+      ...(repair && mayRunJob("indexRepair") && { beforePoll: (store) => repair.step(store) }),
+    });
+  }
+
+  /** Polls until `close` is called, starting after `delayMs`. */
+  start(delayMs?: number): void {
+    this.#options.repair?.requireFullScan();
+    this.#poller.start(delayMs);
+  }
+
+  /** Starts polling after a write. With `dueMs`, polls at once if the document is due before the next poll. */
+  onWritten(dueMs: number = Number.POSITIVE_INFINITY): void {
+    const { ports, intervalMs } = this.#options;
+    if (dueMs <= ports.clock.wallMs() + intervalMs) this.#poller.pollNow();
+    else this.#poller.start();
+  }
+
+  close(): Promise<void> {
+    this.#options.repair?.close();
+    return this.#poller.close();
+  }
+
+  async #fire(entry: StoredDocument): Promise<FireOutcome> {
+    const { documents, ports, handle } = this.#options;
+    const { key, version, writtenAtMs, scope } = decodeIndexEntry(entry);
+    const id = documentName(key);
+    if (!(await this.#mayRead(id, scope, dueTimeOf(entry.key)))) return "keep";
+    const document = await documents.getDocument(key);
+    const nowMs = ports.clock.wallMs();
+    if (document?.version === version) {
+      // An unscoped document shows its rules only now.
+      const actual = scope ? undefined : this.#options.reader && indexedVersionOf(document).scope;
+      if (!actual || (await this.#mayRead(id, actual, nowMs))) await handle(document);
+      return "keep";
+    }
+    // A release before 0.3 may have replaced the document without indexing the new version.
+    if (document) await repairIndexEntries(documents, indexedVersionOf(document), nowMs);
+    return writtenAtMs < nowMs - writeGraceMs ? "done" : "retry";
+  }
+
+  async #mayRead(id: string, scope: ReadScope | undefined, dueMs: number): Promise<boolean> {
+    const { reader, ports } = this.#options;
+    if (!reader) return true;
+    if (scope) return await reader.mayRead(id, scope);
+    return await reader.mayReadUnscoped(id, ports.clock.wallMs() - dueMs);
+  }
+}

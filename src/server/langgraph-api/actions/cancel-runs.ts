@@ -1,0 +1,69 @@
+/** Cancels, rolls back and deletes runs, whether they are delayed or admitted. The caller has authorized that. */
+import { AgentmaticError } from "../../../errors.ts";
+import type { ApiCall } from "../request/api-call-context.ts";
+import { ignoreNotFound } from "../request/api-errors.ts";
+import { RequestFields } from "../request/request-fields.ts";
+import { updateState } from "../routes/state-routes.ts";
+import { type FoundRun, listRuns } from "../runs/find-runs.ts";
+import { followWaits } from "../runs/follow-run.ts";
+import { requestedAtMs } from "../runs/run-views.ts";
+
+export async function cancelRun({ runs }: ApiCall, { runId, schedule }: FoundRun): Promise<void> {
+  if (schedule && !schedule.problem) {
+    const { input: _input, settings: _settings, webhook: _webhook, ...run } = schedule.run;
+    await runs.putSchedule({ scheduleId: schedule.scheduleId, atMs: schedule.atMs!, run, isCancelled: true });
+  }
+  const admitted = await runs.cancel(runId).catch(ignoreNotFound);
+  if (schedule && admitted) await runs.deleteSchedule(schedule.scheduleId).catch(ignoreNotFound);
+}
+
+/** Like `deleteRun`, but a run that never started may stay listed as cancelled while its thread is busy. */
+export async function rollBackRuns(call: ApiCall, runs: readonly FoundRun[]): Promise<void> {
+  for (const run of await stopRuns(
+    call,
+    runs,
+    runs.filter(({ status }) => status !== "queued"),
+  )) {
+    await deleteStoppedRun(call, run).catch((thrown: unknown) => {
+      if (run.status !== "queued" || !AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
+    });
+  }
+}
+
+/** As in LangGraph, deleting a thread's latest run returns the thread to its state before that run. */
+export async function deleteRun(call: ApiCall, run: FoundRun): Promise<void> {
+  await stopRuns(call, [run], run.schedule ? [] : [run]);
+  await deleteStoppedRun(call, run);
+}
+
+/** Returns the runs, newest first. Cancels none if another run would build on the state of one of `exclusive`. */
+async function stopRuns(call: ApiCall, runs: readonly FoundRun[], exclusive: readonly FoundRun[]): Promise<FoundRun[]> {
+  for (const { threadId } of exclusive) {
+    for await (const other of listRuns(call, { threadId, statuses: ["queued", "running"] })) {
+      if (runs.some(({ runId }) => runId === other.runId)) continue;
+      throw new AgentmaticError("ThreadBusy", "The thread has another unfinished run. Cancel it too, or wait for it.");
+    }
+  }
+  const sorted = runs.toSorted((a, b) => requestedAtMs(b) - requestedAtMs(a));
+  const unfinished = sorted.filter(({ status }) => status === "queued" || status === "running");
+  for (const run of unfinished) await cancelRun(call, run);
+  for (const { runId } of unfinished)
+    await call.runs.wait(runId, { ...followWaits, output: false }).catch(ignoreNotFound);
+  return sorted;
+}
+
+async function deleteStoppedRun(call: ApiCall, { threadId, runId, schedule, graph }: FoundRun): Promise<void> {
+  if (schedule) await call.runs.deleteSchedule(schedule.scheduleId).catch(ignoreNotFound);
+  if (!(await call.runs.get(runId).catch(ignoreNotFound))) return;
+  const as_node = call.graphs.get(graph.name)?.plan.hosted && "__copy__";
+  await call
+    .historyOf(threadId)
+    .deleteRun(runId, async (checkpoint_id, ifCheckpointId) =>
+      updateState(
+        call,
+        await call.data.getThread({ threadId }),
+        new RequestFields({ checkpoint_id, ...(as_node && { as_node }) }),
+        ifCheckpointId,
+      ),
+    );
+}
