@@ -7,9 +7,9 @@ import { invalid } from "../../src/errors.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { environment } from "../host/config/environment.ts";
 import { defaultAppStoreFile } from "../host/config/exported-app.ts";
-import { openWorkerStore } from "../open-store/open-worker-store.ts";
 import { checkDefaultStoreAllowed, sqliteUrl, storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
 import type { Runtime } from "../host/create-runtime.ts";
+import { openWorkerStore } from "../open-store/open-worker-store.ts";
 import type { AppSettings } from "./app-options.ts";
 
 export type Store = Saver | string;

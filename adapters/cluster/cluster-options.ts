@@ -18,9 +18,9 @@ import {
 import type { Token } from "../host/auth/client-bearer-interceptor.ts";
 import type { JwtIssuer } from "../host/auth/jwt.ts";
 import { type ClientTls, checkTls } from "../host/auth/tls.ts";
-import { type Consensus, consensusBackends } from "../host/options/peer-options.ts";
 import { type ApplicationLogger, adaptLogger } from "../host/logging/application-logger.ts";
 import type { DnsOptions } from "../host/network/dns-discovery.ts";
+import { type Consensus, consensusBackends } from "../host/options/peer-options.ts";
 import type { DialProtocol } from "./transport/rpc-connection.ts";
 
 /** Options for `ClusterConfig`. */

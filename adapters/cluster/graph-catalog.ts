@@ -3,8 +3,8 @@
 import { registerBeforeDeployment } from "../../src/cluster/worker/register-graphs-in-catalog.ts";
 import { AgentmaticError, checkNames, invalid } from "../../src/errors.ts";
 import { systemPorts } from "../../src/ports.ts";
-import { retireVersions } from "../../src/run/versions/graph-version-catalog.ts";
 import { graphRefOf } from "../../src/run/versions/graph-version.ts";
+import { retireVersions } from "../../src/run/versions/graph-version-catalog.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { collectPlans, type Graphs } from "../host/config/exported-graphs.ts";

@@ -2,9 +2,9 @@ import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { environment } from "../host/config/environment.ts";
-import { openStore } from "../open-store/open-store-from-url.ts";
 import { loadSaverWrapper } from "../host/config/saver-wrappers-from-env.ts";
 import { storeUrlFromEnv } from "../host/config/store-url-from-env.ts";
+import { openStore } from "../open-store/open-store-from-url.ts";
 
 /** Opens the store that a worker with this environment would use, with the same encryption and compression. */
 export async function openSaverFromEnv(logger: Logger): Promise<Saver> {

@@ -17,8 +17,8 @@ import { metricNames } from "../../src/run/telemetry/metrics/metric-definitions.
 import type { Metrics } from "../../src/run/telemetry/metrics/metrics-interface.ts";
 import { otelSpans } from "../../src/run/telemetry/tracing/otel-spans.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
-import { RunsService } from "../../src/server/runs-service/runs-service.ts";
 import type { WebhookSettings } from "../../src/scheduler/webhooks/webhook-settings.ts";
+import { RunsService } from "../../src/server/runs-service/runs-service.ts";
 import type { Saver, StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 import { RegionBoundary } from "../host/auth/caller-authorization.ts";

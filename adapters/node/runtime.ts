@@ -1,7 +1,7 @@
 import process from "node:process";
 import type { Ports } from "../../src/ports.ts";
-import { checkWorkerOptions, type ServeWorkerOptions } from "../host/options/worker-options.ts";
 import { createRuntime, type Runtime } from "../host/create-runtime.ts";
+import { checkWorkerOptions, type ServeWorkerOptions } from "../host/options/worker-options.ts";
 import { serveWorker as serve, type WorkerServer } from "../worker/serve-worker.ts";
 
 /** The runtime adapter for Node.js. */

@@ -1,7 +1,7 @@
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
+import { loadSaverWrapper } from "../host/config/saver-wrappers-from-env.ts";
 import type { Runtime } from "../host/create-runtime.ts";
 import { openStore } from "./open-store-from-url.ts";
-import { loadSaverWrapper } from "../host/config/saver-wrappers-from-env.ts";
 
 /** Opens a worker's store with the encryption and compression that the environment configures. */
 export async function openWorkerStore(

@@ -6,8 +6,8 @@ import { runSpecFromJson, runSpecToJson } from "../../src/storage/checkpoint/cod
 import type { BucketClient } from "./connection/bucket-client.ts";
 import { createObjectCache, type ObjectCache } from "./create-object-cache.ts";
 import type { EndEntry } from "./format/log-entries.ts";
-import type { S3Keys } from "./keys.ts";
 import { corruptObjectError, pack, unpack } from "./format/object-format.ts";
+import type { S3Keys } from "./keys.ts";
 
 export interface RunObject {
   readonly spec: RunSpec;

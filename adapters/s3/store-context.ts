@@ -7,10 +7,10 @@ import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
 import { probeConditionalWrites } from "./connection/conditional-write-probe.ts";
+import { corruptObjectError } from "./format/object-format.ts";
 import { HeadStore } from "./head/head-store.ts";
 import { HistoryReader } from "./history/history-reader.ts";
 import type { S3Keys } from "./keys.ts";
-import { corruptObjectError } from "./format/object-format.ts";
 import { RunObjectStore } from "./run-object-store.ts";
 
 /**

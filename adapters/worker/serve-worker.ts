@@ -8,9 +8,9 @@ import { readDefaultRule } from "../../src/run/residency/environment-settings.ts
 import { Zones } from "../../src/run/residency/zones.ts";
 import { metricNames, workerServiceName } from "../../src/run/telemetry/metrics/metric-definitions.ts";
 import type { WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
+import { warnAboutUnstartedSchedules } from "../../src/scheduler/schedules/workflow-schedules.ts";
 import { createOperationsApp, type Health } from "../../src/server/http/routes/health-and-metrics-routes.ts";
 import { workerRoutes } from "../../src/server/rpc/worker/routes.ts";
-import { warnAboutUnstartedSchedules } from "../../src/scheduler/schedules/workflow-schedules.ts";
 import { valueToJson } from "../../src/storage/checkpoint/codec/to-lossy-json.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { packageVersion } from "../../src/util/package-version.ts";
@@ -20,10 +20,7 @@ import { clusterTokenAccess, createClusterToken } from "../host/auth/cluster-tok
 import { exposureOf } from "../host/auth/port-exposure.ts";
 import { checkTls } from "../host/auth/tls.ts";
 import { checkStoreReadable } from "../host/check-store-readable.ts";
-import { openWorkerStore } from "../open-store/open-worker-store.ts";
-import { type PeerServer, type ResolvedPeerOptions, resolvePeerOptions } from "../host/options/peer-options.ts";
 import { disableStartupRecovery } from "../host/config/startup-recovery-switch.ts";
-import { defaultBusyMs, defaultDrainMs, type ServeWorkerOptions } from "../host/options/worker-options.ts";
 import type { Runtime } from "../host/create-runtime.ts";
 import {
   type BlockedEventLoopReporter,
@@ -34,12 +31,15 @@ import { StoreHealthMonitor } from "../host/liveness/store-health-monitor.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
 import { type Address, parseAddress } from "../host/network/address.ts";
 import { enableSelfCalls } from "../host/network/self-calls.ts";
+import { type PeerServer, type ResolvedPeerOptions, resolvePeerOptions } from "../host/options/peer-options.ts";
+import { defaultBusyMs, defaultDrainMs, type ServeWorkerOptions } from "../host/options/worker-options.ts";
 import type { ProcessSlot } from "../host/processes/child-supervisor.ts";
 import { startOperationsServer } from "../host/server/operations-server.ts";
 import { connectionQuota, type Listener, listen, type RpcListener } from "../host/server/rpc-server.ts";
 import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { createTelemetry, type Telemetry } from "../host/telemetry/telemetry.ts";
 import { createWorker, type PreparedWorker, prepareWorker, WorkerMaintenance } from "../host/worker-setup.ts";
+import { openWorkerStore } from "../open-store/open-worker-store.ts";
 
 /** A listening worker, returned by `serveWorker`. */
 export interface WorkerServer {

@@ -11,8 +11,8 @@ import type { GraphDescription } from "../../src/run/api/timeline-and-graph-api.
 import { graphRefOf } from "../../src/run/versions/graph-version.ts";
 import type { GraphRef } from "../../src/run/worker-protocol-types.ts";
 import { listGraphs } from "../../src/server/runs-service/operations/list-graphs.ts";
-import { loadGraphs } from "../project/load-graphs.ts";
 import { withConfiguredStore } from "../project/configured-store.ts";
+import { loadGraphs } from "../project/load-graphs.ts";
 import { formatTable, outputFor } from "./output.ts";
 
 interface DrawOptions {

@@ -2,9 +2,9 @@
 import process from "node:process";
 import type { Command } from "commander";
 import { environment } from "../../adapters/host/config/environment.ts";
-import { openStore } from "../../adapters/open-store/open-store-from-url.ts";
 import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
 import { escapeLine } from "../../adapters/host/logging/escape-controls.ts";
+import { openStore } from "../../adapters/open-store/open-store-from-url.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
 import { MemorySaver } from "../../src/storage/checkpoint/memory/memory-saver.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";

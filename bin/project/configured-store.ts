@@ -5,9 +5,9 @@ import process from "node:process";
 import { pathToFileURL } from "node:url";
 import { type Env, environment } from "../../adapters/host/config/environment.ts";
 import { type AppDescription, defaultAppStoreFile, findExportedApp } from "../../adapters/host/config/exported-app.ts";
-import { openStore } from "../../adapters/open-store/open-store-from-url.ts";
 import { loadSaverWrapper } from "../../adapters/host/config/saver-wrappers-from-env.ts";
 import { findStoreVariable, storeUrlFromEnv } from "../../adapters/host/config/store-url-from-env.ts";
+import { openStore } from "../../adapters/open-store/open-store-from-url.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { findConfigFile, findDefaultModule, flagError, loadGraphs } from "./load-graphs.ts";
 

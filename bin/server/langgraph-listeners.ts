@@ -1,10 +1,10 @@
 import { createServer, type Server } from "node:net";
 import process from "node:process";
+import { createSecret } from "../../adapters/host/auth/parent-authentication.ts";
 import { environment, splitList } from "../../adapters/host/config/environment.ts";
 import { type Address, formatAddress, parseAddress } from "../../adapters/host/network/address.ts";
 import { bind } from "../../adapters/host/network/bind.ts";
 import { announceApiUrl, selfKeyVariable, selfUrlVariable } from "../../adapters/host/network/self-calls.ts";
-import { createSecret } from "../../adapters/host/auth/parent-authentication.ts";
 import type { Fetch } from "../../adapters/host/server/request-listener.ts";
 import { type Listener, type ListenOptions, listen } from "../../adapters/host/server/rpc-server.ts";
 import { checkSelfCallKey, verifyCallingRun } from "../../src/run/auth/calling-run.ts";

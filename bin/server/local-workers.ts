@@ -1,8 +1,8 @@
 /** The worker processes of `agentmatic dev`, and of `agentmatic serve` when it fronts no cluster. */
 import process from "node:process";
 import type { Coordinator } from "../../adapters/cluster/mod.ts";
-import { defaultDrainMs } from "../../adapters/host/options/worker-options.ts";
 import { createSecret } from "../../adapters/host/auth/parent-authentication.ts";
+import { defaultDrainMs } from "../../adapters/host/options/worker-options.ts";
 import { type Logger, sleep, systemPorts } from "../../src/ports.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../src/util/backoff.ts";
 import { parentTokenVariable } from "../worker-cli/parent-token.ts";

@@ -14,7 +14,7 @@ import {
   originsOption,
 } from "../settings/option-parsers.ts";
 import { addQueueFlags, type QueueFlags } from "../settings/queue-flags.ts";
-import type { Flags } from "../worker-cli/flags.ts";
+import type { Flags } from "../settings/worker-flags.ts";
 import { maxLocalWorkers } from "./local-workers.ts";
 
 type PortFlags = Partial<Pick<Flags, "listen" | "metrics" | "origins" | "maxConnections" | "maxClientConnections">>;

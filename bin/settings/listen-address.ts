@@ -1,10 +1,10 @@
 import { createServer } from "node:net";
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
-import { tlsFrom } from "../../adapters/host/options/tls-options.ts";
 import { parseAddress } from "../../adapters/host/network/address.ts";
+import { tlsFrom } from "../../adapters/host/options/tls-options.ts";
 import { invalid } from "../../src/errors.ts";
-import type { Flags } from "../worker-cli/flags.ts";
 import { defaultServer } from "./default-server.ts";
+import type { Flags } from "./worker-flags.ts";
 
 /**
  * Returns the address for `PORT`, or undefined if it is not set. Hosting platforms expect all interfaces, but a stray

@@ -1,11 +1,11 @@
 /** Builds the peer options from flags and the environment. */
 import { type Env, splitList } from "../../adapters/host/config/environment.ts";
-import type { EtcdSettings, PeerOptions } from "../../adapters/host/options/peer-options.ts";
 import { normalizePem, readTextFile } from "../../adapters/host/config/read-text-file.ts";
+import type { EtcdSettings, PeerOptions } from "../../adapters/host/options/peer-options.ts";
 import { jwtFrom } from "../settings/auth-options.ts";
 import { queueFrom } from "../settings/queue-flags.ts";
 import { webhooksFrom } from "../settings/webhook-options.ts";
-import type { Flags } from "./flags.ts";
+import type { Flags } from "../settings/worker-flags.ts";
 
 /** Returns undefined without --peers. Throws `InvalidArgument`. */
 export function peerOptionsFrom(flags: Flags, env: Env): PeerOptions | undefined {

@@ -3,9 +3,9 @@
 import type { Env } from "../../adapters/host/config/environment.ts";
 import { collectPlans, type Graphs } from "../../adapters/host/config/exported-graphs.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
-import { findDefaultModule, loadGraphs, missingModuleError } from "../project/load-graphs.ts";
 import { storeSetting } from "../project/configured-store.ts";
-import type { Flags } from "./flags.ts";
+import { findDefaultModule, loadGraphs, missingModuleError } from "../project/load-graphs.ts";
+import type { Flags } from "../settings/worker-flags.ts";
 
 /** Graphs, or a function that loads them once the env files have been applied. */
 export type EmbeddedGraphs = Graphs | (() => Promise<Graphs>);

@@ -96,3 +96,6 @@ const previewPolicies: Readonly<Record<AnyJobName, "own" | "off">> = {
 export function mayRunJob(name: AnyJobName): boolean {
   return previewPolicies[name] === "own" || findPreview() === undefined;
 }
+
+/** A virtual clock would take minutes of real time to step through days of polls. */
+export const virtualPollIntervalMs = 86_400_000;

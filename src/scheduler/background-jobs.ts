@@ -4,13 +4,7 @@
  * A process has one of the `processRoles`, and each role includes the work of those before it. For example, a process in the role
  * `recovery` fires timers and schedules, but leaves `cleanup` to a `server`.
  */
-import {
-  type BackgroundJob,
-  type JobName,
-  mayRunJob,
-  type ProcessRole,
-  processRoles,
-} from "../run/background-job.ts";
+import { type BackgroundJob, type JobName, mayRunJob, type ProcessRole, processRoles } from "../run/background-job.ts";
 
 /** The lowest role that runs each job. */
 const minimumRoles = {

@@ -123,6 +123,17 @@ describe("imports", () => {
     );
     expect(findCycles(edges)).toEqual([]);
   });
+
+  it("form no cycle of sibling folders, types and dynamic imports included", () => {
+    const edges = new Map<string, string[]>();
+    for (const { path, imports } of files)
+      for (const { specifier } of imports.filter((entry) => entry.specifier.startsWith("."))) {
+        const siblings = findSiblingFolders(path, resolve(path, specifier));
+        if (siblings) edges.set(siblings.from, [...new Set(edges.get(siblings.from)).add(siblings.to)]);
+      }
+    expect(edges.get("src/server")).toContain("src/scheduler");
+    expect(findCycles(edges)).toEqual([]);
+  });
 });
 
 it("patches the runtime's globals only in src/run/globals, whose manual page lists them", () => {
@@ -241,6 +252,15 @@ function isGenerated(path: string): boolean {
 
 function resolve(path: string, specifier: string): string {
   return posix.join(posix.dirname(path), specifier);
+}
+
+/** Returns the two folders at which the paths of two files diverge, or undefined if one file's folder contains the other file. */
+function findSiblingFolders(importer: string, imported: string): { from: string; to: string } | undefined {
+  const from = posix.dirname(importer).split("/");
+  const to = posix.dirname(imported).split("/");
+  const depth = from.findIndex((name, index) => name !== to[index]);
+  if (depth < 0 || depth >= to.length) return undefined;
+  return { from: from.slice(0, depth + 1).join("/"), to: to.slice(0, depth + 1).join("/") };
 }
 
 function parseAllowed(entry: string): Allowed {

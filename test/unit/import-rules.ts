@@ -7,7 +7,7 @@ const base = ["src/util", "src/errors", "src/ports"];
  * allows only `import type`, and `(dynamic)` only `import()`. `src` means all of its folders except the generated RPC code.
  *
  * Keep these properties: `src` never imports `adapters`; the coordinator and the worker do not import each other; HTTP and RPC are
- * independent; and an adapter loads another only on demand.
+ * independent; `adapters/host` imports no other adapter; and a store's adapter is loaded only on demand.
  */
 export const importRules: Record<string, { folders?: string[]; packages?: string[] }> = {
   "src/errors": {},
@@ -147,6 +147,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/sdk/state-graph": {
     folders: [
+      "src/scheduler",
       "src/sdk/run-handle",
       "src/storage/retention",
       "src/storage/waits",
@@ -308,12 +309,10 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       ...base,
     ],
   },
-  "src/server/runs-service": {
+  "src/scheduler": {
     folders: [
-      "src/storage/feed",
       "src/storage/model-calls",
       "src/storage/retention",
-      "src/storage/search",
       "src/storage/long-term-store",
       "src/storage/waits",
       "src/run/residency",
@@ -326,6 +325,24 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       ...base,
     ],
     packages: ["croner"],
+  },
+  "src/server/runs-service": {
+    folders: [
+      "src/scheduler",
+      "src/storage/feed",
+      "src/storage/model-calls",
+      "src/storage/retention",
+      "src/storage/search",
+      "src/storage/long-term-store",
+      "src/storage/waits",
+      "src/run/residency",
+      "src/cluster/coordinator",
+      "src/engine",
+      "src/engine/graph",
+      "src/storage/checkpoint",
+      "src/run",
+      ...base,
+    ],
   },
   "src/cluster/worker": {
     folders: [
@@ -395,24 +412,54 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/ports",
     ],
   },
-  "adapters/host": { folders: ["src", "adapters/* (dynamic)"], packages: ["any"] },
-  "adapters/*": { folders: ["src", "adapters/host"], packages: ["any"] },
-  "adapters/app": { folders: ["src", "adapters/host", "adapters/cluster"], packages: ["any"] },
-  "adapters/cluster": { folders: ["src", "adapters/host", "adapters/* (dynamic)"], packages: ["any"] },
-  "adapters/node": { folders: ["src", "adapters/host", "adapters/* (dynamic)"], packages: ["any"] },
-  "adapters/deno": { folders: ["src", "adapters/host", "adapters/* (dynamic)"], packages: ["any"] },
-  "adapters/bun": { folders: ["src", "adapters/host", "adapters/* (dynamic)"], packages: ["any"] },
-  bin: {
-    folders: ["bin/commands", "src", "adapters/host", "adapters/* (types)", "adapters/* (dynamic)"],
+  "adapters/host": { folders: ["src"], packages: ["any"] },
+  "adapters/open-store": { folders: ["src", "adapters/host", "adapters/* (dynamic)"], packages: ["any"] },
+  "adapters/worker": {
+    folders: ["src", "adapters/host", "adapters/open-store", "adapters/cluster (dynamic)"],
     packages: ["any"],
   },
-  "bin/server": { folders: ["bin", "src", "adapters/host", "adapters/cluster"], packages: ["any"] },
+  "adapters/langgraph": { folders: ["src", "adapters/host", "adapters/open-store"], packages: ["any"] },
+  "adapters/*": { folders: ["src", "adapters/host"], packages: ["any"] },
+  "adapters/app": { folders: ["src", "adapters/host", "adapters/open-store", "adapters/cluster"], packages: ["any"] },
+  "adapters/cluster": {
+    folders: ["src", "adapters/host", "adapters/open-store", "adapters/* (dynamic)"],
+    packages: ["any"],
+  },
+  "adapters/node": {
+    folders: ["src", "adapters/host", "adapters/open-store", "adapters/worker", "adapters/* (dynamic)"],
+    packages: ["any"],
+  },
+  "adapters/deno": {
+    folders: ["src", "adapters/host", "adapters/open-store", "adapters/worker", "adapters/* (dynamic)"],
+    packages: ["any"],
+  },
+  "adapters/bun": {
+    folders: ["src", "adapters/host", "adapters/open-store", "adapters/worker", "adapters/* (dynamic)"],
+    packages: ["any"],
+  },
+  bin: {
+    folders: [
+      "bin/commands",
+      "src",
+      "adapters/host",
+      "adapters/open-store",
+      "adapters/worker",
+      "adapters/* (types)",
+      "adapters/* (dynamic)",
+    ],
+    packages: ["any"],
+  },
+  "bin/server": {
+    folders: ["bin", "src", "adapters/host", "adapters/open-store", "adapters/cluster"],
+    packages: ["any"],
+  },
   "bin/commands": {
     folders: [
       "bin",
       "bin/server",
       "src",
       "adapters/host",
+      "adapters/open-store",
       "adapters/cluster",
       "adapters/postgres (dynamic)",
       "adapters/sqlite (dynamic)",

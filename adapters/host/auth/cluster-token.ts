@@ -7,8 +7,8 @@ import { type Access, actions } from "../../../src/run/auth/grant.ts";
 import { wrongSignatureReason } from "../../../src/run/auth/watch-credential-revocation.ts";
 import { isInfrastructureError } from "../../../src/run/errors/transient-store-errors.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
-import { matchesSecret } from "./parent-authentication.ts";
 import { type ClusterSecret, clusterSecretsOf } from "./cluster-secret.ts";
+import { matchesSecret } from "./parent-authentication.ts";
 
 /** With a header of its own, a client can send its bearer token too, and so reaches workers with and without `--tokens`. */
 export const clusterTokenHeader = "agentmatic-cluster-token";

@@ -9,8 +9,8 @@
 import type { Socket } from "node:net";
 import { parentPort, workerData } from "node:worker_threads";
 import { silentLogger } from "../../../src/ports.ts";
-import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import { peekAfterSecret } from "../auth/parent-authentication.ts";
+import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import { limitConnections } from "../server/connection-limit.ts";
 
 export interface LivenessThreadData {

@@ -5,8 +5,8 @@ import { invalid } from "../../../src/errors.ts";
 import { createContentRecorder } from "../../../src/run/telemetry/tracing/content-recorder.ts";
 import { ModelCallWriter } from "../../../src/storage/model-calls/model-call-writer.ts";
 import type { Env } from "../config/environment.ts";
-import type { ServeWorkerOptions } from "./worker-options.ts";
 import { resolveContentOptions } from "../telemetry/content-options.ts";
+import type { ServeWorkerOptions } from "./worker-options.ts";
 
 /** Returns undefined if capture is off. Throws `InvalidArgument`. */
 export function resolveModelCallCapture(

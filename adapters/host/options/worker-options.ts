@@ -8,8 +8,8 @@ import type { ContentOptions } from "../../../src/run/telemetry/tracing/content-
 import type { CorsOptions } from "../../../src/server/http/cors.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import type { TlsOptions } from "../auth/tls.ts";
-import type { PortLimits } from "../server/rpc-server.ts";
 import type { Graphs } from "../config/exported-graphs.ts";
+import type { PortLimits } from "../server/rpc-server.ts";
 import type { PeerOptions } from "./peer-options.ts";
 
 /** Options for `serveWorker`. */

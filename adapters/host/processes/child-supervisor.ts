@@ -7,10 +7,10 @@ import { type Ports, sleep } from "../../../src/ports.ts";
 import { allowOwnHost } from "../../../src/run/residency/outbound/own-hosts.ts";
 import type { Health } from "../../../src/server/http/routes/health-and-metrics-routes.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../src/util/backoff.ts";
+import { createSecret, secretHeader } from "../auth/parent-authentication.ts";
 import type { Exposure } from "../auth/port-exposure.ts";
 import { isInDenoExecutable, isInExecutable } from "../package-info.ts";
 import type { Backend } from "./connection-router.ts";
-import { createSecret, secretHeader } from "../auth/parent-authentication.ts";
 import { runtimeArguments } from "./runtime-arguments.ts";
 
 /** A child's position in the process pool, passed to it in an environment variable. */

@@ -6,6 +6,7 @@
 
 import type { Socket } from "node:net";
 import type { Logger } from "../../../src/ports.ts";
+import { prependSecret } from "../auth/parent-authentication.ts";
 import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import type { Address } from "../network/address.ts";
 import { bind } from "../network/bind.ts";
@@ -14,7 +15,6 @@ import { proxyToLoopback } from "../network/proxy-to-loopback.ts";
 import { limitConnections } from "../server/connection-limit.ts";
 import { connectionQuota, defaultFirstBytesMs, type Listener, type PortLimits } from "../server/rpc-server.ts";
 import { detectTargetProcess, type Route } from "./detect-target-process.ts";
-import { prependSecret } from "../auth/parent-authentication.ts";
 
 /** A running child process and its loopback ports. */
 export interface Backend {

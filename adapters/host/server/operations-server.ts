@@ -1,9 +1,9 @@
 /** The operations port: plain HTTP/1.1 for probes and scrapers. */
 
 import { createServer } from "node:http";
+import { matchesSecret, secretHeader } from "../auth/parent-authentication.ts";
 import type { Address } from "../network/address.ts";
 import { bind } from "../network/bind.ts";
-import { matchesSecret, secretHeader } from "../auth/parent-authentication.ts";
 import { CallLimiter } from "./call-limiter.ts";
 import { clientKey } from "./client-quota.ts";
 import { limitConnections } from "./connection-limit.ts";

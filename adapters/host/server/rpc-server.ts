@@ -14,6 +14,7 @@ import type { Server, Socket } from "node:net";
 import { type Access, readAccessOption } from "../../../src/run/auth/grant.ts";
 import { shutdownError } from "../../../src/run/errors/shutdown-error.ts";
 import { maxMessageBytes } from "../../../src/server/rpc/limits/request-field-limits.ts";
+import { peekAfterSecret } from "../auth/parent-authentication.ts";
 import { type Exposure, exposureOf } from "../auth/port-exposure.ts";
 import { createSocketServer, type TlsOptions } from "../auth/tls.ts";
 import { isPermitted } from "../deno-permissions.ts";
@@ -26,7 +27,6 @@ import { closeGracefully, maxSessionMegabytes, trackAbandonedBytes } from "../ne
 import { isHttp2 } from "../network/protocol-detection.ts";
 import { defaultStalledMs, proxyToLoopback } from "../network/proxy-to-loopback.ts";
 import { watchForStall } from "../network/stalled-client-detection.ts";
-import { peekAfterSecret } from "../auth/parent-authentication.ts";
 import { CallLimiter, type RequestListener } from "./call-limiter.ts";
 import { type ClientQuotaOptions, clientKey } from "./client-quota.ts";
 import { limitConnections } from "./connection-limit.ts";

@@ -3,12 +3,9 @@ import type { Attributes, Counter, Gauge, Histogram } from "@opentelemetry/api";
 import { PrometheusSerializer } from "@opentelemetry/exporter-prometheus";
 import { defaultResource, type Resource } from "@opentelemetry/resources";
 import { MeterProvider, MetricReader } from "@opentelemetry/sdk-metrics";
-import {
-  type MetricName,
-  metricDefinitions,
-  scopeName,
-} from "../../../src/run/telemetry/metrics/metric-definitions.ts";
+import { type MetricName, metricDefinitions } from "../../../src/run/telemetry/metrics/metric-definitions.ts";
 import type { Labels, Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
+import { scopeName } from "../../../src/run/telemetry/scope-name.ts";
 
 /** Cardinality limit per metric. Further series are merged into one overflow series. */
 export const maxSeries = 200;

@@ -7,15 +7,7 @@
  */
 
 import { trackContent } from "../../../src/util/content-caches.ts";
-
-export interface CachedCommits {
-  /** The commit of the checkpoint that was read. */
-  readonly seq: number;
-  /** Distinguishes its row from any other that has had, or will have, that number. */
-  readonly rowVersion: string;
-  /** The `written` column of that commit and of all those it references, by number. Never hand these bytes to a caller. */
-  readonly written: ReadonlyMap<number, Uint8Array>;
-}
+import type { CachedCommits } from "../sql/checkpoint-reads.ts";
 
 const maxCachedCommitBytes = 32 * 1024 * 1024;
 /** A smaller state costs about as much to fetch as to keep. */

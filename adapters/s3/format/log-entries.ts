@@ -3,8 +3,8 @@
 import type { RunState } from "../../../src/run/run-record.ts";
 import { readVersions, versionsJson } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import type { NewCheckpoint, TaskWriteKind } from "../../../src/storage/checkpoint/saver.ts";
-import { pack, unpack } from "./object-format.ts";
 import { makeBloom } from "./bloom-filter.ts";
+import { pack, unpack } from "./object-format.ts";
 
 /** The mutable part of a run, stored in the thread's head. The immutable spec is in the run object. */
 export interface HeadRun {
@@ -195,3 +195,7 @@ export function sizeOf(entry: LogEntry): number {
   const lists = JSON.stringify(versionsJson(entry)).length;
   return data + names + lists + (entry.parentId?.length ?? 0) + entry.runId.length + 64;
 }
+
+export type NewCommitEntry = Omit<CommitEntry, "pos">;
+
+export type NewWrite = Omit<WriteEntry, "pos">;

@@ -9,9 +9,9 @@ import { type BackoffPolicy, backoffDelayMs } from "../../../src/util/backoff.ts
 import { trackContent } from "../../../src/util/content-caches.ts";
 import type { BucketClient, FetchedObject } from "../connection/bucket-client.ts";
 import type { EndEntry } from "../format/log-entries.ts";
+import { maxStamps, packThread, type ThreadHeadObject, unpackThread } from "../format/thread-head-object.ts";
 import { isFull, spill } from "../history/paged-log.ts";
 import type { S3Keys } from "../keys.ts";
-import { maxStamps, packThread, type ThreadHeadObject, unpackThread } from "../format/thread-head-object.ts";
 
 /**
  * A pure update of a head, which is applied again after a conflict. It throws `AgentmaticError` to reject the

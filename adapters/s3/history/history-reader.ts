@@ -10,7 +10,6 @@ import {
 import type { StoredCheckpoint, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
 import { createObjectCache, type ObjectCache } from "../create-object-cache.ts";
-import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { mayContain } from "../format/bloom-filter.ts";
 import {
   type CommitEntry,
@@ -23,6 +22,7 @@ import {
   unpackPage,
   type WriteEntry,
 } from "../format/log-entries.ts";
+import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { unpackCommit, unpackData } from "./payloads.ts";
 
 /** Signals that a referenced object is missing, usually because the history was rewritten after the head was read. */

@@ -3,8 +3,8 @@
  * are in a tree of immutable pages, so the head stays small however long the thread grows.
  */
 
-import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { type LogEntry, nodeRef, packNode, packPage, pageRef, sizeOf, type TreeRef } from "../format/log-entries.ts";
+import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 
 /** The tail is moved into pages once it exceeds either limit. */
 export const maxTailBytes: number = 64 * 1024;

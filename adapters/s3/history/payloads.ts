@@ -9,10 +9,9 @@ import {
 } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import type { Commit, Fence, TaskWrites } from "../../../src/storage/checkpoint/saver.ts";
 import type { BucketClient } from "../connection/bucket-client.ts";
-import type { NewCommitEntry, NewWrite } from "../head/head-changes.ts";
-import type { S3Keys } from "../keys.ts";
+import type { NewCommitEntry, NewWrite, Payload } from "../format/log-entries.ts";
 import { pack, unpack } from "../format/object-format.ts";
-import type { Payload } from "../format/log-entries.ts";
+import type { S3Keys } from "../keys.ts";
 
 /** A larger payload gets its own object, at the cost of a second request. */
 export const maxInlineBytes: number = 16 * 1024;

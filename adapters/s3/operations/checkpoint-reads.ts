@@ -8,9 +8,9 @@ import type {
   StoredCheckpoint,
   StoredCommit,
 } from "../../../src/storage/checkpoint/saver.ts";
+import { type CommitEntry, checkpointKey, namespaceKey } from "../format/log-entries.ts";
 import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { type HistoryReader, retryIfRewritten } from "../history/history-reader.ts";
-import { type CommitEntry, checkpointKey, namespaceKey } from "../format/log-entries.ts";
 import { unpackCommit } from "../history/payloads.ts";
 import type { StoreContext } from "../store-context.ts";
 

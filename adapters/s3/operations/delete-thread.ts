@@ -3,8 +3,8 @@
 import { noHead } from "../../../src/run/store/thread-claim-types.ts";
 import type { ExpireRequest } from "../../../src/storage/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
-import { replaceHead } from "../head/head-changes.ts";
 import type { ThreadHeadObject } from "../format/thread-head-object.ts";
+import { replaceHead } from "../head/head-changes.ts";
 import { epochOf } from "../keys.ts";
 import type { StoreContext } from "../store-context.ts";
 import { listIdleThreads } from "./list-threads.ts";

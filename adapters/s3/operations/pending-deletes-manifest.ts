@@ -4,8 +4,8 @@
  */
 import { AgentmaticError } from "../../../src/errors.ts";
 import { maxListKeys } from "../connection/bucket-client.ts";
-import { isDeleted } from "../head/head-changes.ts";
 import type { DeletedRun, ThreadHeadObject } from "../format/thread-head-object.ts";
+import { isDeleted } from "../head/head-changes.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
 import type { StoreContext } from "../store-context.ts";
 import { deleteUnderPrefix } from "./scan-prefix.ts";

@@ -15,9 +15,9 @@ import {
 } from "../../../src/storage/checkpoint/prune-plan.ts";
 import type { PruneRequest } from "../../../src/storage/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
-import { isDeleted, StaleReadError } from "../head/head-changes.ts";
-import type { DeletedRun, ThreadHeadObject } from "../format/thread-head-object.ts";
 import type { CommitEntry } from "../format/log-entries.ts";
+import type { DeletedRun, ThreadHeadObject } from "../format/thread-head-object.ts";
+import { isDeleted, StaleReadError } from "../head/head-changes.ts";
 import type { LoadedRunObject } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";
 import { processPendingDeletes } from "./pending-deletes-manifest.ts";

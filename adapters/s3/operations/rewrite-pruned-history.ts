@@ -2,9 +2,9 @@
 
 import type { ChangedValues } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import { keepReferenced, type PrunePlan, type ReferencedChannels } from "../../../src/storage/checkpoint/prune-plan.ts";
-import { replaceHead, withDeleted } from "../head/head-changes.ts";
-import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { type CommitEntry, checkpointKey, type LogEntry, type TreeRef } from "../format/log-entries.ts";
+import type { ThreadHeadObject } from "../format/thread-head-object.ts";
+import { replaceHead, withDeleted } from "../head/head-changes.ts";
 import { appendPages, buildPages, type NewObject } from "../history/paged-log.ts";
 import { type PayloadTarget, packCommit, storePayload, unpackCommit } from "../history/payloads.ts";
 import type { StoreContext } from "../store-context.ts";

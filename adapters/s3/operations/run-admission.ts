@@ -9,6 +9,7 @@ import { checkStoreRegion } from "../../../src/run/residency/enforcement-points.
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Admission, Admitted } from "../../../src/run/store/run-store-interface.ts";
 import { runIdReused, threadBusy } from "../../../src/storage/checkpoint/store-errors.ts";
+import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import {
   type AdmitRunOptions,
   admitRun,
@@ -18,7 +19,6 @@ import {
   revokeAdmission,
   StaleReadError,
 } from "../head/head-changes.ts";
-import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { copySpec, type LoadedRunObject, type RunObject } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";
 import { maxConflictAttempts } from "./retry-on-conflict.ts";

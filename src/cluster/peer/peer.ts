@@ -16,6 +16,7 @@ import {
 } from "./membership/bootstrap.ts";
 import { JoinGuard } from "./membership/join-guard.ts";
 import { MemberIdentity } from "./membership/member-identity.ts";
+import type { Introduction, IntroductionReply, PeerDialer, PeerEndpoint, PeerFrame } from "./peer-protocol-types.ts";
 import { Proposer } from "./proposer.ts";
 import type { Timing } from "./raft-driver.ts";
 import { RaftOwnership } from "./raft-ownership.ts";
@@ -23,13 +24,6 @@ import { RunningRaftMember } from "./running-raft-member.ts";
 import { OwnershipState } from "./state/ownership-state.ts";
 import { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { decodeState } from "./state/snapshot-codec.ts";
-import type {
-  Introduction,
-  IntroductionReply,
-  PeerDialer,
-  PeerEndpoint,
-  PeerFrame,
-} from "./peer-protocol-types.ts";
 
 export interface PeerCoreOptions {
   /** This peer's address, exactly as given in the peer list or to `peers add`. */

@@ -9,11 +9,11 @@ import type { DiskLog, RecoveredLog } from "./log/disk-log.ts";
 import { FailureDetector } from "./membership/failure-detector.ts";
 import type { JoinGuard } from "./membership/join-guard.ts";
 import { MembershipManager } from "./membership/membership-manager.ts";
+import type { Hello, PeerDialer } from "./peer-protocol-types.ts";
 import type { Proposer } from "./proposer.ts";
 import { RaftDriver, type Timing } from "./raft-driver.ts";
 import type { OwnershipStateMachine } from "./state/ownership-state-machine.ts";
 import { PeerNetwork } from "./transport/peer-network.ts";
-import type { Hello, PeerDialer } from "./peer-protocol-types.ts";
 
 export const noLeaderProblem: string = "the cluster has no leader, or this peer cannot reach it";
 export const unreachableLeaderProblem: string = "this peer receives messages from the leader but cannot connect to it";

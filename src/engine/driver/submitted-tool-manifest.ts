@@ -1,8 +1,8 @@
 /** Finds the tools and approval settings that a run was submitted with, once it has moved to another release. */
 
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
-import { readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { toolFingerprint } from "../../run/versions/graph-version.ts";
+import { readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import type { Plan, ToolManifest } from "../graph/execution-plan.ts";
 

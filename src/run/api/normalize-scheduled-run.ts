@@ -1,6 +1,6 @@
-import type { ScheduleRequest, ScheduleView } from "./runs-api.ts";
 import { checkMetadata } from "../request/check-metadata.ts";
 import { normalizeRunContext } from "../request/normalize-run-context.ts";
+import type { ScheduleRequest, ScheduleView } from "./runs-api.ts";
 
 /** Returns a schedule's run as it is stored and listed. Throws `InvalidArgument` for an invalid rule or metadata. */
 export function normalizeScheduledRun({ context, ...run }: ScheduleRequest["run"]): ScheduleView["run"] {

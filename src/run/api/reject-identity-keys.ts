@@ -4,11 +4,11 @@
  * holds a bearer token for tools.
  */
 import { invalid } from "../../errors.ts";
+import { isObject, isPlainObject } from "../request/field-validators.ts";
+import { hostedUpdateKey } from "../request/hosted-update-key.ts";
+import type { RunSettings } from "../request/run-settings.ts";
 import { runOptionsOf, withMiddleware } from "./middleware.ts";
 import type { RunsApi, ScheduleView } from "./runs-api.ts";
-import { hostedUpdateKey } from "../store/langgraph-thread-ids.ts";
-import { isObject, isPlainObject } from "../request/field-validators.ts";
-import type { RunSettings } from "../request/run-settings.ts";
 
 export const identityKeyPrefix = "langgraph_auth_";
 const authUserKey = "langgraph_auth_user";

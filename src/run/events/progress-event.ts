@@ -1,5 +1,5 @@
 /** What `ctx.progress` sends as a `custom` event. */
-import { isObject } from "../request/field-validators.ts";
+import { readProperty } from "../../util/read-property.ts";
 
 /** The largest encoded value of `ctx.progress`. */
 export const maxProgressBytes = 262_144;
@@ -13,7 +13,7 @@ export interface ProgressReport {
 }
 
 export function isProgressEvent(data: unknown): data is ProgressReport {
-  return isObject(data) && data.type === progressEventType && Array.isArray(data.position);
+  return readProperty(data, "type") === progressEventType && Array.isArray(readProperty(data, "position"));
 }
 
 /** Compares two pairs of numbers, by their first numbers and then by their second. */

@@ -7,7 +7,7 @@ import { findBuiltinModule } from "../../util/optional-runtime-apis.ts";
 import type { Owner } from "../owner.ts";
 import type { ResidencyRule } from "../run-record.ts";
 import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
-import type { OutboundEvent } from "./audit/audit-record.ts";
+import type { OutboundEvent } from "./outbound/outbound-event.ts";
 import type { ZoneTable } from "./zones.ts";
 
 export interface AmbientRun {

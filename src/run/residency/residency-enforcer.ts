@@ -5,6 +5,7 @@ import type { ScheduleView } from "../api/runs-api.ts";
 import { zoneOf } from "../ids.ts";
 import type { ResidencyRule, RunSpec } from "../run-record.ts";
 import type { DocumentStore } from "../store/document-store-interface.ts";
+import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import {
   defaultEntry,
   eachCatalogEntry,
@@ -12,7 +13,6 @@ import {
   indexOfVersion,
   readCatalog,
 } from "../versions/graph-version-catalog.ts";
-import type { Metrics } from "../telemetry/metrics/metrics-interface.ts";
 import type { GraphRef } from "../worker-protocol-types.ts";
 import { AuditWriter, type AuditWriterStore } from "./audit/audit-writer.ts";
 import type { RegionChecker } from "./enforcement-points.ts";

@@ -9,9 +9,6 @@ export const langgraphPrefix = "lg/";
 /** The key under which `fromLangGraph` sends its input. In release 0.1 it was also a channel of the run's thread. */
 export const langgraphFeed = "feed";
 
-/** The key under which `LangGraphGraph.updateState` sends a serialized `HostedUpdate` as the update's values. */
-export const hostedUpdateKey = "__langgraph_update__";
-
 /** The channel that marks a checkpoint as published by a hosted LangGraph.js graph. */
 export const langgraphDetails = "__langgraph__";
 

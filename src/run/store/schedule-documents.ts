@@ -1,8 +1,8 @@
 /** A schedule is a document named after its ID. */
 import { bytesToHex, hexToBytes } from "@noble/hashes/utils.js";
+import { normalizeScheduledRun } from "../api/normalize-scheduled-run.ts";
 import type { ScheduleRequest, ScheduleView } from "../api/runs-api.ts";
 import { isResidencyShorthand } from "../request/normalize-run-context.ts";
-import { normalizeScheduledRun } from "../api/normalize-scheduled-run.ts";
 
 export const schedulePrefix = "schedule/";
 /** The `nextMs` of a schedule that will not fire again. */

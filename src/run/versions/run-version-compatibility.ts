@@ -1,5 +1,6 @@
 /** Whether an unfinished run can continue on another version of its graph. Each function returns why not, or undefined. */
 
+import { baseVersion } from "./graph-version.ts";
 import {
   type CatalogEntry,
   type GraphCatalog,
@@ -8,7 +9,6 @@ import {
   normalizeVersion,
   servesEquivalent,
 } from "./graph-version-catalog.ts";
-import { baseVersion } from "./graph-version.ts";
 
 /** What a run's checkpoint and input require of the version that continues it. */
 export interface RunPosition {

@@ -1,5 +1,5 @@
 import type { Ports } from "../../ports.ts";
-import { virtualPollIntervalMs } from "../timers/timer-scheduler.ts";
+import { virtualPollIntervalMs } from "../../run/background-job.ts";
 import { minCheckIntervalMs } from "../../storage/waits/children/child-log.ts";
 import type { ChildLogState } from "../../storage/waits/children/child-log-state.ts";
 

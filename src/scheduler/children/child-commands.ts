@@ -12,14 +12,18 @@ import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
 import { inheritOptions } from "../../storage/waits/chain/inherit-options.ts";
 import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
-import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
-import { sendSignal } from "../../storage/waits/send-signal.ts";
-import { maxPendingBytes, maxPendingSignals } from "../../storage/waits/signal-inbox.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { breakpointPrefix, type ChildTry, type CommandEntry } from "../../storage/waits/children/child-log-entries.ts";
+import {
+  mustDropFollowUp,
+  mustPostponeFollowUp,
+  postponedReason,
+} from "../../storage/waits/children/follow-up-postponement.ts";
+import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
+import { sendSignal } from "../../storage/waits/send-signal.ts";
+import { maxPendingBytes, maxPendingSignals } from "../../storage/waits/signal-inbox.ts";
 import { answerRunId, buildAnswerOptions } from "./child-run-request.ts";
-import { mustDropFollowUp, mustPostponeFollowUp, postponedReason } from "../../storage/waits/children/follow-up-postponement.ts";
 
 type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
 

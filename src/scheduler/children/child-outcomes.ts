@@ -5,19 +5,28 @@ import { isHaltingError } from "../../run/errors/halting-refusals.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
-import { readProperty } from "../../util/read-property.ts";
 import { decodeValue, stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
-import { needsAnswer, pendingInterrupts, readInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import {
+  needsAnswer,
+  pendingInterrupts,
+  readInterrupts,
+} from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { attributeBudgetError, hasParentTimedOut } from "../../storage/waits/children/child-limits.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
-import { breakpointPrefix, type ChildTry, type EndEntry, type LogEntry } from "../../storage/waits/children/child-log-entries.ts";
+import {
+  breakpointPrefix,
+  type ChildTry,
+  type EndEntry,
+  type LogEntry,
+} from "../../storage/waits/children/child-log-entries.ts";
 import { type Child, currentTry } from "../../storage/waits/children/child-log-state.ts";
-import { answerRunId, readExtras } from "./child-run-request.ts";
 import { readChildUsage } from "../../storage/waits/children/read-child-usage.ts";
 import { readStricterRule } from "../../storage/waits/children/restricted-results.ts";
+import { readProperty } from "../../util/read-property.ts";
+import { answerRunId, readExtras } from "./child-run-request.ts";
 
 /** Keeps an entry within one document. The parent asks the others once these are answered. */
 const maxQuestions = 20;

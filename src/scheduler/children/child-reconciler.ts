@@ -12,16 +12,16 @@ import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
 import { mayRollBack } from "../../storage/checkpoint/read/may-roll-back.ts";
 import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
-import { executeCommand } from "./child-commands.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { ChildLog } from "../../storage/waits/children/child-log.ts";
 import type { LogEntry } from "../../storage/waits/children/child-log-entries.ts";
 import { type Child, currentTry } from "../../storage/waits/children/child-log-state.ts";
+import { findWithdrawal, isForLostCall } from "../../storage/waits/children/late-admissions.ts";
+import { checkParentCanFollow } from "../../storage/waits/children/restricted-results.ts";
+import { executeCommand } from "./child-commands.ts";
 import { buildEndEntry, buildFailureEntry, buildQuestionEntries } from "./child-outcomes.ts";
 import { buildChildRequest, buildSubmissionRequest, readExtras } from "./child-run-request.ts";
 import type { InFlightChildren } from "./in-flight-children.ts";
-import { findWithdrawal, isForLostCall } from "../../storage/waits/children/late-admissions.ts";
-import { checkParentCanFollow } from "../../storage/waits/children/restricted-results.ts";
 
 export interface EndedRun {
   readonly spec: SpecSummary;

@@ -12,13 +12,13 @@ import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { isDone } from "../../storage/checkpoint/commit-types.ts";
 import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { readCurrentRun, readLatestRun } from "../../storage/waits/chain/read-chain.ts";
-import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
-import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
-import { childCheckIntervalMs, maxCheckIntervalMs } from "./child-check-interval.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { ChildLog, minCheckIntervalMs } from "../../storage/waits/children/child-log.ts";
 import type { StartEntry } from "../../storage/waits/children/child-log-entries.ts";
 import { currentTry } from "../../storage/waits/children/child-log-state.ts";
+import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
+import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
+import { childCheckIntervalMs, maxCheckIntervalMs } from "./child-check-interval.ts";
 import { ChildReconciler, type EndedRun } from "./child-reconciler.ts";
 import type { InFlightChildren } from "./in-flight-children.ts";
 

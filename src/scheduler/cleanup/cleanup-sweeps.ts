@@ -14,8 +14,8 @@ import { finishThreadDeletions } from "../../storage/retention/deletion/delete-t
 import { abortableSaver } from "../../storage/retention/expiry/abortable-saver.ts";
 import { expireUnscheduledMarkers } from "../../storage/retention/schedule-ticks/unscheduled-threads.ts";
 import { reclaimPermits } from "../../storage/waits/reclaim-permits.ts";
-import { isInStoreZone } from "./is-in-store-zone.ts";
 import { deleteTemporaryThreads } from "./delete-temporary-threads.ts";
+import { isInStoreZone } from "./is-in-store-zone.ts";
 
 export { expireIfUnused } from "./delete-temporary-threads.ts";
 

@@ -4,8 +4,8 @@ import { type Ports, sleep } from "../../ports.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { followDelayMs } from "../../storage/waits/chain/run-chain.ts";
-import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
 import { type HeldRun, HeldRunQueue, isAbandoned } from "../../storage/waits/held/held-run-queue.ts";
+import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
 
 export interface HeldRunPollerOptions {
   readonly saver: Saver;

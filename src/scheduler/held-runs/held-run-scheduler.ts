@@ -5,14 +5,14 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Timers } from "../../ports.ts";
-import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
+import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import { documentName } from "../../run/store/collections.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
 import { eachDocument } from "../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, heldPrefix } from "../../run/store/document-store-interface.ts";
-import { Poller } from "../../util/poller.ts";
-import { type TimerSchedulerOptions, virtualPollIntervalMs } from "../timers/timer-scheduler.ts";
 import { HeldRunQueue, isAbandoned } from "../../storage/waits/held/held-run-queue.ts";
+import { Poller } from "../../util/poller.ts";
+import type { TimerSchedulerOptions } from "../timers/timer-scheduler.ts";
 
 export type HeldRunSchedulerOptions = Pick<TimerSchedulerOptions, "saver" | "ports" | "isInRegion" | "fire">;
 

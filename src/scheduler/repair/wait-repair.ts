@@ -7,14 +7,14 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
+import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { storeOf, zoneStores } from "../../run/store/document-index.ts";
-import { Poller } from "../../util/poller.ts";
 import { mayRollBack } from "../../storage/checkpoint/read/may-roll-back.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { setSignalTimer } from "../../storage/waits/send-signal.ts";
-import { type TimerSchedulerOptions, virtualPollIntervalMs } from "../timers/timer-scheduler.ts";
+import { Poller } from "../../util/poller.ts";
+import type { TimerSchedulerOptions } from "../timers/timer-scheduler.ts";
 import { FailoverDetector } from "./failover-detector.ts";
 import { readScanPage, type ScanPosition, type Subject } from "./read-scan-page.ts";
 import { restoreChildTimer, restoreWakeUp } from "./restore-wake-up.ts";

@@ -10,11 +10,11 @@ import { jobIntervalsMs } from "../../run/background-job.ts";
 import { anyone, type RunRecord, type RunSpec, terminalStatuses } from "../../run/run-record.ts";
 import { documentName } from "../../run/store/collections.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { DueDocuments } from "../documents/due-documents.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
 import { Semaphore } from "../../util/semaphore.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
+import { DueDocuments } from "../documents/due-documents.ts";
 import { deliveryBackoff, maxDeliveryAttempts } from "../webhooks/delivery-queue.ts";
 import { type EndedRun, type OnRunEnd, readEndedRuns } from "./read-ended-runs.ts";
 

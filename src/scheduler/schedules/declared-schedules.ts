@@ -7,11 +7,11 @@
  * run. A tick that two declarations share has one run ID, and so one run.
  */
 import type { Ports } from "../../ports.ts";
+import { scheduledRunId, timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import type { ScheduleRequest, ScheduleView } from "../../run/api/runs-api.ts";
 import { standaloneJobIntervalsMs } from "../../run/background-job.ts";
 import type { Json } from "../../run/request/json-types.ts";
 import { hashJson } from "../../run/request/metadata.ts";
-import { scheduledRunId, timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import { neverMs } from "../../run/store/schedule-documents.ts";
 import { Poller } from "../../util/poller.ts";
 import type { DocumentCollection, DocumentEntry } from "../documents/document-collection.ts";

@@ -9,6 +9,7 @@ import { servedVersions } from "../../cluster/placement/served-versions.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { placeOfScheduleOption } from "../../run/api/check-option-names.ts";
+import { normalizeScheduledRun, scheduledRunId } from "../../run/api/normalize-scheduled-run.ts";
 import type {
   RunsApi,
   RunView,
@@ -25,11 +26,10 @@ import { checkRunOptions } from "../../run/request/build-run-spec.ts";
 import { checkContext, checkCount, checkOneOf } from "../../run/request/field-validators.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
-import { normalizeScheduledRun, scheduledRunId } from "../../run/api/normalize-scheduled-run.ts";
 import { checkSettings } from "../../run/request/run-settings.ts";
 import { parseStartTime } from "../../run/request/start-time.ts";
 import type { BackgroundReader } from "../../run/residency/background-reader.ts";
-import type { RunRecord } from "../../run/run-record.ts";
+import type { CallerRule, RunRecord } from "../../run/run-record.ts";
 import { whenBusyNames } from "../../run/runner-interface.ts";
 import { storeOf, zoneStores } from "../../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
@@ -44,14 +44,13 @@ import {
   withoutResume,
 } from "../../run/store/schedule-documents.ts";
 import { findDocument, findLinkedDocuments } from "../../storage/retention/collections/declared-documents.ts";
+import { oneOffTickId } from "../../storage/retention/schedule-ticks/unscheduled-threads.ts";
+import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
 import { DueDocuments } from "../documents/due-documents.ts";
 import { IndexRepair } from "../documents/index-repair.ts";
-import { oneOffTickId } from "../../storage/retention/schedule-ticks/unscheduled-threads.ts";
-import type { CallerRule } from "../../server/runs-service/bind-caller-residency-rule.ts";
-import { DeclaredSchedules, type DeclareSchedule } from "./declared-schedules.ts";
-import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
-import { checkTimeZone, firstTickMs, hasSameTimes, nextTickMs } from "./next-tick.ts";
 import { validateEncodedRun } from "../validation/validate-encoded-run.ts";
+import { DeclaredSchedules, type DeclareSchedule } from "./declared-schedules.ts";
+import { checkTimeZone, firstTickMs, hasSameTimes, nextTickMs } from "./next-tick.ts";
 
 /** Resolves to undefined if the tick has had a run already, which has been deleted since. */
 type SubmitTick = (request: SubmitRequest, callerRule?: CallerRule) => Promise<RunView | undefined>;

@@ -1,7 +1,7 @@
 /** Fires stored timers. Any number of processes may run it, because firing a timer twice starts the same wake run. */
 
 import type { Ports, Timers } from "../../ports.ts";
-import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
+import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import type { ParentRef, RunRecord } from "../../run/run-record.ts";
 import { DueTimePoller, type DueTimePollerOptions, type FireOutcome } from "../../run/store/due-time-poller.ts";
 import { decodeTimer, dueTimeOf, type ThreadTimer, type Timer, timerPrefix } from "../../run/store/timer-documents.ts";
@@ -23,9 +23,6 @@ export interface TimerSchedulerOptions extends Pick<DueTimePollerOptions, "creat
   /** Called once a fired timer has been deleted, or may have been. */
   readonly onDeleted?: (timer: Timer | ThreadTimer) => void;
 }
-
-/** A virtual clock would take minutes of real time to step through days of polls. */
-export const virtualPollIntervalMs = 86_400_000;
 
 export class TimerScheduler implements BackgroundJob {
   readonly #options: TimerSchedulerOptions;

@@ -6,8 +6,8 @@ import { acceptsRuns, servedVersions } from "../../cluster/placement/served-vers
 import { AgentmaticError } from "../../errors.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { currentGraph } from "../../run/run-record.ts";
-import { defaultEntry, indexOfVersion, isRetired } from "../../run/versions/graph-version-catalog.ts";
 import { servesVersion } from "../../run/versions/graph-version.ts";
+import { defaultEntry, indexOfVersion, isRetired } from "../../run/versions/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 

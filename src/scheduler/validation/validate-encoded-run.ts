@@ -1,10 +1,10 @@
 /** Validates runs that are submitted in the state codec instead of JSON. */
 
 import { AgentmaticError, invalid } from "../../errors.ts";
+import { checkNoIdentity } from "../../run/api/reject-identity-keys.ts";
 import type { EncodedRun } from "../../run/api/runs-api.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
-import { checkNoIdentity } from "../../run/api/reject-identity-keys.ts";
 import { checkSettings, type RunSettings } from "../../run/request/run-settings.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 

@@ -20,11 +20,11 @@ import { logNames, terminalStatuses } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
 import { type Webhook, webhookPrefix } from "../../run/store/webhook-documents.ts";
 import { toBase64 } from "../../storage/checkpoint/codec/base64.ts";
-import { DueDocuments } from "../documents/due-documents.ts";
-import { IndexRepair } from "../documents/index-repair.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
 import { raceAbort } from "../../util/race-abort.ts";
 import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
+import { DueDocuments } from "../documents/due-documents.ts";
+import { IndexRepair } from "../documents/index-repair.ts";
 import { DeliveryQueue, deliveryBackoff, maxDeliveryAttempts } from "./delivery-queue.ts";
 import { checkHosts, checkRegions, decodeWebhookSecret, type WebhookSettings } from "./webhook-settings.ts";
 

@@ -4,8 +4,8 @@ import { type AgentDescription, type Plan, START } from "../../engine/graph/exec
 import type { ChannelSpec } from "../../engine/graph/state/channels.ts";
 import { ephemeral } from "../../engine/graph/state/specialized-channels.ts";
 import { AgentmaticError, checkNames, invalid } from "../../errors.ts";
-import { defaultEntry, type GraphCatalog, readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { baseVersion, servesVersion } from "../../run/versions/graph-version.ts";
+import { defaultEntry, type GraphCatalog, readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import type { ClusterBinding } from "../state-graph/binding-types.ts";
 import { CompiledGraph } from "../state-graph/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../state-graph/state-graph.ts";

@@ -10,6 +10,8 @@ import { CompiledGraph } from "../state-graph/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../state-graph/state-graph.ts";
 import { describeAgent } from "./describe-agent.ts";
 import { type AgentMessage, createConversationChannel, type MessagesUpdate } from "./messages.ts";
+import { createStructuredOutput } from "./model/response/structured-output.ts";
+import type { AgentGraphInput } from "./model-message-types.ts";
 import {
   agentOptionHints,
   agentOptionNames,
@@ -19,8 +21,6 @@ import {
 } from "./model-turn/model-settings.ts";
 import { type ModelTurn, runModelTurn } from "./model-turn/model-turn.ts";
 import type { Conversation } from "./model-turn/prepare-step.ts";
-import { createStructuredOutput } from "./model/response/structured-output.ts";
-import type { AgentGraphInput } from "./model-message-types.ts";
 import { planAgent } from "./supervisor/background-tasks.ts";
 import { attachToolManifest } from "./tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "./tools/plan-tool-call-tasks.ts";

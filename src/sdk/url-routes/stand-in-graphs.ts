@@ -1,15 +1,15 @@
 import type { Plan } from "../../engine/graph/execution-plan.ts";
 import type { Ports } from "../../ports.ts";
+import { checkNoIdentity } from "../../run/api/reject-identity-keys.ts";
 import type { RunnerWithApi } from "../../run/api/runs-api.ts";
 import { checkEndUserGraph } from "../../run/auth/check-end-user-graph.ts";
 import { zoneOf } from "../../run/ids.ts";
-import { checkNoIdentity } from "../../run/api/reject-identity-keys.ts";
 import type { RunSettings } from "../../run/request/run-settings.ts";
 import type { Zones } from "../../run/residency/zones.ts";
 import type { ResidencyRule } from "../../run/run-record.ts";
 import type { BoundRequest, Runner } from "../../run/runner-interface.ts";
-import { defaultEntry, readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { servesVersion } from "../../run/versions/graph-version.ts";
+import { defaultEntry, readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../util/override-methods.ts";

@@ -3,8 +3,8 @@
 import { nodeIdentifiers, type Plan, type PlanNode, START } from "../../engine/graph/execution-plan.ts";
 import type { Channel } from "../../engine/graph/state/channels.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { type CatalogEntry, defaultEntry, type GraphCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { baseVersion } from "../../run/versions/graph-version.ts";
+import { type CatalogEntry, defaultEntry, type GraphCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { buildStandInPlan as buildAgentPlan } from "../agent/connect-agent.ts";
 import { createChannels } from "../agent/react-agent.ts";
 import { StateGraph } from "../state-graph/state-graph.ts";

@@ -4,18 +4,18 @@ import { Hono } from "hono";
 import type { Action } from "../../run/auth/grant.ts";
 import { checkOneOf } from "../../run/request/field-validators.ts";
 import { limitBodySize } from "../http/limit-body-size.ts";
-import { assistantRoutes } from "./routes/assistant-routes.ts";
-import { cronRoutes } from "./routes/cron-routes.ts";
-import { addCustomRoutes, type CustomApp } from "./routes/custom-routes.ts";
 import type { ApiCall, ApiEnv, CallerScope } from "./request/api-call-context.ts";
 import { notFound } from "./request/api-errors.ts";
 import { type ConfigurableHeaders, createHeaderSelector } from "./request/configurable-headers.ts";
 import { errorResponse } from "./request/error-responses.ts";
+import { assistantRoutes } from "./routes/assistant-routes.ts";
+import { cronRoutes } from "./routes/cron-routes.ts";
+import { addCustomRoutes, type CustomApp } from "./routes/custom-routes.ts";
 import { runRoutes } from "./routes/run-routes.ts";
-import { storeRoutes } from "./routes/store-routes.ts";
-import { threadStreamRoutes } from "./routes/thread-stream-routes.ts";
 import { stateRoutes } from "./routes/state-routes.ts";
+import { storeRoutes } from "./routes/store-routes.ts";
 import { threadRoutes } from "./routes/thread-routes.ts";
+import { threadStreamRoutes } from "./routes/thread-stream-routes.ts";
 
 export type RouteGroup = "assistants" | "threads" | "runs" | "store" | "meta";
 

@@ -4,9 +4,9 @@ import type { Ports } from "../../ports.ts";
 import type { RunView } from "../../run/api/runs-api.ts";
 import { isEnding, type RunRecord } from "../../run/run-record.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
+import { DocumentCollection } from "../../scheduler/documents/document-collection.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { RunStanding } from "../../storage/waits/chain/run-standing.ts";
-import { DocumentCollection } from "../../scheduler/documents/document-collection.ts";
 import { listRuns } from "./operations/list-runs.ts";
 import { runView } from "./response-views.ts";
 

@@ -8,10 +8,7 @@ import { forward, forwardStream, interceptCalls } from "../../run/api/middleware
 import type { RuledRuns, RunsApi } from "../../run/api/runs-api.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
 import { rethrowAsServiceError } from "../../run/errors/transient-store-errors.ts";
-import type { ResidencyRule } from "../../run/run-record.ts";
-
-/** The caller's residency rule, if it has one. */
-export type CallerRule = ResidencyRule | undefined;
+import type { CallerRule } from "../../run/run-record.ts";
 
 /** Its methods that write take the caller's rule as an extra argument, except those of `data`. */
 type RuleAwareRuns = RunsApi & { data?(callerRule: CallerRule): DataApi };

@@ -6,13 +6,13 @@ import { toJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeBody, selectOutputValues } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { decodeChannelValues } from "../../storage/checkpoint/format/decode-channel-values.ts";
 import { pendingInterrupts, readInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import { withStoppedMessages } from "../../storage/checkpoint/format/stopped-messages.ts";
 import {
   applyPendingState,
   type HostedTask,
   readPendingState,
   readPublishedDetails,
 } from "../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
+import { withStoppedMessages } from "../../storage/checkpoint/format/stopped-messages.ts";
 import {
   interpretCheckpoint,
   readOrigin,

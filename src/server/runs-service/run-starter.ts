@@ -4,6 +4,7 @@ import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core
 import type { AcceptedRun } from "../../cluster/coordinator/run-admitter.ts";
 import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
+import { timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import type { NewRunOptions, SubmitRequest } from "../../run/api/runs-api.ts";
 import { checkChosenRunId } from "../../run/chain-links.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
@@ -12,22 +13,21 @@ import { tenantOf } from "../../run/owner.ts";
 import { checkKinds, checkOneOf } from "../../run/request/field-validators.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
-import { timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import { pickRunOptions } from "../../run/request/run-options.ts";
 import { checkSettings } from "../../run/request/run-settings.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
 import { isKeyThread } from "../../run/workflow-key.ts";
-import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
-import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
-import { feedDelivery } from "../../storage/feed/run-feed.ts";
-import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
 import { checkDeclaredInput } from "../../scheduler/validation/check-declared-schemas.ts";
 import { resolveGraphVersion } from "../../scheduler/validation/resolve-graph-version.ts";
 import type { ChainWebhooks } from "../../scheduler/webhooks/chain-webhooks.ts";
 import { storeReplacementTimer } from "../../scheduler/webhooks/replacement-timer.ts";
 import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
+import { feedDelivery } from "../../storage/feed/run-feed.ts";
+import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;

@@ -13,7 +13,7 @@ const root = join(import.meta.dirname, "../../..");
 const vitest = join(root, "node_modules", "vitest", "vitest.mjs");
 const lowerLayers = ["engine", "storage/checkpoint"];
 const upperLayers = [
-  ...["sdk/agent", "sdk/state-graph", "sdk/functional", "server/runs-service"],
+  ...["sdk/agent", "sdk/state-graph", "sdk/functional", "server/runs-service", "scheduler"],
   ...["cluster/coordinator", "cluster/peer", "cluster/placement", "cluster/raft", "cluster/worker"],
   ...["storage/retention", "storage/saver-wrappers", "storage/transfer"],
 ];

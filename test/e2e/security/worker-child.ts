@@ -1,8 +1,8 @@
 /** A worker process for Node, Deno or Bun that takes its options as JSON: `worker-child.ts {"limits":{…}}`. */
 import process from "node:process";
-import type { ServeWorkerOptions } from "../../../adapters/host/options/worker-options.ts";
 import { createRuntime } from "../../../adapters/host/create-runtime.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
+import type { ServeWorkerOptions } from "../../../adapters/host/options/worker-options.ts";
 import { serveWorker } from "../../../adapters/worker/serve-worker.ts";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 

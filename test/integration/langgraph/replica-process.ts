@@ -7,8 +7,8 @@
  */
 import { once } from "node:events";
 import { Annotation, END, START, StateGraph } from "@langchain/langgraph";
-import { openStore } from "../../../adapters/open-store/open-store-from-url.ts";
 import { AgentmaticSaver } from "../../../adapters/langgraph/mod.ts";
+import { openStore } from "../../../adapters/open-store/open-store-from-url.ts";
 
 const [url = "", name = "", hold] = process.argv.slice(2);
 const print = (text: string) => process.stdout.write(`${text}\n`);

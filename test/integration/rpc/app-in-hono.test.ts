@@ -6,8 +6,8 @@ import { describe, expect, onTestFinished, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { connectRuns } from "../../../adapters/edge/mod.ts";
 import { MemorySaver, workflow } from "../../../src/mod.ts";
-import { addCustomRoutes } from "../../../src/server/langgraph-api/routes/custom-routes.ts";
 import type { ApiEnv } from "../../../src/server/langgraph-api/request/api-call-context.ts";
+import { addCustomRoutes } from "../../../src/server/langgraph-api/routes/custom-routes.ts";
 
 const post = (body: unknown) => ({
   method: "POST",

@@ -2,9 +2,9 @@
 import { afterEach, describe, expect, it } from "vitest";
 import { createDialer } from "../../../adapters/cluster/transport/worker-dialer.ts";
 import { collectPlans } from "../../../adapters/host/config/exported-graphs.ts";
-import { openStore } from "../../../adapters/open-store/open-store-from-url.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ServeWorkerOptions, serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
+import { openStore } from "../../../adapters/open-store/open-store-from-url.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { START, StateGraph } from "../../../src/mod.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";

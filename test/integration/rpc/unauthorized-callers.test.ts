@@ -12,8 +12,8 @@ import {
   serveRuns,
   tokenAccess,
 } from "../../../adapters/cluster/mod.ts";
-import { tlsFrom } from "../../../adapters/host/options/tls-options.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
+import { tlsFrom } from "../../../adapters/host/options/tls-options.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
 import { accessFrom } from "../../../bin/settings/auth-options.ts";
 import { peerOptionsFrom } from "../../../bin/worker-cli/peer-options.ts";

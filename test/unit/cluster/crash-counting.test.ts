@@ -1,8 +1,8 @@
 /** Which kills count towards `maxAttempts`, and who reports a dead letter, in virtual time (P14). */
 import { expect, test } from "vitest";
-import { runView } from "../../../src/server/runs-service/response-views.ts";
 import type { EndedRun } from "../../../src/scheduler/run-end/read-ended-runs.ts";
 import { RunEndReporter } from "../../../src/scheduler/run-end/run-end-reporter.ts";
+import { runView } from "../../../src/server/runs-service/response-views.ts";
 import { SimProcess } from "../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 

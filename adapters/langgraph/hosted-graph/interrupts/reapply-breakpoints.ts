@@ -4,8 +4,7 @@
  */
 import type { BaseCheckpointSaver, Checkpoint, CheckpointTuple } from "@langchain/langgraph-checkpoint";
 import { type CompiledLangGraph, findSubgraph } from "../compiled-graph-helpers.ts";
-
-export type Breakpoints = readonly string[] | "*";
+import type { Breakpoints } from "../request/decode-run-settings.ts";
 
 /** A channel name that no real graph uses. */
 const sentinelChannel = "__agentmatic_unseen__";

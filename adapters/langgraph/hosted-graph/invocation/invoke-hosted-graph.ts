@@ -9,10 +9,10 @@ import { unknownInterruptId } from "../interrupts/interrupt-ledger.ts";
 import { hitsInterruptAfter } from "../interrupts/reapply-breakpoints.ts";
 import { importLangGraph } from "../lazy-import-langgraph.ts";
 import { AttemptSaver, type AttemptSaverOptions } from "../persistence/attempt-saver.ts";
-import { fromWire, unpackResumeValue } from "../values/wire-values.ts";
-import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
 import type { InvocationInput, LangGraphCommandFields } from "../request/decode-run-request.ts";
 import type { InvocationConfig, StreamSettings } from "../request/decode-run-settings.ts";
+import { type LangGraphChunk, streamGraph } from "../streaming/stream-graph.ts";
+import { fromWire, unpackResumeValue } from "../values/wire-values.ts";
 import { enforceBoundaries } from "./superstep-boundaries.ts";
 
 export interface Invocation extends Omit<AttemptSaverOptions, "beforeResume"> {

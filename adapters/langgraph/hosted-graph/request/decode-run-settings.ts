@@ -3,7 +3,6 @@ import type { RuntimeContext } from "../../../../src/engine/scope/runtime-contex
 import { invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { RunSettings } from "../../../../src/run/request/run-settings.ts";
-import type { Breakpoints } from "../interrupts/reapply-breakpoints.ts";
 import { fromWire, type WireValue } from "../values/wire-values.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
@@ -145,3 +144,5 @@ function readPlainSettings(settings: RunSettings, maxSteps: number): HostedSetti
     hasDefaultConfig,
   };
 }
+
+export type Breakpoints = readonly string[] | "*";

@@ -2,8 +2,8 @@
 import { invalid } from "../../../../src/errors.ts";
 import { hiddenTag } from "../../../../src/run/events/run-event.ts";
 import type { CompiledLangGraph } from "../compiled-graph-helpers.ts";
-import type { StreamSettings } from "../request/decode-run-settings.ts";
 import { importProtocolStreaming } from "../lazy-import-langgraph.ts";
+import type { StreamSettings } from "../request/decode-run-settings.ts";
 
 export type LangGraphChunk = readonly [path: readonly string[], mode: string, data: unknown];
 

@@ -5,8 +5,8 @@
 
 import { parseStateUpdate } from "../../../../src/engine/records/requests/state-update-request.ts";
 import type { RuntimeContext } from "../../../../src/engine/scope/runtime-context.ts";
-import { isObject } from "../../../../src/run/request/field-validators.ts";
 import { identityKeyPrefix } from "../../../../src/run/api/reject-identity-keys.ts";
+import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { RunSpec } from "../../../../src/run/run-record.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";

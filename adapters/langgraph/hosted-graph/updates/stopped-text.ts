@@ -14,8 +14,8 @@ import type { TaskWrites } from "../../../../src/storage/checkpoint/saver.ts";
 import type { CompiledLangGraph } from "../compiled-graph-helpers.ts";
 import type { PreparedInvocation } from "../invocation/prepare-invocation.ts";
 import type { CompanionThreadSync } from "../persistence/companion-thread-sync.ts";
-import { isStoppedMessage, noteStoppedMessages } from "./note-stopped-messages.ts";
 import { fromWire, toWire } from "../values/wire-values.ts";
+import { isStoppedMessage, noteStoppedMessages } from "./note-stopped-messages.ts";
 
 export function buildStoppedWrites(
   { streamedText, runId }: RunScope,

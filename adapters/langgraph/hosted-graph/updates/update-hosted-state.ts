@@ -4,7 +4,7 @@ import { parseStateUpdate } from "../../../../src/engine/records/requests/state-
 import type { RuntimeContext } from "../../../../src/engine/scope/runtime-context.ts";
 import { AgentmaticError } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
-import { hostedUpdateKey } from "../../../../src/run/store/langgraph-thread-ids.ts";
+import { hostedUpdateKey } from "../../../../src/run/request/hosted-update-key.ts";
 import { encodeNamespace } from "../../../../src/storage/checkpoint/langgraph/namespace-encoding.ts";
 import { copyThread } from "../../../../src/storage/transfer/thread-transfer.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
@@ -12,13 +12,13 @@ import { AgentmaticSaver } from "../../checkpointer/agentmatic-saver.ts";
 import { belongsToInvocation, claimRunPrefix } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import { type CompiledLangGraph, copyGraph, deltaChannelNames } from "../compiled-graph-helpers.ts";
-import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../request/decode-run-settings.ts";
 import { importLangGraph } from "../lazy-import-langgraph.ts";
 import type { CompanionThreadSync } from "../persistence/companion-thread-sync.ts";
 import { publishCopiedHistory } from "../persistence/publish-copied-history.ts";
 import { addDeltaValues, needsDeltaValues, type PutArguments } from "../persistence/subgraph-delta-values.ts";
-import { prependStoppedMessages } from "./stopped-text.ts";
+import { type HostedSettings, hasPlainOptions, omitReservedKeys } from "../request/decode-run-settings.ts";
 import { fromWire, type WireValue } from "../values/wire-values.ts";
+import { prependStoppedMessages } from "./stopped-text.ts";
 
 export interface HostedUpdate {
   readonly values: unknown;

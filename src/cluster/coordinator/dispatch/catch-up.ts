@@ -14,9 +14,9 @@ import { createNotice } from "../../../storage/feed/notices.ts";
 import { rebuildEventsFromCheckpoints } from "../../../storage/feed/rebuild-events-from-checkpoints.ts";
 import type { MissedEvents } from "../../../storage/feed/run-event-stream.ts";
 import { type BackoffPolicy, exponentialDelayMs } from "../../../util/backoff.ts";
+import type { TrackedRun } from "../tracking/tracked-run.ts";
 import type { Fleet } from "../workers/fleet.ts";
 import type { RetrySleeper } from "./retry-sleeper.ts";
-import type { TrackedRun } from "../tracking/tracked-run.ts";
 
 export interface CatchUpOptions {
   readonly saver: Saver;

@@ -14,8 +14,8 @@ import { currentGraph, logNames, type ResidencyRule, type RunRecord, type RunSpe
 import type { RunSummary, SpecSummary } from "../../../run/run-summary.ts";
 import type { RunHandle } from "../../../run/runner-interface.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../util/backoff.ts";
-import type { Fleet } from "../workers/fleet.ts";
 import type { TrackedRun } from "../tracking/tracked-run.ts";
+import type { Fleet } from "../workers/fleet.ts";
 
 export interface ResidencyReadGuardOptions {
   readonly enforcer: ResidencyEnforcer;

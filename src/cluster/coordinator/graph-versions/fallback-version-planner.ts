@@ -5,6 +5,8 @@ import type { Clock, Timers } from "../../../ports.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
+import { withInput } from "../../../run/store/run-store-interface.ts";
+import { servesVersion } from "../../../run/versions/graph-version.ts";
 import {
   type CatalogEntry,
   emptyIfUnreadable,
@@ -14,8 +16,6 @@ import {
   isRetired,
   readCatalog,
 } from "../../../run/versions/graph-version-catalog.ts";
-import { withInput } from "../../../run/store/run-store-interface.ts";
-import { servesVersion } from "../../../run/versions/graph-version.ts";
 import {
   obstacleToAutomaticMove,
   obstacleToForcedMove,

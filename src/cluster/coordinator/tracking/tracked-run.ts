@@ -16,8 +16,8 @@ import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { lostEventsError } from "../../../storage/feed/lost-events-error.ts";
 import { RunEventStream, type StreamProgress } from "../../../storage/feed/run-event-stream.ts";
 import { timeoutMsOf } from "../../../storage/waits/lines/leave-lines.ts";
-import type { BacklogStats } from "./backlog-stats.ts";
 import type { WorkerLink } from "../workers/worker-link.ts";
+import type { BacklogStats } from "./backlog-stats.ts";
 
 /** A run that was listed without its input counts as large until it is read, so that a takeover loads few at a time. */
 const assumedPayloadBytes = 64 * 1024;

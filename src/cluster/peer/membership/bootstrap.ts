@@ -5,9 +5,9 @@
 import { AgentmaticError, invalid } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
 import { type HardState, type MemberId, none, type Snapshot } from "../../raft/types.ts";
+import type { Introduction, IntroductionReply, PeerDialer } from "../peer-protocol-types.ts";
 import { OwnershipState } from "../state/ownership-state.ts";
 import { encodeState } from "../state/snapshot-codec.ts";
-import type { Introduction, IntroductionReply, PeerDialer } from "../peer-protocol-types.ts";
 
 /** The initial members. IDs follow the sorted addresses, so every peer derives the same ones. */
 export interface InitialCluster {

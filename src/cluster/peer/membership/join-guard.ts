@@ -1,8 +1,8 @@
 /** Admits only peers that belong to this cluster and zone and still have their original disk. */
 import { AgentmaticError } from "../../../errors.ts";
 import type { MemberId } from "../../raft/types.ts";
-import type { OwnershipState } from "../state/ownership-state.ts";
 import type { Hello, Introduction, IntroductionReply } from "../peer-protocol-types.ts";
+import type { OwnershipState } from "../state/ownership-state.ts";
 import type { InitialCluster } from "./bootstrap.ts";
 import type { MemberIdentity } from "./member-identity.ts";
 

@@ -4,8 +4,8 @@ import { type Ports, sleep } from "../../../ports.ts";
 import type { ConfChangeStep, MemberId, Status } from "../../raft/types.ts";
 import type { PeerLoad, PeerMember, PeersApi, RemoveOptions } from "../admin-api-types.ts";
 import type { RaftDriver } from "../raft-driver.ts";
-import type { MemberState, OwnershipState } from "../state/ownership-state.ts";
 import { encodeChangePayload } from "../state/membership-change-payload.ts";
+import type { MemberState, OwnershipState } from "../state/ownership-state.ts";
 
 export interface MembershipOptions {
   readonly driver: RaftDriver;

@@ -2,8 +2,8 @@
 
 import type { PeerProcess } from "../../../run/peer-ownership-interface.ts";
 import type { ConfChange, MemberId } from "../../raft/types.ts";
-import { type ChangePayload, decodeChangePayload } from "./membership-change-payload.ts";
 import type { StateMachine } from "../raft-driver.ts";
+import { type ChangePayload, decodeChangePayload } from "./membership-change-payload.ts";
 import { type Batch, decodeBatch } from "./ownership-commands.ts";
 import type { BatchOutcome, OwnershipState, ProcessState } from "./ownership-state.ts";
 import { decodeState, encodeState } from "./snapshot-codec.ts";

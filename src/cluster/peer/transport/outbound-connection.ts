@@ -3,8 +3,8 @@ import { AgentmaticError } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
 import { type BackoffPolicy, backoffDelayMs } from "../../../util/backoff.ts";
 import type { MemberId, Message } from "../../raft/types.ts";
-import { Outbox, type OutboxOptions } from "./outbox.ts";
 import type { Hello, PeerDialer } from "../peer-protocol-types.ts";
+import { Outbox, type OutboxOptions } from "./outbox.ts";
 
 export interface OutboundConnectionOptions extends OutboxOptions {
   /** The ID of the remote member. */

@@ -6,8 +6,8 @@ import type { MemberId, Message } from "../../raft/types.ts";
 import type { PeerLoad } from "../admin-api-types.ts";
 import type { FailureDetector } from "../membership/failure-detector.ts";
 import type { JoinGuard } from "../membership/join-guard.ts";
-import { OutboundConnection } from "./outbound-connection.ts";
 import type { Hello, PeerDialer, PeerFrame } from "../peer-protocol-types.ts";
+import { OutboundConnection } from "./outbound-connection.ts";
 import { SnapshotAssembler } from "./snapshot-assembler.ts";
 
 export interface NetworkOptions {

@@ -8,9 +8,9 @@ import type { ModelStart } from "../../residency/langchain/check-langchain-model
 import { checkLangChainModel } from "../../residency/langchain/check-langchain-model.ts";
 import { type LangChainScope, withLangChainScope } from "../../residency/outbound/langchain-scope.ts";
 import { isGuardEnforced } from "../../residency/outbound/outbound-settings.ts";
+import { isLangChainLoaded, onLangChainLoad, uncheckedVersions } from "../langchain/langchain-presence.ts";
 import { guardFetch } from "./guard-fetch.ts";
 import { prepareOutboundChecks } from "./outbound-guard.ts";
-import { isLangChainLoaded, onLangChainLoad, uncheckedVersions } from "../langchain/langchain-presence.ts";
 
 /** Throws `ResidencyViolation` if neither LangChain's callbacks nor the guard would check the node's model calls. */
 export function checkLangChainCalls<T>(node: () => T): T {

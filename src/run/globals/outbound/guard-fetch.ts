@@ -2,8 +2,8 @@
 
 import { readProperty } from "../../../util/read-property.ts";
 import { ambientRun } from "../../residency/ambient-run.ts";
-import { langChainScope } from "../../residency/outbound/langchain-scope.ts";
 import { checkAndRecordRequest, isGuarded } from "../../residency/outbound/check-request.ts";
+import { langChainScope } from "../../residency/outbound/langchain-scope.ts";
 import { followRedirects } from "./follow-redirects.ts";
 
 type FetchInput = string | URL | Request;

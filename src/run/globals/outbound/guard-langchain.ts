@@ -6,12 +6,12 @@ import {
   findNativeApis,
 } from "../../../util/optional-runtime-apis.ts";
 import { wrapMethodOnce } from "../../../util/wrap-method-once.ts";
-import { withLangChainScope } from "../../residency/outbound/langchain-scope.ts";
 import { findRefusal } from "../../residency/outbound/check-request.ts";
+import { withLangChainScope } from "../../residency/outbound/langchain-scope.ts";
 import { isGuardEnforced } from "../../residency/outbound/outbound-settings.ts";
-import { guardFetch } from "./guard-fetch.ts";
 import { findInstalledPackages, type InstalledPackage } from "../langchain/find-installed-packages.ts";
 import { uncheckedVersions } from "../langchain/langchain-presence.ts";
+import { guardFetch } from "./guard-fetch.ts";
 
 type Callable = (...args: unknown[]) => Promise<unknown>;
 

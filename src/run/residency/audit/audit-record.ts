@@ -8,6 +8,7 @@ import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex } from "@noble/hashes/utils.js";
 import { maxDocumentBytes } from "../../store/document-store-interface.ts";
 import type { EnforcementPoint } from "../enforcement-points.ts";
+import type { OutboundEvent } from "../outbound/outbound-event.ts";
 import type { GuardMode } from "../outbound/outbound-settings.ts";
 
 /** `full` marks that the record reached its size limit, so later entries other than the end were dropped. */
@@ -20,16 +21,6 @@ export type AuditEventType =
   | "ended"
   | "full"
   | OutboundEvent["event"];
-
-/** A run's first request to a host or model. */
-export interface OutboundEvent {
-  /** `reported` is a request that broke the rule and was sent, because the outbound guard only reports. */
-  readonly event: "contacted" | "blocked" | "reported";
-  /** The host or the model. */
-  readonly reason: string;
-  /** Its declared region, or "". */
-  readonly region: string;
-}
 
 export interface AuditEvent {
   /** Wall-clock time of the process that wrote the entry. */

@@ -6,9 +6,9 @@
  */
 import { AgentmaticError, type ErrorCode, type ErrorValue, invalid } from "../../../errors.ts";
 import { type ResultMappers, runOptionsOf, withMiddleware } from "../../api/middleware.ts";
+import { normalizeScheduledRun } from "../../api/normalize-scheduled-run.ts";
 import type { JoinFrame, RunResult, RunsApi, RunView, ScheduleView } from "../../api/runs-api.ts";
 import { copyRetryId } from "../../errors/idempotent-retry-advice.ts";
-import { normalizeScheduledRun } from "../../api/normalize-scheduled-run.ts";
 
 /** The header in which an application declares its region. End-user requests do not have it. */
 export const regionHeader = "agentmatic-region";

@@ -3,7 +3,7 @@
 import { emitWarning } from "../../../util/optional-runtime-apis.ts";
 import { baseRunId } from "../../chain-links.ts";
 import { type AmbientRun, withoutAmbientRun } from "../ambient-run.ts";
-import type { OutboundEvent } from "../audit/audit-record.ts";
+import type { OutboundEvent } from "./outbound-event.ts";
 
 export interface OutboundContact extends Pick<OutboundEvent, "event" | "region"> {
   /** The host, or the class of a model whose host is unknown. */

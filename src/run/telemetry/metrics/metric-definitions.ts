@@ -1,7 +1,5 @@
 /** Metric names and definitions. Dashboards, alerts and autoscalers depend on them, so the names must stay stable. */
 
-/** The instrumentation scope of all spans and metrics. */
-export const scopeName = "agentmatic";
 /** A worker's `service.name` unless OTEL_SERVICE_NAME is set. */
 export const workerServiceName = "agentmatic-worker";
 

@@ -3,16 +3,16 @@ import type { LanguageModelV4Prompt } from "@ai-sdk/provider";
 import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../errors.ts";
 import { type AgentMessage, type PromptEdits, userMessage } from "../messages.ts";
-import { buildPrompt } from "../prompt/build-prompt.ts";
 import {
   isContextLengthError,
   isPromptRejection,
   mayBeFileError,
   toLogFields,
 } from "../model/classify-model-errors.ts";
+import { hasFiles } from "../model/files/message-files.ts";
+import { buildPrompt } from "../prompt/build-prompt.ts";
 import type { ContextWindowSettings } from "./context-window-options.ts";
 import { limitToolOutput } from "./limit-tool-output.ts";
-import { hasFiles } from "../model/files/message-files.ts";
 import {
   addIds,
   applyOmissions,

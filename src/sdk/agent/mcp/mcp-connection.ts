@@ -1,15 +1,11 @@
 /** Keeps an MCP client usable across server restarts. */
 
-import { unwrapNodeError } from "../../../engine/policy/error-classification.ts";
-import { AgentmaticError } from "../../../errors.ts";
 import { readProperty } from "../../../util/read-property.ts";
+import { sessionLostError } from "../tools/session-lost-error.ts";
 
 interface Closable {
   close?(): unknown;
 }
-
-/** The `details.reason` of the error that fails a run when its MCP session cannot be restored. */
-const sessionLost = "mcp-session-lost";
 
 export class McpConnection<Client extends Closable> {
   readonly #connect: (() => Promise<Client>) | undefined;
@@ -71,18 +67,6 @@ export class McpConnection<Client extends Closable> {
       this.#pendingRequests.delete(request);
     }
   }
-}
-
-/** The model cannot repair a lost session, and reporting it as a tool result would hide the outage from operators. */
-export function isSessionLostError(thrown: unknown): boolean {
-  return readProperty(readProperty(unwrapNodeError(thrown), "details"), "reason") === sessionLost;
-}
-
-function sessionLostError(explanation: string, cause: unknown): AgentmaticError {
-  return new AgentmaticError("Unavailable", `The MCP session was lost; ${explanation}`, {
-    cause,
-    details: { reason: sessionLost },
-  });
 }
 
 /** The specification answers an unknown session with HTTP 404, but many servers use 400. */

@@ -8,6 +8,7 @@ import { AgentmaticError, checkNames, invalid, type OptionNames } from "../../..
 import { checkOneOf, isObject } from "../../../run/request/field-validators.ts";
 import { inDeclaredRegion } from "../../../run/residency/ambient-run.ts";
 import { findClientRegion } from "../../../run/residency/outbound/client-endpoint.ts";
+import { isSessionLostError } from "../tools/session-lost-error.ts";
 import {
   policyNames,
   readPolicies,
@@ -16,7 +17,7 @@ import {
   type ToolPolicies,
   toolOptionHints,
 } from "../tools/tool.ts";
-import { isSessionLostError, McpConnection } from "./mcp-connection.ts";
+import { McpConnection } from "./mcp-connection.ts";
 import { convertMcpResult } from "./mcp-result.ts";
 
 /** A tool definition from the server's `tools/list` response. */

@@ -8,18 +8,18 @@ import { readTimeout, type TimeoutPolicy } from "../../../engine/policy/timeout.
 import { invalid, type OptionNames } from "../../../errors.ts";
 import { compileOptionNames, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
 import { type ContextWindowOptions, readContextWindow } from "../context/context-window-options.ts";
+import { checkModel, type LanguageModel } from "../model/ai-sdk-version-adapter.ts";
+import { type CallSettings, callSettingNames, readCallSettings } from "../model/call-settings.ts";
 import type { Download } from "../model/files/resolve-files.ts";
+import { type AlternativeModel, readFallbacks, toStepTimeout } from "../model/retry/fallback-models.ts";
+import { checkRateLimit, type RateLimitPolicy } from "../model/retry/provider-rate-limit.ts";
 import { checkSharedLimit, type SharedModelLimit } from "../shared-rate-limit.ts";
 import { checkRegionName, type Tool, toRetryPolicies } from "../tools/tool.ts";
 import { checkBudgetOption } from "../usage/budget.ts";
 import { checkPrice, type Price } from "../usage/token-usage.ts";
-import { checkModel, type LanguageModel } from "../model/ai-sdk-version-adapter.ts";
-import { type CallSettings, callSettingNames, readCallSettings } from "../model/call-settings.ts";
 import type { TurnOptions } from "./model-turn.ts";
 import { selectTools } from "./offer-tools.ts";
 import type { PrepareStep, SystemPrompt } from "./prepare-step.ts";
-import { type AlternativeModel, readFallbacks, toStepTimeout } from "../model/retry/fallback-models.ts";
-import { checkRateLimit, type RateLimitPolicy } from "../model/retry/provider-rate-limit.ts";
 
 export interface ModelSettings extends CallSettings {
   /** A language model from an AI SDK provider. */

@@ -10,17 +10,17 @@ import { requestedChatDetails, toStepUsage } from "../collect-chat-details.ts";
 import { ContextWindow } from "../context/context-window.ts";
 import type { ContextWindowSettings } from "../context/context-window-options.ts";
 import { type AgentMessage, getToolCalls, textOf, userMessage } from "../messages.ts";
-import type { Tool } from "../tools/tool.ts";
-import { initialUsage, type Usage } from "../usage/token-usage.ts";
-import { TurnUsage } from "../usage/turn-usage.ts";
 import type { ModelRequest } from "../model/adapt-request.ts";
-import { offerTools, selectTools } from "./offer-tools.ts";
-import { type Conversation, resolveStep, type StepOptions } from "./prepare-step.ts";
 import type { ModelRequestOptions, ModelResponse } from "../model/request-model.ts";
 import { AssistantMessageStream } from "../model/response/assistant-message-stream.ts";
 import type { StructuredOutput } from "../model/response/structured-output.ts";
 import type { AssistantMessage } from "../model/response/to-assistant-message.ts";
 import { type AlternativeModel, requestWithFallbacks, switchModel } from "../model/retry/fallback-models.ts";
+import type { Tool } from "../tools/tool.ts";
+import { initialUsage, type Usage } from "../usage/token-usage.ts";
+import { TurnUsage } from "../usage/turn-usage.ts";
+import { offerTools, selectTools } from "./offer-tools.ts";
+import { type Conversation, resolveStep, type StepOptions } from "./prepare-step.ts";
 
 export interface TurnOptions extends StepOptions {
   readonly tools: readonly Tool[];

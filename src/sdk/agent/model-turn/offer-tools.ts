@@ -2,8 +2,8 @@
 import type { JSONSchema7, LanguageModelV4CallOptions } from "@ai-sdk/provider";
 import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { invalid } from "../../../errors.ts";
-import { type Tool, type ToolDefinition, unknownToolError } from "../tools/tool.ts";
 import type { CallSettings } from "../model/call-settings.ts";
+import { type Tool, type ToolDefinition, unknownToolError } from "../tools/tool.ts";
 
 /** Applies `activeTools`. Throws `InvalidArgument` if it or `toolChoice` names a tool that is not available. */
 export function selectTools(tools: readonly Tool[], { activeTools, toolChoice }: CallSettings = {}): readonly Tool[] {

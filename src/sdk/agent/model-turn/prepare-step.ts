@@ -4,12 +4,12 @@ import type { NodeContext } from "../../../engine/graph/nodes/node-context.ts";
 import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { type AgentMessage, type MessageInput, readMessages } from "../messages.ts";
-import { checkRegionName } from "../tools/tool.ts";
-import { checkPrice, currentUsage, type Usage } from "../usage/token-usage.ts";
 import { checkModel, type LanguageModel } from "../model/ai-sdk-version-adapter.ts";
 import { type CallSettings, callSettingNames, mergeCallSettings, readCallSettings } from "../model/call-settings.ts";
 import type { ModelRequestOptions } from "../model/request-model.ts";
 import { type AlternativeModel, alternativeModelNames, switchModel } from "../model/retry/fallback-models.ts";
+import { checkRegionName } from "../tools/tool.ts";
+import { checkPrice, currentUsage, type Usage } from "../usage/token-usage.ts";
 
 /** The agent's state at the start of a model turn. */
 export interface Conversation {

@@ -8,6 +8,7 @@ import { AgentmaticError } from "../../../errors.ts";
 import { findClientEndpoint } from "../../../run/residency/outbound/client-endpoint.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import type { LanguageModel } from "./ai-sdk-version-adapter.ts";
+import { isContextLengthError, isPromptRejection, mentions } from "./classify-model-errors.ts";
 import {
   appendToSystem,
   closeToolTurns,
@@ -18,7 +19,6 @@ import {
   omitTextBesideCalls,
   shortenToolCallIds,
 } from "./prompt-rewrites.ts";
-import { isContextLengthError, isPromptRejection, mentions } from "./classify-model-errors.ts";
 
 /** The part of a request that is the same for every model. */
 export interface ModelRequest

@@ -8,9 +8,9 @@ import type {
 } from "@ai-sdk/provider";
 import { stoppedNote } from "../../../run/events/message-chunk-type.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import { toWellFormed } from "./to-well-formed-unicode.ts";
 import { type AgentMessage, getToolCalls } from "../messages.ts";
 import { explainMissingResult, renameRepeatedCalls } from "./explain-unfinished-calls.ts";
+import { toWellFormed } from "./to-well-formed-unicode.ts";
 
 type AssistantMessage = Extract<LanguageModelV4Message, { role: "assistant" }>;
 type ToolMessage = Extract<LanguageModelV4Message, { role: "tool" }>;

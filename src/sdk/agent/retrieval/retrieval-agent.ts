@@ -9,9 +9,10 @@ import { checkNames, invalid, type OptionNames } from "../../../errors.ts";
 import { checkCount } from "../../../run/request/field-validators.ts";
 import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
-import { convertBuffers } from "../model/files/read-file-data.ts";
 import { describeAgent } from "../describe-agent.ts";
 import { type AgentMessage, addMessages, type MessagesUpdate, textOf } from "../messages.ts";
+import { convertBuffers } from "../model/files/read-file-data.ts";
+import type { AgentGraphInput } from "../model-message-types.ts";
 import {
   agentOptionHints,
   agentOptionNames,
@@ -21,7 +22,6 @@ import {
   readModelSettings,
 } from "../model-turn/model-settings.ts";
 import { runModelTurn } from "../model-turn/model-turn.ts";
-import type { AgentGraphInput } from "../model-message-types.ts";
 import { checkRegionName } from "../tools/tool.ts";
 import { type Usage, usageChannel } from "../usage/token-usage.ts";
 import { type Citation, resolveCitations } from "./citations.ts";

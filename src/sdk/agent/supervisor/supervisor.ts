@@ -15,6 +15,7 @@ import { CompiledGraph } from "../../state-graph/compiled-graph.ts";
 import { StateGraph, type StateGraphCompileOptions } from "../../state-graph/state-graph.ts";
 import { describeAgent } from "../describe-agent.ts";
 import { type AgentMessage, createConversationChannel, getToolCalls, type MessagesUpdate } from "../messages.ts";
+import type { AgentGraphInput } from "../model-message-types.ts";
 import {
   agentOptionHints,
   agentOptionNames,
@@ -24,7 +25,6 @@ import {
 } from "../model-turn/model-settings.ts";
 import { runModelTurn } from "../model-turn/model-turn.ts";
 import type { Conversation } from "../model-turn/prepare-step.ts";
-import type { AgentGraphInput } from "../model-message-types.ts";
 import { attachToolManifest } from "../tools/attach-tool-manifest.ts";
 import { planToolCallTasks } from "../tools/plan-tool-call-tasks.ts";
 import { readToolSet, type ToolSet } from "../tools/read-tool-set.ts";

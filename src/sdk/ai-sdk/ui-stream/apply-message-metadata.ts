@@ -3,8 +3,8 @@
  * which does not have the function.
  */
 import { isObject } from "../../../run/request/field-validators.ts";
-import { formatChunk } from "./ui-stream-protocol.ts";
 import { type MetadataPart, metadataPartsKey } from "../messages/metadata-parts.ts";
+import { formatChunk } from "./ui-stream-protocol.ts";
 
 /** Returns JSON. */
 type MetadataOf = (part: MetadataPart) => unknown;

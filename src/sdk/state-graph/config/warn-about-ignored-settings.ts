@@ -2,8 +2,8 @@ import { listAgentSettings } from "../../../engine/graph/compiler/list-agent-set
 import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { type Logger, silentLogger } from "../../../ports.ts";
 import type { DocumentStore } from "../../../run/store/document-store-interface.ts";
-import { readCatalog } from "../../../run/versions/graph-version-catalog.ts";
 import { graphRefOf } from "../../../run/versions/graph-version.ts";
+import { readCatalog } from "../../../run/versions/graph-version-catalog.ts";
 import { emitWarning } from "../../../util/optional-runtime-apis.ts";
 
 /**

@@ -3,10 +3,10 @@ import { AgentmaticError } from "../../../errors.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { RequestFields } from "../request/request-fields.ts";
-import { updateState } from "../routes/state-routes.ts";
 import { type FoundRun, listRuns } from "../runs/find-runs.ts";
 import { followWaits } from "../runs/follow-run.ts";
 import { requestedAtMs } from "../runs/run-views.ts";
+import { updateState } from "./update-state.ts";
 
 export async function cancelRun({ runs }: ApiCall, { runId, schedule }: FoundRun): Promise<void> {
   if (schedule && !schedule.problem) {

@@ -15,18 +15,24 @@ import { omitUndefined } from "../../http/request-body.ts";
 import { findRunnableAssistant } from "../assistants/assistant-records.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";
+import { newDelayedRunId } from "../request/delayed-run-ids.ts";
 import { type AuthFilter, hasEntries, matchesFilter } from "../request/metadata-filters.ts";
 import { RequestFields } from "../request/request-fields.ts";
-import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import { allEventKinds, readStreamModes, toEventKinds } from "../request/stream-modes.ts";
+import { toStoredId } from "../request/zone-prefixed-ids.ts";
+import {
+  type FoundRun,
+  listPendingDelayedRuns,
+  listRunRecords,
+  toDelayedRun,
+  waitUntilAdmitted,
+} from "../runs/find-runs.ts";
+import { clientRunId, followWaits } from "../runs/follow-run.ts";
+import { detailsKey, detailsOf } from "../runs/run-views.ts";
 import { findThread, tryCreateThread } from "../thread-records/thread-access.ts";
 import { restartTtl } from "../thread-records/thread-ttl.ts";
 import { isAwaitingChildren } from "../threads/thread-views.ts";
 import { cancelRun, rollBackRuns } from "./cancel-runs.ts";
-import { newDelayedRunId } from "../request/delayed-run-ids.ts";
-import { type FoundRun, listPendingDelayedRuns, listRunRecords, toDelayedRun, waitUntilAdmitted } from "../runs/find-runs.ts";
-import { clientRunId, followWaits } from "../runs/follow-run.ts";
-import { detailsKey, detailsOf } from "../runs/run-views.ts";
 import { isEndUser, toSubmitRequest } from "./to-submit-request.ts";
 
 /** How the client follows the run, which decides what is recorded for it. `protocol` is stream protocol v2. */

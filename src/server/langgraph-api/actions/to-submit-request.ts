@@ -17,8 +17,8 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { allowAll, withAuthUser } from "../request/authorizer.ts";
 import { RequestFields } from "../request/request-fields.ts";
 import { toHostedModes } from "../request/stream-modes.ts";
-import { regenerateKey } from "../threads/stopped-answers.ts";
 import { detailsKey, type RunDetails } from "../runs/run-views.ts";
+import { regenerateKey } from "../threads/stopped-answers.ts";
 
 export interface RunDraft {
   readonly assistant: Assistant;

@@ -12,7 +12,6 @@ import type { EmbeddingIndex, StoreTtl } from "../../../storage/long-term-store/
 import type { ThreadHistory } from "../../../storage/retention/deletion/thread-history.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { RecordStore } from "../record-store.ts";
-import type { NewRunNotifier } from "../streams/thread-change-feed.ts";
 import type { Authorizer } from "./authorizer.ts";
 
 /** The services, restricted to a caller's tenant, permissions and residency rule. */
@@ -59,4 +58,12 @@ export interface ApiCall extends CallerScope {
 
 export interface ApiEnv {
   Variables: { call: ApiCall };
+}
+
+/** The feed as one caller sees it, with that caller's thread IDs. */
+export interface NewRunNotifier {
+  /** Returns a function that unsubscribes. */
+  subscribe(threadId: string, listener: () => void): () => void;
+  /** Reports a run that this process has accepted. */
+  notify(threadId: string): void;
 }

@@ -2,8 +2,8 @@
 
 import { invalid } from "../../../errors.ts";
 import { checkId, zoned, zoneOf } from "../../../run/ids.ts";
-import { removeDueTime } from "./delayed-run-ids.ts";
 import type { ApiCall } from "./api-call-context.ts";
+import { removeDueTime } from "./delayed-run-ids.ts";
 
 /** LangGraph clients choose plain UUIDs, so the server adds and removes the zone prefix. */
 export function toStoredId(call: ApiCall, id: string): string {

@@ -2,16 +2,6 @@ import { type Handler, Hono } from "hono";
 import { AgentmaticError } from "../../../errors.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import { omitUndefined } from "../../http/request-body.ts";
-import { type GraphInspector, inspectPlan } from "../graphs/served-graph-inspector.ts";
-import { toTimestamp } from "../iso-timestamp.ts";
-import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
-import { ignoreDenied, ignoreNotFound, notFound } from "../request/api-errors.ts";
-import { withAuthUser } from "../request/authorizer.ts";
-import { equalityConditions, hasEntries, matchesFilter } from "../request/metadata-filters.ts";
-import { countMatches, readPage, sortedPageResponse } from "../request/paging.ts";
-import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
-import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
-import { authorizeThread, deleteThread } from "../thread-records/thread-access.ts";
 import {
   type Assistant,
   type AssistantRecord,
@@ -22,6 +12,16 @@ import {
   requireGraph,
   resolveAssistantId,
 } from "../assistants/assistant-records.ts";
+import { type GraphInspector, inspectPlan } from "../graphs/served-graph-inspector.ts";
+import { toTimestamp } from "../iso-timestamp.ts";
+import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
+import { ignoreDenied, ignoreNotFound, notFound } from "../request/api-errors.ts";
+import { withAuthUser } from "../request/authorizer.ts";
+import { equalityConditions, hasEntries, matchesFilter } from "../request/metadata-filters.ts";
+import { countMatches, readPage, sortedPageResponse } from "../request/paging.ts";
+import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
+import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
+import { authorizeThread, deleteThread } from "../thread-records/thread-access.ts";
 
 const maxVersions = 100;
 /** Leaves room for the current version within the size limit of a store item. */

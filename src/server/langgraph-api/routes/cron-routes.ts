@@ -7,6 +7,7 @@ import { isInfrastructureError } from "../../../run/errors/transient-store-error
 import type { JsonObject } from "../../../run/request/json-types.ts";
 import type { ItemSummary } from "../../../storage/long-term-store/item-summary.ts";
 import { omitUndefined } from "../../http/request-body.ts";
+import { toSubmitRequest } from "../actions/to-submit-request.ts";
 import { findRunnableAssistant, resolveAssistantId } from "../assistants/assistant-records.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
@@ -14,9 +15,8 @@ import { ignoreDenied, ignoreNotFound, notFound } from "../request/api-errors.ts
 import { type AuthFilter, createSummaryFilter, hasEntries, matchesFilter } from "../request/metadata-filters.ts";
 import { countMatches, readPage, sortedPageResponse } from "../request/paging.ts";
 import { RequestFields, readFields } from "../request/request-fields.ts";
-import { toStoredId } from "../request/zone-prefixed-ids.ts";
-import { toSubmitRequest } from "../actions/to-submit-request.ts";
 import { readStreamModes } from "../request/stream-modes.ts";
+import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import { authorizeThread, findThread } from "../thread-records/thread-access.ts";
 
 interface Cron {

@@ -4,19 +4,15 @@ import type { OnDisconnect } from "../../../run/api/runs-api.ts";
 import { runStatuses } from "../../../run/run-record.ts";
 import { keepAliveEmptyResponse, keepAliveJsonResponse } from "../../http/keep-alive-json-response.ts";
 import { readJson } from "../../http/request-body.ts";
+import { cancelRun, deleteRun, rollBackRuns } from "../actions/cancel-runs.ts";
+import { createRun } from "../actions/create-run.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { ignoreDenied, ignoreNotFound } from "../request/api-errors.ts";
 import { toPublicError, toRunError } from "../request/error-responses.ts";
 import { pageResponse, readPage, take } from "../request/paging.ts";
 import { RequestFields, readFields, readQuery } from "../request/request-fields.ts";
-import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
-import { eventStreamResponse } from "../streams/event-stream-response.ts";
-import { type RunStreamOptions, streamRun } from "../streams/protocol-v1/run-stream.ts";
 import { readStreamModes } from "../request/stream-modes.ts";
-import { authorizeThread } from "../thread-records/thread-access.ts";
-import { ThreadQuery } from "../threads/thread-query.ts";
-import { cancelRun, deleteRun, rollBackRuns } from "../actions/cancel-runs.ts";
-import { createRun } from "../actions/create-run.ts";
+import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
 import {
   authorizeRun,
   type FoundRun,
@@ -28,6 +24,10 @@ import {
 import { followWaits } from "../runs/follow-run.ts";
 import { toWireRunsWithInput } from "../runs/pending-inputs.ts";
 import { requestedAtMs, runPath, toWireOutput, toWireRun, wireStatuses } from "../runs/run-views.ts";
+import { eventStreamResponse } from "../streams/event-stream-response.ts";
+import { type RunStreamOptions, streamRun } from "../streams/protocol-v1/run-stream.ts";
+import { authorizeThread } from "../thread-records/thread-access.ts";
+import { ThreadQuery } from "../threads/thread-query.ts";
 
 type CancelAction = "interrupt" | "rollback";
 

@@ -2,14 +2,14 @@ import { Hono } from "hono";
 import { AgentmaticError } from "../../../errors.ts";
 import type { ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
 import { temporaryKey } from "../../../run/store/thread-record.ts";
+import { updateState } from "../actions/update-state.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { matchesFilter } from "../request/metadata-filters.ts";
 import { RequestFields, readFields } from "../request/request-fields.ts";
-import { countThreads, searchThreads } from "../threads/search-threads.ts";
-import { updateState } from "./state-routes.ts";
 import { authorizeThread, deleteThread, tryCreateThread } from "../thread-records/thread-access.ts";
 import { readTtl, ttlStrategies } from "../thread-records/thread-ttl.ts";
+import { countThreads, searchThreads } from "../threads/search-threads.ts";
 import { toWireThread } from "../threads/thread-views.ts";
 
 export function threadRoutes(): Hono<ApiEnv> {

@@ -2,12 +2,12 @@
 import { Hono } from "hono";
 import type { ApiEnv } from "../request/api-call-context.ts";
 import { readFields, readQuery } from "../request/request-fields.ts";
-import { authorizeThread, findThread } from "../thread-records/thread-access.ts";
 import { eventStreamResponse } from "../streams/event-stream-response.ts";
 import { readThreadStreamModes, streamThreadV1 } from "../streams/protocol-v1/thread-stream.ts";
 import { executeCommand } from "../streams/protocol-v2/execute-command.ts";
 import { failureGraceOf, readSubscription, streamThreadV2 } from "../streams/protocol-v2/thread-stream.ts";
 import { watchThreadForRuns } from "../streams/watch-thread-for-runs.ts";
+import { authorizeThread, findThread } from "../thread-records/thread-access.ts";
 
 export function threadStreamRoutes(): Hono<ApiEnv> {
   const app = new Hono<ApiEnv>().basePath("/threads/:id");

@@ -2,16 +2,16 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import { sleep } from "../../../ports.ts";
-import type { RunView, ScheduleHints, ScheduleView } from "../../../run/api/runs-api.ts";
 import { scheduledRunId } from "../../../run/api/normalize-scheduled-run.ts";
+import type { RunView, ScheduleHints, ScheduleView } from "../../../run/api/runs-api.ts";
 import type { RunStatus } from "../../../run/run-record.ts";
 import { isTerminal } from "../../../run/run-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound, notFound } from "../request/api-errors.ts";
+import { addDueTime } from "../request/delayed-run-ids.ts";
 import { scanPages } from "../request/paging.ts";
 import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
 import { authorizeThread } from "../thread-records/thread-access.ts";
-import { addDueTime } from "../request/delayed-run-ids.ts";
 import { clientRunId, withLatestStatus } from "./follow-run.ts";
 import { detailsOf, isGraphRun, type RunSummary } from "./run-views.ts";
 

@@ -9,14 +9,7 @@ import { eachRun, maxRunsPerQuery, type RunAndThreadIds } from "../../../run/sto
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { SearchHit, SearchIndex } from "../../../storage/checkpoint/search-index-interface.ts";
 import { Poller } from "../../../util/poller.ts";
-
-/** The feed as one caller sees it, with that caller's thread IDs. */
-export interface NewRunNotifier {
-  /** Returns a function that unsubscribes. */
-  subscribe(threadId: string, listener: () => void): () => void;
-  /** Reports a run that this process has accepted. */
-  notify(threadId: string): void;
-}
+import type { NewRunNotifier } from "../request/api-call-context.ts";
 
 const pollMs = 500;
 /** A run is stored some time after it is stamped, by a process with another clock. */

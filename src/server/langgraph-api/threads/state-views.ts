@@ -9,11 +9,12 @@ import { toClientValues } from "../graphs/message-conversion.ts";
 import { toTimestamp } from "../iso-timestamp.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
+import type { RequestFields } from "../request/request-fields.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { isQuestion } from "../runs/follow-run.ts";
 import { isCopyRun } from "../runs/run-views.ts";
-import { regenerateFields } from "./stopped-answers.ts";
 import { graphOfThread } from "../thread-records/thread-access.ts";
+import { regenerateFields } from "./stopped-answers.ts";
 
 export interface WireState extends Readonly<Record<string, unknown>> {
   readonly values: Json;
@@ -110,4 +111,12 @@ export function tasksOf({ tasks, next, interrupts, checkpointId }: ThreadState):
     name,
     interrupts: interrupts.filter(isQuestion).filter(({ id }) => taskIndex(id) === index),
   }));
+}
+
+export function readCheckpoint(fields: RequestFields): StateQuery {
+  const checkpoint = fields.nested("checkpoint");
+  return {
+    checkpointId: checkpoint.string("checkpoint_id") ?? fields.string("checkpoint_id"),
+    ns: checkpoint.string("checkpoint_ns") || undefined,
+  };
 }

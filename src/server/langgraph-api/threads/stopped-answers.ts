@@ -7,8 +7,8 @@ import type { JsonObject } from "../../../run/request/json-types.ts";
 import { isTerminal } from "../../../run/run-record.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
-import { detailsOf } from "../runs/run-views.ts";
 import { isMessagesMode } from "../request/stream-modes.ts";
+import { detailsOf } from "../runs/run-views.ts";
 
 /** The key in `checkpoint_map` that names the checkpoint from which a run without input starts. */
 export const regenerateKey = "__regenerate__";

@@ -30,8 +30,8 @@ import {
 import { countMatches, type Page, scanPages, take } from "../request/paging.ts";
 import { mayAddress, toPublicId } from "../request/zone-prefixed-ids.ts";
 import { findDelayedThreads } from "../runs/find-runs.ts";
-import { readWireState } from "./state-views.ts";
 import { findThread } from "../thread-records/thread-access.ts";
+import { readWireState } from "./state-views.ts";
 import { withClientStatus } from "./thread-views.ts";
 
 export interface ThreadConditions extends Page {

@@ -12,8 +12,8 @@ import { ignoreNotFound } from "../request/api-errors.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { findDelayedThreads } from "../runs/find-runs.ts";
 import { isQuestion } from "../runs/follow-run.ts";
-import { tasksOf } from "./state-views.ts";
 import { graphOfThread } from "../thread-records/thread-access.ts";
+import { tasksOf } from "./state-views.ts";
 
 export function toThreadSummary(
   call: ApiCall,

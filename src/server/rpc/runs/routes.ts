@@ -7,6 +7,7 @@ import type { ChildOutcome } from "../../../run/api/child-runs-api.ts";
 import { dataApiOf } from "../../../run/api/data-api-of.ts";
 import { withMiddleware } from "../../../run/api/middleware.ts";
 import { moveRun } from "../../../run/api/move-run-to-version.ts";
+import { rejectIdentityKeys } from "../../../run/api/reject-identity-keys.ts";
 import type { RetryFromOptions } from "../../../run/api/retry-api.ts";
 import type {
   ContextOf,
@@ -17,7 +18,6 @@ import type {
   WaitReason,
 } from "../../../run/api/runs-api.ts";
 import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
-import { rejectIdentityKeys } from "../../../run/api/reject-identity-keys.ts";
 import { withHeartbeats } from "../../../util/stream-keepalive.ts";
 import { kindsFromWire } from "../conversion/common-proto-messages.ts";
 import { statusFromWire } from "../conversion/enums.ts";

@@ -2,8 +2,8 @@
 
 import { create, fromBinary, toBinary } from "@bufbuild/protobuf";
 import { timestampFromMs, timestampMs } from "@bufbuild/protobuf/wkt";
-import type { ScheduleRequest, ScheduleView } from "../../../run/api/runs-api.ts";
 import { normalizeScheduledRun } from "../../../run/api/normalize-scheduled-run.ts";
+import type { ScheduleRequest, ScheduleView } from "../../../run/api/runs-api.ts";
 import { requireField } from "../conversion/common-proto-messages.ts";
 import { optionalString } from "../conversion/optional-fields.ts";
 import * as wire from "../gen/agentmatic/v1/service_pb.ts";

@@ -18,9 +18,9 @@ import { listGraphs } from "../operations/list-graphs.ts";
 import { readRunLog } from "../operations/read-run-log.ts";
 import { readTasks } from "../operations/read-tasks.ts";
 import { readTimeline } from "../operations/read-timeline.ts";
-import { getStats } from "./stats/get-stats.ts";
 import { mayReadRun, requireReadableRun } from "./check-access.ts";
 import type { DataOptions } from "./data-options.ts";
+import { getStats } from "./stats/get-stats.ts";
 
 /** A workflow that loops has a segment for each round. */
 const maxSegments = 50;

@@ -10,15 +10,12 @@ import { zoneOf } from "../../../run/ids.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { isPublished, readPublishedDetails } from "../../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import {
   type CompanionToRead,
   findCompanionToRead,
   isLangGraphCheckpoint,
 } from "../../../storage/checkpoint/langgraph/companion-thread.ts";
-import {
-  isPublished,
-  readPublishedDetails,
-} from "../../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import { encodeNamespace } from "../../../storage/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import { withOpenQuestions } from "../../../storage/waits/chain/answer-binding.ts";

@@ -6,14 +6,9 @@
 import type { EventKind } from "../../../run/events/run-event.ts";
 import { langgraphDetails } from "../../../run/store/langgraph-thread-ids.ts";
 import { decodeValue } from "../codec/state-codec.ts";
-import {
-  type CheckpointBody,
-  type CheckpointEventData,
-  restoreWrites,
-  selectOutputValues,
-} from "./checkpoint-body.ts";
-import type { OpenInterrupt } from "./decode-stored-interrupts.ts";
 import type { Checkpoint, StoredCheckpoint } from "../saver.ts";
+import { type CheckpointBody, type CheckpointEventData, restoreWrites, selectOutputValues } from "./checkpoint-body.ts";
+import type { OpenInterrupt } from "./decode-stored-interrupts.ts";
 
 type Values = Readonly<Record<string, unknown>>;
 

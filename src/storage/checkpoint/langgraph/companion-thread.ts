@@ -17,9 +17,9 @@ import {
   toCompanionIdIfValid,
 } from "../../../run/store/langgraph-thread-ids.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
+import { isPublished } from "../format/hosted-graph-checkpoint-copy.ts";
 import { hasRunsOrState } from "../read/has-runs-or-state.ts";
 import type { Checkpoint, Saver, ThreadHead } from "../saver.ts";
-import { isPublished } from "../format/hosted-graph-checkpoint-copy.ts";
 import { hasWrapperChannels } from "./legacy-wrapper-state.ts";
 
 export interface CompanionToRead {

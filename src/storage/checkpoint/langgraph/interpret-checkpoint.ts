@@ -6,9 +6,9 @@
 import { isObject } from "../../../run/request/field-validators.ts";
 import { applyByteDeltas } from "../../../util/byte-deltas.ts";
 import type { OpenInterrupt } from "../format/decode-stored-interrupts.ts";
+import type { HostedTask } from "../format/hosted-graph-checkpoint-copy.ts";
 import type { Checkpoint, StoredCheckpoint, TaskWrites } from "../saver.ts";
 import { unpackValue } from "./channel-value-codec.ts";
-import type { HostedTask } from "../format/hosted-graph-checkpoint-copy.ts";
 import { unpackEnvelope } from "./multi-value-envelope.ts";
 import { parseSerialized } from "./plain-message-conversion.ts";
 import { unpackWrites } from "./writes-envelope.ts";

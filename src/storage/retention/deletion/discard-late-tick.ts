@@ -10,8 +10,8 @@ import { activeRun } from "../../../run/store/run-store-interface.ts";
 import { storeTimerTask } from "../../../run/store/timer-documents.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readThreadRuns } from "../../waits/chain/read-chain.ts";
-import { deleteRunDocuments } from "./delete-thread.ts";
 import { isLateTick } from "../schedule-ticks/unscheduled-threads.ts";
+import { deleteRunDocuments } from "./delete-thread.ts";
 
 export const lateTickMessage = "The scheduled run was cancelled because its thread was deleted or its owner erased.";
 

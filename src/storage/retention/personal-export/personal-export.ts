@@ -17,9 +17,9 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { assertDecryptable } from "../../saver-wrappers/encryption/assert-decryptable.ts";
 import type { ExportReader } from "../collections/collection-policy.ts";
 import { ownedCollections } from "../collections/declared-documents.ts";
+import { exportRun } from "../collections/exported-content.ts";
 import { SubjectRecords } from "../erasure/subject-records.ts";
 import { withoutRefresh } from "../expiry/ttl-refreshing-saver.ts";
-import { exportRun } from "../collections/exported-content.ts";
 import { readableHistory } from "./readable-history.ts";
 import { redactCallOptions, redactContext, redactUrl } from "./redact-credentials.ts";
 

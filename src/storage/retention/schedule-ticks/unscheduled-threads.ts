@@ -10,9 +10,9 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
+import { mayBeScheduledRunId, scheduledRunId } from "../../../run/api/normalize-scheduled-run.ts";
 import { hashSubjectKey, keysOfOwner, tenantPrefixOf } from "../../../run/data-subject.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
-import { mayBeScheduledRunId, scheduledRunId } from "../../../run/api/normalize-scheduled-run.ts";
 import { type DeletionMarkers, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { type DocumentKey, documentName, writeDocument } from "../../../run/store/collections.ts";
 import { storeOf, zoneStores } from "../../../run/store/document-index.ts";

@@ -2,9 +2,10 @@
  * Decides the `context` of a resume. A hosted LangGraph.js graph's config travels in the context too: as plain JSON under
  * `__langgraph__`, or serialized by `fromLangGraph` under `langgraph`. A run may pause in one form and resume in the other.
  */
+
+import { identityKeyPrefix } from "../../../run/api/reject-identity-keys.ts";
 import { callOptionsKey } from "../../../run/call-options.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import { identityKeyPrefix } from "../../../run/api/reject-identity-keys.ts";
 import type { ResumeSettings } from "../../../run/request/run-settings.ts";
 
 type Fields = Readonly<Record<string, unknown>>;

@@ -3,8 +3,8 @@ import type { RunStore } from "../../../run/store/run-store-interface.ts";
 import { pendingInterrupts } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { closesQuestions } from "../chain/answer-binding.ts";
+import { readPreviousRun } from "../chain/read-chain.ts";
 import type { WaitInterrupt } from "../pending-waits.ts";
-import { readPreviousRun } from "./staff-requests.ts";
 
 /**
  * Returns the open question or the halted replay of a key's current run, as a wait for an answer. The next run of a key is no reply

@@ -1,9 +1,9 @@
 import { join } from "node:path";
 import { expect, test, vi } from "vitest";
 import { ClusterConfig } from "../../../../adapters/cluster/mod.ts";
-import { openStore } from "../../../../adapters/open-store/open-store-from-url.ts";
 import { formatAddress } from "../../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../../adapters/node/mod.ts";
+import { openStore } from "../../../../adapters/open-store/open-store-from-url.ts";
 import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { Schedules } from "../../../../src/scheduler/schedules/schedules.ts";

@@ -2,13 +2,13 @@
 import { AIMessage, AIMessageChunk, HumanMessage } from "@langchain/core/messages";
 import { expect, test } from "vitest";
 import { serde } from "../../../../adapters/langgraph/codec/default-serializer.ts";
+import { MessageChunkPacker } from "../../../../adapters/langgraph/hosted-graph/streaming/message-chunk-packer.ts";
+import type { LangGraphChunk } from "../../../../adapters/langgraph/hosted-graph/streaming/stream-graph.ts";
 import {
   messageCachingSerde,
   toSharedPlainData,
 } from "../../../../adapters/langgraph/hosted-graph/values/serialized-messages.ts";
 import { toPlainData } from "../../../../adapters/langgraph/hosted-graph/values/wire-values.ts";
-import { MessageChunkPacker } from "../../../../adapters/langgraph/hosted-graph/streaming/message-chunk-packer.ts";
-import type { LangGraphChunk } from "../../../../adapters/langgraph/hosted-graph/streaming/stream-graph.ts";
 import { unpackTokens } from "../../../../src/run/events/packed-model-tokens.ts";
 import type { RunEvent } from "../../../../src/run/events/run-event.ts";
 import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";

@@ -5,9 +5,9 @@ import { join } from "node:path";
 import { afterEach, expect, it } from "vitest";
 import { ClusterConfig, type Strategy } from "../../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../../adapters/host/network/address.ts";
-import { serveWorker } from "../../../../adapters/worker/serve-worker.ts";
 import { node } from "../../../../adapters/node/runtime.ts";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
+import { serveWorker } from "../../../../adapters/worker/serve-worker.ts";
 import { Annotation, START, StateGraph } from "../../../../src/mod.ts";
 import { silentLogger } from "../../../../src/ports.ts";
 

@@ -2,9 +2,9 @@
 import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { AgentmaticError, MemorySaver } from "../../../../src/mod.ts";
+import { timeOfScheduledRun } from "../../../../src/run/api/normalize-scheduled-run.ts";
 import type { ScheduleView, SubmitRequest } from "../../../../src/run/api/runs-api.ts";
 import { hashJson } from "../../../../src/run/request/metadata.ts";
-import { timeOfScheduledRun } from "../../../../src/run/api/normalize-scheduled-run.ts";
 import { DocumentCollection } from "../../../../src/scheduler/documents/document-collection.ts";
 import { loadCroner } from "../../../../src/scheduler/schedules/next-tick.ts";
 import { Schedules } from "../../../../src/scheduler/schedules/schedules.ts";

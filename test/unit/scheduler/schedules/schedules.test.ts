@@ -2,8 +2,8 @@
 import { expect, test, vi } from "vitest";
 import { MemorySaver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { Schedules } from "../../../../src/scheduler/schedules/schedules.ts";
+import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
 import type { SimProcess } from "../../../simulation/cluster/simulated-cluster.ts";
 import { stepsGraph, TestCluster } from "../../cluster/test-cluster.ts";

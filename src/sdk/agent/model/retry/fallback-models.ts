@@ -11,9 +11,9 @@ import { checkPrice, type Price } from "../../usage/token-usage.ts";
 import type { ModelRequest } from "../adapt-request.ts";
 import { checkModel, type LanguageModel } from "../ai-sdk-version-adapter.ts";
 import { mergeCallSettings, type ProviderSettings, providerSettingNames, readCallSettings } from "../call-settings.ts";
+import { isPromptRejection, toLogFields } from "../classify-model-errors.ts";
 import { type ModelRequestOptions, type ModelResponse, requestModel } from "../request-model.ts";
 import type { AssistantMessageStream } from "../response/assistant-message-stream.ts";
-import { isPromptRejection, toLogFields } from "../classify-model-errors.ts";
 
 /** A model to use instead of the agent's own. It inherits the agent's call settings, except for `headers`. */
 export interface AlternativeModel extends ProviderSettings {

@@ -8,9 +8,9 @@ import { readProperty } from "../../../../util/read-property.ts";
 import { hash } from "../../../../util/string-hash.ts";
 import { ContextWindow } from "../../../agent/context/context-window.ts";
 import { readContextWindow } from "../../../agent/context/context-window-options.ts";
-import { omittedFileNote, replaceFiles } from "../../../agent/model/files/message-files.ts";
 import { type AgentMessage, userMessage } from "../../../agent/messages.ts";
 import { isContextLengthError } from "../../../agent/model/classify-model-errors.ts";
+import { omittedFileNote, replaceFiles } from "../../../agent/model/files/message-files.ts";
 import { isRunLevelError } from "../../../agent/tools/execute-with-policies.ts";
 import { type CallRecorder, type Outcome, unwrap } from "./call-recorder.ts";
 

@@ -5,13 +5,13 @@ import { compareCursors, readCursor, rewindToStart } from "../../../../storage/f
 import { hash } from "../../../../util/string-hash.ts";
 import { omitUndefined } from "../../../http/request-body.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
+import { isMessagesMode, toEventKinds } from "../../request/stream-modes.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { detailsOf } from "../../runs/run-views.ts";
 import type { MessageTuple } from "../chunk-decoder.ts";
 import { EarlierMessageReader } from "../earlier-message-reader.ts";
 import type { EventBatches, ServerSentEvent } from "../event-stream-response.ts";
 import { joinRun } from "../join-run.ts";
-import { isMessagesMode, toEventKinds } from "../../request/stream-modes.ts";
 import { V1EventEncoder } from "./event-encoder.ts";
 import { ModelEndSynthesizer } from "./model-end-synthesizer.ts";
 

@@ -1,14 +1,14 @@
 /** The commands of stream protocol v2. */
 import { AgentmaticError } from "../../../../errors.ts";
 import type { JsonObject } from "../../../../run/request/json-types.ts";
+import { createRun } from "../../actions/create-run.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
 import { ignoreNotFound } from "../../request/api-errors.ts";
 import { RequestFields } from "../../request/request-fields.ts";
 import { toPublicId } from "../../request/zone-prefixed-ids.ts";
-import { createRun } from "../../actions/create-run.ts";
 import { detailsOf } from "../../runs/run-views.ts";
-import { readWireState } from "../../threads/state-views.ts";
 import { authorizeThread } from "../../thread-records/thread-access.ts";
+import { readWireState } from "../../threads/state-views.ts";
 import { seqsPerRun } from "./event-encoder.ts";
 
 type Reply = { type: "success"; result: object; meta?: object } | { type: "error"; error: string; message: string };

@@ -2,10 +2,10 @@
 
 import type { JoinOptions } from "../../../../run/api/runs-api.ts";
 import type { ApiCall } from "../../request/api-call-context.ts";
+import { allEventKinds } from "../../request/stream-modes.ts";
 import type { FoundRun } from "../../runs/find-runs.ts";
 import { EarlierMessageReader } from "../earlier-message-reader.ts";
 import { joinRun } from "../join-run.ts";
-import { allEventKinds } from "../../request/stream-modes.ts";
 import { AbandonedMessageRemover } from "./abandoned-message-remover.ts";
 import { type SequencedEvent, V2EventEncoder } from "./event-encoder.ts";
 import { continuationsOf } from "./missed-run-events.ts";

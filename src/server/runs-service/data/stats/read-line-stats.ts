@@ -14,10 +14,10 @@ import {
   entryPrefix,
   readHolders,
 } from "../../../../storage/waits/lines/line-documents.ts";
+import { lineValueOf } from "../../operations/describe-line.ts";
 import { mayReadRun, mayReadStore } from "../check-access.ts";
 import type { DataOptions } from "../data-options.ts";
 import { readIntactRun } from "../read-intact-run.ts";
-import { lineValueOf } from "../../operations/describe-line.ts";
 import { inBatches, scanLimit } from "./run-counter.ts";
 
 const maxLines = 50;

@@ -1,8 +1,8 @@
 import { inspect } from "node:util";
 import postgres from "postgres";
 import { expect, test } from "vitest";
-import { openStore } from "../../../../../adapters/open-store/open-store-from-url.ts";
 import { rejectUnescapedCredentials } from "../../../../../adapters/host/config/reject-unescaped-credentials.ts";
+import { openStore } from "../../../../../adapters/open-store/open-store-from-url.ts";
 import { parseUrl } from "../../../../../adapters/postgres/connection/url.ts";
 import { invalidField } from "../../../../support/error-matchers.ts";
 

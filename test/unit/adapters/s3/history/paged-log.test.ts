@@ -1,10 +1,4 @@
 import { expect, test } from "vitest";
-import {
-  newThread,
-  packThread,
-  type ThreadHeadObject,
-  unpackThread,
-} from "../../../../../adapters/s3/format/thread-head-object.ts";
 import { makeBloom, mayContain } from "../../../../../adapters/s3/format/bloom-filter.ts";
 import {
   type CommitEntry,
@@ -15,6 +9,12 @@ import {
   unpackNode,
   unpackPage,
 } from "../../../../../adapters/s3/format/log-entries.ts";
+import {
+  newThread,
+  packThread,
+  type ThreadHeadObject,
+  unpackThread,
+} from "../../../../../adapters/s3/format/thread-head-object.ts";
 import {
   append,
   fanout,

@@ -1,8 +1,8 @@
 /** What recovery sweeps read of a backlog, depending on what the store can leave out. */
 import { describe, expect, onTestFinished, test } from "vitest";
-import { TrackedRun } from "../../../../../src/cluster/coordinator/tracking/tracked-run.ts";
-import { BacklogStats } from "../../../../../src/cluster/coordinator/tracking/backlog-stats.ts";
 import { RecoverySweeper } from "../../../../../src/cluster/coordinator/recovery/recovery-sweeper.ts";
+import { BacklogStats } from "../../../../../src/cluster/coordinator/tracking/backlog-stats.ts";
+import { TrackedRun } from "../../../../../src/cluster/coordinator/tracking/tracked-run.ts";
 import { buildRunSpec } from "../../../../../src/run/request/build-run-spec.ts";
 import { anyone } from "../../../../../src/run/run-record.ts";
 import { MemorySaver } from "../../../../../src/storage/checkpoint/memory/memory-saver.ts";

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
-import { TrackedRun } from "../../../../../src/cluster/coordinator/tracking/tracked-run.ts";
 import { BacklogStats } from "../../../../../src/cluster/coordinator/tracking/backlog-stats.ts";
+import { TrackedRun } from "../../../../../src/cluster/coordinator/tracking/tracked-run.ts";
 import { AgentmaticError } from "../../../../../src/errors.ts";
 import { initialState } from "../../../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord } from "../../../../../src/run/run-record.ts";

@@ -3,9 +3,9 @@ import { parseInitialCluster } from "../../../../../src/cluster/peer/membership/
 import { FailureDetector } from "../../../../../src/cluster/peer/membership/failure-detector.ts";
 import { JoinGuard } from "../../../../../src/cluster/peer/membership/join-guard.ts";
 import type { MemberIdentity } from "../../../../../src/cluster/peer/membership/member-identity.ts";
+import type { Hello, PeerFrame } from "../../../../../src/cluster/peer/peer-protocol-types.ts";
 import { OwnershipState } from "../../../../../src/cluster/peer/state/ownership-state.ts";
 import { PeerNetwork } from "../../../../../src/cluster/peer/transport/peer-network.ts";
-import type { Hello, PeerFrame } from "../../../../../src/cluster/peer/peer-protocol-types.ts";
 import { virtualPorts } from "../../../../../src/testing/virtual-clock.ts";
 import { mentioning } from "../../../../support/error-matchers.ts";
 

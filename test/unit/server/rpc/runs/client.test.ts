@@ -1,9 +1,9 @@
 import { createRouterTransport } from "@connectrpc/connect";
 import { expect, test } from "vitest";
 import { systemPorts } from "../../../../../src/ports.ts";
+import { DocumentCollection } from "../../../../../src/scheduler/documents/document-collection.ts";
 import { runClient } from "../../../../../src/server/rpc/runs/client.ts";
 import { runRoutes } from "../../../../../src/server/rpc/runs/routes.ts";
-import { DocumentCollection } from "../../../../../src/scheduler/documents/document-collection.ts";
 import { startCluster } from "../../runs-service/eu-cluster.ts";
 
 async function connect(stack: AsyncDisposableStack) {

@@ -1,0 +1,9 @@
+/** A run's first request to a host or model. */
+export interface OutboundEvent {
+  /** `reported` is a request that broke the rule and was sent, because the outbound guard only reports. */
+  readonly event: "contacted" | "blocked" | "reported";
+  /** The host or the model. */
+  readonly reason: string;
+  /** Its declared region, or "". */
+  readonly region: string;
+}
