@@ -20,7 +20,7 @@ export function endTimeSql({ row, spec }: SearchDialect): string {
 }
 
 /** The parameters of `selectEnded`. A worker's clock may be behind that of the admission. */
-export function periodParameters(sinceMs = 0, untilMs = Number.MAX_SAFE_INTEGER - longRunMs): SearchParameters {
+export function periodParameters(sinceMs = 0, untilMs: number = Number.MAX_SAFE_INTEGER - longRunMs): SearchParameters {
   return {
     endedSinceMs: sinceMs,
     endedUntilMs: untilMs,

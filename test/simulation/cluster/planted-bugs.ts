@@ -88,8 +88,8 @@ export const rules: readonly Rule[] = [
     changes: [
       {
         file: "src/engine/journal/store-retry.ts",
-        from: "= await write();",
-        to: "= await Promise.resolve(write()).catch(() => [{ ok: true }]);",
+        from: "Promise.resolve(write())",
+        to: "Promise.resolve(write()).catch(() => [{ ok: true }])",
       },
     ],
   },
