@@ -5,6 +5,7 @@ import { describe, expect, it } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { applyRepairs, previewRepairs, type RepairRequest } from "../../../adapters/cluster/mod.ts";
 import { Annotation, START, StateGraph, workflow } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import { durableCall } from "../../../src/sdk/ai-sdk/durable/durable-call.ts";
@@ -157,8 +158,8 @@ describe("a retry of a group", () => {
     const plain = workflow("plain", (id: string, ctx) => ctx.task("charge", bank.call(id)));
     const tidy = workflow({ name: "tidy", cleanup: () => {} }, (id: string, ctx) => ctx.task("charge", bank.call(id)));
     await using app = await start({ plain, tidy });
-    const runs = scopeRunsToTenant(app.runs, "acme");
-    await submit(scopeRunsToTenant(app.runs, "other"), "plain", "new");
+    const runs = scopeRunsToTenant(app.runs, "acme", systemPorts.ids);
+    await submit(scopeRunsToTenant(app.runs, "other", systemPorts.ids), "plain", "new");
     for (const id of ["old", "new"]) await submit(runs, "plain", id, id, "thread");
     await submit(runs, "tidy", "tidy");
     bank.recover();
