@@ -5,6 +5,7 @@
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import type { EtcdChange, EtcdChangeResult } from "../../src/server/rpc/etcd-client.ts";
+import { createLruCache, type LruCache } from "../../src/util/create-lru-cache.ts";
 import type { FailoverClient } from "./failover-client.ts";
 import type { KeyLayout } from "./key-layout.ts";
 import type { LeaseMembership } from "./lease-membership.ts";
@@ -56,7 +57,7 @@ export interface OwnershipWriterOptions {
 
 export class OwnershipWriter {
   readonly #options: OwnershipWriterOptions;
-  readonly #cache: Map<string, CachedRun> = new Map();
+  readonly #cache: LruCache<CachedRun> = createLruCache(maxCachedRuns);
   #queue: PendingUpdate[] = [];
   #busy = false;
   #closed: AgentmaticError | undefined;
@@ -178,14 +179,8 @@ export class OwnershipWriter {
   }
 
   #updateCache(runId: string, cached: CachedRun): void {
-    this.#cache.delete(runId);
-    if (!cached.run) return;
-    this.#cache.set(runId, cached);
-    if (this.#cache.size <= maxCachedRuns) return;
-    for (const oldest of this.#cache.keys()) {
-      this.#cache.delete(oldest);
-      return;
-    }
+    if (cached.run) this.#cache.set(runId, cached);
+    else this.#cache.delete(runId);
   }
 }
 

@@ -5,6 +5,7 @@ import type { Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
+import { createLruCache, type LruCache } from "../../src/util/create-lru-cache.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
 import { ScriptBatcher } from "./connection/script-batcher.ts";
 import type { ScriptCallOptions, ScriptClient } from "./connection/script-client.ts";
@@ -15,7 +16,6 @@ import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";
 import { moveEntries, releaseTokens, reserve } from "./lua/indexes.ts";
 import { createIdentity, readIdentity, setMissingRegion } from "./lua/store-identity.ts";
 import { FastPathCommitter } from "./operations/fast-path-committer.ts";
-import { RunThreadCache } from "./operations/run-thread-cache.ts";
 
 /**
  * The storage format of new stores. Format 2 added unlisted commits and spans (lua/fast-path-thread-tip.ts); format 3 moved their
@@ -27,6 +27,7 @@ export const format = 3;
 /** Health probes fail fast, while startup waits longer for an unreachable server. */
 const probeRetries = 1;
 const startupRetries = 8;
+const maxCachedRuns = 10_000;
 
 export interface StoreContextOptions {
   readonly client: ScriptClient;
@@ -44,7 +45,8 @@ export class StoreContext {
   readonly keys: RedisKeys;
   readonly unfenced: boolean;
   readonly ports: Ports;
-  readonly runThreads: RunThreadCache = new RunThreadCache();
+  /** The thread ID of each run. It cannot change while the run exists, so most lookups skip the index. */
+  readonly runThreads: LruCache<string> = createLruCache(maxCachedRuns);
   readonly evictions: KeyedMutex = new KeyedMutex();
   /** The index has a single hash tag, so one script can serve many runs. */
   readonly reservations: ScriptBatcher = new ScriptBatcher((args, _, weight) =>

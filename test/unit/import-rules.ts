@@ -12,7 +12,7 @@ const base = ["src/util", "src/errors", "src/ports"];
 export const importRules: Record<string, { folders?: string[]; packages?: string[] }> = {
   "src/errors": {},
   "src/ports": { folders: ["src/errors"] },
-  "src/util": { folders: ["src/errors", "src/ports"], packages: ["eventsource-parser"] },
+  "src/util": { folders: ["src/errors", "src/ports"], packages: ["eventsource-parser", "lru-cache"] },
   "src/run": { folders: [...base], packages: ["@noble/hashes"] },
   "src/run/auth": { folders: ["src/run", ...base], packages: ["@noble/hashes"] },
   "src/run/residency": { folders: ["src/run/telemetry", "src/run", ...base], packages: ["@noble/hashes"] },

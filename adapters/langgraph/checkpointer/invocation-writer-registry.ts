@@ -1,6 +1,6 @@
 import type { RunnableConfig } from "@langchain/core/runnables";
-import { LRUCache } from "lru-cache";
 import type { Checkpoint } from "../../../src/storage/checkpoint/saver.ts";
+import { createLruCache, type LruCache } from "../../../src/util/create-lru-cache.ts";
 import type { ExpectedHead } from "./claim-thread.ts";
 import type { InvocationWriter } from "./invocation-writer.ts";
 
@@ -22,7 +22,7 @@ interface InvocationGroup {
   /** Keyed by `config.control`, then by thread ID. */
   readonly byControl: WeakMap<object, Map<string, InvocationWriter>>;
   /** The fallback for a subgraph whose node passed it a different `control`. */
-  readonly byThread: LRUCache<string, InvocationWriter>;
+  readonly byThread: LruCache<InvocationWriter>;
 }
 
 /**
@@ -37,8 +37,8 @@ export class InvocationWriterRegistry {
   readonly #loops: WeakMap<object, InvocationWriter> = new WeakMap();
   /** Finds a subgraph's writer by the `config.writer` function that it inherits from the root invocation. */
   readonly #groups: WeakMap<object, InvocationGroup> = new WeakMap();
-  readonly #direct: LRUCache<string, InvocationWriter> = createCache(maxDirectWriters);
-  readonly #reads: LRUCache<string, ExpectedHead> = createCache(maxRecordedReads);
+  readonly #direct: LruCache<InvocationWriter> = createLruCache(maxDirectWriters);
+  readonly #reads: LruCache<ExpectedHead> = createLruCache(maxRecordedReads);
 
   /** Returns true if the call comes from a root loop that has no writer yet. */
   isNewInvocation(config: RunnableConfig, ns: string): boolean {
@@ -109,7 +109,7 @@ export class InvocationWriterRegistry {
     if (!token || !control) return;
     const group: InvocationGroup = this.#groups.get(token) ?? {
       byControl: new WeakMap(),
-      byThread: createCache(maxDirectWriters),
+      byThread: createLruCache(maxDirectWriters),
     };
     this.#groups.set(token, group);
     group.byControl.set(
@@ -133,9 +133,4 @@ function tokensOf({ writer, control }: LoopConfig): readonly object[] {
   return [writer, control].filter(
     (token) => (typeof token === "object" && token !== null) || typeof token === "function",
   );
-}
-
-/** The option `max` would allocate every entry at once, and each invocation creates a cache. */
-function createCache<Value extends object>(maxEntries: number): LRUCache<string, Value> {
-  return new LRUCache({ maxSize: maxEntries, sizeCalculation: () => 1 });
 }

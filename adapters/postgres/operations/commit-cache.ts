@@ -7,6 +7,7 @@
  */
 
 import { trackContent } from "../../../src/util/content-caches.ts";
+import { createLruCache, type LruCache } from "../../../src/util/create-lru-cache.ts";
 import type { CachedCommits } from "../sql/checkpoint-reads.ts";
 
 const maxCachedCommitBytes = 32 * 1024 * 1024;
@@ -16,13 +17,10 @@ const minStateBytes = 16 * 1024;
 const commitOverheadBytes = 256;
 
 export class CommitCache {
-  readonly #maxBytes: number;
-  /** Least recently read first. */
-  readonly #threads: Map<string, CachedCommits & { readonly bytes: number }> = new Map();
-  #bytes = 0;
+  readonly #threads: LruCache<CachedCommits>;
 
   constructor(maxBytes: number = maxCachedCommitBytes) {
-    this.#maxBytes = maxBytes;
+    this.#threads = createLruCache(maxBytes, bytesOf);
   }
 
   get(threadId: string): CachedCommits | undefined {
@@ -32,25 +30,23 @@ export class CommitCache {
   /** One thread may take a quarter of the cache. */
   set(threadId: string, commits: CachedCommits): void {
     this.delete(threadId);
-    let bytes = 0;
-    for (const { length } of commits.written.values()) bytes += length + commitOverheadBytes;
-    if (bytes < minStateBytes || bytes > this.#maxBytes / 4) return;
-    this.#threads.set(threadId, { ...commits, bytes });
-    this.#bytes += bytes;
+    const bytes = bytesOf(commits);
+    if (bytes < minStateBytes || bytes > this.#threads.maxSize / 4) return;
+    this.#threads.set(threadId, commits);
     trackContent(this);
-    for (const oldest of this.#threads.keys()) {
-      if (this.#bytes <= this.#maxBytes) break;
-      this.delete(oldest);
-    }
   }
 
   clear(): void {
     this.#threads.clear();
-    this.#bytes = 0;
   }
 
   delete(threadId: string): void {
-    this.#bytes -= this.#threads.get(threadId)?.bytes ?? 0;
     this.#threads.delete(threadId);
   }
+}
+
+function bytesOf({ written }: CachedCommits): number {
+  let bytes = 0;
+  for (const { length } of written.values()) bytes += length + commitOverheadBytes;
+  return bytes;
 }

@@ -1,6 +1,7 @@
 /** Caches node results by input. The option names match LangGraph.js. */
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import { type Clock, systemPorts } from "../../ports.ts";
+import { createLruCache, type LruCache } from "../../util/create-lru-cache.ts";
 
 /** Configures how the results of a node or task are cached. */
 export interface CachePolicy {
@@ -46,9 +47,7 @@ export class InMemoryCache implements Cache {
   readonly region: string | null = null;
   readonly #clock: Pick<Clock, "monotonicMs">;
   readonly #maxEntries: number;
-  readonly #maxBytes: number;
-  readonly #entries: Map<string, Entry> = new Map();
-  #bytes = 0;
+  readonly #entries: LruCache<Entry>;
 
   constructor({
     clock = systemPorts.clock,
@@ -59,48 +58,25 @@ export class InMemoryCache implements Cache {
     if (!Number.isInteger(maxBytes) || maxBytes < 1) throw invalid("maxBytes", "must be a whole number above 0");
     this.#clock = clock;
     this.#maxEntries = maxEntries;
-    this.#maxBytes = maxBytes;
+    // A key is estimated at one byte per character.
+    this.#entries = createLruCache(maxBytes, ({ value }, key) => key.length + value.length);
   }
 
   async get(key: string): Promise<Uint8Array | undefined> {
     const entry = this.#entries.get(key);
-    if (!entry) return undefined;
-    this.#drop(key);
-    if (this.#clock.monotonicMs() >= entry.untilMs) return undefined;
-    this.#insert(key, entry);
-    return entry.value.slice();
+    if (entry && this.#clock.monotonicMs() < entry.untilMs) return entry.value.slice();
+    this.#entries.delete(key);
+    return undefined;
   }
 
   async set(key: string, value: Uint8Array, ttlMs: number = Number.POSITIVE_INFINITY): Promise<void> {
-    this.#drop(key);
-    if (bytesOf(key, value) > this.#maxBytes) return;
-    this.#insert(key, { value: value.slice(), untilMs: this.#clock.monotonicMs() + ttlMs });
-    for (const oldest of this.#entries.keys()) {
-      if (this.#entries.size <= this.#maxEntries && this.#bytes <= this.#maxBytes) break;
-      this.#drop(oldest);
-    }
+    this.#entries.set(key, { value: value.slice(), untilMs: this.#clock.monotonicMs() + ttlMs });
+    if (this.#entries.size > this.#maxEntries) this.#entries.pop();
   }
 
   async clear(prefix = ""): Promise<void> {
-    for (const key of [...this.#entries.keys()]) if (key.startsWith(prefix)) this.#drop(key);
+    for (const key of [...this.#entries.keys()]) if (key.startsWith(prefix)) this.#entries.delete(key);
   }
-
-  #insert(key: string, entry: Entry): void {
-    this.#entries.set(key, entry);
-    this.#bytes += bytesOf(key, entry.value);
-  }
-
-  #drop(key: string): void {
-    const entry = this.#entries.get(key);
-    if (!entry) return;
-    this.#bytes -= bytesOf(key, entry.value);
-    this.#entries.delete(key);
-  }
-}
-
-/** Estimates an entry's size, assuming one byte per key character. */
-function bytesOf(key: string, value: Uint8Array): number {
-  return key.length + value.length;
 }
 
 const names: OptionNames<CachePolicy> = { keyFunc: true, ttl: true };

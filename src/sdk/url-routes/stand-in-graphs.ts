@@ -12,6 +12,7 @@ import { servesVersion } from "../../run/versions/graph-version.ts";
 import { defaultEntry, readCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { createLruCache, type LruCache } from "../../util/create-lru-cache.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
 import { emptyIfNotSetUp } from "../agent/connect-agent.ts";
 import { DeployFollowingGraph } from "../agent/deploy-following-graph.ts";
@@ -51,7 +52,7 @@ const maxCachedGraphs = 200;
 /** Keeps the graphs that calls execute on. The requests that share a graph also share the feeds of its runs. */
 export class StandInGraphs {
   readonly #host: GraphHost;
-  readonly #graphs: Map<string, StandIn> = new Map();
+  readonly #graphs: LruCache<StandIn> = createLruCache(maxCachedGraphs);
 
   constructor(host: GraphHost) {
     this.#host = host;
@@ -91,7 +92,6 @@ export class StandInGraphs {
         : new CompiledGraph({ ...plan, followsDeploys: true }, options);
     const standIn = { graph, isAgent: () => isAgent };
     this.#graphs.set(key, standIn);
-    if (this.#graphs.size > maxCachedGraphs) this.#graphs.delete(this.#graphs.keys().next().value!);
     return standIn;
   }
 }

@@ -10,15 +10,16 @@ import type { RunSummary } from "../../../run/run-summary.ts";
 import { isSameStore } from "../../../run/store/check-same-store.ts";
 import type { InlineRun, RunEnd } from "../../../run/worker-protocol-types.ts";
 import type { Saver, StoreIdentity } from "../../../storage/checkpoint/saver.ts";
+import { createLruCache, type LruCache } from "../../../util/create-lru-cache.ts";
 import type { WorkerView } from "../../placement/placement-input-types.ts";
 
-/** The most thread-to-worker pins kept. The oldest are evicted first. */
+/** The most thread-to-worker pins kept. The least recently used are evicted first. */
 const maxPinnedThreads = 100_000;
 
 export class MemoryStoreAffinity {
   readonly #saver: Saver;
   readonly #ports: Ports;
-  readonly #workers: Map<string, string> = new Map();
+  readonly #workers: LruCache<string> = createLruCache(maxPinnedThreads);
   #store: StoreIdentity | undefined;
 
   constructor(saver: Saver, ports: Ports) {
@@ -47,10 +48,6 @@ export class MemoryStoreAffinity {
   pinAndInline(spec: RunSpec, worker: WorkerView): InlineRun {
     const { kind, input, maxSteps, threadId, settings, fromCheckpointId, deadlineMs } = spec;
     this.#workers.set(threadId, worker.info.workerId);
-    for (const oldest of this.#workers.keys()) {
-      if (this.#workers.size <= maxPinnedThreads) break;
-      this.#workers.delete(oldest);
-    }
     return {
       kind,
       input,

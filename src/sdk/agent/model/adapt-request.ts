@@ -6,6 +6,7 @@ import type {
 } from "@ai-sdk/provider";
 import { AgentmaticError } from "../../../errors.ts";
 import { findClientEndpoint } from "../../../run/residency/outbound/client-endpoint.ts";
+import { createLruCache, type LruCache } from "../../../util/create-lru-cache.ts";
 import { readProperty } from "../../../util/read-property.ts";
 import type { LanguageModel } from "./ai-sdk-version-adapter.ts";
 import { isContextLengthError, isPromptRejection, mentions } from "./classify-model-errors.ts";
@@ -33,7 +34,7 @@ type Rewrite = (prompt: Prompt) => Prompt;
 interface Requirements {
   readonly rewrites: Set<Rewrite>;
   /** For each recent conversation, the last stored item that had to be sent as text. */
-  readonly expiredItems: Set<unknown>;
+  readonly expiredItems: LruCache<true>;
   ignoresNamedTool: boolean;
 }
 
@@ -111,10 +112,9 @@ export class AdaptedRequest {
     const { rewrites, expiredItems } = this.#known;
     this.#known.ignoresNamedTool ||= this.#triedRequired;
     for (const rewrite of this.#tried) {
-      if (rewrite === inlineStoredItems) expiredItems.add(this.#original.flatMap(listItemIds).at(-1));
+      if (rewrite === inlineStoredItems) expiredItems.set(String(this.#original.flatMap(listItemIds).at(-1)), true);
       else rewrites.add(rewrite);
     }
-    if (expiredItems.size > maxExpiredItems) expiredItems.delete(expiredItems.values().next().value);
   }
 }
 
@@ -122,7 +122,7 @@ function requirementsOf(model: LanguageModel): Requirements {
   let known = requirementsByModel.get(model);
   if (!known) {
     const rewrites = new Set(String(model.provider).startsWith("mistral") ? [closeToolTurns] : []);
-    known = { rewrites, expiredItems: new Set(), ignoresNamedTool: false };
+    known = { rewrites, expiredItems: createLruCache(maxExpiredItems), ignoresNamedTool: false };
     requirementsByModel.set(model, known);
   }
   return known;

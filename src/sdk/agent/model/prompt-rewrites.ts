@@ -1,5 +1,6 @@
 /** Other forms of a prompt, which keep every tool call and result. A message that needs no change keeps its identity. */
 import type { LanguageModelV4Message as Message, LanguageModelV4Prompt as Prompt } from "@ai-sdk/provider";
+import type { LruCache } from "../../../util/create-lru-cache.ts";
 import { hash } from "../../../util/string-hash.ts";
 
 type AssistantPart = Extract<Message, { role: "assistant" }>["content"][number];
@@ -64,9 +65,9 @@ export function inlineStoredItems(prompt: Prompt): Prompt {
 }
 
 /** Inlines the items up to the last one that is known to have expired. Later ones keep their reasoning. */
-export function inlineExpiredItems(prompt: Prompt, expired: ReadonlySet<unknown>): Prompt {
+export function inlineExpiredItems(prompt: Prompt, expired: LruCache<true>): Prompt {
   if (expired.size === 0) return prompt;
-  const end = prompt.findLastIndex((message) => listItemIds(message).some((id) => expired.has(id))) + 1;
+  const end = prompt.findLastIndex((message) => listItemIds(message).some((id) => expired.has(String(id)))) + 1;
   return [...inlineStoredItems(prompt.slice(0, end)), ...prompt.slice(end)];
 }
 

@@ -1,5 +1,6 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { type Ports, systemPorts } from "../../../ports.ts";
+import { createLruCache } from "../../../util/create-lru-cache.ts";
 import { overrideMethods } from "../../../util/override-methods.ts";
 import { threadsNeededFor } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -32,16 +33,11 @@ const refreshers = new WeakMap<Saver, Refresher>();
 export function refreshed<S extends Saver>(saver: S, { everyMs, ports = systemPorts }: RefreshedOptions = {}): S {
   const intervalMs = checkDurationMs("everyMs", everyMs ?? defaultIntervalMs);
   const refresher: Refresher = { inner: saver, usesDefaultInterval: everyMs === undefined, intervalMs };
-  const refreshedAtMs = new Map<string, number>();
+  const refreshedAtMs = createLruCache<number>(maxRememberedThreads);
   const refresh = (threadId: string) => {
     const nowMs = ports.clock.monotonicMs();
     if (nowMs - (refreshedAtMs.get(threadId) ?? Number.NEGATIVE_INFINITY) < refresher.intervalMs) return;
-    refreshedAtMs.delete(threadId);
     refreshedAtMs.set(threadId, nowMs);
-    for (const oldest of refreshedAtMs.keys()) {
-      if (refreshedAtMs.size <= maxRememberedThreads) break;
-      refreshedAtMs.delete(oldest);
-    }
     saver.touch(threadId, ports.clock.wallMs()).catch((thrown: unknown) => {
       const error = AgentmaticError.from(thrown).message;
       ports.logger.log("warn", "Failed to refresh a thread's TTL; it may expire early", { error });

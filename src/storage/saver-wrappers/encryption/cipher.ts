@@ -10,6 +10,7 @@
  */
 
 import { AgentmaticError } from "../../../errors.ts";
+import { createLruCache, type LruCache } from "../../../util/create-lru-cache.ts";
 import { concatBytes, toHex } from "../transform/byte-utils.ts";
 import type { ValueLocation } from "../transform/value-location.ts";
 import { AesKey, tagBytes } from "./aes-key.ts";
@@ -36,7 +37,7 @@ interface WriteKey {
 export class Cipher {
   readonly #ring: KeyRing;
   readonly #maxEncryptions: number;
-  readonly #keyCache: Map<string, Promise<AesKey>> = new Map();
+  readonly #keyCache: LruCache<Promise<AesKey>> = createLruCache(maxCachedKeys);
   #writeKey: WriteKey | undefined;
 
   constructor(ring: KeyRing, limit: number = maxEncryptionsPerKey) {
@@ -85,16 +86,10 @@ export class Cipher {
   #deriveKey(keyId: string, salt: Uint8Array): Promise<AesKey> {
     const name = `${keyId} ${toHex(salt)}`;
     const cached = this.#keyCache.get(name);
-    const key = cached ?? AesKey.from((isExtractable) => this.#ring.derive(keyId, "encrypt", salt, isExtractable));
-    // Reinsert the key, so that the map stays in least-recently-used order.
-    this.#keyCache.delete(name);
+    if (cached) return cached;
+    const key = AesKey.from((isExtractable) => this.#ring.derive(keyId, "encrypt", salt, isExtractable));
     this.#keyCache.set(name, key);
-    if (cached) return key;
     key.catch(() => this.#keyCache.delete(name));
-    for (const oldest of this.#keyCache.keys()) {
-      if (this.#keyCache.size <= maxCachedKeys) break;
-      this.#keyCache.delete(oldest);
-    }
     return key;
   }
 }

@@ -7,6 +7,7 @@ import { storeOf } from "../../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, maxDocumentsPerQuery } from "../../../../run/store/document-store-interface.ts";
 import { entriesOf, queueGroup, readHolders } from "../../../../storage/waits/lines/line-documents.ts";
+import { createLruCache, type LruCache } from "../../../../util/create-lru-cache.ts";
 
 interface Count {
   /** The entries, less the free permits. */
@@ -28,7 +29,7 @@ const maxCounts = 1_000;
 export class WaitingCounts {
   readonly #store: DocumentStore;
   readonly #clock: Clock;
-  readonly #counts: Map<string, Count> = new Map();
+  readonly #counts: LruCache<Count> = createLruCache(maxCounts);
 
   constructor(store: DocumentStore, clock: Clock) {
     this.#store = store;
@@ -89,8 +90,6 @@ export class WaitingCounts {
 
   #open(name: string): Count {
     const count = this.#counts.get(name) ?? { stored: undefined, countedAtMs: 0, added: 0, pending: 0 };
-    this.#counts.delete(name);
-    if (this.#counts.size >= maxCounts) this.#counts.delete(this.#counts.keys().next().value!);
     this.#counts.set(name, count);
     return count;
   }
