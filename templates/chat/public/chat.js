@@ -1,5 +1,5 @@
 // Draws the chat, and passes the user's actions to its client.
-import { connectChat } from "agentmatic/ai-sdk/client";
+import { connectChat } from "./agentmatic-client.js";
 import { describeFailure, describeStatus, describeTool, loadFailureText } from "./describe.js";
 import { listRows } from "./list-rows.js";
 import { PlainChat } from "./plain-chat.js";

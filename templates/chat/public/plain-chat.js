@@ -54,7 +54,12 @@ export class PlainChat {
   }
 
   resumeStream() {
-    return this.#read((request) => this.#transport.reconnectToStream(request));
+    return this.#read(async (request) => {
+      const chunks = await this.#transport.reconnectToStream(request);
+      // The server answers again, but a decision that has lost to another stays lost.
+      if (chunks && this.error?.code !== "Conflict") this.clearError();
+      return chunks;
+    });
   }
 
   /** This only disconnects. `connectChat` makes it cancel the answer on the server first. */
@@ -86,7 +91,9 @@ export class PlainChat {
       const reader = (await send({ chatId: this.#id, abortSignal: response.signal }))?.getReader();
       for (let next = await reader?.read(); next && !next.done; next = await reader.read()) {
         applyChunk(answer, next.value);
-        if (answer.parts.length > 0) this.#put(answer);
+        // A new answer takes its place at once, so that it stays above a message that is sent before its first word.
+        const isNew = answer.id && !this.messages.some(({ id }) => id === answer.id);
+        if (isNew || answer.parts.length > 0) this.#put(answer);
       }
     } catch (error) {
       if (!response.signal.aborted) this.error = error;

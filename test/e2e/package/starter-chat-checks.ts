@@ -48,19 +48,11 @@ interface Site {
   readonly name: string;
 }
 
-export async function expectTruthfulChat(site: Site): Promise<void> {
-  const checks = [
-    checkIdentities,
-    checkStop,
-    checkUnsent,
-    checkOtherUser,
-    checkLostResponses,
-    checkLongAnswer,
-    checkFailures,
-    checkRetry,
-    checkInput,
-    checkRefusals,
-  ];
+/** The outcome of these depends on the agent, the store and the process that executes. */
+export const backendChecks = [checkIdentities, checkStop, checkLostResponses, checkLongAnswer, checkFailures];
+export const allChecks = [...backendChecks, checkUnsent, checkOtherUser, checkRetry, checkInput, checkRefusals];
+
+export async function expectTruthfulChat(site: Site, checks = allChecks): Promise<void> {
   for (const check of checks) {
     const context = await site.browser.newContext({ viewport: phone });
     const tab = await Tab.open(site, context);
@@ -162,6 +154,8 @@ async function checkStop(tab: Tab, site: Site): Promise<void> {
   await tab.say("Refund order 3");
   await tab.press("Approve");
   await site.executor.line(/Refunding order 3 /);
+  await tab.page.reload();
+  await tab.expectTexts("main[aria-busy=true] .badge", ["Not run", "Running"]);
   await tab.press("Stop");
   await tab.expectTexts(".badge", ["Not run", "May have taken effect"]);
   await tab.expectTexts(".note", ["This answer was not finished.", "This answer was not finished."]);

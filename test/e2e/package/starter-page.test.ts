@@ -12,7 +12,13 @@ import { createDatabase } from "../../support/postgres.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { sampled } from "../../support/seed.ts";
 import { ConsolePage } from "../console/console-page.ts";
-import { addScriptedCases, expectResendToKeepAnswer, expectTruthfulChat } from "./starter-chat-checks.ts";
+import {
+  addScriptedCases,
+  allChecks,
+  backendChecks,
+  expectResendToKeepAnswer,
+  expectTruthfulChat,
+} from "./starter-chat-checks.ts";
 import { configure, expectToFitWindow, init, startApplication, startWorker } from "./starter-project.ts";
 
 const timeoutMs = 240_000;
@@ -74,17 +80,18 @@ it.each(projects)(
 );
 
 it.each([
-  { template: "chat", store: "SQLite" },
-  { template: "ai-sdk", store: "Postgres with a worker" },
+  { template: "chat", store: "SQLite", checks: allChecks },
+  // This template has the same page.
+  { template: "ai-sdk", store: "Postgres with a worker", checks: backendChecks },
 ])(
   "the $template page on $store keeps browsers and tabs apart, and claims nothing that has not happened",
-  async ({ template, store }) => {
+  async ({ template, store, checks }) => {
     const cwd = await init(runtimes()[0]!, "--template", template);
     addScriptedCases(cwd);
     if (store !== "SQLite") configure(cwd, `DATABASE_URL=${await createDatabase()}`);
     const worker = store === "SQLite" ? undefined : await startWorker(cwd);
     const { url, backend } = await startApplication(cwd, "node");
-    await expectTruthfulChat({ browser, url, executor: worker ?? backend, name: `starter-${template}` });
+    await expectTruthfulChat({ browser, url, executor: worker ?? backend, name: `starter-${template}` }, checks);
   },
   timeoutMs,
 );
@@ -112,13 +119,18 @@ it.each(runtimes())(
 );
 
 it(
-  "the page fits a phone, and finishes a refund across a kill and a second message without a reload",
+  "the page fits a phone, needs no inline script, and finishes a refund across a kill and a second message without a reload",
   async () => {
     const [cwd, port] = [await init(runtimes()[0]!), await freePort()];
     configure(cwd, "REFUND_DELAY_MS=600000");
+    const routes = join(cwd, "src/routes.ts");
+    const policy = `secureHeaders({ contentSecurityPolicy: { scriptSrc: ["'self'"] } })`;
+    const guarded = readFileSync(routes, "utf8").replace("new Hono()", `new Hono().use(${policy})`);
+    writeFileSync(routes, `import { secureHeaders } from "hono/secure-headers";\n${guarded}`);
     const { url, backend } = await startApplication(cwd, "node", port);
     const page = await browser.newPage({ viewport: { width: 320, height: 568 } });
     const chat = new ConsolePage(page, url);
+    expect((await fetch(url)).headers.get("content-security-policy")).toBe("script-src 'self'");
     await page.goto(url);
     await chat.press("Refund order 7");
     await chat.see("Approve", "main");
