@@ -27,7 +27,10 @@ export interface ConnectChatOptions {
   readonly maxPollMs?: number;
   /** Disconnects the page when it aborts. An answer in progress continues on the server. */
   readonly signal?: AbortSignal;
-  /** Keeps unsent messages and decisions across a reload, for each user and chat. `null` keeps none. Default: `localStorage`. */
+  /**
+   * Keeps unsent messages and decisions across a reload, for each user and chat. `null` keeps none. Default: `localStorage` if
+   * you pass `onSyncState`, because any other page would show a restored message as if it had been sent.
+   */
   readonly storage?: WebStorage | null;
   /** Called whenever the connection, the unsent messages or the failure of the latest answer change. */
   readonly onSyncState?: (state: ChatSyncState) => void;
@@ -66,8 +69,8 @@ export async function connectChat<Class extends new (init: never) => Connectable
     pollMs = defaultPollMs,
     maxPollMs = pollMs,
     signal = new AbortController().signal,
-    storage = findLocalStorage(),
     onSyncState,
+    storage = onSyncState ? findLocalStorage() : null,
     ...init
   }: ConnectChatOptions = options;
   if (!Number.isFinite(pollMs) || pollMs <= 0) throw invalid("pollMs", "must be a number of milliseconds above 0");

@@ -7,10 +7,7 @@ interface Locks {
   request(name: string, callback: () => Promise<void>): Promise<void>;
 }
 
-/**
- * The tabs of a browser take turns, so a second tab finds the message in the history and does not post it. Browsers have no
- * locks on plain HTTP, but the handler also applies each message and decision only once.
- */
+/** The tabs of a browser take turns, so a second tab finds the message in the history and does not post it. */
 export async function resend(connection: Connection, messageId: string): Promise<void> {
   const { chat, transport, tracker } = connection;
   let answering: Promise<void> | undefined;
@@ -26,9 +23,20 @@ export async function resend(connection: Connection, messageId: string): Promise
     answering = chat.sendMessage(isQuestion ? (message as never) : undefined, options);
     await transport.waitForPost();
   };
-  const locks = (globalThis as { readonly navigator?: { readonly locks?: Locks } }).navigator?.locks;
-  await (locks?.request(`agentmatic-resend:${messageId}`, post) ?? post());
+  await withLockIfAvailable(`agentmatic-resend:${messageId}`, post);
   await answering;
+}
+
+/**
+ * Browsers have no locks on plain HTTP, and deny them if site data is blocked. A resend is safe without one, because the
+ * handler also applies each message and decision only once.
+ */
+async function withLockIfAvailable(name: string, work: () => Promise<void>): Promise<void> {
+  const locks = (globalThis as { readonly navigator?: { readonly locks?: Locks } }).navigator?.locks;
+  let working: Promise<void> | undefined;
+  const start = () => (working ??= work());
+  await locks?.request(name, start).catch(() => undefined);
+  await start();
 }
 
 /** Removes a user's message, or opens the requests of an assistant message again. */

@@ -284,7 +284,7 @@ describe("the stored outbox", () => {
       await page.catchUp();
       return { ...page, id: [...page.sync.outbox.keys()].at(-1)! };
     }
-    return { items, storage, session, open, openWithUnsent };
+    return { items, storage, session, send, open, openWithUnsent };
   }
   const textsOf = ({ messages }: Chat) =>
     messages.flatMap(({ parts }) => parts.flatMap((part) => ("text" in part ? part.text : [])));
@@ -346,6 +346,41 @@ describe("the stored outbox", () => {
     });
     expect(textsOf((await browser.openWithUnsent("large")).chat)).toEqual(["kept", "large"]);
     expect([...browser.items.keys()]).toEqual([`${prefix}kept`, "theme"]);
+  });
+
+  function stubBrowser(localStorage: () => object, navigator: object = {}): void {
+    onTestFinished(() => void vi.unstubAllGlobals());
+    vi.stubGlobal("document", {}).stubGlobal("navigator", navigator).stubGlobal("localStorage", undefined);
+    Object.defineProperty(globalThis, "localStorage", { get: localStorage, configurable: true });
+  }
+
+  test("is in localStorage only for a page that can mark a message as unsent", async () => {
+    const { items, storage, session, send } = createBrowser();
+    stubBrowser(() => storage);
+    session.refuses = "POST";
+    const closed = new AbortController();
+    onTestFinished(() => closed.abort());
+    const fetch = (url: string | URL | Request, init?: RequestInit) => send(new Request(url, init));
+    const plain = await connectChat(Chat, { id: "c1", api, fetch, signal: closed.signal });
+    await plain.sendMessage({ text: "dropped" });
+    expect(items.size).toBe(0);
+    await (await openPage(send)).chat.sendMessage({ text: "kept" });
+    expect((await openPage(send)).transcript()).toEqual(["kept"]);
+  });
+
+  test("is resent from memory if the browser blocks site data", async () => {
+    const { session, send } = createBrowser();
+    const denial = new DOMException("Access is denied", "SecurityError");
+    const deny = () => {
+      throw denial;
+    };
+    stubBrowser(deny, { locks: { request: () => Promise.reject(denial) } });
+    const page = await openPage(send);
+    session.refuses = "POST";
+    await page.chat.sendMessage({ text: "hi" });
+    session.refuses = "";
+    await page.chat.resend(page.chat.messages[0]!.id);
+    expect(page.transcript()).toEqual(["hi", "Hello."]);
   });
 
   test("asks again for a discarded decision", async () => {
