@@ -12,8 +12,8 @@ export const keyed = workflow({ name: "keyed", key: (key: string) => key }, (_: 
 );
 
 const concurrency = { name: "shared", limit: 2 };
-export const sharedA = workflow({ name: "sharedA", concurrency }, (_: null, ctx) => ctx.task("item", () => 1));
-export const sharedB = workflow({ name: "sharedB", concurrency }, (_: null, ctx) => ctx.task("item", () => 1));
+export const sharedA = workflow({ name: "sharedA", concurrency }, (_: number, ctx) => ctx.task("item", () => 1));
+export const sharedB = workflow({ name: "sharedB", concurrency }, (_: number, ctx) => ctx.task("item", () => 1));
 
 /** The first run of a key blocks it. */
 export const blocked = workflow({ name: "blocked", key: (key: string) => key }, (_: string, ctx) =>

@@ -22,7 +22,7 @@ const features = {
     return () => submitAll(size, () => jobs.keyed.submit(key));
   },
   "a run of a shared limit": async (jobs, size) => () =>
-    submitAll(size, (index) => (index % 2 ? jobs.sharedA : jobs.sharedB).submit(null)),
+    submitAll(size, (index) => (index % 2 ? jobs.sharedA : jobs.sharedB).submit(index)),
   "joining a busy key": async (jobs, size) => {
     const key = crypto.randomUUID();
     await jobs.blocked.submit(key);

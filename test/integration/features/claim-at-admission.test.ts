@@ -4,6 +4,7 @@ import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { AgentmaticError, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { wakeRunId } from "../../../src/run/chain-links.ts";
 import { createDeployment } from "./job-apps.ts";
 
 async function deploy(options: object = {}, region?: string) {
@@ -12,7 +13,7 @@ async function deploy(options: object = {}, region?: string) {
   const admitNow = store.admit.bind(store);
   const [admit, claim] = [vi.spyOn(store, "admit"), vi.spyOn(store, "claim")];
   const started: number[] = [];
-  const waiter = workflow("waiter", async (_: null, ctx) => ctx.task("after", (n) => n, await ctx.waitForSignal("go")));
+  const waiter = workflow("waiter", async (_: number, ctx) => await ctx.waitForSignal("go"));
   const job = workflow("job", (n: number, ctx) =>
     ctx.task("work", async () => {
       started.push(n);
@@ -26,16 +27,28 @@ async function deploy(options: object = {}, region?: string) {
   const app = await replica({ store, ...options });
   const invoke = (n: number, threadId = `t${n}`) => app.graphs.job.invoke(n, { threadId, runId: `r${n}`, user: "u" });
   const stateOf = async (n: number) => (await store.getRun(`r${n}`))!.state;
-  return { app, replica, ports, admit, admitNow, claim, started, invoke, stateOf };
+  return { app, store, replica, ports, admit, admitNow, claim, started, invoke, stateOf };
 }
 
 it("a submitted run and its wake run need no claim of their own", async () => {
   const { app, ports, claim } = await deploy();
-  const run = await app.graphs.waiter.submit(null);
+  const run = await app.graphs.waiter.submit(0);
   await ports.advance(1_000);
   await ports.settle(run.signal("go", 1));
   expect(await ports.settle(run.result())).toBe(1);
   expect(claim).not.toHaveBeenCalled();
+});
+
+it("a wake run keeps its first attempt if a waiting caller finds it before the response to its admission", async () => {
+  const { app, store, ports, admit, admitNow } = await deploy();
+  const run = await app.graphs.waiter.submit(0, { runId: "r1" });
+  await ports.advance(1_000);
+  admit.mockImplementationOnce((admission) => admitNow(admission).finally(() => sleep(ports.timers, 50)));
+  const signalling = run.signal("go", 1);
+  await ports.advance(10);
+  expect(await ports.settle(Promise.all([run.result(), signalling]))).toContain(1);
+  const wakeRun = await store.getRun(wakeRunId("r1"));
+  expect(wakeRun!.state).toMatchObject({ status: "succeeded", attempt: 1 });
 });
 
 describe("a run that is invoked in an app", () => {

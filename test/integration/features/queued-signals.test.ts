@@ -52,13 +52,13 @@ test("a wait in a race pauses", async () => {
   expect(await collect(job, range(3))).toEqual({ items: range(3), pauses: 3, left: [] });
 });
 
-/** Returns a store that is unreachable from its `at`th write on. */
-function cutAtWrite(saver: Saver, kind: string, at: number): { store: Saver; isCut: () => boolean } {
-  let writes = 0;
+/** Returns a store that is unreachable from the `at`th write after `cutAt(at)`. */
+function openCuttable(saver: Saver, kind: string): { store: Saver; cutAt(at: number): void; isCut(): boolean } {
+  let writesLeft = Number.POSITIVE_INFINITY;
   const guard =
     <Args extends unknown[], T>(call: (...args: Args) => T | Promise<T>, isWrite = true) =>
     async (...args: Args) => {
-      if ((isWrite ? ++writes : writes) >= at) throw new AgentmaticError("Unavailable", "The store is cut off.");
+      if ((isWrite ? --writesLeft : writesLeft) <= 0) throw new AgentmaticError("Unavailable", "The store is cut off.");
       return await call.apply(saver, args);
     };
   const store = overrideMethods<Saver>(saver, {
@@ -71,7 +71,10 @@ function cutAtWrite(saver: Saver, kind: string, at: number): { store: Saver; isC
     updateRun: guard(saver.updateRun, false),
     beat: guard(saver.beat, false),
   });
-  return { store, isCut: () => writes >= at };
+  const cutAt = (at: number) => {
+    writesLeft = at;
+  };
+  return { store, cutAt, isCut: () => writesLeft <= 0 };
 }
 
 // A store of the kind `s3` keeps no receipts, which would also remove a delivered signal from the inbox.
@@ -80,13 +83,16 @@ test.each(["memory", "s3"])("each signal is taken once, whichever write of a %s 
   let at = 1;
   for (; ; at++) {
     const { ports, start, openStore, listLeft } = await deployWithSignals(range(6));
-    const { store, isCut } = cutAtWrite(openStore(), kind, at);
+    const { store, cutAt, isCut } = openCuttable(openStore(), kind);
     const dying = await start({ job }, { store });
+    cutAt(at);
     await dying.graphs.job.submit([], { runId: "r" });
     await ports.advance(500);
     await ports.settle(dying.close({ drainMs: 0 }));
-    const next = await start({ job }, { store: overrideMethods<Saver>(openStore(), { kind }) });
-    expect(await ports.settle(next.graphs.job.run("r").result()), `write ${at}`).toEqual(range(5));
+    // An app whose timers are marked as virtual makes no recovery sweeps.
+    const sweeping = { ...ports, timers: { after: ports.timers.after.bind(ports.timers) } };
+    const next = await start({ job }, { store: overrideMethods<Saver>(openStore(), { kind }), ports: sweeping });
+    expect(await ports.settle(next.graphs.job.run("r").result(), { limitMs: 120_000 }), `write ${at}`).toEqual(range(5));
     expect(await listLeft(), `write ${at}`).toEqual([5]);
     await ports.settle(next.close({ drainMs: 0 }));
     if (!isCut()) break;

@@ -71,8 +71,6 @@ export class Line {
   #isWorking = false;
   /** The head as this process last read or wrote it. */
   #known: { readonly stored: StoredDocument | undefined; readonly head: LineHead } | undefined;
-  /** Whether the last decision found that no run waits. */
-  #wasEmpty = false;
 
   constructor(id: string, host: LineHost) {
     this.id = id;
@@ -147,9 +145,7 @@ export class Line {
     const granted: LineEntry[] = [];
     const mayGrant =
       freed > 0 || holders.size < Math.max(1, highestLimit) || requests.some(({ looksAtEntries }) => looksAtEntries);
-    // A release lists the entries after its write anyway, so it need not look first if it expects none.
-    const expectsNone = this.#wasEmpty && freed > 0 && requests.every(({ released }) => released);
-    while (mayGrant && !expectsNone && granted.length < batchSize) {
+    while (mayGrant && granted.length < batchSize) {
       const entry = await picker.pick(hasRoom);
       if (!entry) break;
       take(entry);
@@ -164,7 +160,6 @@ export class Line {
       reservedUntilMs = untilMs;
     }
 
-    this.#wasEmpty = picker.isEmpty;
     if (mustWrite && holders.size > 0) {
       const next = { limit, holders: [...holders], isKey, reservedUntilMs, rotation: picker.rotation };
       const write = encodeHead(this.id, next, stored?.version ?? null, ports.ids);
