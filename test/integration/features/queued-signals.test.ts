@@ -1,5 +1,5 @@
 /** A woken workflow takes the signals that are already in its inbox without further pauses. */
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { z } from "zod";
 import { AgentmaticError, type NodeRunContext, type Saver, workflow } from "../../../src/mod.ts";
 import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
@@ -52,6 +52,22 @@ test("a wait in a race pauses", async () => {
   expect(await collect(job, range(3))).toEqual({ items: range(3), pauses: 3, left: [] });
 });
 
+test("a signal that no wait awaits yet stores only its recovery timer, and reaches a later wait", async () => {
+  const { ports, start, openStore } = createDeployment();
+  const store = openStore();
+  const job = workflow("job", async (_: number, ctx) => [
+    await ctx.waitForSignal("go"),
+    await ctx.waitForSignal("item"),
+  ]);
+  const run = await (await start({ job }, { store })).graphs.job.submit(0);
+  await ports.advance(500);
+  const putDocument = vi.spyOn(store, "putDocument");
+  await ports.settle(run.signal("item", 2));
+  expect(putDocument.mock.calls.filter(([{ key }]) => key.startsWith("timer/"))).toHaveLength(1);
+  await ports.settle(run.signal("go", 1));
+  expect(await ports.settle(run.result())).toEqual([1, 2]);
+});
+
 /** Returns a store that is unreachable from the `at`th write after `cutAt(at)`. */
 function openCuttable(saver: Saver, kind: string): { store: Saver; cutAt(at: number): void; isCut(): boolean } {
   let writesLeft = Number.POSITIVE_INFINITY;
@@ -92,7 +108,9 @@ test.each(["memory", "s3"])("each signal is taken once, whichever write of a %s 
     // An app whose timers are marked as virtual makes no recovery sweeps.
     const sweeping = { ...ports, timers: { after: ports.timers.after.bind(ports.timers) } };
     const next = await start({ job }, { store: overrideMethods<Saver>(openStore(), { kind }), ports: sweeping });
-    expect(await ports.settle(next.graphs.job.run("r").result(), { limitMs: 120_000 }), `write ${at}`).toEqual(range(5));
+    expect(await ports.settle(next.graphs.job.run("r").result(), { limitMs: 120_000 }), `write ${at}`).toEqual(
+      range(5),
+    );
     expect(await listLeft(), `write ${at}`).toEqual([5]);
     await ports.settle(next.close({ drainMs: 0 }));
     if (!isCut()) break;
