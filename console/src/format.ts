@@ -17,6 +17,11 @@ export function withLocalTimes(message: string): string {
   return message.replace(/(?<=\s)\d{4}-\d\d-\d\dT[\d:.]+Z/g, (time) => formatTime(Date.parse(time)));
 }
 
+/** Returns the message of what the application's code threw, or else that of the run's error. */
+export function summarizeError({ message, causes }: { message: string; causes: { message: string }[] }): string {
+  return causes[0]?.message || withLocalTimes(message);
+}
+
 /** Returns "" if the server knows no name. */
 export function formatAnswerer({ subject, user, caller }: { subject: string; user: string; caller: string }): string {
   return [...new Set([user, subject || caller])].filter(Boolean).join(" via ");

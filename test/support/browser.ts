@@ -7,6 +7,7 @@ import { requirePackages, requireTool } from "./tools.ts";
 
 // Playwright is not a dependency of this package, so the types that tests use are declared here.
 export interface Page {
+  readonly mouse: { move(x: number, y: number): Promise<void> };
   goto(url: string): Promise<{ status(): number } | null>;
   waitForURL(pattern: string): Promise<void>;
   reload(): Promise<unknown>;

@@ -1,8 +1,9 @@
 /** Previews a retry, restart or cancellation of many runs, and carries out what the preview has shown. */
 import { type RepairSummary, summarizeRepairs } from "../../../src/run/api/summarize-repairs.ts";
+import { withLocalTimes } from "../format.ts";
 import { callForEach, failsEveryCall, type Progress } from "./bulk-actions.ts";
 import { client, messageOf } from "./client.ts";
-import { isHalted, isUnfinished, type Run, RunStatus, statusName } from "./messages.ts";
+import { isHalted, isUnfinished, type Run, RunStatus, statusName, toMs } from "./messages.ts";
 
 export type RepairAction = "retry" | "restart" | "cancel";
 
@@ -33,14 +34,21 @@ export async function planRepair(
   const previews = new Map<string, Preview>();
   const read = async ({ runId }: Run) => previews.set(runId, await readPreview(runId, options, progress.signal));
   await callForEach(read, runs, progress);
-  const entries = runs.map(({ runId, parentRunId }) => {
+  const entries = sortForRepair(runs, options.action).map(({ runId, parentRunId }) => {
     const preview = previews.get(runId)!;
     const parent = previews.get(parentRunId);
     // A retry of the child as well would repeat a failure that the parent has handled.
     return { runId, ...preview, ...(parent && !parent.skipped && !preview.skipped && { skipped: leftToParent }) };
   });
   const targets = entries.filter(({ skipped }) => !skipped);
-  return { ...summarizeRepairs(entries), options, targets, discardsWork: targets.some((each) => each.discardsWork) };
+  const summary = summarizeRepairs(entries);
+  // A group has the message of its first run, which may name a status or a task that the others do not have.
+  const skipped = summary.skipped.map((group) =>
+    entries.some((each) => each.skipped?.reason === group.reason && each.skipped.message !== group.message)
+      ? { ...group, message: `For example: ${group.message}` }
+      : group,
+  );
+  return { ...summary, skipped, options, targets, discardsWork: targets.some((each) => each.discardsWork) };
 }
 
 export function applyRepair({ options, targets }: RepairPlan, progress: Progress): Promise<void> {
@@ -60,6 +68,15 @@ export function canCancel(run: Run): boolean {
   return isUnfinished(run) || run.status === RunStatus.INTERRUPTED || isHalted(run.error);
 }
 
+/**
+ * Retries start with the oldest run, so that the runs of one key keep their order. Cancellations start with the newest, because a
+ * cancelled holder would let the next run in its line start.
+ */
+function sortForRepair(runs: readonly Run[], action: RepairAction): Run[] {
+  const direction = action === "cancel" ? -1 : 1;
+  return [...runs].sort((a, b) => direction * (toMs(a.createdAt) - toMs(b.createdAt)));
+}
+
 interface Preview {
   readonly skipped?: { readonly reason: string; readonly message: string };
   readonly effects: readonly string[];
@@ -70,7 +87,7 @@ interface Preview {
 async function readPreview(runId: string, options: RepairOptions, signal: AbortSignal): Promise<Preview> {
   try {
     const { skipReason, skipMessage, ...preview } = await client.previewRepair({ runId, ...options }, { signal });
-    return { ...preview, ...(skipReason && { skipped: { reason: skipReason, message: skipMessage } }) };
+    return { ...preview, ...(skipReason && { skipped: { reason: skipReason, message: withLocalTimes(skipMessage) } }) };
   } catch (error) {
     if (signal.aborted || failsEveryCall(error)) throw error;
     const skipped = { reason: "unreadable", message: `The preview failed: ${messageOf(error)}` };

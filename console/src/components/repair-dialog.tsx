@@ -19,7 +19,7 @@ export const repairWords = {
   restart: {
     verb: "Restart",
     past: "Restarted",
-    text: "A restart begins again with the original input, so finished steps run a second time.",
+    text: "A restart begins again with the original input and new idempotency keys, so finished steps run a second time.",
   },
   cancel: {
     verb: "Cancel",

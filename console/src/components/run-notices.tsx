@@ -1,7 +1,7 @@
 import type { PropsWithChildren, ReactNode } from "react";
 import { formatMoment, labelLine, labelRun } from "../../../src/run/api/run-labels.ts";
 import { isHalted, type Run, type RunError, type RunLine, type RunWait } from "../api/messages.ts";
-import { formatCount, formatDuration, formatTime, withLocalTimes } from "../format.ts";
+import { formatCount, formatDuration, formatTime, summarizeError, withLocalTimes } from "../format.ts";
 import { JsonView } from "./json-view.tsx";
 import { IdLink, Tags } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
@@ -98,12 +98,13 @@ export function RunDetails({ run: { error, waiting, history, metadata } }: { run
   if (error)
     return (
       <span className="error-text" title={error.message}>
-        {error.causes[0]?.message || error.message}
+        {summarizeError(error)}
       </span>
     );
   if (waiting) {
     const { line, message } = waiting;
-    const text = line ? `${labelWaiting(waiting)}. ${labelLine(line)}` : withLocalTimes(message);
+    const prefix = line?.place === undefined || isDebounced(waiting) ? `${labelWaiting(waiting)}. ` : "";
+    const text = line ? prefix + labelLine(line) : withLocalTimes(message);
     return <span title={text}>{text}</span>;
   }
   return (

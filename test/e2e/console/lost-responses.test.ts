@@ -4,6 +4,7 @@ import { z } from "zod";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { dataApiOf } from "../../../adapters/cluster/mod.ts";
 import { Agent, Annotation, START, StateGraph, tool, workflow } from "../../../src/mod.ts";
+import type { Json } from "../../../src/run/request/json-types.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 import type { ConsolePage } from "./console-page.ts";
@@ -61,7 +62,7 @@ afterEach(async () => {
   await ui.page.reload();
 });
 
-async function pause(graph: string, runId: string, input: unknown): Promise<void> {
+async function pause(graph: string, runId: string, input: Json): Promise<void> {
   await app.runs.submit({ graph, runId, input, context: { user: "mia" } });
   await app.runs.wait(runId, { records: "one" });
 }
@@ -71,6 +72,13 @@ async function pressUnconfirmed(button: string, method: string): Promise<void> {
   await ui.loseResponse(method);
   await ui.press(button);
   await ui.see("Not confirmed", ".notice");
+}
+
+async function deleteTwice(button: string, method: string): Promise<void> {
+  await ui.press("Delete");
+  await pressUnconfirmed(button, method);
+  await ui.press(button);
+  await closed();
 }
 
 const closed = () => ui.page.waitForSelector("body:not(:has(dialog))");
@@ -113,19 +121,25 @@ it("starts one run for Run now, also from a dialog that was opened again, and an
   expect(await count()).toBe(2);
 });
 
-it.each(["Retry", "Restart"])("does not repeat a %s of a run that has failed again", async (verb) => {
-  await pause("charge", verb, null);
-  await ui.open(`runs?id=${verb}`);
-  await ui.press(verb);
-  await pressUnconfirmed(`${verb} 1 run`, "Repair");
-  await app.runs.wait(verb);
-  await ui.press(`${verb} 1 run`);
+it.each([
+  ["Retry", "Retry 1 run", "Repair"],
+  ["Restart", "Restart 1 run", "Repair"],
+  ["Retry from this task", "Retry from charge", "RetryFrom"],
+])("does not repeat a %s of a run that has failed again", async (button, confirm, method) => {
+  const runId = button.replaceAll(" ", "-");
+  await pause("charge", runId, null);
+  await ui.open(`runs?id=${runId}`);
+  await ui.press(button);
+  await ui.page.waitForSelector("dialog:has(.repair-plan, [name=confirm])");
+  await pressUnconfirmed(confirm, method);
+  await app.runs.wait(runId);
+  await ui.press(confirm);
   await closed();
-  await app.runs.wait(verb);
+  await app.runs.wait(runId);
   expect(effects).toEqual(["charge", "charge"]);
 });
 
-it("passes one breakpoint, applies one edit and makes one fork", async () => {
+it("passes one breakpoint, applies one edit, and makes and deletes one fork", async () => {
   await pause("notes", "notes", { lines: [] });
   await ui.open("threads?id=notes");
   await ui.press("Continue");
@@ -147,6 +161,10 @@ it("passes one breakpoint, applies one edit and makes one fork", async () => {
   await ui.press("Create fork");
   await closed();
   expect(await app.runs.threads()).toHaveLength(before.length + 1);
+
+  await ui.see("Thread ", "h1:not(:text-is('Thread notes'))");
+  await deleteTwice("Delete thread", "DeleteThread");
+  expect(await app.runs.threads()).toEqual(before);
 });
 
 it("starts one run in the playground", async () => {
@@ -157,13 +175,14 @@ it("starts one run in the playground", async () => {
   expect(effects).toEqual(["charge"]);
 });
 
-it("does not take its own schedule or memory item for a conflict", async () => {
+it("creates and deletes a schedule and a memory item, without a conflict with its own first request", async () => {
   await ui.open("schedules");
   await ui.press("New schedule");
   await ui.fill({ scheduleId: "leap", cron: "0 3 29 2 *" });
   await pressUnconfirmed("Create", "PutSchedule");
   await ui.press("Create");
   await closed();
+  await deleteTwice("Delete schedule", "DeleteSchedule");
   await ui.open("memory");
   await ui.press("New item");
   await ui.fill({ labels: "policies", key: "window", value: '{ "days": 30, "approver": "mia" }' });
@@ -171,6 +190,7 @@ it("does not take its own schedule or memory item for a conflict", async () => {
   await ui.press("Create");
   await closed();
   await ui.see("days: 30");
+  await deleteTwice("Delete item", "DeleteItem");
 });
 
 it.each(["inbox?thread=", "runs?id=", "threads?id="])(

@@ -81,7 +81,7 @@ async function seedDay(): Promise<void> {
     await execute("send-mail", 2 + Math.round(35 * load));
     await execute("send-mail", Number(step % 9 === 4), { fault: "bounce" });
     await execute("index-document", Math.round(9 * load) * (step % 3));
-    await execute("sync-crm", Math.round(7 * load));
+    await execute("sync-crm", 1 + Math.round(6 * load));
     if (step % 4 === 1)
       await app.runs.cancel((await app.runs.submit({ graph: "send-mail", input: { n: 0 }, delayMs: hourMs })).runId);
     await bill(isDown ? 0 : 1 + Math.round(13 * load));
@@ -115,6 +115,7 @@ async function followCount(route: string, link: string, count: number): Promise<
 }
 
 async function auditInBothThemes(name: string): Promise<void> {
+  await ui.page.mouse.move(0, 0);
   for (const theme of ["dark", "light"]) {
     await ui.page.evaluate(`document.documentElement.dataset.theme = "${theme}"`);
     await ui.page.setViewportSize({ ...desktop, height: 660 });
@@ -124,7 +125,7 @@ async function auditInBothThemes(name: string): Promise<void> {
 
 it("opens on the workflows, with the one that fails most first, and links each number to its runs", async () => {
   await ui.see("charge-invoice", "tbody tr:first-child");
-  await ui.see("No runs in this period", row("year-end-report"));
+  await ui.see("None in this period", row("year-end-report"));
   await ui.see("oldest", row("sync-crm"));
   await auditInBothThemes("console");
   const cell = (graph: string, label: string) => `${row(graph)} [data-label=${label}] .stat`;
@@ -158,7 +159,7 @@ it("shows a limit with its holders and its line", async () => {
   await ui.open("workflows?id=sync-crm");
   await ui.see("2 of 2", ".line-row:has-text('crm')");
   expect(await ui.count("[data-label='Held by'] a")).toBe(2);
-  await auditInBothThemes("workflow-limit");
+  await auditInBothThemes("workflow-lines");
   await followCount("workflows?id=sync-crm", "[data-label=Holding] .stat", 2);
   await followCount("workflows?id=sync-crm", "[data-label='In line'] .stat", 3 + 35 * scale);
   await ui.audit("runs-in-line");
@@ -222,10 +223,12 @@ it("retries one group of a job that marks its row failed and rethrows, and leave
   expect(calls).toEqual({ load: before.load, charged: before.charged + billed.outage });
 });
 
-it("cancels a backlog", async () => {
+it("cancels a backlog, and says why it leaves out the runs that have ended", async () => {
   const count = 3 + 35 * scale;
-  await followCount("workflows?id=sync-crm", ".totals [data-measure=backlog] .stat", count);
-  await ui.press("Cancel", `Cancel ${count} runs`);
-  await ui.see("No runs");
-  expect((await app.runs.get("queued-0")).status).toBe("cancelled");
+  await ui.open("runs?graph=sync-crm&status=queued,succeeded");
+  await ui.press("Select all matching", "Cancel");
+  await ui.see("already ended", ".repair-plan:has-text('Left out')");
+  await ui.press(`Cancel ${count} runs`);
+  await ui.see(`Cancelled ${count} runs`, ".outcomes");
+  expect((await app.runs.list({ graph: "sync-crm", statuses: ["queued"] })).runs).toEqual([]);
 });

@@ -2,10 +2,13 @@
 import { afterAll, afterEach, beforeAll, expect, it, vi } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { workflow } from "../../../src/mod.ts";
+import type { Json } from "../../../src/run/request/json-types.ts";
+import { expectWarnings } from "../../support/warnings.ts";
 import type { ConsolePage } from "./console-page.ts";
 import { serveConsole, tokens } from "./served-console.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
+expectWarnings("Attempt failed; retrying");
 
 const key = ({ account }: { account: string }) => account;
 const index = workflow({ name: "index", key, debounceMs: 3_600_000 }, () => "done");
@@ -32,7 +35,7 @@ beforeAll(async () => {
 afterAll(() => stack.disposeAsync());
 afterEach(() => expect(ui.errors.splice(0)).toEqual([]));
 
-async function pause(graph: string, runId: string, input: unknown = null): Promise<void> {
+async function pause(graph: string, runId: string, input: Json = null): Promise<void> {
   await app.runs.submit({ graph, runId, input, context: { user: "mia" } });
   await app.runs.wait(runId, { records: "one" });
 }
@@ -67,7 +70,9 @@ it.each([
     await ui.see(`${graph}-1 Waiting for a signal`, fact("Held by"));
     await ui.see("acme", fact("Input"));
   }
-  await ui.audit(`waiting-${graph}`);
+  if (graph === "push") await ui.audit("waiting-for-limit");
+  await ui.open(`runs?graph=${graph}`);
+  await ui.see(`Place 2 for the ${label.toLowerCase()}`, `tr:has-text('${graph}-3')`);
 });
 
 it("keeps the last error of a run that was cancelled in a paused retry", async () => {

@@ -11,7 +11,7 @@ import {
   type TimelineWait,
   toMs,
 } from "../../api/messages.ts";
-import { formatAnswerer, formatCount, formatPreview, formatTokens } from "../../format.ts";
+import { formatAnswerer, formatCount, formatPreview, formatTokens, summarizeError } from "../../format.ts";
 import { findSubgraphCalls } from "./subgraph-calls.ts";
 import { type Interval, timeRangeOf } from "./time-scale.ts";
 import type { TimedChild } from "./use-child-usage.ts";
@@ -141,7 +141,7 @@ function childRow({ run, parts }: TimedChild, nowMs: number): Row {
     kind: "child",
     label: run.graph?.name ?? "",
     note: "child run",
-    outcome: run.error?.causes[0]?.message || run.error?.message || labelRun({ status, waiting: run.waiting }, nowMs),
+    outcome: (run.error && summarizeError(run.error)) || labelRun({ status, waiting: run.waiting }, nowMs),
     tone: status === "dead" ? "bad" : status === "succeeded" ? "accent" : (taskTones[status] ?? "neutral"),
     startMs: parts[0]!.startMs,
     endMs: run.status === RunStatus.INTERRUPTED ? nowMs : parts.at(-1)!.endMs,

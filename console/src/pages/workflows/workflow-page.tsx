@@ -3,10 +3,11 @@ import { formatMoment } from "../../../../src/run/api/run-labels.ts";
 import type { FailureGroup, GetStatsResponse, LineStats, WorkflowStats } from "../../api/messages.ts";
 import { IdLink } from "../../components/labels.tsx";
 import { Card, Page, Table } from "../../components/page.tsx";
-import { Empty, QueryView } from "../../components/query-view.tsx";
+import { QueryView } from "../../components/query-view.tsx";
 import { RunActions } from "../../components/run-actions.tsx";
 import { toRunSearch } from "../../components/run-filters.tsx";
 import { describeLine } from "../../components/run-notices.tsx";
+import { formatDuration } from "../../format.ts";
 import { href } from "../../router.ts";
 import { EndsChart, peakOf } from "./ends-chart.tsx";
 import { CountLink, DurationLink, PeriodPicker, ScanNotice, Totals } from "./stats-figures.tsx";
@@ -43,6 +44,9 @@ export function WorkflowPage({ id: graph }: { id: string }): ReactNode {
 
 function EndsCard({ workflow, period }: { workflow: WorkflowStats; period: Period }): ReactNode {
   const { graph, ends, medianMs, p95Ms } = workflow;
+  const peak = peakOf(ends);
+  const note =
+    peak > 0 && `Up to ${peak.toLocaleString()} in ${formatDuration((period.untilMs - period.sinceMs) / intervals)}`;
   const durations = (
     <>
       <span className="muted">Median</span> <DurationLink ms={medianMs} graph={graph} period={period} />
@@ -50,12 +54,12 @@ function EndsCard({ workflow, period }: { workflow: WorkflowStats; period: Perio
     </>
   );
   return (
-    <Card title="Ends over time" actions={durations}>
+    <Card title="Ends over time" note={note} actions={durations}>
       <div className="padded">
         <EndsChart graph={graph} ends={ends} />
         <div className="axis">
           <span>{formatMoment(period.sinceMs, period.untilMs)}</span>
-          <span>peak {peakOf(ends).toLocaleString()}</span>
+          <span>{formatMoment((period.sinceMs + period.untilMs) / 2, period.untilMs)}</span>
           <span>now</span>
         </div>
       </div>
@@ -66,7 +70,7 @@ function EndsCard({ workflow, period }: { workflow: WorkflowStats; period: Perio
 function Failures({ graph, stats }: { graph: string; stats: GetStatsResponse }): ReactNode {
   return (
     <Card title="Failures" note="Grouped by error, largest group first">
-      {stats.failures.length === 0 && <Empty title="No failures">No run has failed in this period.</Empty>}
+      {stats.failures.length === 0 && <p className="padded muted">No run has failed in this period.</p>}
       {stats.failures.map((group) => (
         <FailureRow key={group.errorGroup} graph={graph} group={group} period={stats} />
       ))}

@@ -5,7 +5,7 @@ import { useGraphs } from "../../api/queries.ts";
 import { Page, Table } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
 import { href, useRoute } from "../../router.ts";
-import { EndsChart } from "./ends-chart.tsx";
+import { EndsChart, peakOf } from "./ends-chart.tsx";
 import {
   CountLink,
   DurationLink,
@@ -69,10 +69,10 @@ function WorkflowRow({ workflow, stats }: { workflow: WorkflowStats; stats: GetS
         <a href={href("workflows", { id: graph, hours })}>{graph}</a>
       </th>
       <td className="chart-cell">
-        {ends.length > 0 ? (
+        {peakOf(ends) > 0 ? (
           <EndsChart graph={graph} ends={ends} isSmall />
         ) : (
-          <span className="muted">No runs in this period</span>
+          <span className="muted">None in this period</span>
         )}
       </td>
       {Object.entries(measures).map(([name, measure]) => (
