@@ -13,7 +13,7 @@ const sources = [
   "console/src/**/*.*",
   "adapters/host/auth/oidc-vendors.ts",
   "src/server/rpc/gen/agentmatic/**/*.ts",
-  "src/run/api/{child-runs-api,describe-retry-preview,describe-unhandled-signals,run-labels,summarize-repairs}.ts",
+  "src/run/api/{child-runs-api,describe-retry-preview,describe-unhandled-signals,run-labels,run-log-api,summarize-repairs}.ts",
   "src/run/{child-ids,ids}.ts",
   "src/run/errors/halting-refusals.ts",
   "src/run/versions/graph-version.ts",

@@ -1,7 +1,8 @@
 import type { JsonValue } from "@bufbuild/protobuf";
+import { Code } from "@connectrpc/connect";
 import { useQuery } from "@tanstack/react-query";
 import type { ReactNode } from "react";
-import { client } from "../api/client.ts";
+import { client, hasCode } from "../api/client.ts";
 import { fromValue, type Schedule, toMs, toValue } from "../api/messages.ts";
 import { refreshMs, useGraphs } from "../api/queries.ts";
 import { randomId, sendOnce } from "../api/send-once.ts";
@@ -122,7 +123,7 @@ function ScheduleActions({ scheduleId, run, cron, paused, declared }: Schedule):
           tone="danger"
           title={`Delete ${scheduleId}?`}
           confirm="Delete schedule"
-          action={() => client.deleteSchedule({ scheduleId })}
+          action={() => deleteSchedule(scheduleId)}
         >
           <p>Runs that it has already started continue.</p>
         </ActionDialog>
@@ -158,6 +159,15 @@ function ScheduleFields(): ReactNode {
       <ContextFields />
     </>
   );
+}
+
+function deleteSchedule(scheduleId: string): Promise<void> {
+  return sendOnce(["delete-schedule", scheduleId], () => async (isRepeat) => {
+    await client.deleteSchedule({ scheduleId }).catch((error: unknown) => {
+      // A repeated request finds that its first copy has deleted the schedule.
+      if (!(isRepeat && hasCode(error, Code.NotFound))) throw error;
+    });
+  });
 }
 
 function createSchedule(fields: Fields): Promise<unknown> {

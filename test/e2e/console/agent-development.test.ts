@@ -18,10 +18,12 @@ import { LongTermStore } from "../../../src/storage/long-term-store/long-term-st
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { openBrowser } from "../../support/browser.ts";
 import { isLong } from "../../support/seed.ts";
+import { expectWarnings } from "../../support/warnings.ts";
 import { ConsolePage, desktop } from "./console-page.ts";
 import { refunds } from "./refund-agent.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
+expectWarnings("Run failed", "returned a warning");
 
 const model = (...script: Parameters<typeof scriptedModel>[0] & unknown[]) =>
   scriptedModel(script, { delayMs: 20, chunkChars: 50, usage: { inputTokens: 400, outputTokens: 50 } });

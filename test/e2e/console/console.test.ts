@@ -15,9 +15,11 @@ import { bundled } from "../../support/bundle.ts";
 import { start } from "../../support/process.ts";
 import { waitForWorker } from "../../support/readiness.ts";
 import { isLong } from "../../support/seed.ts";
+import { expectWarnings } from "../../support/warnings.ts";
 import { ConsolePage } from "./console-page.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
+expectWarnings("Cannot connect to worker");
 
 const tokenOf = (subject: string) => `${subject}-0123456789abcdef`;
 const access = tokenAccess([

@@ -9,9 +9,11 @@ import { bundled } from "../../support/bundle.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { type Child, start } from "../../support/process.ts";
 import { waitForWorker } from "../../support/readiness.ts";
+import { expectWarnings } from "../../support/warnings.ts";
 import { ConsolePage, desktop } from "./console-page.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
+expectWarnings("Cannot connect to worker", "Run is waiting for a worker");
 
 const region = "eu-central-1";
 const stack = new AsyncDisposableStack();

@@ -15,9 +15,11 @@ import { durableTurn, streamText, toUIMessageStream } from "../../../src/sdk/ai-
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { openBrowser } from "../../support/browser.ts";
+import { expectWarnings } from "../../support/warnings.ts";
 import { ConsolePage, desktop } from "./console-page.ts";
 
 vi.setConfig({ testTimeout: 120_000, hookTimeout: 300_000 });
+expectWarnings("Run failed", "Attempt failed", "Cannot connect to worker", "Run is waiting for a worker");
 
 const markup = "<b>ACME</b>";
 const ledger = Promise.withResolvers<string>();
