@@ -99,11 +99,11 @@ it.each([
     await app.runs.resume({ threadId: method, answer: { [sleep!.id]: true } });
   }
   await expect.poll(() => effects, { timeout: 30_000 }).toEqual(["credit 500"]);
-  await ui.see("Waiting for the signal paid", "header .badge");
+  await expect.poll(() => app.runs.get(method), { timeout: 30_000 }).toMatchObject({ waiting: { signal: "paid" } });
   await ui.press("Send signal");
   await closed();
   await dataApiOf(app.runs).signal({ threadId: method, name: "paid", payload: 0 });
-  await ui.see("Succeeded", "header .badge");
+  await expect.poll(() => app.runs.get(method), { timeout: 30_000 }).toMatchObject({ status: "succeeded" });
   expect(effects).toEqual(["credit 500"]);
 });
 

@@ -114,6 +114,11 @@ async function followCount(route: string, link: string, count: number): Promise<
   await ui.page.waitForSelector(`h2:text-is('${count} selected')`);
 }
 
+async function waitForBilling(): Promise<void> {
+  const list = () => app.runs.list({ graph: "charge-invoice", statuses: ["queued", "running"] });
+  await expect.poll(list, { timeout: 30_000 }).toMatchObject({ runs: [] });
+}
+
 async function auditInBothThemes(name: string): Promise<void> {
   await ui.page.mouse.move(0, 0);
   for (const theme of ["dark", "light"]) {
@@ -200,11 +205,7 @@ it("restarts one group from the beginning, with one effect after a lost response
   await ui.press(`Restart ${billed.tax} runs`);
   await ui.see(`Restarted ${billed.tax} runs`, ".outcomes");
   await ui.press("Dismiss");
-  await expect
-    .poll(async () => (await app.runs.list({ graph: "charge-invoice", statuses: ["queued", "running"] })).runs, {
-      timeout: 30_000,
-    })
-    .toEqual([]);
+  await waitForBilling();
   expect(calls.load - before).toBe(billed.tax);
 });
 
@@ -217,7 +218,8 @@ it("retries one group of a job that marks its row failed and rethrows, and leave
   await ui.audit("repair-group");
   await ui.press(`Retry ${billed.outage} runs`);
   await ui.see(`Retried ${billed.outage} runs`, ".outcomes");
-  await ui.press("Dismiss");
+  await waitForBilling();
+  await ui.page.reload();
   await ui.see(String(billed.none + billed.outage), ".totals [data-measure=succeeded]");
   await ui.see(markup, ".failure-group:first-of-type:last-of-type");
   expect(calls).toEqual({ load: before.load, charged: before.charged + billed.outage });

@@ -59,7 +59,6 @@ function EndsCard({ workflow, period }: { workflow: WorkflowStats; period: Perio
         <EndsChart graph={graph} ends={ends} />
         <div className="axis">
           <span>{formatMoment(period.sinceMs, period.untilMs)}</span>
-          <span>{formatMoment((period.sinceMs + period.untilMs) / 2, period.untilMs)}</span>
           <span>now</span>
         </div>
       </div>

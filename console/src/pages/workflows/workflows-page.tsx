@@ -72,7 +72,9 @@ function WorkflowRow({ workflow, stats }: { workflow: WorkflowStats; stats: GetS
         {peakOf(ends) > 0 ? (
           <EndsChart graph={graph} ends={ends} isSmall />
         ) : (
-          <span className="muted">None in this period</span>
+          <span className="muted" data-label="Ends over time">
+            None in this period
+          </span>
         )}
       </td>
       {Object.entries(measures).map(([name, measure]) => (
