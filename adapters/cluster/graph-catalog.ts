@@ -51,7 +51,7 @@ export async function retireGraph(
     for (const version of await retireVersions(store, systemPorts.ids, name, options.version)) retired.add(version);
   }
   if (retired.size > 0) return [...retired].map((version) => ({ name, version }));
-  const what = options.version === undefined ? `Graph "${name}"` : `Version ${options.version} of graph "${name}"`;
+  const what = options.version === undefined ? `"${name}"` : `Version ${options.version} of "${name}"`;
   throw new AgentmaticError(
     "NotFound",
     `${what} is not in the store. List the versions with "agentmatic graphs versions".`,

@@ -70,7 +70,7 @@ const cases: Readonly<Record<string, () => unknown>> = {
   'node "n": circuitBreaker.threshold': () => node({ circuitBreaker: { service: "s", threshold: 2 } }),
   'node "n": cachePolicy.ttlMs': () => node({ cachePolicy: { ttlMs: 2 } }),
   'node "*": retries': () => graph().setNodeDefaults(untyped({ retries: 2 })),
-  'node "e": checkpointSaver': () => entrypoint(untyped({ name: "e", checkpointSaver: 1 }), () => 1),
+  'workflow "e": checkpointSaver': () => entrypoint(untyped({ name: "e", checkpointSaver: 1 }), () => 1),
   'task "t": retries': () => task(untyped({ name: "t", retries: 2 }), () => 1),
   regoin: () => new PostgresSaver(untyped({ url: "postgres://localhost/a", regoin: "eu-west-1" })),
   "filename -> path": () => new SqliteSaver(untyped({ filename: "a.db" })),

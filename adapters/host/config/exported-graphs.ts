@@ -25,13 +25,12 @@ export function collectGraphs(graphs: Graphs, field: string): ExportedGraph[] {
   const byPlan = new Map(found.map((graph) => [graph.plan, graph]));
   if (byPlan.size === 0) {
     const names = Array.isArray(graphs) ? `a list of ${graphs.length}` : Object.keys(graphs).join(", ") || "nothing";
-    throw invalidGraphs(field, `has no compiled graph among its exports (found: ${names})`);
+    throw invalidGraphs(field, `has no workflow or compiled graph among its exports (found: ${names})`);
   }
   checkSharedLimits([...byPlan.keys()], field);
   const names = new Set<string>();
   for (const { name } of byPlan.keys()) {
-    if (names.has(name))
-      throw invalidGraphs(field, `has two graphs named "${name}": give each a unique name with compile({ name })`);
+    if (names.has(name)) throw invalidGraphs(field, `has two definitions named "${name}": give each a unique name`);
     names.add(name);
   }
   return [...byPlan.values()];

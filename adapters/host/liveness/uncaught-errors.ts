@@ -33,7 +33,8 @@ export function handleUncaughtErrors({ logger, region, fail, exit }: UncaughtErr
         runId: node.runId,
         error: node.residency ? errorName(thrown) : message,
       });
-      const text = `graph "${node.graph}", node "${node.node}": uncaught: ${message}`;
+      const place = node.node === node.graph ? `"${node.graph}"` : `"${node.node}" of "${node.graph}"`;
+      const text = `Uncaught error in ${place}: ${message}`;
       fail(node.runId, new AgentmaticError("NodeFailed", text, { cause: thrown, details: { node: node.node } }));
     } else if (isInternalError(thrown)) {
       logger.log("error", "Uncaught internal error; the worker is exiting", {

@@ -98,7 +98,7 @@ function checkVersions({ workers, graphs, packageVersion }: ObservedSetup): Chec
   for (const name of new Set([...graphs, ...served].map((graph) => graph.name))) {
     const versions = [...new Set(served.filter((graph) => graph.name === name).map(({ version }) => version))];
     const wanted = graphs.find((graph) => graph.name === name)?.version;
-    const summary = `Workers serve ${versions.join(" and ") || "no version"} of graph "${name}"`;
+    const summary = `Workers serve ${versions.join(" and ") || "no version"} of "${name}"`;
     if (wanted !== undefined && !versions.some((version) => servesVersion(version, wanted)))
       checks.push(failed("versions", `${summary}, but the application has ${wanted}. Deploy the same code to both.`));
     else if (versions.length > 1)
@@ -138,7 +138,7 @@ function checkGraphRules({ workers, zones }: ObservedSetup, store: StoreRef): Ch
   return [...rules].flatMap(([name, residency]) => {
     if (!residency) return [];
     const rule = expandRule(residency, zones);
-    const requirement = `Graph "${name}" must stay in ${formatRegions(residency.regions)}`;
+    const requirement = `"${name}" must stay in ${formatRegions(residency.regions)}`;
     if (!allowsRegion(rule, store.region))
       return [failed("regions", `${requirement}, but the store is outside those regions.`)];
     const hasWorker = workers.some(

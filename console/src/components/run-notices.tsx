@@ -1,14 +1,12 @@
 import type { PropsWithChildren, ReactNode } from "react";
 import { formatMoment, labelLine, labelRun } from "../../../src/run/api/run-labels.ts";
+import { removeLocation } from "../../../src/run/errors/error-location.ts";
 import { isHalted, type Run, type RunError, type RunLine, type RunWait } from "../api/messages.ts";
 import { formatCount, formatDuration, formatTime, summarizeError, withLocalTimes } from "../format.ts";
 import { JsonView } from "./json-view.tsx";
 import { IdLink, Tags } from "./labels.tsx";
 import { Notice } from "./notice.tsx";
 import { Facts } from "./page.tsx";
-
-/** The start of a message that says where it was thrown. */
-const locationPattern = /^graph ".*?", node ".*?"(, task ".*?")*: /;
 
 export function WaitNotice({ waiting }: { waiting: RunWait | undefined }): ReactNode {
   if (!waiting) return null;
@@ -78,7 +76,7 @@ export function FailureNotice({
   const summary = code === "NodeFailed" ? "The run failed" : code;
   return (
     <Notice tone="bad" title={title ?? (isRefusal ? "The deployed code cannot continue this run" : summary)}>
-      {title ? message.replace(locationPattern, "") : causes.length > 0 ? message : withLocalTimes(message)}
+      {title ? removeLocation(message) : causes.length > 0 ? message : withLocalTimes(message)}
       {stacks.length > 0 && (
         <details open={!isRefusal}>
           <summary>Stack trace</summary>

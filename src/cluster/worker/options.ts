@@ -61,5 +61,5 @@ export function checkWorkerOptions(options: WorkerOptions): void {
   checkMs("heartbeatMs", heartbeatMs);
   checkMs("leaseMs", leaseMs);
   const duplicate = graphs.find(({ name }, index) => graphs.findIndex((other) => other.name === name) !== index);
-  if (duplicate) throw invalid("graphs", `two graphs are named "${duplicate.name}". Give each a unique name.`);
+  if (duplicate) throw invalid("graphs", `two definitions are named "${duplicate.name}". Give each a unique name.`);
 }

@@ -9,13 +9,13 @@ export const runEndedError: AgentmaticError = new AgentmaticError("Cancelled", "
 
 export const graphEndedError: AgentmaticError = new AgentmaticError(
   "Cancelled",
-  "Cancelled because the graph that started this work has ended",
+  "Cancelled because the workflow or graph that started this work has ended",
 );
 
 export function attemptEndedError(): AgentmaticError {
   return new AgentmaticError(
     "Cancelled",
-    "Cancelled because the node attempt that started this work has failed or timed out",
+    "Cancelled because the attempt that started this work has failed or timed out",
   );
 }
 

@@ -1,5 +1,6 @@
-/** Adds the graph, node and task names to the errors that nodes throw. */
+/** Adds their location to the errors that nodes and workflows throw. */
 import { AgentmaticError } from "../../errors.ts";
+import { describeLocation } from "../../run/errors/error-location.ts";
 import { pointStackAtCause } from "../../run/errors/serialize-error-cause.ts";
 import { isUnknownOutcome } from "../../run/errors/unknown-outcome.ts";
 import { isObject } from "../../run/request/field-validators.ts";
@@ -33,12 +34,11 @@ export function tagErrorHint(thrown: unknown, hint: string): void {
   if (isObject(thrown)) hintsByError.set(thrown, hint);
 }
 
-/** Adds the graph and node names to a timeout or circuit breaker error. */
+/** Adds the location to a timeout or circuit breaker error. */
 export function wrapPolicyError(plan: Plan, node: string, thrown: unknown): unknown {
   if (!AgentmaticError.is(thrown, "Timeout", "CircuitOpen") || thrown.details.node !== undefined) return thrown;
   const { code, details, message, retryAfterMs, cause } = thrown;
-  const prefixed = message.startsWith(`"${node}" `) ? message : `"${node}": ${message}`;
-  return new AgentmaticError(code, `graph "${plan.name}", node ${prefixed}`, {
+  return new AgentmaticError(code, joinMessage(describeLocation(plan, [node]), node, message), {
     cause,
     details: { ...details, node },
     ...(retryAfterMs === undefined ? {} : { retryAfterMs }),
@@ -50,12 +50,12 @@ export function wrapNodeError(plan: Plan, node: string, caught: unknown): Agentm
   const thrown = unwrapBlockedRequest(caught);
   const isFromSubgraph = AgentmaticError.is(thrown) && subgraphErrors.has(thrown);
   const task = isObject(thrown) ? callNamesByError.get(thrown) : undefined;
-  const location = `graph "${plan.name}", node "${node}"${task === undefined ? "" : `, task "${task}"`}`;
+  const location = `${describeLocation(plan, [node])}${task === undefined ? "" : `, task "${task}"`}`;
   const origin = { node, ...(task === undefined ? {} : { task }) };
   const hint = isObject(caught) && hintsByError.has(caught) ? ` (${hintsByError.get(caught)})` : "";
   if (isFromSubgraph || AgentmaticError.is(thrown, "BudgetExceeded", "CircuitOpen", "ResidencyViolation", "Timeout")) {
     const details = { ...thrown.details, ...origin };
-    const wrapped = new AgentmaticError(thrown.code, `${location}: ${thrown.message}${hint}`, {
+    const wrapped = new AgentmaticError(thrown.code, `${joinMessage(location, task, thrown.message)}${hint}`, {
       cause: thrown,
       details,
       ...(thrown.retryAfterMs === undefined ? {} : { retryAfterMs: thrown.retryAfterMs }),
@@ -65,4 +65,10 @@ export function wrapNodeError(plan: Plan, node: string, caught: unknown): Agentm
   const message = `${location}: ${removeLikelyKeys(AgentmaticError.from(thrown).message, thrown)}${hint}`;
   const details = isLostResult(thrown) || isUnknownOutcome(thrown) ? { ...thrown.details, ...origin } : origin;
   return pointStackAtCause(new AgentmaticError("NodeFailed", message, { cause: thrown, details }));
+}
+
+/** A timeout's message starts with the name that ends its location, which need not be repeated. */
+function joinMessage(location: string, name: string | undefined, message: string): string {
+  const subject = `"${name}" `;
+  return message.startsWith(subject) ? `${location} ${message.slice(subject.length)}` : `${location}: ${message}`;
 }

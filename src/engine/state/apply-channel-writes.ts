@@ -1,5 +1,6 @@
 /** Applies the writes of a superstep to the channels. */
 import { AgentmaticError } from "../../errors.ts";
+import { describeLocation } from "../../run/errors/error-location.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
 import { isOverwrite } from "../graph/command.ts";
 import type { Plan } from "../graph/execution-plan.ts";
@@ -11,8 +12,6 @@ interface CollectedWrites {
   readonly updates: unknown[];
   readonly nodes: string[];
 }
-
-const maxNodesInError = 5;
 
 export class ChannelWriter {
   /** The updated state. The original state object is never mutated. */
@@ -152,13 +151,6 @@ export class ChannelWriter {
     }
     return new AgentmaticError("NodeFailed", `${location}: its reducer threw: ${error.message}`, options);
   }
-}
-
-/** Formats the graph and candidate node names for an error message. */
-export function describeLocation(plan: Plan, nodes: readonly string[]): string {
-  const names = nodes.slice(0, maxNodesInError).map((node) => `"${node}"`);
-  if (nodes.length > maxNodesInError) names.push("…");
-  return names.length === 0 ? `graph "${plan.name}"` : `graph "${plan.name}", node ${names.join(" or ")}`;
 }
 
 function rejectPromise(value: unknown): unknown {

@@ -58,7 +58,7 @@ function listCalls(calls: readonly DiscardedCall[]): string {
     byName.set(name, group);
   }
   const labels = [...byName].map(([name, { id, count }]) => {
-    const label = name === undefined ? "an agent, graph or child run" : `"${name}"`;
+    const label = name === undefined ? "an agent, workflow, graph or child run" : `"${name}"`;
     return count > 1 ? `${label} (${count} calls)` : id === undefined ? label : `${label} (${id})`;
   });
   const more = labels.length - maxListedNames;

@@ -2,6 +2,7 @@
 
 import type { ErrorValue } from "../../errors.ts";
 import { hashJson } from "../request/metadata.ts";
+import { normalizeLocations } from "./error-location.ts";
 
 const maxComparedChars = 2_000;
 const word = /[\p{L}\d_@+-]+(?:\.[\p{L}\d_@+-]+)*/gu;
@@ -11,7 +12,7 @@ const httpStatus = /(?:^|\b(?:http|status|code|error|returned|responded|answered
 /** Errors of one node and task share a group if their messages differ only in words with a digit or an `@`. */
 export function errorGroupOf(error: ErrorValue): string {
   const { code, details, cause } = error;
-  const message = failureMessageOf(error).slice(0, maxComparedChars);
+  const message = normalizeLocations(failureMessageOf(error)).slice(0, maxComparedChars);
   const pattern = message.replace(word, (text) => (/[\d@]/.test(text) ? "#" : text));
   const status = cause?.status ?? httpStatus.exec(message)?.[1];
   const origin = [code, details?.node, details?.task, cause?.name, cause?.code, status];

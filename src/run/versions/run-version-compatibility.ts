@@ -80,7 +80,7 @@ function obstacleToRollback(newer: CatalogEntry, older: CatalogEntry, position: 
 
 /** Earlier releases did not record their graphs, so the run's checkpoint is the only evidence. */
 function obstacleFromUnrecorded(target: CatalogEntry, position: RunPosition): string | undefined {
-  if (target.parts?.some(({ kind }) => kind === "entrypoint")) return "its entrypoint may have changed";
+  if (target.parts?.some(({ kind }) => kind === "entrypoint")) return "its function may have changed";
   return firstAbsent(target, "channel", position.storedChannels);
 }
 

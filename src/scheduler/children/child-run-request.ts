@@ -127,6 +127,6 @@ async function readContext(log: ChildLog, { origin }: Child, extras: ChildExtras
 /** The output returns to the parent, so a graph with a stricter rule than the caller's must be called deliberately. */
 function checkGraphRule({ name, residency }: GraphRef, rule: ResidencyRule | undefined): void {
   if (!residency || rule?.regions.every((region) => allowsRegion(residency, region))) return;
-  const text = `graph "${name}" is restricted to ${formatRegions(residency.regions)}, but its output would return to a parent that is not. Give the parent the same residency, or pass the residency option to allow this.`;
+  const text = `"${name}" is restricted to ${formatRegions(residency.regions)}, but its output would return to a parent that is not. Give the parent the same residency, or pass the residency option to allow this.`;
   throw new AgentmaticError("ResidencyViolation", text, { details: { graph: name } });
 }

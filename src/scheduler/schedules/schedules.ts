@@ -502,7 +502,8 @@ function scheduleNotFound(scheduleId: string): AgentmaticError {
 
 /** An invalid option would fail every tick, and break the listing of all schedules over RPC. */
 function checkScheduledRun(run: ScheduleRequest["run"]): void {
-  if (typeof run?.graph !== "string" || run.graph === "") throw invalid("run.graph", "must be the name of a graph");
+  if (typeof run?.graph !== "string" || run.graph === "")
+    throw invalid("run.graph", "must be the name of a workflow or graph");
   if (run.encoded) {
     const { kind, input, settings } = run.encoded;
     if (kind !== "resume" || !(input instanceof Uint8Array) || settings)

@@ -89,6 +89,6 @@ function unknownGraph(workers: readonly WorkerView[], name: string): AgentmaticE
       { retryAfterMs: 1_000 },
     );
   const served = new Set(workers.flatMap(({ info }) => info.graphs.map((graph) => graph.name)));
-  const message = `graph: no worker serves "${name}"; served: ${[...served].join(", ") || "none"}`;
+  const message = `no worker serves "${name}"; served: ${[...served].join(", ") || "none"}`;
   return new AgentmaticError("FailedPrecondition", message, { details: { field: "graph" } });
 }

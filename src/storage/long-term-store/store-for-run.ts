@@ -1,6 +1,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { ItemScope, ItemsApi } from "../../run/api/thread-search-and-store-api.ts";
+import { addStoreAdvice } from "../../run/errors/needs-app-error.ts";
 import { zoneOf } from "../../run/ids.ts";
 import { resolveMemoryScope, type ScopedRun } from "../../run/memory-scope.ts";
 import { memoryUserOf, type Owner } from "../../run/owner.ts";
@@ -41,8 +42,7 @@ export function storeForRun(
   let owner: Pick<ItemScope, "tenant" | "user" | "protectsShared"> | undefined;
   const use = async <T>(access: "read" | "write", call: (store: ItemsApi) => Promise<T>): Promise<T> => {
     if (!saver) {
-      const text =
-        "ctx.store keeps its items in the checkpointer. Compile the graph with one, such as new MemorySaver().";
+      const text = `ctx.store needs a store for its items; ${addStoreAdvice}`;
       throw new AgentmaticError("FailedPrecondition", text);
     }
     return await guard(async () => {

@@ -166,7 +166,7 @@ describe("app.checkDeploy", () => {
       [nested(oneNode("other", steps("a pay?"))), 'gone 1: no node "ask"'],
       [nested(oneNode("ask", steps("a pay?")), { version: "2", migrate }), "refused 1: migrate fails"],
       [{ flow: oneNode("other", wait) }, 'gone 1: no node "outer"'],
-      [{ other: workflow("other", () => 1) }, 'gone 1: no graph "flow"'],
+      [{ other: workflow("other", () => 1) }, 'gone 1: no workflow or graph "flow"'],
     ] as const)
       expect(await site.findings(graphs)).toEqual([finding]);
   });
@@ -220,7 +220,7 @@ describe("app.checkDeploy", () => {
       'new-call 1: new child "child"',
     ]);
     const onlyParent = { flow: define(["go", "ok?"], "pack").flow };
-    expect(await site.findings(onlyParent)).toContain('gone 2: no graph "child"');
+    expect(await site.findings(onlyParent)).toContain('gone 2: no workflow or graph "child"');
     expect(await site.findings(onlyParent, { graphs: ["flow"] })).toEqual(["continues 1: same wait"]);
     await expect(site.check(onlyParent, { graphs: ["flwo"] })).rejects.toEqual(invalidField("graphs", "flwo"));
   });

@@ -26,7 +26,7 @@ import { abandonWaits, untilPause } from "../../support/until-pause.ts";
 type Program = (ctx: NodeRunContext, input: string) => unknown;
 
 const thread = { threadId: "t" };
-const needsApp = errorWith("FailedPrecondition", { reason: "needs-app" }, "createApp({ graphs: { graph, child }");
+const needsApp = errorWith("FailedPrecondition", { reason: "needs-app" }, "createApp({ graphs: { main, child }");
 const request = new AsyncLocalStorage<string>();
 
 function setUp() {

@@ -103,7 +103,7 @@ describe.each(checkpointerModes)("$mode", ({ mode, compileOptions }) => {
       })
       .addEdge(START, "call")
       .compile(compileOptions());
-    await expect(graph.invoke({}, thread)).rejects.toThrow("another graph of that name");
+    await expect(graph.invoke({}, thread)).rejects.toThrow("another definition of that name");
   });
 
   it("passes untracked values to a resumed subgraph", async () => {

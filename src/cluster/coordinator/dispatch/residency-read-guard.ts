@@ -78,7 +78,7 @@ export class ResidencyReadGuard {
   storeViolation(run: RunSummary): AgentmaticError | undefined {
     const region = this.#findExcludedStoreRegion(run);
     if (region === undefined) return undefined;
-    const text = `residency: graph "${run.spec.graph.name}" excludes the store in ${region}, which accepted this run before that rule was known and still holds its input. Remove it with deleteThread, and run "agentmatic graphs register" before submitting.`;
+    const text = `residency: "${run.spec.graph.name}" excludes the store in ${region}, which accepted this run before that rule was known and still holds its input. Remove it with deleteThread, and run "agentmatic graphs register" before submitting.`;
     const details = { filter: "residency", gate: "claim", reason: "input-stored" };
     return new AgentmaticError("ResidencyViolation", text, { details });
   }

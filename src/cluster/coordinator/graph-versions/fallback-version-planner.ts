@@ -98,7 +98,7 @@ export class FallbackVersionPlanner {
     const catalog = await this.catalog(graph.name, threadId).catch(() => []);
     if (kind !== "input" || chain || !isRetired(catalog, graph.version) || (await this.#options.saver.getRun(runId)))
       return;
-    const text = `Version ${graph.version} of graph "${graph.name}" is retired. Use another version, or reinstate it with "agentmatic graphs register".`;
+    const text = `Version ${graph.version} of "${graph.name}" is retired. Use another version, or reinstate it with "agentmatic graphs register".`;
     throw new AgentmaticError("FailedPrecondition", text, { details: { field: "graph", reason: "retired" } });
   }
 

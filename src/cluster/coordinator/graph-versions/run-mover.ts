@@ -94,7 +94,7 @@ export class RunMover {
     if (record.state.status !== "queued") throw reject(`It is ${record.state.status}, and only queued runs can move.`);
     if (versions.length === 0) {
       const what = wanted === undefined ? "any version" : `version ${wanted}`;
-      throw reject(`No worker that may execute it serves ${what} of graph "${run.graph.name}". Start one first.`);
+      throw reject(`No worker that may execute it serves ${what} of "${run.graph.name}". Start one first.`);
     }
     const plan = await planner.plan(record, run.graph, versions, "forced");
     if ("obstacle" in plan) throw reject(`${plan.obstacle} Deploy a version that can continue it, or cancel it.`);

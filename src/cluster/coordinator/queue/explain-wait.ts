@@ -41,7 +41,7 @@ async function explainVersion(record: RunRecord, { run, planner }: WaitContext):
   const versions = planner.alternatives(run);
   if (versions.length === 0) return undefined;
   const plan = await planner.plan(record, run.graph, versions, "automatic");
-  const missing = `No available worker serves version ${run.graph.version} of graph "${run.graph.name}".`;
+  const missing = `No available worker serves version ${run.graph.version} of "${run.graph.name}".`;
   if ("to" in plan) return { reason: "moving", message: `${missing} The run is about to move to version ${plan.to}.` };
   const fix = 'Start a worker of its version, or use "agentmatic runs move" or "agentmatic runs cancel".';
   return { reason: "version", message: `${missing} ${plan.obstacle} ${fix}` };
@@ -58,7 +58,7 @@ export function explainPlacement(
     const reason = failed.name === "zone" || failed.name === "residency" ? "residency" : "no-worker";
     const summary =
       available.length === 0
-        ? `No worker is connected and accepting runs of graph "${run.graph.name}".`
+        ? `No worker is connected and accepting runs of "${run.graph.name}".`
         : `No available worker can execute the run: ${failed.explain(available, run)}.`;
     return { reason, message: problems.length === 0 ? summary : `${summary} ${describeProblems(problems, spec)}` };
   }

@@ -138,7 +138,9 @@ function isFinished({ status }: Pick<DiscardedCall, "status">): boolean {
 }
 
 function list(label: string, calls: readonly { readonly name?: string | undefined }[], advice = ""): string[] {
-  const names = [...new Set(calls.map(({ name }) => (name ? `"${name}"` : "an agent, graph or child run")))].sort();
+  const names = [
+    ...new Set(calls.map(({ name }) => (name ? `"${name}"` : "an agent, workflow, graph or child run"))),
+  ].sort();
   const more = names.length > maxListedNames ? " and others" : "";
   return names.length > 0 ? [`${label}: ${names.slice(0, maxListedNames).join(", ")}${more}.${advice}`] : [];
 }

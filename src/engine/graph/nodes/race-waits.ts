@@ -44,6 +44,6 @@ export function raceWaits<const Waits extends RacedWaits>(
 ): Promise<RaceWinner<Waits>> {
   const race = (context as Partial<RacingContext> | undefined)?.race;
   if (race) return race(waits, options) as Promise<RaceWinner<Waits>>;
-  const text = "raceWaits: the first argument must be the ctx of a node or tool";
+  const text = "raceWaits: the first argument must be the ctx of a workflow, node or tool";
   return Promise.reject(new AgentmaticError("InvalidArgument", text, { details: { field: "ctx" } }));
 }

@@ -43,7 +43,7 @@ export function checkRetriedInput(
   const hasSameArguments = !stored.argumentHash || stored.argumentHash === given.argumentHash;
   if (hasSameArguments && stored.contextHash === given.contextHash) return undefined;
   const [reuse, repeat] = ['"once"', "String(ctx.retryAttempt)"].map((id) => exampleWithId(request, id));
-  const text = `${describeCall(request)} has finished in an earlier attempt, and this retry gives it other input, or calls another graph of that name. To keep the first output, write ${reuse}. To run it in each attempt, write ${repeat}.`;
+  const text = `${describeCall(request)} has finished in an earlier attempt, and this retry gives it other input, or calls another definition of that name. To keep the first output, write ${reuse}. To run it in each attempt, write ${repeat}.`;
   return refusal("replay-input-changed", text);
 }
 

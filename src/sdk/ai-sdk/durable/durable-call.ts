@@ -25,7 +25,7 @@ export async function durableCall<Result>(
   options: DurableCallOptions,
   call: (wrap: <Settings extends object>(settings: Settings) => Settings) => Result,
 ): Promise<Awaited<Result>> {
-  if (typeof context?.task !== "function") throw invalid("ctx", "must be the context of an entrypoint or node");
+  if (typeof context?.task !== "function") throw invalid("ctx", "must be the context of a workflow or node");
   if (typeof options?.id !== "string" || options.id === "") throw invalid("id", "must be a non-empty string");
   checkNames("", options, { ...modelOptionNames, id: true });
   checkModelOptions(options);

@@ -86,7 +86,7 @@ function parseCallOverrides(plan: Plan, config: InvokeConfig, parent: NodeContex
   const field = parseCheckpointRef(config).checkpointId === undefined ? undefined : "checkpointId";
   const unsupported = field ?? runOnlyOptions.find((name) => config[name] !== undefined);
   if (unsupported) {
-    const text = `${unsupported}: cannot be set on a subgraph call, which is part of the calling node's run; set it on the parent run`;
+    const text = `${unsupported}: cannot be set on a nested call, which is part of its caller's run; set it on the parent run`;
     throw new AgentmaticError("Unsupported", text, { details: { field: unsupported } });
   }
   const { configurable, context, budget, maxConcurrency, signal, timeout } = config;

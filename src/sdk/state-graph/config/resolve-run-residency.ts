@@ -4,6 +4,7 @@ import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { currentContextOrNone } from "../../../engine/graph/nodes/node-context.ts";
 import { jsonSchemaOf } from "../../../engine/graph/standard-schema.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
+import { describeLocation } from "../../../run/errors/error-location.ts";
 import { ambientRun, hasAmbientRuns } from "../../../run/residency/ambient-run.ts";
 import { allowsRegion, expandRule, intersectAllRules, narrowRule } from "../../../run/residency/rule.ts";
 import { Zones, type ZoneTable } from "../../../run/residency/zones.ts";
@@ -39,7 +40,7 @@ export function resolveResidency(
   const known = new Zones(zones);
   const limits = [plan.residency, defaultRule].flatMap((rule) => (rule ? [expandRule(rule, known)] : []));
   const requested = config.residency === undefined ? undefined : expandRule(config.residency, known);
-  const own = narrowRule(intersectAllRules(limits), requested, `graph "${plan.name}"`)!;
+  const own = narrowRule(intersectAllRules(limits), requested, describeLocation(plan))!;
   return inherited ? intersectAllRules([inherited, own]) : own;
 }
 
@@ -58,7 +59,7 @@ function checkRuleInContext(config: InvokeConfig, plan: Plan, zones: ZoneTable |
     if (!names.some((name) => known.zoneOf(name.trim())) || declaresResidency(plan)) continue;
     throw invalid(
       `${field}.residency`,
-      'is only a value for nodes to read, and would not restrict the run. Pass it at the top level, as in invoke(input, { residency: "eu" }), or declare it in the context schema',
+      'is only a value for your code to read, and would not restrict the run. Pass it at the top level, as in invoke(input, { residency: "eu" }), or declare it in the context schema',
     );
   }
 }

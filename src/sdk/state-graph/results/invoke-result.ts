@@ -6,6 +6,7 @@ import type { ChannelSpec, StateOf } from "../../../engine/graph/state/channels.
 import type { Values } from "../../../engine/state/apply-channel-writes.ts";
 import { selectOutput, visibleOutput } from "../../../engine/state/select-graph-output.ts";
 import { AgentmaticError } from "../../../errors.ts";
+import { describeLocation } from "../../../run/errors/error-location.ts";
 import { fromRunErrorValue } from "../../../run/errors/serialize-error-cause.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import type { LiveEnd, RunEnd } from "../../../run/worker-protocol-types.ts";
@@ -64,7 +65,7 @@ export function toInvokeResult<S extends ChannelSpec, Output = StateOf<S>>(
  */
 export function checkDrained(plan: Plan, { control }: InvokeConfig, result: unknown): void {
   if (!control?.drained || (isInterrupted(result) && result[INTERRUPT].length > 0)) return;
-  const text = `graph "${plan.name}": the run was drained (${control.drainReason}); call invoke(null, config) to continue its thread`;
+  const text = `${describeLocation(plan)}: the run was drained (${control.drainReason}); call invoke(null, config) to continue its thread`;
   throw new AgentmaticError("Unavailable", text, { details: { graph: plan.name } });
 }
 

@@ -40,7 +40,7 @@ export function addRunRoutes(
   app.post("/runs", async (c) => {
     const body = await readBody<SubmitRequest>(c.req.raw, [...submitFields, "events"]);
     const { graph } = body;
-    if (typeof graph !== "string" || graph === "") throw invalid("graph", "must be the name of a graph");
+    if (typeof graph !== "string" || graph === "") throw invalid("graph", "must be the name of a workflow or graph");
     const isStreaming = wantsEvents(c);
     const joinOptions = isStreaming ? parseJoinOptions(c, body.events) : {};
     const run = await runs.submit({

@@ -69,7 +69,7 @@ test("the turn's timeout ends the wait and the child", async () => {
 
 test("a child's question is the tool's error, and cancels the child", async () => {
   const { ask, ports, cleanups } = await startTurn((ctx) => ctx.interrupt("Sure?"));
-  expect(await ask()).toContain('graph "refund" asked a question');
+  expect(await ask()).toContain('of "refund" asked a question');
   await ports.advance(5_000);
   expect(cleanups).toEqual(["cancelled"]);
 });

@@ -22,7 +22,7 @@ test.each([
   vi.stubEnv("VENDOR_API_KEY", "k3y-in-env");
   const quoting = Object.assign(new Error(text), { status });
   const { message, stored } = await failWith(quoting);
-  expect(message).toBe(`graph "graph1", node "graph1": ${text.replace(key, "[redacted]")}`);
+  expect(message).toBe(`workflow "graph1": ${text.replace(key, "[redacted]")}`);
   expect(stored).not.toContain(key);
   expect((await failWith(new Error("The call failed", { cause: quoting }))).stored).not.toContain(key);
 });
