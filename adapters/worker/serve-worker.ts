@@ -353,7 +353,11 @@ class Server implements WorkerServer {
   }
 }
 
-function resourceAttributes(options: ServeWorkerOptions, runtime: Runtime, slot?: ProcessSlot): Record<string, string> {
+export function resourceAttributes(
+  options: Pick<ServeWorkerOptions, "name" | "region">,
+  runtime: Runtime,
+  slot?: ProcessSlot,
+): Record<string, string> {
   return {
     "service.name": workerServiceName,
     "service.version": packageVersion,

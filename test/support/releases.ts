@@ -3,7 +3,6 @@ import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { withInstallLock } from "../../scripts/install-lock.ts";
-import { asyncContext } from "../../src/engine/graph/nodes/node-context.ts";
 import { root } from "./imports.ts";
 
 const commits = {
@@ -29,8 +28,6 @@ const releasesFolder = join(root, ".agentmatic", "releases");
 
 /** Returns the folder of a release's unmodified sources, which all tests share. */
 export function checkoutRelease(release: Release): string {
-  // Copies of the package share the first one's async context. An earlier release's would hide workflow bodies from all later tests.
-  asyncContext();
   const folder = join(releasesFolder, release);
   withInstallLock(`release-${release}`, () => {
     if (!existsSync(folder)) renameSync(extractRelease(release), folder);

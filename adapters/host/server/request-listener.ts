@@ -34,6 +34,7 @@ import { withUnaryHeartbeats } from "../../../src/server/rpc/unary-heartbeats.ts
 import { identifyPrincipal, type PrincipalSources } from "../auth/caller-authorization.ts";
 import type { OidcConsoleSettings } from "../auth/oidc-console-settings.ts";
 import { limitHttpBody, limitRpcBody } from "./body-quota-and-deadline.ts";
+import { breakStreamQuietly } from "./break-stream-quietly.ts";
 import type { CallLimiter, LimitedCall, RequestListener } from "./call-limiter.ts";
 import { createFetchListener } from "./fetch-listener.ts";
 import { createLimitedGzip } from "./gunzip-concurrency-limit.ts";
@@ -123,7 +124,11 @@ export function createRequestListener(options: HandlerOptions): RequestListener 
       { hosts },
       createFetchListener((request) => serveConsoleFile(request, options.oidcSettings)),
     );
-  const mount = (fetch: Fetch) => guardListener({ hosts, skipCsrf: true }, createLimitedListener(fetch, calls));
+  const mount = (fetch: Fetch) =>
+    guardListener(
+      { hosts, skipCsrf: true },
+      createLimitedListener(async (request, destroy) => breakStreamQuietly(await fetch(request), destroy), calls),
+    );
   const mountAll = (handlers: MountOptions["mounts"] = {}) =>
     new Map(Object.entries(handlers).map(([path, fetch]) => [path, mount(fetch)]));
   const [mounts, probes] = [mountAll(options.mounts), mountAll(options.probes)];
@@ -137,10 +142,13 @@ export function createRequestListener(options: HandlerOptions): RequestListener 
 }
 
 /** Counts the request's body against the port's limits. */
-function createLimitedListener(fetch: Fetch, calls: CallLimiter): RequestListener {
-  return createFetchListener((request, { incoming }) => {
+function createLimitedListener(
+  fetch: (request: Request, destroy: (error: Error) => void) => ReturnType<Fetch>,
+  calls: CallLimiter,
+): RequestListener {
+  return createFetchListener((request, { incoming, outgoing }) => {
     const call = calls.get(incoming);
-    return fetch(call ? limitHttpBody(request, call) : request);
+    return fetch(call ? limitHttpBody(request, call) : request, (error) => outgoing.destroy(error));
   });
 }
 

@@ -3,6 +3,7 @@ import { classifyConnectionError } from "../../../src/cluster/coordinator/worker
 import { AgentmaticError } from "../../../src/errors.ts";
 import { allowsRegion, expandRule, formatRegions } from "../../../src/run/residency/rule.ts";
 import type { Zones } from "../../../src/run/residency/zones.ts";
+import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import { isSameStore } from "../../../src/run/store/check-same-store.ts";
 import { servesVersion } from "../../../src/run/versions/graph-version.ts";
 import type { StoreRef, WorkerInfo } from "../../../src/run/worker-protocol-types.ts";
@@ -29,6 +30,8 @@ export interface ObservedSetup {
   readonly workers: readonly ReachedWorker[];
   /** The application's graphs, if known. */
   readonly graphs: WorkerInfo["graphs"];
+  /** The residency rules of the application's definitions, by their names. */
+  readonly appRules?: ReadonlyMap<string, ResidencyRule | undefined>;
   readonly packageVersion: string;
   /** The application's region, or "". */
   readonly region: string;
@@ -133,14 +136,16 @@ function checkRegions(setup: ObservedSetup): Check[] {
 }
 
 /** A graph that declares a residency rule needs the store and one of its workers inside that rule. */
-function checkGraphRules({ workers, zones }: ObservedSetup, store: StoreRef): Check[] {
-  const rules = new Map(workers.flatMap(({ info }) => info.graphs).map(({ name, residency }) => [name, residency]));
+function checkGraphRules({ workers, appRules = new Map(), zones }: ObservedSetup, store: StoreRef): Check[] {
+  const served = workers.flatMap(({ info }) => info.graphs).filter(({ residency }) => residency);
+  const rules = new Map([...appRules, ...served.map(({ name, residency }) => [name, residency] as const)]);
   return [...rules].flatMap(([name, residency]) => {
     if (!residency) return [];
     const rule = expandRule(residency, zones);
     const requirement = `"${name}" must stay in ${formatRegions(residency.regions)}`;
     if (!allowsRegion(rule, store.region))
       return [failed("regions", `${requirement}, but the store is outside those regions.`)];
+    if (!served.some((graph) => graph.name === name)) return [];
     const hasWorker = workers.some(
       ({ info }) => allowsRegion(rule, info.region) && info.graphs.some((graph) => graph.name === name),
     );

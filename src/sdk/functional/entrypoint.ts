@@ -30,7 +30,7 @@ import type {
 } from "../state-graph/results/stream-chunk-types.ts";
 import { buildEntrypointPlan, type EntrypointFunction, type FunctionalOptions } from "./entrypoint-plan.ts";
 import { buildJobPlan, type JobOptions } from "./job-options.ts";
-import type { IsUntyped, SchemaInput, SchemaOutput, SignalSchemas, TypedWorkflowRun } from "./typed-workflow.ts";
+import type { IsUntyped, RunOf, SchemaInput, SchemaOutput, SignalSchemas, TypedWorkflowRun } from "./typed-workflow.ts";
 
 /** Options for `entrypoint`. */
 export interface EntrypointOptions extends FunctionalOptions {
@@ -106,12 +106,18 @@ export interface Workflow<Input, Output> extends EntrypointGraph<Input, Output> 
   run<Progress = unknown>(id: string, options?: RunOwnerOptions): SubmittedRun<Output, Progress>;
 }
 
-/** What `workflow` returns if it has `signals` or `progress` schemas. */
+/** What `workflow` returns if it has `signals` or `progress` schemas. It can be used as a `Workflow`. */
 export interface TypedWorkflow<Input, Output, Signals = SignalSchemas, Progress = StandardSchema>
   extends EntrypointGraph<Input, Output> {
+  // The generic overloads match those of `Workflow`. `ReturnType` reads the last one, and ignores the default of a type parameter.
   /** Starts a run in the background, and resolves with its handle once it is stored. See {@link CompiledGraph.submit}. */
+  submit<Reported = SchemaOutput<Progress>>(
+    input: Input,
+    options?: SubmitOptions,
+  ): Promise<RunOf<Output, Signals, Reported>>;
   submit(input: Input, options?: SubmitOptions): Promise<TypedWorkflowRun<Output, Signals, Progress>>;
   /** Returns the handle of a run that any process has submitted. See {@link CompiledGraph.run}. */
+  run<Reported = SchemaOutput<Progress>>(id: string, options?: RunOwnerOptions): RunOf<Output, Signals, Reported>;
   run(id: string, options?: RunOwnerOptions): TypedWorkflowRun<Output, Signals, Progress>;
 }
 

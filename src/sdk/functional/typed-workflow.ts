@@ -53,9 +53,16 @@ interface DeclaredSignalWaits<Signals> {
 }
 
 /** The handle of a run of a workflow with these `signals` and `progress` schemas. */
-export type TypedWorkflowRun<Output, Signals = SignalSchemas, Progress = StandardSchema> = string extends keyof Signals
-  ? SubmittedRun<Output, SchemaOutput<Progress>>
-  : RunWithSignals<Output, Signals, SchemaOutput<Progress>>;
+export type TypedWorkflowRun<Output, Signals = SignalSchemas, Progress = StandardSchema> = RunOf<
+  Output,
+  Signals,
+  SchemaOutput<Progress>
+>;
+
+/** Like `TypedWorkflowRun`, with the type of the progress instead of its schema. */
+export type RunOf<Output, Signals, Reported> = string extends keyof Signals
+  ? SubmittedRun<Output, Reported>
+  : RunWithSignals<Output, Signals, Reported>;
 
 /** A handle whose `signal` takes only the declared signals. */
 export interface RunWithSignals<Output, Signals, Progress> extends Omit<SubmittedRun<Output, Progress>, "signal"> {

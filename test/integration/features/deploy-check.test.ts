@@ -430,3 +430,14 @@ describe("in a unit test", () => {
     expect((await checkCrashes({ graph: parent, input: 1, stubs: { charge: "ch_1" } })).values).toBe("ch_1");
   });
 });
+
+test("the finding for an error that the new code throws names its line", async () => {
+  const from = flow((ctx) => ctx.waitForSignal("go")).flow;
+  const to = flow(() => {
+    throw new TypeError("no such field");
+  }).flow;
+  const { groups } = await checkDeploy({ from, to, input: "", signals: [{ name: "go" }] });
+  expect(groups).toMatchObject([
+    { cause: "throws TypeError", fix: expect.stringMatching(/deploy-check\.test\.ts:\d+/) },
+  ]);
+});

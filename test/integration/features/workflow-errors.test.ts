@@ -19,7 +19,7 @@ type Body = (ctx: WorkflowContext) => unknown;
 
 const never = () => new Promise<never>(() => undefined);
 const decline = () => Promise.reject(new Error("declined"));
-const label = workflow("label", (_: null, ctx) => ctx.task("print", decline));
+const label = workflow("label", (_: number, ctx) => ctx.task("print", decline));
 
 async function submit(body: Body, options: Pick<WorkflowOptions, "timeout"> = {}) {
   const ports = virtualPorts();
@@ -40,8 +40,8 @@ const failures: [string, Body, string, string][] = [
     'workflow "ship", task "book" did not finish within 50 ms',
   ],
   ["the run's timeout", never, "DeadlineExceeded", 'workflow "ship": the run did not end'],
-  ["an invoked workflow", (ctx) => ctx.invoke(label, null), "NodeFailed", 'workflow "label", task "print": declined'],
-  ["a child", (ctx) => ctx.runChild(label, null), "NodeFailed", 'workflow "label", task "print": declined'],
+  ["an invoked workflow", (ctx) => ctx.invoke(label, 1), "NodeFailed", 'workflow "label", task "print": declined'],
+  ["a child", (ctx) => ctx.runChild(label, 1), "NodeFailed", 'workflow "label", task "print": declined'],
   ["an unknown child", (ctx) => ctx.runChild("nowhere", 1), "FailedPrecondition", 'no worker serves "nowhere"'],
   ["a result that cannot be stored", () => decline, "StateNotSerializable", 'workflow "ship": '],
 ];

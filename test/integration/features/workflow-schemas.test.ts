@@ -2,9 +2,12 @@
 import { describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import {
+  Annotation,
   entrypoint,
   type NodeRunContext,
   raceWaits,
+  START,
+  StateGraph,
   type SubmittedRun,
   type Workflow,
   type WorkflowOptions,
@@ -29,7 +32,21 @@ const order = workflow(
   },
 );
 
+it("ctx.invoke has the type of the graph's output", async () => {
+  const builder = new StateGraph({ total: Annotation<number>() }).addNode("add", () => ({ total: 2 }));
+  const sum = builder.addEdge(START, "add").compile();
+  const caller = workflow("caller", async (_: number, ctx) => (await ctx.invoke(sum, {})).total);
+  const total = await caller.invoke(0);
+  expectTypeOf(total).toEqualTypeOf<number>();
+  expect(total).toBe(2);
+});
+
 describe("a workflow's schemas", () => {
+  it("leave it assignable to Workflow", () => {
+    const general: Workflow<{ euros: number }, { cents: number; paid: string; shipped: null | undefined }> = order;
+    expect(general.name).toBe("order");
+  });
+
   it("refuse bad values at the sender, and transform good ones once", async () => {
     const { start, ports, openStore } = createDeployment();
     const { graphs, runs } = await start({ order });

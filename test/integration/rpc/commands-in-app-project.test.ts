@@ -12,7 +12,7 @@ import { run } from "../../support/process.ts";
 const moduleUrl = (path: string) => JSON.stringify(new URL(`../../../${path}`, import.meta.url));
 
 /** Returns a function that runs a command in a project whose store, if `file` is given, has one thread of Mia's. */
-async function createProject(options: object, file?: string) {
+async function createProject(options: object, file?: string, region = "") {
   const cwd = mkdtempSync(join(tmpdir(), "agentmatic app #"));
   onTestFinished(() => rmSync(cwd, { recursive: true, force: true }));
   writeFileSync(
@@ -22,9 +22,9 @@ async function createProject(options: object, file?: string) {
     export const app = createApp({ graphs: { echo: entrypoint("echo", (text) => text) }, ...${JSON.stringify(options)} });`,
   );
   if (file) {
-    await using checkpointer = new SqliteSaver({ path: join(cwd, file) });
+    await using checkpointer = new SqliteSaver({ path: join(cwd, file), region });
     await checkpointer.setup();
-    await entrypoint({ name: "echo", checkpointer }, (text: string) => text).invoke("Hi", {
+    await entrypoint({ name: "echo", checkpointer, region }, (text: string) => text).invoke("Hi", {
       threadId: "a",
       user: "mia",
     });
@@ -43,6 +43,13 @@ test.each([
 test("a default file that does not exist is no store", async () => {
   const { output } = await (await createProject({}))("erase", "--user", "mia", "--dry-run");
   expect(output).toContain("--store is required");
+});
+
+test("doctor fails if the app's residency rule excludes its store", async () => {
+  const command = await createProject({ region: "eu-west-1", residency: "eu" }, "agentmatic.db", "us-east-1");
+  const { code, output } = await command("doctor", "--setup");
+  expect(code, output).toBe(1);
+  expect(output).toContain("the store is outside those regions");
 });
 
 test("doctor needs no worker for an app that executes its runs itself", async () => {

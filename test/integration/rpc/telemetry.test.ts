@@ -12,7 +12,7 @@ import {
 } from "@opentelemetry/sdk-trace";
 import { afterEach, describe, expect, it } from "vitest";
 import { prometheusMetrics } from "../../../adapters/host/telemetry/prometheus-metrics.ts";
-import { createTelemetry, startTelemetry } from "../../../adapters/host/telemetry/telemetry.ts";
+import { createTelemetry, describeTracedProcess, startTelemetry } from "../../../adapters/host/telemetry/telemetry.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Ports } from "../../../src/ports.ts";
 import { buildRunSpec, type SpecFields } from "../../../src/run/request/build-run-spec.ts";
@@ -202,14 +202,12 @@ describe("export", () => {
     await new Promise<void>((done) => collector.listen(0, "127.0.0.1", done));
     const address = collector.address();
     const url = `http://127.0.0.1:${typeof address === "object" ? address?.port : 0}`;
-    const send = async (env: Record<string, string>) => {
+    const worker = { "service.name": "agentmatic-worker", "cloud.region": "eu-west-1" };
+    const send = async (env: Record<string, string>, instance: Record<string, string> = worker) => {
       const before = { ...process.env };
       // The exporter reads process.env directly.
       Object.assign(process.env, env);
-      const telemetry = await createTelemetry({
-        env,
-        instance: { "service.name": "agentmatic-worker", "cloud.region": "eu-west-1" },
-      });
+      const telemetry = await createTelemetry({ env, instance });
       telemetry.spans.start("agentmatic.graph.run", { "agentmatic.graph": "mail" }).end();
       await telemetry.close();
       trace.disable();
@@ -226,7 +224,12 @@ describe("export", () => {
       }
       await send({ OTEL_EXPORTER_OTLP_TRACES_ENDPOINT: `${url}/own`, OTEL_SERVICE_NAME: "mine" });
       expect(requests[1]).toMatchObject({ url: "/own", body: expect.stringContaining("mine") });
+      // A module that the worker loads calls `startTelemetry`, which knows nothing about the worker.
+      describeTracedProcess(worker);
+      await send({ OTEL_EXPORTER_OTLP_TRACES_ENDPOINT: url }, {});
+      expect(requests[2]?.body).toContain("agentmatic-worker");
     } finally {
+      describeTracedProcess({});
       collector.closeAllConnections();
       collector.close();
     }

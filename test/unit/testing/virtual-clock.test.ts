@@ -1,4 +1,4 @@
-import { describe, expect, test } from "vitest";
+import { describe, expect, test, vi } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
@@ -121,4 +121,14 @@ describe("virtual ports", () => {
     expect(at).toBe(1_000 + 3 * 3_600_000);
     expect(ports.lines.map(({ level }) => level)).toEqual(["warn", "warn"]);
   });
+});
+
+test("the clock stands still for each module that the start of an app imports", async () => {
+  const ports = virtualPorts();
+  using pauses = vi.spyOn(ports.clock, "pauseUntil");
+  const app = createApp({ graphs: { idle: workflow("idle", () => 1) }, store: new MemorySaver(), ports });
+  await ports.settle(app.start());
+  await ports.settle(app.close());
+  const modules = await Promise.all(pauses.mock.calls.map(([work]) => work));
+  expect(modules.flat()).toContain(await import("../../../adapters/app/app-network.ts"));
 });

@@ -80,7 +80,8 @@ export class ErrorDataCopier {
   #copy(name: string, value: unknown, isInAnswer: boolean): unknown {
     if (typeof value === "function" || typeof value === "symbol" || isSecret(name, value)) return undefined;
     this.#spend(name.length + 4 + (typeof value === "string" ? value.length : 0));
-    if (typeof value === "string") return this.#redact(name, value);
+    // mysql2 and Sequelize attach the failed statement, with its values filled in.
+    if (typeof value === "string") return name === "sql" && !isInAnswer ? "" : this.#redact(name, value);
     if (typeof value !== "object" || value === null) return value;
     if (value instanceof Date) return new Date(value);
     const { parents } = this.#budget;

@@ -258,6 +258,11 @@ describe("retryOn", () => {
     expect(retryable({ retryOn: [HttpError] }, revokedProxy())).toBe(false);
     expect(retryable({ retryOn: [] }, new Error("x"))).toBe(false);
   });
+
+  test("as a list with TimeoutError also matches a task's own timeout", () => {
+    expect(retryable({ retryOn: ["TimeoutError"] }, new AgentmaticError("Timeout", "x"))).toBe(true);
+    expect(retryable({ retryOn: ["TimeoutError"] }, new AgentmaticError("Unavailable", "x"))).toBe(false);
+  });
 });
 
 describe("withRetry", () => {

@@ -29,6 +29,7 @@ test.each<[string, object]>([
   ["a request", { request: { body: secret }, requestBodyValues: { prompt: secret }, options: { key: secret } }],
   ["a request with another name", { context: { sent: { url: "/", headers: {}, data: secret } } }],
   ["a command", { command: { name: "auth", args: [secret] }, spawnargs: ["--password", secret] }],
+  ["a statement", { sql: `INSERT '${secret}'`, parent: errorWithFields({ sql: `INSERT '${secret}'` }) }],
   ["a private member", { _state: { key: secret } }],
   ["headers", { headers: { "x-goog-key": secret, "Set-Cookie": [secret], Authorization: [secret] } }],
   ["the Headers of fetch", { headers: new Headers({ cookie: secret, "x-auth": secret }) }],
