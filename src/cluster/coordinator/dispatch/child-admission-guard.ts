@@ -1,6 +1,12 @@
 /**
- * Keeps a child that was cancelled or deleted during its admission from starting. The run stays queued until it is dealt with,
- * so after a crash the coordinator that adopts it checks again.
+ * Stops a child run from starting if its parent cancelled it, or was deleted, while the child was being stored:
+ *
+ * 1. A coordinator reads in the parent's child log that the child is to start.
+ * 2. Another process cancels the child or deletes the parent. It updates the log, but finds no child run to stop.
+ * 3. The coordinator stores the child run.
+ *
+ * The coordinator therefore reads the log again before it dispatches the child. The child stays queued until that check has been
+ * acted on, so if the coordinator crashes, the one that adopts the child repeats the check.
  */
 
 import type { Ports } from "../../../ports.ts";
@@ -28,14 +34,23 @@ export class ChildAdmissionGuard {
     this.#withdrawals = new WithdrawalReader(options.saver, options.ports);
   }
 
-  /** Takes a run for which `isChildAdmission` holds. It passes if this process cannot read the log. Throws store errors. */
+  /**
+   * Returns whether the child was cancelled or deleted, or undefined if it may start. Call this only for a run that starts or retries
+   * a child, as `isChildAdmission` tells.
+   *
+   * The child may also start if a worker has already claimed it, or if this process cannot read the parent's log because of a residency
+   * rule or a missing encryption key. Other errors of the store are thrown.
+   */
   async check({ spec, state }: RunRecord): Promise<Withdrawal | undefined> {
     if (state.status !== "queued" || state.claimSeq !== null) return undefined;
     if (await this.#options.residencyGuard.parentViolation(spec)) return undefined;
     return await this.#withdrawals.read(spec);
   }
 
-  /** Deletes the child. If the run is all that its thread has, both go atomically. */
+  /**
+   * Deletes the thread of a child for which `check` returned "deleted". If the queued run is the thread's only run, one atomic write
+   * deletes both. A retried child has earlier runs and may have children of its own, so it needs the full deletion of a thread.
+   */
   async discard(record: RunSummary): Promise<void> {
     const { saver, ports, auditWriter } = this.#options;
     const { runId, threadId } = record.spec;
