@@ -15,6 +15,7 @@ const minimumRoles = {
   waitRepair: "application",
   schedules: "recovery",
   scheduleMarkers: "recovery",
+  storeUpgrade: "recovery",
   cleanup: "server",
   threadExpiry: "server",
   webhooks: "recovery",

@@ -31,7 +31,6 @@ export function openDataApi(
   const chain = new RunChain({ saver, ports, start: reject, cancelRun: reject, isInRegion: async () => true });
   const waits = { signal: reject };
   return createDataApi({
-    schedules: { repairIndex: async () => {} },
     waits,
     saver,
     enforcer,

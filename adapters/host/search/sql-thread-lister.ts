@@ -42,11 +42,10 @@ export class SqlThreadLister implements ThreadLister {
     this.#zone = zone;
   }
 
-  async list(filter: ThreadFilter, { order, offset, limit }: ThreadRange): Promise<ListedHit[] | undefined> {
+  async list(filter: ThreadFilter, { order, offset, limit }: ThreadRange): Promise<ListedHit[]> {
     const { spec, run, thread } = this.#sql;
     const parameters = { ...(await this.#parameters(filter)), offset, limit, end: offset + limit };
     const source = await this.#smallestSource(filter, parameters);
-    if (!source) return undefined;
     const ids = !source.isSmall
       ? this.#leadingThreads(filter, order)
       : `SELECT x.id FROM (SELECT DISTINCT id FROM (${source.sql}) u LIMIT (SELECT @unlimited)) x WHERE ${this.#matchesOne(filter)}`;
@@ -59,11 +58,10 @@ export class SqlThreadLister implements ThreadLister {
     return (await this.#sql.query(statement, parameters)).map((row) => this.#toHit(row));
   }
 
-  async count(filter: ThreadFilter): Promise<number | undefined> {
+  async count(filter: ThreadFilter): Promise<number> {
     const { record, thread } = this.#sql;
     const parameters = await this.#parameters(filter);
     const source = await this.#smallestSource(filter, parameters);
-    if (!source) return undefined;
     // Set operations are cheaper than a lookup for each of very many threads.
     const selectsByTerms = hasTerms(filter) && !source.isSmall;
     const sql = selectsByTerms
@@ -86,8 +84,7 @@ export class SqlThreadLister implements ThreadLister {
     return (await this.#sql.query(statement, { after, limit })).flat().map(String);
   }
 
-  /** Resolves with undefined while records are being reindexed. */
-  async #smallestSource(filter: ThreadFilter, parameters: SearchParameters): Promise<Source | undefined> {
+  async #smallestSource(filter: ThreadFilter, parameters: SearchParameters): Promise<Source> {
     const { record, thread } = this.#sql;
     const options = probedTerms(filter).map((_, index) => record.byAnyTerm(`@term${index}`));
     if (filter.statuses && !filter.statuses.includes("idle")) options.push(thread.byRunStatus("@runStatuses"));
@@ -95,9 +92,7 @@ export class SqlThreadLister implements ThreadLister {
     const counts = options.map(
       (sql, index) => `(SELECT count(*) FROM (SELECT 1 FROM (${sql}) o LIMIT ${this.maxCandidates}) n) AS n${index}`,
     );
-    const outdated = `(SELECT min(id) FROM (${record.outdated}) o) AS outdated`;
-    const [row] = await this.#sql.query(`SELECT ${counts.join()}, ${outdated}`, parameters);
-    if (row!.at(-1) !== null && !(await filter.reindex())) return undefined;
+    const [row] = await this.#sql.query(`SELECT ${counts.join()}`, parameters);
     const { sql, size } = options
       .map((sql, index) => ({ sql, size: Number(row![index]) }))
       .reduce((a, b) => (b.size < a.size ? b : a));

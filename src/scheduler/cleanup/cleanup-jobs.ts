@@ -8,7 +8,8 @@ import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
 import { type BackgroundJob, jobIntervalsMs, sweepStartDelayMs } from "../../run/background-job.ts";
 import { documentName } from "../../run/store/collections.ts";
 import { DueDocuments } from "../documents/due-documents.ts";
-import { expireIfUnused, sweepItemsAndThreads, sweepScheduleMarkers } from "./cleanup-sweeps.ts";
+import { sweepItemsAndThreads, sweepScheduleMarkers } from "./cleanup-sweeps.ts";
+import { expireIfUnused } from "./expire-if-unused.ts";
 import { isInStoreZone } from "./is-in-store-zone.ts";
 import { sweepEachZone } from "./sweep-job.ts";
 
@@ -27,15 +28,15 @@ export function createCleanupJobs(
   });
   return {
     cleanup: sweepEachZone(coordinator, (store) => {
-      let sweeps = 0;
+      let isFirst = true;
       return {
         key: "sweep/cleanup",
         intervalMs: jobIntervalsMs.cleanup,
         subject: "expired items and threads",
         maySweepEarly: () => isInStoreZone(coordinator.enforcer, store),
         async sweep(signal, progress) {
-          await sweepItemsAndThreads(coordinator, data(), { store, signal, progress, earlierSweeps: sweeps });
-          sweeps++;
+          await sweepItemsAndThreads(coordinator, { store, signal, progress, isFirst });
+          isFirst = false;
         },
       };
     }),

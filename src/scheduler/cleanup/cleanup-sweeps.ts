@@ -1,9 +1,8 @@
-/** The work of the cleanup jobs. It is loaded when something is due, so an edge worker starts without it. */
+/** The work of the cleanup jobs. */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { updateQuota } from "../../cluster/coordinator/queue/cluster-scope/update-quota.ts";
 import type { Ports } from "../../ports.ts";
-import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
 import type { DocumentKey } from "../../run/store/collections.ts";
 import { sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import { quotaPrefix } from "../../run/store/quota-document.ts";
@@ -14,34 +13,27 @@ import { finishThreadDeletions } from "../../storage/retention/deletion/delete-t
 import { abortableSaver } from "../../storage/retention/expiry/abortable-saver.ts";
 import { expireUnscheduledMarkers } from "../../storage/retention/schedule-ticks/unscheduled-threads.ts";
 import { reclaimPermits } from "../../storage/waits/reclaim-permits.ts";
-import { deleteTemporaryThreads } from "./delete-temporary-threads.ts";
 import { isInStoreZone } from "./is-in-store-zone.ts";
 
-export { expireIfUnused } from "./delete-temporary-threads.ts";
-
-/** Searching for unindexed temporary threads reads every thread record on some stores, so a process does it once a day. */
-const sweepsPerSearch = 24;
 const foreignZoneWarning =
   "Only a server in the store's zone deletes its expired memories; run one there, and set its AGENTMATIC_REGION";
 
 export async function sweepItemsAndThreads(
   coordinator: CoordinatorCore,
-  data: DataApi,
-  sweep: { store: Saver; signal: AbortSignal; progress: SweepProgress; earlierSweeps: number },
+  sweep: { store: Saver; signal: AbortSignal; progress: SweepProgress; isFirst: boolean },
 ): Promise<void> {
-  const { store, signal, progress, earlierSweeps } = sweep;
+  const { store, signal, progress, isFirst } = sweep;
   const { clock, logger } = coordinator.ports;
   const saver = abortableSaver(store, signal);
   await finishThreadDeletions(saver, clock.wallMs());
   await sweepQuotas(saver, coordinator.ports);
   // The sweep fetches every memory, whatever its residency rule.
   if (await isInStoreZone(coordinator.enforcer, store)) await sweepItems(saver, clock.wallMs(), progress);
-  else if (earlierSweeps === 0)
+  else if (isFirst)
     logger.log("warn", foreignZoneWarning, {
       region: coordinator.enforcer.region,
       storeRegion: (await store.identity()).region,
     });
-  if (earlierSweeps % sweepsPerSearch === 0) await deleteTemporaryThreads(coordinator, data, sweep);
 }
 
 export function sweepScheduleMarkers(store: Saver, nowMs: number, signal: AbortSignal): Promise<void> {

@@ -48,7 +48,6 @@ export class DueDocuments {
 
   /** Polls until `close` is called, starting after `delayMs`. */
   start(delayMs?: number): void {
-    this.#options.repair?.requireFullScan();
     this.#poller.start(delayMs);
   }
 
@@ -60,7 +59,6 @@ export class DueDocuments {
   }
 
   close(): Promise<void> {
-    this.#options.repair?.close();
     return this.#poller.close();
   }
 
@@ -77,7 +75,7 @@ export class DueDocuments {
       if (!actual || (await this.#mayRead(id, actual, nowMs))) await handle(document);
       return "keep";
     }
-    // A release before 0.3 may have replaced the document without indexing the new version.
+    // The entry is obsolete. Before it is deleted, the current version must have its own.
     if (document) await repairIndexEntries(documents, indexedVersionOf(document), nowMs);
     return writtenAtMs < nowMs - writeGraceMs ? "done" : "retry";
   }

@@ -58,7 +58,7 @@ export class ChainWebhooks {
 
   /** Gives a held URL to the run's successor, if that was admitted without it. Call this once the pause is over. */
   async passOn(run: RunRecord): Promise<void> {
-    const entry = await this.#held.get(run.spec.runId);
+    const entry = run.spec.webhook === undefined && (await this.#held.get(run.spec.runId));
     if (!entry) return;
     const next = entry.value.createdAtMs === run.spec.createdAtMs && (await readNextRun(this.#saver, run));
     if (next && next.spec.webhook === undefined && !(await this.#pending.get(next.spec.runId)))
@@ -84,7 +84,10 @@ export class ChainWebhooks {
     return (await this.#pending.get(spec.runId))?.value.tries !== 0;
   }
 
-  /** Keeps the URL for the next run of the chain, which cannot inherit it from a record that lacks it, like those of release 0.2. */
+  /**
+   * Keeps the URL for the next run of the chain, which cannot inherit it from a record that lacks it. Release 0.2 stored no URL
+   * in a record, and a repeated `submit` that adds a webhook cannot change the record.
+   */
   async #hold(run: RunRecord, url: string): Promise<void> {
     const { runId, createdAtMs, webhook } = run.spec;
     if (webhook !== undefined) return;

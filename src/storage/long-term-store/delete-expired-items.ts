@@ -1,11 +1,9 @@
 /** Garbage collection for the long-term store. */
 
-import { repairIndexEntries } from "../../run/store/document-index.ts";
 import { deleteIfUnchanged, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, itemPrefix, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { deleteObsoleteSummaries } from "../../run/store/document-summaries.ts";
 import { noProgress, type SweepProgress } from "../../run/store/sweep-progress.ts";
-import { threadOfItem } from "./item-owners.ts";
 import { decodeItemRecord, isExpired } from "./item-record.ts";
 
 /**
@@ -19,11 +17,7 @@ export async function deleteExpiredItems(saver: DocumentStore, nowMs: number): P
 export async function sweepItems(saver: DocumentStore, nowMs: number, progress: SweepProgress): Promise<number> {
   let deleted = 0;
   const visit = async (document: StoredDocument) => {
-    const record = decodeItemRecord(document);
-    // This pass reads every item anyway, so it also links the crons of releases before 0.3 to their threads.
-    if (!isExpired(record, nowMs))
-      await repairIndexEntries(saver, { ...document, threadId: threadOfItem(document.key, record) }, nowMs);
-    else if (await deleteIfUnchanged(saver, document)) deleted++;
+    if (isExpired(decodeItemRecord(document), nowMs) && (await deleteIfUnchanged(saver, document))) deleted++;
   };
   await sweepDocuments(saver, itemPrefix, visit, progress);
   await deleteObsoleteSummaries(saver, progress);

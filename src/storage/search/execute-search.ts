@@ -10,6 +10,7 @@ import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { metadataTerms, tenantTerm } from "../../run/request/metadata.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { cachedIdentity } from "../../run/store/cached-identity.ts";
+import { isUpgraded } from "../../run/store/upgrade-marker.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import {
   mergeHits,
@@ -99,8 +100,10 @@ export function searchIndexOf(saver: Saver): SearchIndex {
 }
 
 /** Whether threads can be found by the items of their lists, which 0.2 did not index. */
-export async function indexesListItems({ searchIndex }: Saver): Promise<boolean> {
-  return !searchIndex || (await searchIndex.lister?.outdated("", 1))?.length === 0;
+export async function indexesListItems(store: Saver): Promise<boolean> {
+  const { searchIndex } = store;
+  if (!searchIndex?.lister) return !searchIndex;
+  return (await isUpgraded(store)) || (await searchIndex.lister.outdated("", 1)).length === 0;
 }
 
 /** The hit after a small page is loaded only if an earlier one was withheld. */

@@ -6,12 +6,17 @@ import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../..
 import type { JsonObject } from "../../../src/run/request/json-types.ts";
 import { metadataTerms } from "../../../src/run/request/metadata.ts";
 import { encodeThreadRecord, temporaryKey } from "../../../src/run/store/thread-record.ts";
+import { isUpgraded, markUpgraded } from "../../../src/run/store/upgrade-marker.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { seedRun } from "../../support/data-api.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
+import { until } from "../../support/wait.ts";
+import { expectWarnings } from "../../support/warnings.ts";
 import { harness as postgres } from "../conformance/postgres.ts";
 import { harness as sqlite } from "../conformance/sqlite.ts";
 import { connect } from "./test-cluster.ts";
+
+expectWarnings("Cannot connect to worker");
 
 const [oldKey, newKey] = ["a", "b"].map((id) => `${id}:${btoa(id.repeat(32))}`) as [string, string];
 const auth = new Auth()
@@ -64,6 +69,8 @@ describe.each([sqlite, postgres])("$name", (harness) => {
 
   test("agrees with a scan, and loads only the page", async () => {
     const [saver, reference] = [await openSaver(), new MemorySaver()];
+    // The upgrade job would read the temporary threads' records in the background.
+    await markUpgraded(saver);
     // Ada's threads are sorted, and the other users' are read in order.
     Object.assign(saver.searchIndex!.lister!, { maxCandidates: 1_000 });
     for (const store of [saver, reference])
@@ -102,7 +109,7 @@ describe.each([sqlite, postgres])("$name", (harness) => {
     }
   }, 180_000);
 
-  test("finds members under every encryption key, also after 0.2 has rewritten a record", async () => {
+  test("finds members under every encryption key", async () => {
     const plain = await openSaver();
     const [before, after] = [oldKey, `${newKey},${oldKey}`].map((ring) =>
       encrypted(plain, { keys: KeyRing.parse(ring) }),
@@ -114,24 +121,33 @@ describe.each([sqlite, postgres])("$name", (harness) => {
     const { threads } = serve(after!)("ada");
     expect(await threads.count()).toBe(2);
     // Many matches are counted by another statement, which must also require all terms.
-    const lister = Object.assign(plain.searchIndex!.lister!, { maxCandidates: 1 });
+    Object.assign(plain.searchIndex!.lister!, { maxCandidates: 1 });
     expect(await threads.count()).toBe(2);
     expect(await threads.count({ metadata })).toBe(2);
     expect(await threads.count({ metadata: { members: [] } })).toBe(0);
-    lister.maxCandidates = 5_000;
-    const record = encodeThreadRecord("shared-later", { metadata, createdAtMs: 0, updatedAtMs: 3 });
+  });
+
+  test("lists a record of 0.2 before and after the upgrade job has indexed it", async () => {
+    const plain = await openSaver();
+    const [before, after] = [oldKey, `${newKey},${oldKey}`].map((ring) =>
+      encrypted(plain, { keys: KeyRing.parse(ring) }),
+    );
+    const metadata = { members: ["ada"] };
+    await putRecord(after!, "new", metadata, 2);
     await before!.putDocument({
-      ...record,
+      ...encodeThreadRecord("old", { metadata, createdAtMs: 0, updatedAtMs: 3 }),
       index: { createdAtMs: 0, terms: metadataTerms(metadata) },
-      version: "2",
-      expected: "1",
+      version: "1",
+      expected: null,
     });
-    expect((await threads.search({ sortBy: "updated_at" })).map(({ thread_id }) => thread_id)).toEqual([
-      "shared-later",
-      "new-key",
-      "old-key",
-    ]);
-    expect(await plain.searchIndex!.lister!.outdated("", 1)).toEqual([]);
+    const listOutdated = () => plain.searchIndex!.lister!.outdated("", 1);
+    expect(await listOutdated()).toEqual(["old"]);
+    const { threads } = serve(after!)("ada");
+    const list = async () => (await threads.search({ sortBy: "updated_at" })).map(({ thread_id }) => thread_id);
+    expect(await list()).toEqual(["old", "new"]);
+    await until(() => isUpgraded(plain), { what: "the upgrade" });
+    expect(await listOutdated()).toEqual([]);
+    expect(await list()).toEqual(["old", "new"]);
   });
 
   test("counts and lists a user's threads with a delayed run as busy", async () => {

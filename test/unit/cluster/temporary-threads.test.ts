@@ -1,12 +1,10 @@
 import { expect, test, vi } from "vitest";
 import type { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import { noProgress } from "../../../src/run/store/sweep-progress.ts";
 import { temporaryKey } from "../../../src/run/store/thread-record.ts";
 import { createCleanupJobs } from "../../../src/scheduler/cleanup/cleanup-jobs.ts";
-import { deleteTemporaryThreads } from "../../../src/scheduler/cleanup/delete-temporary-threads.ts";
+import { expireIfUnused } from "../../../src/scheduler/cleanup/expire-if-unused.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
-import { searchIndexOf } from "../../../src/storage/search/execute-search.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { openDataApi } from "../../support/data-api.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
@@ -20,23 +18,15 @@ const plan = new StateGraph({ log: listChannel() })
   .addEdge(START, "work")
   .plan({ name: "g" });
 
-test.each(["a scan", "an index"])("deletes only the finished threads of stateless runs, using %s", async (method) => {
+test("deletes only the finished threads of stateless runs", async () => {
   const cluster = new TestCluster(plan);
   await cluster.addWorker("w0");
   const { coordinator } = cluster.addCoordinator();
-  const { saver, ports } = coordinator;
-  if (method === "an index") Object.assign(saver, { searchIndex: searchIndexOf(saver) });
+  const { ports } = coordinator;
   const runs = new RunsService(coordinator, {});
   const data = runs.data(undefined);
-  // One thread per page, so that those still in use come before the finished one.
-  const search = data.searchThreads.bind(data);
-  vi.spyOn(data, "searchThreads").mockImplementation((query) => search(query.limit ? { ...query, limit: 1 } : query));
   const sweep = async () => {
-    await deleteTemporaryThreads(coordinator, data, {
-      store: saver,
-      signal: new AbortController().signal,
-      progress: noProgress,
-    });
+    for (const threadId of ["done", "sleeping", "delayed", "fork"]) await expireIfUnused(coordinator, data, threadId);
     return (await data.searchThreads({ metadata: { owner: "mia" } })).threads.map(({ threadId }) => threadId).sort();
   };
   for (const threadId of ["done", "sleeping", "delayed"])
@@ -56,7 +46,7 @@ test.each(["a scan", "an index"])("deletes only the finished threads of stateles
   runs.close();
 });
 
-test("the due-time index finds a temporary thread between the daily searches", async () => {
+test("the due-time index finds a temporary thread", async () => {
   const ports = virtualPorts();
   const saver = new MemorySaver();
   const data = openDataApi(saver, { ports });

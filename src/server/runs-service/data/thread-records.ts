@@ -20,6 +20,7 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../../../run/store/thread-record.ts";
+import { indexOldSchedules } from "../../../scheduler/upgrade-store.ts";
 import { touchThread } from "../../../storage/checkpoint/langgraph/companion-thread.ts";
 import { replaceDocument } from "../../../storage/retention/collections/declared-documents.ts";
 import { deleteThread } from "../../../storage/retention/deletion/delete-thread.ts";
@@ -80,11 +81,11 @@ export async function patchThread(options: DataOptions, request: PatchThreadRequ
 
 export async function removeThread(options: DataOptions, request: ThreadRequest): Promise<void> {
   const { threadId } = request;
-  const { schedules, ports, saver } = options;
+  const { ports, saver } = options;
   await checkThreadAccess(options, request);
   // An imported LangGraph.js thread has its residency rule on the companion.
   if (!(await saver.head(threadId))) await companionWithState(options, threadId);
-  await schedules.repairIndex(threadId);
+  await indexOldSchedules(options, threadId);
   await deleteThread(saver, threadId, { ports });
 }
 

@@ -1,6 +1,5 @@
 /** Executes a `ThreadListing` in the store of each zone, and merges the results. */
 
-import type { Ports } from "../../../ports.ts";
 import type {
   ListedThread,
   ThreadListing,
@@ -18,12 +17,11 @@ import { loadThreadRecord, temporaryKey } from "../../../run/store/thread-record
 import { compareCodePoints } from "../../../storage/checkpoint/code-point-order.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { ListedHit, ThreadFilter, ThreadLister } from "../../../storage/checkpoint/search-index-interface.ts";
-import { reindexThreadRecords } from "./reindex-thread-records.ts";
+import { indexesListItems } from "../../../storage/search/execute-search.ts";
 
 export interface ListingDependencies {
   readonly saver: Saver;
   readonly enforcer: ResidencyEnforcer;
-  readonly ports: Ports;
   readonly allows: (rule: ResidencyRule | undefined) => boolean;
   /** Reads the runs that decide the status of an interrupted or failed thread. */
   readonly viewStopped: (hit: ListedHit) => Promise<ListedThread>;
@@ -72,7 +70,7 @@ export async function listThreads(
   return { threads: threads.filter((thread) => thread !== undefined), listed: { count: hits.length, mayWithhold } };
 }
 
-/** Resolves with undefined if some zone's store cannot list threads. */
+/** Resolves with undefined if some zone's store cannot list threads, or has records that the upgrade job has yet to index. */
 async function prepareZones(
   dependencies: ListingDependencies,
   { terms, statuses, endUserZone }: ThreadListing,
@@ -89,9 +87,8 @@ async function prepareZones(
   for (const [zone, store] of saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const]) {
     if (zone !== (endUserZone ?? zone)) continue;
     const lister = store.searchIndex?.lister;
-    if (!lister) return undefined;
-    const reindex = () => reindexThreadRecords(store, lister, dependencies);
-    const filter = { ...conditions, reindex, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
+    if (!lister || !(await indexesListItems(store))) return undefined;
+    const filter = { ...conditions, reindex: async () => true, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
     zones.push({ lister, filter, region: (await cachedIdentity(store)).region });
   }
   return zones;

@@ -67,6 +67,7 @@ const keysByJob: Record<JobName, string> = {
   heldRuns: "held/",
   schedules: "due/schedule/",
   scheduleMarkers: "sweep/schedule-markers",
+  storeUpgrade: "feature/indexed",
   cleanup: "sweep/cleanup",
   threadExpiry: "due/thread/",
   threadRetention: "sweep/threads",
@@ -103,7 +104,8 @@ test("no job fetches or changes EU work from the US, and the EU finishes it late
   await cluster.settle(outside.coordinator.connect());
   await cluster.advance(2_000);
   await vi.dynamicImportSettled();
-  await cluster.advance(Math.max(...Object.values(jobIntervalsMs)) + minuteMs);
+  // The upgrade makes its first attempts within minutes.
+  await cluster.advance(Math.max(...Object.values({ ...jobIntervalsMs, storeUpgrade: 0 })) + minuteMs);
   expect(leaks()).toEqual([]);
   for (const key of Object.values(keysByJob))
     expect(

@@ -126,41 +126,34 @@ test("a shutdown stops a sweep, which later servers retry with backoff and final
   expect(ports.lines.filter(({ level }) => level === "warn")).toMatchObject([{ fields: { attempts: 3 } }]);
 });
 
-test.each(["item/", "itemsummary/", "thread/"])(
-  "servers finish a scan of %s that outlasts each of them",
-  async (prefix) => {
-    const { ports, store, serve, count } = setUp();
-    const memories = longTermStore(store, { ports, tenant: "a" });
-    const data = openDataApi(store, { ports });
-    for (let i = 0; i < 500; i++) {
-      await memories.put(["kept"], `${i}`, {});
-      await data.createThread({ threadId: `t${i}` });
-    }
-    await store.putDocument({ key: "itemsummary/z/obsolete", version: "1", expected: null, value: new Uint8Array(1) });
-    await longTermStore(store, { ports, tenant: "z" }).put(["notes"], "k", {}, { ttlMs: 1 });
-    vi.spyOn(store, "listDocuments").mockImplementation(async (query) => {
-      if (query.prefix === prefix) await sleep(ports.timers, 1_500);
-      return await MemorySaver.prototype.listDocuments.call(store, query);
-    });
+test.each(["item/", "itemsummary/"])("servers finish a scan of %s that outlasts each of them", async (prefix) => {
+  const { ports, store, serve, count } = setUp();
+  const memories = longTermStore(store, { ports, tenant: "a" });
+  for (let i = 0; i < 500; i++) await memories.put(["kept"], `${i}`, {});
+  await store.putDocument({ key: "itemsummary/z/obsolete", version: "1", expected: null, value: new Uint8Array(1) });
+  await longTermStore(store, { ports, tenant: "z" }).put(["notes"], "k", {}, { ttlMs: 1 });
+  vi.spyOn(store, "listDocuments").mockImplementation(async (query) => {
+    if (query.prefix === prefix) await sleep(ports.timers, 1_500);
+    return await MemorySaver.prototype.listDocuments.call(store, query);
+  });
+  await serve();
+  await ports.advance(hourMs);
+  const isFinished = async () => {
+    const [dueMs, attempts] = (await store.getDocument("sweep/cleanup"))!.version.split("_").map(Number);
+    return attempts === 0 && dueMs! > ports.clock.wallMs() + hourMs / 2;
+  };
+  for (let servers = 0; !(await isFinished()); servers++) {
+    expect(servers).toBeLessThan(10);
+    await ports.advance(5 * minuteMs);
     await serve();
-    await ports.advance(hourMs);
-    const isFinished = async () => {
-      const [dueMs, attempts] = (await store.getDocument("sweep/cleanup"))!.version.split("_").map(Number);
-      return attempts === 0 && dueMs! > ports.clock.wallMs() + hourMs / 2;
-    };
-    for (let servers = 0; !(await isFinished()); servers++) {
-      expect(servers).toBeLessThan(10);
-      await ports.advance(5 * minuteMs);
-      await serve();
-    }
-    vi.mocked(store.listDocuments).mockRestore();
-    for (const prefix of ["item/", "itemsummary/"]) {
-      expect(await store.listDocuments({ prefix, after: `${prefix}z`, limit: 1 })).toEqual([]);
-      expect(await count(prefix)).toBe(500);
-    }
-    expect(ports.lines.filter(({ level }) => level === "warn")).toEqual([]);
-  },
-);
+  }
+  vi.mocked(store.listDocuments).mockRestore();
+  for (const prefix of ["item/", "itemsummary/"]) {
+    expect(await store.listDocuments({ prefix, after: `${prefix}z`, limit: 1 })).toEqual([]);
+    expect(await count(prefix)).toBe(500);
+  }
+  expect(ports.lines.filter(({ level }) => level === "warn")).toEqual([]);
+});
 
 test.each([0, 3])(
   "a stored position is dropped after three attempts without progress (%i so far)",

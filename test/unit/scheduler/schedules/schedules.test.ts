@@ -106,24 +106,15 @@ test("the reads of a put and of an idle minute do not grow with the number of sc
   expect(await countReads(2_000)).toBe(await countReads(200));
 });
 
-test("fires the schedules that an earlier release writes without index entries", async () => {
-  const { cluster } = await setUp(1);
-  const saver = new MemorySaver({ store: cluster.world.store });
-  const put = (version: string, expected: string | null, atMs: number) => {
-    const value = { scheduleId: "clock", atMs, nextMs: atMs, run: { graph: "steps" } };
-    return saver.putDocument({
-      key: "schedule/clock",
-      version,
-      expected,
-      value: Buffer.from(JSON.stringify({ format: 1, value })),
-    });
-  };
-  await cluster.advance(1_000);
-  await put("1", null, 50 * minuteMs);
+test("restores the lost index entry of an overdue schedule", async () => {
+  const { cluster, schedulers } = await setUp(1);
+  await cluster.settle(schedulers[0]!.schedules.put({ scheduleId: "clock", atMs: minuteMs, run: { graph: "steps" } }));
+  const { documents } = cluster.world.store;
+  for (const key of documents.keys()) if (key.startsWith("due/")) documents.delete(key);
+  await cluster.advance(minuteMs + 20_000);
+  expect(idsOf(cluster)).toEqual([]);
   await cluster.advance(minuteMs);
-  await put("2", "1", 2 * minuteMs);
-  await cluster.advance(minuteMs);
-  expect(idsOf(cluster)).toEqual([minute(2)]);
+  expect(idsOf(cluster)).toEqual([minute(1)]);
 });
 
 test("starts a one-time schedule once, then deletes it", async () => {

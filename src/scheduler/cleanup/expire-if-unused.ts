@@ -3,15 +3,11 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { DataApi, ThreadView } from "../../run/api/thread-search-and-store-api.ts";
-import { isUnreadable, sweepDocuments } from "../../run/store/document-scans-and-updates.ts";
-import type { StoredDocument } from "../../run/store/document-store-interface.ts";
-import type { SweepProgress } from "../../run/store/sweep-progress.ts";
+import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
 import {
   decodeThreadRecord,
   encodeThreadRecord,
   pendingTtlOf,
-  temporaryKey,
-  temporaryThreadIdleMs,
   threadRecordPrefix,
   ttlKey,
 } from "../../run/store/thread-record.ts";
@@ -22,29 +18,8 @@ import {
   replaceDocument,
 } from "../../storage/retention/collections/declared-documents.ts";
 import { ThreadHistory } from "../../storage/retention/deletion/thread-history.ts";
-import { abortableSaver } from "../../storage/retention/expiry/abortable-saver.ts";
 import { readThreadRuns } from "../../storage/waits/chain/read-chain.ts";
 import { readActiveWaits } from "../../storage/waits/read-wait-status.ts";
-
-type VisitThread = (threadId: string) => Promise<void>;
-
-const pageSize = 1_000;
-
-/** Searches for temporary threads, because those of releases before 0.3 are not in the due-time index. */
-export function deleteTemporaryThreads(
-  coordinator: CoordinatorCore,
-  data: DataApi,
-  { store, signal, progress }: { store: Saver; signal: AbortSignal; progress: SweepProgress },
-): Promise<void> {
-  const visit = (threadId: string) => {
-    signal.throwIfAborted();
-    return expireIfUnused(coordinator, data, threadId);
-  };
-  // Without an index, a search would also read every run.
-  return coordinator.saver.searchIndex
-    ? searchTemporaryThreads(data, idleBeforeMs(coordinator), visit)
-    : scanTemporaryThreads(abortableSaver(store, signal), idleBeforeMs(coordinator), visit, progress);
-}
 
 /** Applies a thread's TTL unless a run, a wait, a delayed run or a webhook still needs it. */
 export async function expireIfUnused(coordinator: CoordinatorCore, data: DataApi, threadId: string): Promise<void> {
@@ -72,35 +47,6 @@ async function pruneOnce({ saver, ports }: CoordinatorCore, threadId: string): P
   const metadata = { ...record.metadata, [ttlKey]: { ...ttl, isPruned: true } };
   const write = { ...encodeThreadRecord(threadId, { ...record, metadata }), version: ports.ids.next() };
   await replaceDocument(saver, document, write, ports.clock.wallMs());
-}
-
-function idleBeforeMs({ ports }: CoordinatorCore): number {
-  return Math.max(0, Math.floor(ports.clock.wallMs() - temporaryThreadIdleMs));
-}
-
-function scanTemporaryThreads(
-  store: Saver,
-  beforeMs: number,
-  visit: VisitThread,
-  progress: SweepProgress,
-): Promise<void> {
-  const visitIfTemporary = async (document: StoredDocument) => {
-    const { metadata, createdAtMs } = decodeThreadRecord(document);
-    if (metadata[temporaryKey] === true && createdAtMs < beforeMs)
-      await visit(document.key.slice(threadRecordPrefix.length));
-  };
-  return sweepDocuments(store, threadRecordPrefix, visitIfTemporary, progress);
-}
-
-/** Visits every page, because the first may hold only threads that are still in use. */
-async function searchTemporaryThreads(data: DataApi, beforeMs: number, visit: VisitThread): Promise<void> {
-  const query = { metadata: { [temporaryKey]: true }, untilMs: beforeMs, limit: pageSize };
-  let after: string | undefined;
-  do {
-    const page = await data.searchThreads({ ...query, after });
-    for (const { threadId } of page.threads) await visit(threadId);
-    after = page.next;
-  } while (after !== undefined);
 }
 
 async function isFinished(saver: Saver, thread: ThreadView, beforeMs: number): Promise<boolean> {
