@@ -14,6 +14,7 @@ import { listGraphs } from "../../src/server/runs-service/operations/list-graphs
 import { withConfiguredStore } from "../project/configured-store.ts";
 import { loadGraphs } from "../project/load-graphs.ts";
 import { formatTable, outputFor } from "./output.ts";
+import { appOption, storeOption } from "./store-option.ts";
 
 interface DrawOptions {
   readonly format: "mermaid" | "svg";
@@ -23,8 +24,6 @@ interface DrawOptions {
 interface StoreOptions {
   readonly store?: string;
 }
-
-const storeOption = ["--store <url>", "store URL (default: the same as for agentmatic-worker)"] as const;
 
 export function defineGraphs(graphs: Command): void {
   graphs
@@ -64,6 +63,7 @@ function addCatalogCommands(graphs: Command): void {
     .command("versions")
     .description("list the graph versions that the store has recorded")
     .option(...storeOption)
+    .option(...appOption)
     .action(async (options: StoreOptions, command: Command) => {
       const recorded = await withConfiguredStore(options, listGraphs);
       const rows = recorded.map((graph) => ({ name: graph.name, version: graph.version, status: statusOf(graph) }));
@@ -74,6 +74,7 @@ function addCatalogCommands(graphs: Command): void {
     .command("register <module>")
     .description("accept runs of a module's graphs before their workers start, or again after retiring them")
     .option(...storeOption)
+    .option(...appOption)
     .action(async (module: string, options: StoreOptions, command: Command) => {
       const exported = await loadGraphs(module, process.cwd());
       printVersions(command, await withConfiguredStore(options, (store) => registerGraphs(store, exported)));
@@ -83,6 +84,7 @@ function addCatalogCommands(graphs: Command): void {
     .command("retire <graph> [version]")
     .description("reject new runs of a graph, or of one of its versions")
     .option(...storeOption)
+    .option(...appOption)
     .action(async (name: string, version: string | undefined, options: StoreOptions, command: Command) => {
       printVersions(command, await withConfiguredStore(options, (store) => retireGraph(store, name, { version })));
     });

@@ -94,7 +94,7 @@ tests:
         eval_time: 20m
         exp_samples: [{ labels: '{alertname="AgentmaticRunsFail"}', value: 1 }]
 
-  # A busy job does not hide one that always fails, or one whose backlog is old.
+  # Neither a busy job nor debounced runs hide a job that always fails, or one whose backlog is old.
   - interval: 1m
     input_series:
       - { series: 'agentmatic_info{instance="a"}', values: "1x30" }
@@ -102,6 +102,7 @@ tests:
       - { series: 'agentmatic_runs_total{graph="mail",status="failed"}', values: "0+1x30" }
       - { series: 'agentmatic_runs_total{graph="billing",status="succeeded"}', values: "0x30" }
       - { series: 'agentmatic_runs_total{graph="billing",status="failed"}', values: "0x11 1x19" }
+      - { series: 'agentmatic_runs_total{graph="billing",status="cancelled"}', values: "0+9x30" }
       - { series: 'agentmatic_runs_total{graph="report",status="failed"}', values: "_x11 1x19" }
       - { series: 'agentmatic_backlog_age_seconds{graph="mail"}', values: "20x30" }
       - { series: 'agentmatic_backlog_age_seconds{graph="export"}', values: "3000+60x30" }

@@ -7,6 +7,7 @@ import { isPlaceholderGraph } from "../../../src/run/lifecycle/claim-only-runs.t
 import type { RunStatus } from "../../../src/run/run-record.ts";
 import { inLine } from "../../../src/run/store/in-line.ts";
 import type { CountQuery, RunCounts, RunGroup } from "../../../src/storage/checkpoint/search-index-interface.ts";
+import { queuedSinceSql } from "./sql-backlog.ts";
 import { allOf } from "./sql-conditions.ts";
 import type { SearchDialect } from "./sql-dialect-interface.ts";
 import { endTimeSql, periodParameters, selectEnded } from "./sql-run-ends.ts";
@@ -60,7 +61,9 @@ async function buildStatements(sql: SearchDialect, query: CountQuery): Promise<{
   const unfinished = [row.isLive("r"), `r.status = 'interrupted' AND ${followedBy("r")} IS NULL`].map(
     (condition) => `${row.fromRecords(condition)} AND ${allOf(group, hasTerm)}`,
   );
-  const common = `${spec.graph} AS graph, r.status, ${id} AS id, ${query.settlesNothing ? "0" : settlesRunSql(sql)} AS settled`;
+  // A held run has paused without a checkpoint.
+  const status = `CASE WHEN r.status <> 'interrupted' THEN r.status WHEN ${row.hasNoCheckpoint("r")} THEN 'queued' ELSE r.status END`;
+  const common = `${spec.graph} AS graph, ${status} AS status, ${id} AS id, ${query.settlesNothing ? "0" : settlesRunSql(sql)} AS settled`;
   const isRetried = `EXISTS (SELECT 1 FROM ${row.later("r", "n")} AND ${row.id("n")} = ${id} || '~retry'
     AND n.status IN ('queued', 'running', 'succeeded', 'interrupted'))`;
   // A pause that other input has followed may belong to a run that counts as cancelled.
@@ -71,7 +74,7 @@ async function buildStatements(sql: SearchDialect, query: CountQuery): Promise<{
     condition: allOf(hasTerm, mayEndRun),
     group,
   });
-  const oldest = `CASE r.status WHEN 'queued' THEN CAST(CAST(${spec.createdAt} AS BIGINT) + ${timeOffset} AS TEXT) || ${id} END`;
+  const oldest = `CASE r.status WHEN 'queued' THEN CAST(CAST(${queuedSinceSql(sql)} AS BIGINT) + ${timeOffset} AS TEXT) || ${id} END`;
   const noTime = "CAST(NULL AS BIGINT)";
   const records = [
     ...unfinished.map(
@@ -103,11 +106,10 @@ function settlesRunSql(sql: SearchDialect): string {
   const { row } = sql;
   const wakesPause = `EXISTS (SELECT 1 FROM ${row.previous("r", "b")} AND b.status = 'interrupted' AND ${wakes(sql, "r", "b")})`;
   return `CASE WHEN r.status = 'succeeded' THEN 1 WHEN EXISTS (SELECT 1 FROM ${row.later("r", "n")}) THEN 0
-    WHEN r.status = 'interrupted' THEN CASE WHEN ${row.hasNoCheckpoint("r")} THEN 0 ELSE 1 END
-    WHEN r.ticket = 1 AND NOT ${row.specHas("r", "kind", "resume")} THEN 1
+    WHEN r.status = 'interrupted' OR r.ticket = 1 AND NOT ${row.specHas("r", "kind", "resume")} THEN 1
     WHEN r.status IN ('queued', 'running') AND ${row.id("r")} LIKE '%~retry' OR ${wakesPause} THEN 1 ELSE 0 END`;
 }
 
 function parseOldest(text: string): RunGroup["oldest"] {
-  return { createdAtMs: Number(text.slice(0, timeDigits)) - timeOffset, id: text.slice(timeDigits) };
+  return { id: text.slice(timeDigits), sinceMs: Number(text.slice(0, timeDigits)) - timeOffset };
 }

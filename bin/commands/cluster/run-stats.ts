@@ -1,13 +1,12 @@
 /** `agentmatic runs stats`. */
 
 import type { Command } from "commander";
-import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { FailureGroup, LineStats, RunStats, WorkflowStats } from "../../../src/run/api/run-stats-api.ts";
 import { parseTimeOrAge } from "../../settings/parse-time.ts";
 import { formatAge, formatTable, quoteArgument } from "../output.ts";
 import { formatDuration } from "./format-timeline.ts";
 import { withRunsClient } from "./server-connection.ts";
-import { addStoreFlags } from "./store-connection.ts";
+import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 
 interface StatsFlags {
   readonly graph?: string;
@@ -28,21 +27,31 @@ export function addStats(runs: Command): void {
     .option("--until <time>", "end at this ISO date, or this long ago (default: now)")
     .action(async ({ graph, tenant, since, until }: StatsFlags, command: Command) => {
       const period = { sinceMs: parseTimeOrAge("--since", since), untilMs: parseTimeOrAge("--until", until) };
+      const filters = Object.entries({
+        graph,
+        tenant,
+        "ended-since": since ?? (until ? undefined : "1d"),
+        "ended-until": until,
+      }).flatMap(([name, value]) => (value === undefined ? [] : [`--${name} ${quoteArgument(value)}`]));
+      const listCommand = `agentmatic runs list ${filters.join(" ")} --error GROUP${storeFlagOf(command)}`;
       await withRunsClient(command, async (client, output) => {
-        const stats = await dataApiOf(client).getStats({ graph, tenant, ...period });
-        output.print(stats, () => formatStats(stats, graph));
+        const stats = await client.getStats({ graph, tenant, ...period });
+        output.print(stats, () => formatStats(stats, listCommand));
       });
     });
 }
 
-function formatStats({ sinceMs, untilMs, workflows, failures, lines, scanLimit }: RunStats, graph = ""): string {
+function formatStats(
+  { sinceMs, untilMs, workflows, failures, lines, scanLimit }: RunStats,
+  listCommand: string,
+): string {
   const [since, until] = [sinceMs, untilMs].map((atMs) => new Date(atMs).toISOString());
   const head = ["WORKFLOW", ...statuses.map((status) => status.toUpperCase()), "OLDEST QUEUED", "MEDIAN", "P95"];
   const sections = [
     `Runs that are unfinished, or ended between ${since} and ${until}`,
     workflows.length === 0 ? "no runs" : formatTable(head, workflows.map(workflowRow)),
-    failures.length > 0 && formatTable(["ERROR", "RUNS", "LAST", "TASK", "MESSAGE"], failures.map(failureRow)),
-    failures.length > 0 && `To list a group: agentmatic runs list --graph ${quoteArgument(graph)} --error ERROR`,
+    failures.length > 0 && formatTable(["GROUP", "RUNS", "LAST", "TASK", "MESSAGE"], failures.map(failureRow)),
+    failures.length > 0 && `To list a group: ${listCommand}`,
     lines.length > 0 &&
       formatTable(["LINE", "KIND", "NAME", "VALUE", "HELD", "WAITING", "HOLDERS"], lines.map(lineRow)),
     scanLimit !== undefined && `The count stopped after ${scanLimit} records, so these numbers may be too low.`,

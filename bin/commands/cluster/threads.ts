@@ -1,5 +1,6 @@
 /** `agentmatic threads …`: manages threads and shows their state and history. */
 import type { Command } from "commander";
+import { invalid } from "../../../src/errors.ts";
 import { dataApiOf } from "../../../src/run/api/data-api-of.ts";
 import type { ThreadState } from "../../../src/run/api/runs-api.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
@@ -7,7 +8,7 @@ import { formatTable, previewJson } from "../output.ts";
 import { parseMetadata } from "./json-arguments.ts";
 import { addThreadSearch } from "./search.ts";
 import { maxPageSize, withRunsClient } from "./server-connection.ts";
-import { addStoreFlags } from "./store-connection.ts";
+import { addStoreFlags, storeFlagOf } from "./store-connection.ts";
 
 export function defineThreads(threads: Command): void {
   addThreadSearch(threads);
@@ -55,6 +56,11 @@ export function defineThreads(threads: Command): void {
     .option("--checkpoint <id>", "fork from this checkpoint (default: the latest)")
     .option("--keep-progress", "keep the finished work of the current step instead of running it again")
     .action(async (threadId: string, newThreadId: string | undefined, options: ForkOptions, command: Command) => {
+      if (storeFlagOf(command))
+        throw invalid(
+          "threads fork",
+          "needs a worker, which a store does not have. Pass the URL of the app's handler as --server",
+        );
       await withRunsClient(command, async (client, output) => {
         const { checkpoint, keepProgress } = options;
         const fork = await client.fork({

@@ -25,7 +25,7 @@ groups:
           runbook: docs/operations/monitoring.md#agentmaticrunswait
           summary: "{{ $value }} runs are queued"
           description: >-
-            The queue has not been empty for ten minutes. If slots are free, use `agentmatic runs search --status queued` and `runs show`
+            The queue has not been empty for ten minutes. If slots are free, use `agentmatic runs list --status queued` and `runs show`
             to see why a run waits, such as its graph version or region. Otherwise the autoscaler is at its maximum or lacks the metric.
 
       - alert: AgentmaticSlotsFull
@@ -39,15 +39,16 @@ groups:
 
       - alert: AgentmaticRunsFail
         # The second condition is for a job that runs rarely: most of its runs in the last hour have failed. A series that is new
-        # counts in full, because `increase` misses its first value.
+        # counts in full, because `increase` misses its first value. Cancelled runs are left out, because the runs that a debounce
+        # has replaced would hide the failures.
         expr: >-
           (sum by (namespace, graph) (rate(agentmatic_runs_total{status="failed"}[10m]))
-          / sum by (namespace, graph) (rate(agentmatic_runs_total[10m])) > 0.05
-          and sum by (namespace, graph) (increase(agentmatic_runs_total[10m])) > 20)
+          / sum by (namespace, graph) (rate(agentmatic_runs_total{status!="cancelled"}[10m])) > 0.05
+          and sum by (namespace, graph) (increase(agentmatic_runs_total{status!="cancelled"}[10m])) > 20)
           or sum by (namespace, graph) (increase(agentmatic_runs_total{status="failed"}[1h]))
-          / sum by (namespace, graph) (increase(agentmatic_runs_total[1h])) > 0.5
+          / sum by (namespace, graph) (increase(agentmatic_runs_total{status!="cancelled"}[1h])) > 0.5
           or sum by (namespace, graph) (agentmatic_runs_total{status="failed"} unless agentmatic_runs_total{status="failed"} offset 10m)
-          / sum by (namespace, graph) (agentmatic_runs_total) > 0.5
+          / sum by (namespace, graph) (agentmatic_runs_total{status!="cancelled"}) > 0.5
         for: 5m
         labels: { severity: warning }
         annotations:
@@ -73,7 +74,7 @@ groups:
         annotations:
           runbook: docs/operations/monitoring.md#agentmaticrunsdead
           summary: "Runs of {{ or $labels.graph \"a graph\" }} were dead-lettered after repeated attempts"
-          description: They may be crashing their workers. List them with `agentmatic runs search --status dead`, and read their history with `runs show`.
+          description: They may be crashing their workers. List them with `agentmatic runs list --status dead`, and read their history with `runs show`.
 
       - alert: AgentmaticWorkersLost
         expr: sum by (namespace) (increase(agentmatic_handoffs_total{reason=~"lost|silent"}[10m])) > 10

@@ -1,5 +1,12 @@
 /** Repairs all runs that match a search. Each run gets its own calls, so permissions, tenants and residency apply to it as usual. */
-import { AgentmaticError, type ErrorCode, type ErrorValue, errorValue } from "../../errors.ts";
+import {
+  AgentmaticError,
+  checkNames,
+  type ErrorCode,
+  type ErrorValue,
+  errorValue,
+  type OptionNames,
+} from "../../errors.ts";
 import { checkObject } from "../request/field-validators.ts";
 import { withMiddleware } from "./middleware.ts";
 import { checkRepairOptions, type RepairOptions, type RepairPreview } from "./repair-api.ts";
@@ -11,7 +18,7 @@ export interface RepairRequest extends RepairOptions {
    * The filters of `searchRuns`, such as `{ graph, errorGroup }`. `statuses` defaults to failed and dead runs, or with `cancel`
    * to unfinished ones. `excludeChildren` defaults to false; a child whose parent matches is left to that parent.
    */
-  readonly where: Omit<SearchRunsRequest, "after" | "limit"> & {
+  readonly where: Omit<SearchRunsRequest, "after" | "limit" | "records" | "prefixOnly"> & {
     /** Only the runs whose error has one of these codes. */
     readonly errorCodes?: readonly ErrorCode[] | undefined;
   };
@@ -44,6 +51,29 @@ export interface RepairProgress {
 const pageSize = 200;
 const concurrency = 4;
 
+/** A search ignores an unknown filter, so a misspelled one would select every run. */
+const filterNames: OptionNames<RepairRequest["where"]> = {
+  graph: true,
+  statuses: true,
+  errorGroup: true,
+  errorCodes: true,
+  tenant: true,
+  user: true,
+  threadId: true,
+  metadata: true,
+  metadataText: true,
+  sinceMs: true,
+  untilMs: true,
+  endedSinceMs: true,
+  endedUntilMs: true,
+  waitingFor: true,
+  holdsLine: true,
+  waitsInLine: true,
+  excludeChildren: true,
+  readerRegion: true,
+};
+const filterHints = { workflow: "graph", status: "statuses", error: "errorGroup" };
+
 /**
  * Previews the repair of every matching run, and changes nothing. It reads all matches first, so a run that fails again during
  * the repair is not part of it twice.
@@ -62,6 +92,7 @@ export async function previewRepairs(
 ): Promise<RepairPlan> {
   checkRepairOptions(options);
   checkObject("where", where);
+  checkNames("where.", where, filterNames, filterHints);
   const api = withMiddleware(runs, {});
   const usual =
     options.action === "cancel" ? (["queued", "running", "interrupted"] as const) : (["failed", "dead"] as const);
@@ -74,15 +105,13 @@ export async function previewRepairs(
       if (!errorCodes || errorCodes.some((code) => code === run.error?.code)) found.set(run.runId, run);
     after = page.next;
   } while (after !== undefined);
-  const previewed = await mapRuns([...found.values()].reverse(), progress, async (run) => {
-    const { runId, parentRunId = "" } = run;
-    // A parent's repair continues, replaces or cancels the children that it still needs.
-    const preview = found.has(parentRunId)
-      ? skip({ reason: "child", message: "The parent run is selected too, and decides what happens to its child." })
-      : await api.previewRepair(runId, options, progress.signal).catch(skipAfterError);
-    return { runId, run, ...preview };
+  // The runs of a line come in its order, and all others newest first.
+  const oldestFirst = [...found.values()].reverse().sort((a, b) => a.createdAtMs - b.createdAtMs);
+  const previewed = await mapRuns([oldestFirst], progress, async (run) => {
+    const preview = await api.previewRepair(run.runId, options, progress.signal).catch(skipAfterError);
+    return { runId: run.runId, run, ...preview };
   });
-  return { options, runs: previewed };
+  return { options, runs: leaveChildrenToParents(previewed) };
 }
 
 /**
@@ -98,12 +127,29 @@ export async function applyRepairs(
 ): Promise<RepairOutcome[]> {
   const api = withMiddleware(runs, {});
   const selected = plan.runs.filter(({ skipped }) => !skipped);
-  return await mapRuns(selected, progress, ({ runId, confirm }) =>
+  const stages = plan.options.action === "cancel" ? orderCancellations(selected) : [selected];
+  return await mapRuns(stages, progress, ({ runId, confirm }) =>
     api.repair(runId, { ...plan.options, confirm }, progress.signal).then(
       () => ({ runId }),
       (thrown: unknown) => ({ runId, error: errorOfOneRun(thrown) }),
     ),
   );
+}
+
+/** A parent's repair continues, replaces or cancels the children that it still needs. */
+function leaveChildrenToParents(runs: readonly PlannedRepair[]): PlannedRepair[] {
+  const repairedIds = new Set(runs.flatMap(({ runId, skipped }) => (skipped ? [] : [runId])));
+  const left = skip({
+    reason: "child",
+    message: "The parent run is selected too, and decides what happens to its child.",
+  });
+  return runs.map((each) => (repairedIds.has(each.run.parentRunId ?? "") ? { ...each, ...left } : each));
+}
+
+/** A cancelled run lets the next one of its key, limit or thread start, so the queued runs go first, from the back. */
+function orderCancellations(oldestFirst: readonly PlannedRepair[]): PlannedRepair[][] {
+  const isQueued = ({ run }: PlannedRepair) => run.status === "queued";
+  return [oldestFirst.filter(isQueued).reverse(), oldestFirst.filter((each) => !isQueued(each))];
 }
 
 function skipAfterError(thrown: unknown): RepairPreview {
@@ -120,26 +166,31 @@ function errorOfOneRun(thrown: unknown): ErrorValue {
   return errorValue(AgentmaticError.from(thrown));
 }
 
-/** Starts the calls in order. After an error, it starts no more, and waits for those that are open. */
+/** Starts the calls in order, and finishes each stage before the next. After an error, it only waits for the calls that are open. */
 async function mapRuns<Run, Result>(
-  runs: readonly Run[],
+  stages: readonly (readonly Run[])[],
   { signal, onProgress }: RepairProgress,
   call: (run: Run) => Promise<Result>,
 ): Promise<Result[]> {
   const results: Result[] = [];
   const errors: unknown[] = [];
-  const queue = runs.entries();
-  let done = 0;
-  const work = async () => {
-    for (const [index, run] of queue) {
+  const total = stages.flat().length;
+  let [started, done] = [0, 0];
+  const work = async (queue: Iterable<Run>) => {
+    for (const run of queue) {
       signal?.throwIfAborted();
       if (errors.length > 0) return;
-      results[index] = await call(run);
+      results[started++] = await call(run);
       done++;
-      onProgress?.(done, runs.length);
+      onProgress?.(done, total);
     }
   };
-  await Promise.all(Array.from({ length: concurrency }, () => work().catch((thrown: unknown) => errors.push(thrown))));
+  for (const stage of stages) {
+    const queue = stage.values();
+    await Promise.all(
+      Array.from({ length: concurrency }, () => work(queue).catch((thrown: unknown) => errors.push(thrown))),
+    );
+  }
   if (errors.length > 0) throw errors[0];
   return results;
 }

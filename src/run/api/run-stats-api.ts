@@ -46,7 +46,10 @@ export interface WorkflowStats {
   /** The time from submission to end, including waits, of the runs that ended in the period and were not cancelled. */
   readonly medianMs?: number | undefined;
   readonly p95Ms?: number | undefined;
-  /** The run that has been queued longest, and since when. The time of a run that has paused starts when its wait ended. */
+  /**
+   * The run that has been queued longest, and since when. A run does not count while it waits for its start time or for a paused run
+   * on its thread, and its time starts when its last such wait or pause ended.
+   */
   readonly oldestQueued?: { readonly runId: string; readonly sinceMs: number } | undefined;
 }
 

@@ -1,6 +1,6 @@
 /** Counts each graph's queued runs with one call per store, however many there are. Most of them wait in lines, which no process tracks. */
 
-import { startMsOf } from "../../run/run-places.ts";
+import { queuedSinceMs, startMsOf } from "../../run/run-places.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
 import { maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../checkpoint/saver.ts";
@@ -25,5 +25,5 @@ async function scan(store: Saver, nowMs: number): Promise<Backlog[]> {
   const runs = await store.listRuns({ statuses: ["queued"], limit, omitInput: true, strict: false });
   return runs
     .filter((run) => startMsOf(run) <= nowMs)
-    .map((run) => ({ graph: run.spec.graph.name, count: 1, oldestMs: Math.max(run.spec.createdAtMs, startMsOf(run)) }));
+    .map((run) => ({ graph: run.spec.graph.name, count: 1, oldestMs: queuedSinceMs(run) }));
 }

@@ -19,9 +19,10 @@ const stores = {
 
 test.each(Object.entries(stores))(
   "on %s",
-  async (_name, open) => {
+  async (name, open) => {
+    // The apps of one process share their counters.
     const sync = workflow({ name: "sync", concurrency: 1 }, (_: number, ctx) => ctx.interrupt("Go?"));
-    const billing = workflow("billing", () => Promise.reject(new Error("down")));
+    const billing = workflow(`billing-${name}`, () => Promise.reject(new Error("down")));
     await using app = createApp({ graphs: { sync, billing }, store: await open(), logger: { log() {} } });
     await app.start();
     for (const n of [1, 2, 3]) await app.graphs.sync.submit(n);
@@ -29,16 +30,16 @@ test.each(Object.entries(stores))(
     await app.runs.wait((await app.graphs.billing.submit({})).id);
     const handler = app.handler({ access: "open" });
     const wanted = [
-      /^agentmatic_runs_total\{status="failed",graph="billing"\} 1$/m,
+      new RegExp(`^agentmatic_runs_total\\{status="failed",graph="billing-${name}"\\} 1$`, "m"),
       /^agentmatic_runs_total\{status="failed",graph="sync"\} 0$/m,
-      /^agentmatic_run_duration_seconds_count\{graph="billing"\} 1$/m,
+      new RegExp(`^agentmatic_run_duration_seconds_count\\{graph="billing-${name}"\\} 1$`, "m"),
       /^agentmatic_backlog_runs\{graph="sync"\} 2$/m,
-      /^agentmatic_backlog_runs\{graph="billing"\} 0$/m,
+      new RegExp(`^agentmatic_backlog_runs\\{graph="billing-${name}"\\} 0$`, "m"),
       /^agentmatic_backlog_age_seconds\{graph="sync"\} (?!0$)[\d.]+$/m,
     ];
     const scrape = async () => await (await handler(new Request("http://localhost/metrics"))).text();
     await expect
-      .poll(() => scrape().then((text) => wanted.filter((line) => !line.test(text))), { timeout: 90_000 })
+      .poll(() => scrape().then((text) => wanted.filter((line) => !line.test(text))), { timeout: 30_000 })
       .toEqual([]);
   },
   120_000,

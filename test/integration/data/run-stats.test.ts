@@ -106,7 +106,8 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
 
     const stats = await runs.getStats({ graph: "job", intervals: 2 });
     const counts = { queued: 1, running: 0, interrupted: 2, succeeded: 2, failed: 3, dead: 0, cancelled: 2 };
-    expect(stats.workflows).toMatchObject([{ graph: "job", counts, oldestQueued: { runId: "held" } }]);
+    expect(stats.workflows).toMatchObject([{ graph: "job", counts }]);
+    expect(stats.workflows[0]!.oldestQueued).toBeUndefined();
     expect(stats.workflows[0]!.p95Ms).toBeGreaterThanOrEqual(1_000);
     expect(stats.failures).toMatchObject([
       { count: 2, task: "charge" },
@@ -160,19 +161,22 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
 
   test("limits and keys show their holders and lines", async () => {
     const { app, reaches } = await start();
+    await app.graphs.sync.submit("c", { runId: "delayed", delayMs: hourMs });
     await app.graphs.sync.submit("a", { runId: "a1" });
     await reaches("a1", "interrupted");
     for (const runId of ["a2", "a3", "a4", "b1"]) await app.graphs.sync.submit(runId[0]!, { runId });
 
     const read = () => app.runs.getStats({ graph: "sync", intervals: 1 });
     await expect
-      .poll(async () => (await read()).lines, { timeout: 30_000 })
+      .poll(async () => (await read()).lines.filter(({ value }) => value !== "c"), { timeout: 30_000 })
       .toMatchObject([
         { kind: "key", value: "a", holders: ["a1"], waiting: 3 },
         { kind: "limit", name: "sync", limit: 1, holders: ["a1"], waiting: 1 },
         { kind: "key", value: "b", holders: ["b1"], waiting: 0 },
       ]);
-    expect((await read()).workflows).toMatchObject([{ counts: { queued: 4, interrupted: 1 } }]);
+    expect((await read()).workflows).toMatchObject([
+      { counts: { queued: 5, interrupted: 1 }, oldestQueued: { runId: "a2" } },
+    ]);
     await expectListsToMatch(app.runs, await read());
   }, 60_000);
 });

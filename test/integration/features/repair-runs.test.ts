@@ -10,7 +10,7 @@ import type { RunsApi } from "../../../src/run/api/runs-api.ts";
 import { scopeRunsToTenant } from "../../../src/run/auth/tenant-isolation.ts";
 import { durableCall } from "../../../src/sdk/ai-sdk/durable/durable-call.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
-import { errorWith } from "../../support/error-matchers.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
 async function start<Graphs extends object>(graphs: Graphs) {
   const app = createApp({ graphs, store: "memory:", logger: { log() {} } });
@@ -246,6 +246,25 @@ it("a cancellation stops the waiting runs, and a repeat spares one that has been
   await app.runs.wait("waiting");
   await applyRepairs(app.runs, plan);
   expect((await app.runs.get("waiting")).status).toBe("interrupted");
+});
+
+it("a cancellation of a backlog starts none of its runs", async () => {
+  const started: string[] = [];
+  const sync = workflow({ name: "sync", concurrency: 1 }, async (id: string, ctx) => {
+    await ctx.task("start", () => void started.push(id));
+    return ctx.interrupt("Go?");
+  });
+  await using app = await start({ sync });
+  await submit(app.runs, "sync", "holder");
+  for (let n = 0; n < 40; n++) await app.runs.submit({ graph: "sync", input: `waiter ${n}` });
+  const { ends } = await repair(app.runs, { action: "cancel", where: { graph: "sync" } });
+  expect([ends, started]).toEqual([Array(41).fill("cancelled"), ["holder"]]);
+});
+
+it("a misspelled filter is refused instead of selecting every run", async () => {
+  await using app = await start({ idle: workflow("idle", () => {}) });
+  const preview = previewRepairs(app.runs, { action: "cancel", where: { workflow: "billing" } as never });
+  await expect(preview).rejects.toEqual(invalidField("where.workflow"));
 });
 
 it("runSchedule starts one run for each idempotency key, also with overlap: skip", async () => {

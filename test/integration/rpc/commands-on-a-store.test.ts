@@ -150,7 +150,7 @@ test("submits and awaits a run, and shows its children and model calls", async (
   const { output } = await cli("runs show p --app");
   expect(output).toMatch(/^\S+ +ship +failed .*private-error/m);
   expect(output).toMatch(/^model \S+ +ok /m);
-  expect((await cli("threads fork p copy --app")).output).toContain("copy");
+  expect((await cli("threads fork p copy --app")).output).toContain("--server");
 }, 120_000);
 
 test("names a mistyped store, a file that is no database, and an invalid run ID", async () => {
@@ -252,6 +252,7 @@ test("runs stats counts and groups failures, except for a caller outside their r
 
   expect(output).toMatch(/^ship +0 +1 +0/m);
   expect(output).toMatch(/^[0-9a-f]{16} +1 .* ship it +private-error/m);
+  expect(output).toContain("agentmatic runs list --graph ship --ended-since 1h --error GROUP --app");
   const readIn = (readerRegion: string) => app.runs.getStats({ graph: "ship", readerRegion });
   expect(await readIn("eu-north-1")).toMatchObject({
     workflows: [{ counts: { failed: 1 } }],

@@ -7,6 +7,9 @@ import { AgentmaticError, entrypoint, MemorySaver } from "../../../src/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { createCli } from "../../e2e/cluster/support/cli.ts";
+import { expectWarnings } from "../../support/warnings.ts";
+
+expectWarnings("Run failed");
 
 test("retries the selected runs once, and skips and marks those that were recovered or replaced", async () => {
   let isDown = true;

@@ -24,7 +24,7 @@ export async function getStats(options: DataOptions, request: RunStatsRequest = 
   return {
     sinceMs: period.sinceMs,
     untilMs: period.untilMs,
-    workflows: counter.tally.workflows(),
+    workflows: counter.tally.workflows(options.ports.clock.wallMs()),
     failures: counter.tally.failures(),
     lines,
     ...((counter.isPartial || isPartial) && { scanLimit }),

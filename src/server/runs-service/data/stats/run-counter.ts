@@ -63,7 +63,7 @@ export class RunCounter {
     this.isPartial ||= isPartial;
     this.unfinishedIds.push(...unfinishedIds);
     for (const group of groups) {
-      const oldest = group.status === "queued" && group.oldest && (await read(group.oldest.id));
+      const oldest = group.oldest && (await read(group.oldest.id));
       this.tally.addGroup(oldest ? { ...group, oldest: { ...group.oldest, id: submittedRunId(oldest.spec) } } : group);
     }
     const reader = standingReader(this.#options.saver);

@@ -3,6 +3,7 @@
 import type { FailureGroup, WorkflowStats } from "../../../../run/api/run-stats-api.ts";
 import { submittedRunId } from "../../../../run/chain-links.ts";
 import { errorGroupOf, failureMessageOf } from "../../../../run/errors/error-group.ts";
+import { queuedSinceMs } from "../../../../run/run-places.ts";
 import { endTimeOf, isEnding, type RunRecord, type RunStatus } from "../../../../run/run-record.ts";
 import { compareCodePoints } from "../../../../storage/checkpoint/code-point-order.ts";
 import type { CountPeriod, RunGroup } from "../../../../storage/checkpoint/search-index-interface.ts";
@@ -39,7 +40,7 @@ export class RunTally {
       count: 1,
       interval: Math.floor((endTimeOf(latest) - this.#period.sinceMs) / this.#period.intervalMs),
       durationsMs: durationMs === undefined ? [] : [durationMs],
-      oldest: { id: submittedRunId(spec), createdAtMs: spec.createdAtMs },
+      oldest: state.status === "queued" ? { id: submittedRunId(spec), sinceMs: queuedSinceMs(latest) } : undefined,
     });
   }
 
@@ -65,9 +66,9 @@ export class RunTally {
     });
   }
 
-  workflows(): WorkflowStats[] {
+  workflows(nowMs: number): WorkflowStats[] {
     const graphs = [...this.#groupsByGraph].sort(([a], [b]) => compareCodePoints(a, b));
-    return graphs.map(([graph, groups]) => ({ graph, ...summarize(groups, this.#period) }));
+    return graphs.map(([graph, groups]) => ({ graph, ...summarize(groups, this.#period, nowMs) }));
   }
 
   failures(): FailureGroup[] {
@@ -76,7 +77,7 @@ export class RunTally {
   }
 }
 
-function summarize(groups: readonly RunGroup[], period: CountPeriod): Omit<WorkflowStats, "graph"> {
+function summarize(groups: readonly RunGroup[], period: CountPeriod, nowMs: number): Omit<WorkflowStats, "graph"> {
   const { sinceMs, untilMs, intervalMs } = period;
   const noEnds = { succeeded: 0, failed: 0, dead: 0, cancelled: 0 };
   const counts = { queued: 0, running: 0, interrupted: 0, ...noEnds };
@@ -89,7 +90,7 @@ function summarize(groups: readonly RunGroup[], period: CountPeriod): Omit<Workf
   for (const { status, count, interval, oldest: first } of groups) {
     counts[status] += count;
     if (isEnding(status)) ends[interval]![status] += count;
-    if (status === "queued" && first && (!oldest || first.createdAtMs < oldest.createdAtMs)) oldest = first;
+    if (first && first.sinceMs <= nowMs && (!oldest || first.sinceMs < oldest.sinceMs)) oldest = first;
   }
   const timed = groups.filter(({ status }) => isEnding(status) && status !== "cancelled");
   const durationsMs = Float64Array.from(timed.flatMap((group) => group.durationsMs)).sort();
@@ -99,6 +100,6 @@ function summarize(groups: readonly RunGroup[], period: CountPeriod): Omit<Workf
     counts,
     ends,
     ...(durationsMs.length > 0 && { medianMs: percentile(50), p95Ms: percentile(95) }),
-    ...(oldest && { oldestQueued: { runId: oldest.id, sinceMs: oldest.createdAtMs } }),
+    ...(oldest && { oldestQueued: { runId: oldest.id, sinceMs: oldest.sinceMs } }),
   };
 }
