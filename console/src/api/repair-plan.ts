@@ -41,14 +41,7 @@ export async function planRepair(
     return { runId, ...preview, ...(parent && !parent.skipped && !preview.skipped && { skipped: leftToParent }) };
   });
   const targets = entries.filter(({ skipped }) => !skipped);
-  const summary = summarizeRepairs(entries);
-  // A group has the message of its first run, which may name a status or a task that the others do not have.
-  const skipped = summary.skipped.map((group) =>
-    entries.some((each) => each.skipped?.reason === group.reason && each.skipped.message !== group.message)
-      ? { ...group, message: `For example: ${group.message}` }
-      : group,
-  );
-  return { ...summary, skipped, options, targets, discardsWork: targets.some((each) => each.discardsWork) };
+  return { ...summarizeRepairs(entries), options, targets, discardsWork: targets.some((each) => each.discardsWork) };
 }
 
 export function applyRepair({ options, targets }: RepairPlan, progress: Progress): Promise<void> {
