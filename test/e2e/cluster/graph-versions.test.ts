@@ -163,7 +163,7 @@ test("pinned runs stay on their version, report why they wait, and are moved or 
   await submit("fresh", join(cluster.folder, "open"));
   expect(await runs.wait("fresh")).toMatchObject({ output: { by: "version 2: 2" } });
   expect(coordinator.queueDepth).toBe(2);
-  expect((await command("runs", "list", "--status", "queued")).output).toMatch(/kept[\s\S]*moved/);
+  expect((await command("runs", "list", "--status", "queued")).output).toMatch(/moved[\s\S]*kept/);
   const shown = (await command("runs", "show", "moved")).output;
   expect(shown).toMatch(/ version: .*--pin-versions/);
 

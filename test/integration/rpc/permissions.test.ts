@@ -48,6 +48,7 @@ const routes: Record<string, Action> = {
   "POST /schedules/:id/resume": "run",
   "POST /schedules/:id/run": "run",
   "POST /runs/search": "read",
+  "POST /runs/stats": "read",
   "POST /threads/search": "read",
   "POST /threads": "run",
   "GET /threads/:id": "read",
