@@ -1,8 +1,9 @@
 /** The released versions, whose sources come from this repository's history. */
 import { execFileSync, spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { withInstallLock } from "../../scripts/install-lock.ts";
+import { npmCommand } from "../../scripts/locked.ts";
 import { root } from "./imports.ts";
 
 const commits = {
@@ -31,6 +32,23 @@ export function checkoutRelease(release: Release): string {
   const folder = join(releasesFolder, release);
   withInstallLock(`release-${release}`, () => {
     if (!existsSync(folder)) renameSync(extractRelease(release), folder);
+  });
+  return folder;
+}
+
+/** Returns the folder of a release's npm package, which its own scripts have built and packed. It lacks only the console. */
+export function unpackRelease(release: Release): string {
+  const folder = join(releasesFolder, `${release}-package`);
+  withInstallLock(`release-${release}-package`, () => {
+    if (existsSync(folder)) return;
+    const cwd = extractRelease(release);
+    symlinkSync(join(root, "node_modules"), join(cwd, "node_modules"));
+    execFileSync(process.execPath, ["scripts/build.ts"], { cwd, stdio: "pipe" });
+    const [npm, ...args] = npmCommand();
+    execFileSync(npm, [...args, "pack", "--ignore-scripts", "--silent"], { cwd });
+    execFileSync("tar", ["-xzf", `agentmatic-${release}.tgz`], { cwd });
+    renameSync(join(cwd, "package"), folder);
+    rmSync(cwd, { recursive: true });
   });
   return folder;
 }

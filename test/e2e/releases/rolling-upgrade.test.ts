@@ -1,4 +1,4 @@
-/** Follows the changelog's upgrade steps under traffic, and then its rollback. Only long runs include workers. */
+/** Follows the changelog's upgrade steps from the previous npm package under traffic, and then its rollback. Only long runs include workers. */
 import { expect, onTestFailed, test, vi } from "vitest";
 import { replayable, sampled } from "../../support/seed.ts";
 import { appModule, createDeployment, type Deployment, timeoutMs } from "./shop-deployment.ts";
@@ -13,7 +13,10 @@ test.each(
   "replacing %s loses no run and repeats no finished task",
   (_, workerRuntimes) =>
     replayable(async (random) => {
-      const deployment = await createDeployment(workerRuntimes, { takeoverMs: 3_000 });
+      const deployment = await createDeployment(workerRuntimes, {
+        takeoverMs: 3_000,
+        isPacked: workerRuntimes.length === 0,
+      });
       using traffic = new Traffic(deployment, random);
       onTestFailed(() => console.error(JSON.stringify([...traffic.open]), deployment.logs()));
 
@@ -24,7 +27,8 @@ test.each(
       expectNoOverlappingSyncs(deployment);
       await expectEachTickOnce(deployment, traffic);
     }),
-  4 * timeoutMs,
+  // The first run builds the previous release.
+  6 * timeoutMs,
 );
 
 async function upgrade(deployment: Deployment, traffic: Traffic): Promise<void> {

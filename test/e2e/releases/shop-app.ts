@@ -1,5 +1,5 @@
 /** An app with default settings, built with the package in CHECKOUT. Backends import it, and workers get it as `--graphs`. */
-import { appendFileSync, readFileSync } from "node:fs";
+import { appendFileSync, existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -17,8 +17,10 @@ export interface Effect {
 }
 
 const { CHECKOUT = "", EFFECTS = "", LABEL = "", TAKEOVER_MS } = process.env;
-const { exports } = JSON.parse(readFileSync(join(CHECKOUT, "deno.json"), "utf8"));
-const load = (entry: string) => import(pathToFileURL(join(CHECKOUT, exports[entry])).href);
+// A checkout lists its sources in deno.json, and a packed release has only the built files.
+const manifest = existsSync(join(CHECKOUT, "deno.json")) ? "deno.json" : "package.json";
+const { exports } = JSON.parse(readFileSync(join(CHECKOUT, manifest), "utf8"));
+const load = (entry: string) => import(pathToFileURL(join(CHECKOUT, exports[entry].default ?? exports[entry])).href);
 const api: PublicApi = { ...(await load(".")), ...(await load("./testing")) };
 export const { bootApp, createApp }: typeof import("../../../adapters/app/mod.ts") = await load("./app");
 

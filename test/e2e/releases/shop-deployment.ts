@@ -7,7 +7,7 @@ import { root } from "../../support/imports.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { type Child, run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
-import { checkoutRelease, previousRelease } from "../../support/releases.ts";
+import { checkoutRelease, previousRelease, unpackRelease } from "../../support/releases.ts";
 import { type RuntimeName, runtimes } from "../../support/runtimes.ts";
 import type { Effect } from "./shop-app.ts";
 
@@ -25,11 +25,12 @@ interface Slot {
   label?: string;
 }
 
-/** Starts two backends and the given workers with the previous release. */
+/** Starts two backends and the given workers with the previous release: its sources, or without workers its npm package if `isPacked`. */
 export async function createDeployment(
   workerRuntimes: readonly RuntimeName[],
-  { takeoverMs }: { takeoverMs?: number } = {},
+  { takeoverMs, isPacked = false }: { takeoverMs?: number; isPacked?: boolean } = {},
 ) {
+  const previous = isPacked ? unpackRelease(previousRelease) : checkoutRelease(previousRelease);
   const folder = createProject({ effects: "" });
   const addresses = await freeAddresses(2 + workerRuntimes.length);
   const slots: Slot[] = addresses.map((address, index) => ({ address, runtime: workerRuntimes[index - 2] }));
@@ -46,7 +47,7 @@ export async function createDeployment(
   let started = 0;
 
   async function startSlot(slot: Slot, version: Version): Promise<void> {
-    const checkout = version === "current" ? root : checkoutRelease(previousRelease);
+    const checkout = version === "current" ? root : previous;
     const label = `${version} ${slot.runtime ?? "backend"} ${++started}`;
     const { cmd, args } = runtimes()
       .find(({ name }) => name === (slot.runtime ?? "node"))!
