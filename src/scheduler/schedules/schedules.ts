@@ -31,7 +31,7 @@ import { parseStartTime } from "../../run/request/start-time.ts";
 import type { BackgroundReader } from "../../run/residency/background-reader.ts";
 import type { CallerRule, RunRecord } from "../../run/run-record.ts";
 import { whenBusyNames } from "../../run/runner-interface.ts";
-import { storeOf, zoneStores } from "../../run/store/document-index.ts";
+import { zoneStores } from "../../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, documentConflict, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import type { RunStore } from "../../run/store/run-store-interface.ts";
@@ -85,8 +85,6 @@ export class Schedules implements BackgroundJob {
   readonly #options: SchedulesOptions;
   readonly #collection: DocumentCollection<ScheduleView>;
   readonly #due: DueDocuments;
-  /** The repair that requests wait for, which must not load other owners' schedules. */
-  readonly #repair: IndexRepair;
   readonly #declared: DeclaredSchedules;
   #recordsRejections = false;
 
@@ -105,7 +103,6 @@ export class Schedules implements BackgroundJob {
       hasRun: async (runId) => (await documents.getRun?.(runId, { omitInput: true })) !== undefined,
       onWritten: (nextMs) => this.#due.onWritten(nextMs),
     });
-    this.#repair = new IndexRepair(schedulePrefix, ports, { onlyUnindexed: true });
     this.#due = new DueDocuments({
       documents,
       collection: "schedule",
@@ -113,7 +110,7 @@ export class Schedules implements BackgroundJob {
       intervalMs: jobIntervalsMs.schedules,
       subject: "schedules",
       reader,
-      repair: new IndexRepair(schedulePrefix, ports, { reader }),
+      repair: new IndexRepair(schedulePrefix, ports, reader),
       handle: (document) => this.#tick({ document, value: upgradeSchedule(this.#collection.decode(document).value) }),
     });
   }
@@ -125,7 +122,6 @@ export class Schedules implements BackgroundJob {
   }
 
   async close(): Promise<void> {
-    this.#repair.close();
     await Promise.all([this.#due.close(), this.#declared.close()]);
   }
 
@@ -323,12 +319,6 @@ export class Schedules implements BackgroundJob {
         throw documentConflict(entry.document.key);
       return next;
     });
-  }
-
-  /** Call this before looking up a thread's schedules, so that those stored before release 0.3 are indexed too. */
-  async repairIndex(threadId: string): Promise<void> {
-    this.#repair.requireFullScan();
-    await this.#repair.step(storeOf(this.#options.documents, threadId));
   }
 
   async list(hints: ScheduleHints = {}): Promise<readonly ScheduleView[]> {

@@ -56,12 +56,10 @@ export async function listThreads(
   const { range } = listing;
   if (range === "count") {
     const counts = await Promise.all(zones.map(({ lister, filter }) => lister.count(filter)));
-    if (!counts.every((count) => count !== undefined)) return { threads: [] };
     return { threads: [], listed: { count: counts.reduce((a, b) => a + b, 0), mayWithhold } };
   }
   if (zones.length > 1 && range.offset + range.limit > maxMergedHits) return { threads: [] };
   const hits = await findHits(zones, range);
-  if (!hits) return { threads: [] };
   const threads: (ListedThread | undefined)[] = [];
   for (let start = 0; start < hits.length; start += loadConcurrency)
     threads.push(
@@ -88,18 +86,17 @@ async function prepareZones(
     if (zone !== (endUserZone ?? zone)) continue;
     const lister = store.searchIndex?.lister;
     if (!lister || !(await indexesListItems(store))) return undefined;
-    const filter = { ...conditions, reindex: async () => true, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
+    const filter = { ...conditions, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
     zones.push({ lister, filter, region: (await cachedIdentity(store)).region });
   }
   return zones;
 }
 
-async function findHits(zones: readonly ZoneListing[], range: ThreadRange): Promise<readonly ListedHit[] | undefined> {
+async function findHits(zones: readonly ZoneListing[], range: ThreadRange): Promise<readonly ListedHit[]> {
   if (zones.length === 1) return await zones[0]!.lister.list(zones[0]!.filter, range);
   const { order, offset, limit } = range;
   const pages = zones.map(({ lister, filter }) => lister.list(filter, { order, offset: 0, limit: offset + limit }));
   const hits = (await Promise.all(pages)).flat();
-  if (!hits.every((hit) => hit !== undefined)) return undefined;
   hits.sort((a, b) => comparators[order.by](a, b) || comparators.id(a, b));
   return (order.isAscending ? hits : hits.reverse()).slice(offset, offset + limit);
 }
