@@ -73,11 +73,11 @@ export function createUpgradeJob(context: UpgradeContext): BackgroundJob {
   };
 }
 
-/** Call this before deleting a thread, which finds the thread's schedules only through the index. */
+/** Call this before deleting a thread, because the deletion finds the thread's schedules only through the index. */
 export async function indexOldSchedules(context: UpgradeContext, threadId: string): Promise<void> {
   const store = storeOf<Saver>(context.saver, threadId);
   if (scannedStores.has(store) || (await isUpgraded(store))) return;
-  // The deletion cannot wait for a process in the store's zone.
+  // The deletion cannot wait for a process in the store's zone, so this call acts as if that wait were over.
   await new UpgradePass(context, store).indexSchedules(unknownScopeDelayMs);
   scannedStores.add(store);
 }
@@ -134,7 +134,7 @@ class UpgradePass {
     await markUpgraded(store);
   }
 
-  /** `waitedMs` is how long this process has left the schedules to those in the store's zone. */
+  /** Indexes the schedules. `waitedMs` is how long this process has waited for a process in the store's zone to do it. */
   async indexSchedules(waitedMs: number): Promise<void> {
     // The answer is the same for every schedule of a store, and may take a scan of its residency rules.
     let mayRead: Promise<boolean> | undefined;
@@ -219,9 +219,9 @@ class UpgradePass {
   }
 
   readonly #addEntries = async (document: StoredDocument): Promise<void> => {
-    // A process without encryption receives the ciphertext, for which `indexedVersionOf` would silently find no entries.
+    // This throws for ciphertext, which a process without encryption receives. `indexedVersionOf` would silently find no entries.
     readDocument(document);
-    // Old releases had no other TTL. A due time for a fork or an import, which carries its source's TTL, would delete it.
+    // Old releases expired only temporary threads. A fork or an import carries its source's TTL, and a due time would delete it.
     if (document.key.startsWith(threadRecordPrefix) && decodeThreadRecord(document).metadata[temporaryKey] !== true)
       return;
     await repairIndexEntries(this.#store, indexedVersionOf(document), this.#context.ports.clock.wallMs());

@@ -81,7 +81,7 @@ function invalidGraphs(field: string, problem: string): AgentmaticError {
   return new AgentmaticError("InvalidArgument", `${field} ${problem}`, { details: { field } });
 }
 
-/** Each run obeys its own workflow's declaration, so one that differs would break the others' limit. */
+/** Throws if two workflows declare a shared limit differently. Each run obeys its own declaration, so it could exceed the other. */
 export function checkSharedLimits(plans: readonly Plan[], field: string): void {
   const describe = ({ concurrency }: Plan) => {
     const { limit, maxWaiting, spansWaits, keyOf } = concurrency!;

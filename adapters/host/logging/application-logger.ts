@@ -20,7 +20,7 @@ export function adaptLogger(logger?: ApplicationLogger): Logger {
   return {
     log(level, message, fields = {}) {
       try {
-        // The outbound guard would close a logger's connection. The text of `ctx.log` has a residency check of its own.
+        // The logger runs outside the run's context, or the outbound guard would close its connection. `ctx.log` checks residency itself.
         withoutAmbientRun(() => {
           if (!hasLevelMethods(logger)) return logger.log(level, message, fields);
           // Unlike the console, pino has no `log` method and takes the fields first.

@@ -15,7 +15,7 @@ export async function countQueued(sql: SearchDialect, nowMs: number): Promise<Ba
   }));
 }
 
-/** `queuedSinceMs` for the spec `s`. */
+/** Returns the SQL equivalent of `queuedSinceMs` for the spec `s`. */
 export function queuedSinceSql({ spec, greatest }: SearchDialect): string {
   return `${greatest}(${spec.createdAt}, coalesce(${spec.startMs}, 0))`;
 }

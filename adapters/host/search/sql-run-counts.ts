@@ -1,6 +1,6 @@
 /**
- * Counts runs in a SQL database. A record settles its run's status if it is certain to be the run's latest. The others are only
- * listed, so that the rules for chains stay with `readRunStanding`.
+ * Counts runs in a SQL database. A record is "settled" if it is certain to be its run's latest, and SQL counts only those. It returns the
+ * IDs of the other records, so that only `readRunStanding` has to implement the rules for chains.
  */
 
 import { isPlaceholderGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
@@ -66,7 +66,7 @@ async function buildStatements(sql: SearchDialect, query: CountQuery): Promise<{
   const common = `${spec.graph} AS graph, ${status} AS status, ${id} AS id, ${query.settlesNothing ? "0" : settlesRunSql(sql)} AS settled`;
   const isRetried = `EXISTS (SELECT 1 FROM ${row.later("r", "n")} AND ${row.id("n")} = ${id} || '~retry'
     AND n.status IN ('queued', 'running', 'succeeded', 'interrupted'))`;
-  // A pause that other input has followed may belong to a run that counts as cancelled.
+  // A paused record that was followed by new input is included, because that input may have cancelled its run.
   const mayEndRun = `CASE WHEN r.status = 'succeeded' THEN TRUE WHEN r.status = 'interrupted' THEN ${followedBy("r")} = 'input'
     WHEN r.status IN ('queued', 'running') THEN FALSE ELSE NOT ${isRetried} END`;
   const ended = selectEnded(sql, {

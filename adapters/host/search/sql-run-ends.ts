@@ -6,20 +6,20 @@
 import { allOf, type Optional } from "./sql-conditions.ts";
 import type { SearchDialect, SearchParameters } from "./sql-dialect-interface.ts";
 
-/** The condition of a stored index has this number, so it must not change. */
+/** This number is part of the condition of the stored index of end times, so it must not change. */
 export const longRunMs = 600_000;
 
-/** The condition of that index. Before release 0.8, an error had a time but no duration. */
+/** Returns the condition of the index of end times. Before release 0.8, an error had a time but no duration. */
 export function isLongRunSql(endedAt: string, duration: string): string {
   return `${endedAt} IS NOT NULL AND coalesce(${duration}, ${longRunMs}) >= ${longRunMs}`;
 }
 
-/** `endTimeOf` for the record `r` and its spec `s`. */
+/** Returns the SQL equivalent of `endTimeOf` for the record `r` and its spec `s`. */
 export function endTimeSql({ row, spec }: SearchDialect): string {
   return `coalesce(${row.endedAt("r")}, CAST(${spec.createdAt} AS BIGINT))`;
 }
 
-/** The parameters of `selectEnded`. A worker's clock may be behind that of the admission. */
+/** Returns the parameters of `selectEnded`. Admissions after the period are included, because a worker's clock may be behind. */
 export function periodParameters(sinceMs = 0, untilMs: number = Number.MAX_SAFE_INTEGER - longRunMs): SearchParameters {
   return {
     endedSinceMs: sinceMs,
@@ -30,14 +30,14 @@ export function periodParameters(sinceMs = 0, untilMs: number = Number.MAX_SAFE_
 }
 
 export interface EndedSelection {
-  /** These are over the record `r` and its spec `s`. */
+  /** The columns and the condition may refer to the record `r` and its spec `s`. */
   readonly columns: string;
   readonly condition: string;
   /** A condition on the graph or tenant of `s`, which selects their index. */
   readonly group: Optional<string>;
 }
 
-/** Selects each record that ended in the period once, among others. The caller has to compare the end time. */
+/** Selects each record that ended in the period once. It selects other records too, so the caller must check the end time. */
 export function selectEnded(sql: SearchDialect, { columns, condition, group }: EndedSelection): string {
   const { row, spec } = sql;
   const admittedAt = group ? spec.groupedCreatedAt : spec.createdAt;
@@ -54,7 +54,7 @@ function endedInPeriod(sql: SearchDialect): string {
   return `${sql.isIn("r.status", "@endStatuses")} AND ${time} >= @endedSinceMs AND ${time} < @endedUntilMs`;
 }
 
-/** A condition on a run's first record `r`, which may match too much. */
+/** Tests whether the run whose first record is `r` may have ended in the period. False positives are possible. */
 export function mayEndInPeriod(sql: SearchDialect): string {
   const { row, run } = sql;
   const test = endedInPeriod(sql);

@@ -7,10 +7,10 @@ import { readBacklog } from "../../../src/storage/search/read-backlog.ts";
 import { Poller } from "../../../src/util/poller.ts";
 
 const minIntervalMs = 1_000;
-/** Every worker samples the same store, so each spends at most one part in this many of its time on that. */
+/** The interval between samples is this multiple of a sample's duration, because every worker queries the same store. */
 const pauseFactor = 50;
 const maxPauseMs = 60_000;
-/** A scrape must succeed during a store outage. */
+/** How long a scrape waits for a sample. The wait is bounded so that scrapes succeed during a store outage. */
 const maxWaitMs = 1_000;
 const pushIntervalMs = 30_000;
 
@@ -57,7 +57,7 @@ export class BacklogSampler {
   async #sample(): Promise<void> {
     const { clock } = this.#ports;
     const [startMs, nowMs] = [clock.monotonicMs(), clock.wallMs()];
-    // The gauges keep their last values after a failure, which the sampler of the queue depth reports.
+    // After a failure, the gauges keep their last values. The queue depth sampler already reports store errors.
     const backlog = await readBacklog(this.#saver, nowMs).catch(() => undefined);
     const pauseMs = backlog ? Math.min(maxPauseMs, (clock.monotonicMs() - startMs) * pauseFactor) : 0;
     this.#nextMs = startMs + Math.max(minIntervalMs, pauseMs);

@@ -307,7 +307,7 @@ export class RetryingClient {
     }
   }
 
-  /** Its transaction is read-only, so it locks no row (P19). */
+  /** Sends a read with a longer timeout. That is safe because its transaction is read-only, and so locks no row (P19). */
   #sendLargeRead(statement: string, parameters: readonly Parameter[], timeoutFactor: number): Promise<Rows> {
     const timeoutMs = Math.min(
       timeoutFactor * (this.#mode.statementTimeoutMs || defaultStatementTimeoutMs),
@@ -316,7 +316,7 @@ export class RetryingClient {
     return this.#sendInTransaction("BEGIN READ ONLY", timeoutMs, statement, parameters);
   }
 
-  /** A transaction raises the timeouts, because a pooler allows no session settings. */
+  /** Sends a statement in a transaction that raises the timeouts locally, because a pooler allows no session settings. */
   async #sendInTransaction(
     begin: string,
     timeoutMs: number,

@@ -63,8 +63,8 @@ function buildStatement(
     ({ key, version, value }, index) => `document_${index} AS (INSERT INTO ${schema}.documents (key, version, value)
       SELECT ${[key, version, value].map(declare).join(", ")} FROM admitted ON CONFLICT (key) DO NOTHING)`,
   );
-  // The statement's snapshot lacks a run that was committed while it waited for the thread. Only an upsert can read that run.
-  // If there is none, the empty row matches nothing, and the error removes it.
+  // The statement's snapshot lacks a run that was committed while the statement waited for the thread's lock. Only an upsert can read
+  // that run. If no such run exists, the upsert inserts an empty row, which fails the check below and is rolled back.
   const winner = `winner AS (INSERT INTO ${schema}.specs AS s (run_id, spec, input)
       SELECT run_id, '', '' FROM entry WHERE NOT EXISTS (SELECT FROM admitted)
       ON CONFLICT (run_id) DO UPDATE SET from_checkpoint_id = s.from_checkpoint_id RETURNING s.spec)`;
@@ -75,7 +75,7 @@ function buildStatement(
         SELECT FROM (SELECT spec FROM ${schema}.specs WHERE run_id = ${runId} UNION ALL SELECT spec FROM winner) s
         WHERE ${isSame})
         THEN '${conflictWords[0]} ' || '${conflictWords[1]}' END AS problem)`;
-  // Nothing has read the thread, which might be another tenant's.
+  // Only an empty thread is accepted, because the thread's owner has not been checked and might be another tenant.
   const admission = admitTables(schema, false, true).replaceAll(/\$(\d+)/g, (_match, number: string) => given(number));
   const constants = values.map((value, index) => `${toConstant(value)} AS value_${index + 1}`);
   return `WITH given AS MATERIALIZED (SELECT ${constants.join(",\n      ")}),

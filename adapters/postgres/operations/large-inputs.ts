@@ -1,6 +1,6 @@
 /**
- * Keeps the large inputs that this process has used lately. A run's record is read many times, and statements leave a large input out
- * of it. An input never changes, and its stored spec tells it from that of a later run with the same ID.
+ * Caches large run inputs, because a run's record is read many times and statements omit a large input from it. An input never changes.
+ * The cache key is the stored spec, which distinguishes the run from a later one with the same ID.
  */
 import { Buffer } from "node:buffer";
 import { systemPorts } from "../../../src/ports.ts";
@@ -46,7 +46,7 @@ export class LargeInputs {
     return (await this.#use(key, this.#entries.get(key) ?? { threadId, input: load(), bytes: 0 }))?.slice();
   }
 
-  /** Spares the process that has stored a run from reading its input back. */
+  /** Caches the input of a run that this process has just stored, so that it need not be read back. */
   remember(spec: Uint8Array, threadId: string, input: Uint8Array): void {
     if (input.length <= maxInlineInputBytes) return;
     const key = Buffer.from(spec).toString("hex");

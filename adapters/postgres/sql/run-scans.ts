@@ -22,7 +22,7 @@ export function scanByStatus(schema: string, scan: RunScan): string {
   return scanIndex(schema, scan, "r.status", "TRUE");
 }
 
-/** Executes only one of its halves: the second reads the backlog too, and serves until the index has been built. */
+/** Uses the `runs_outside_lines` index if it has been built. Until then, the second branch runs, which also scans the backlog. */
 export function scanOutsideLines(schema: string, scan: RunScan): string {
   const hasIndex = `EXISTS (SELECT FROM pg_catalog.pg_index
     WHERE indexrelid = to_regclass('${schema}.runs_outside_lines') AND indisvalid)`;

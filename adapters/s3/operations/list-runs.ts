@@ -21,7 +21,7 @@ export async function listRuns(store: StoreContext, query: RunQuery): Promise<re
   if (!onlyLive) return allRuns(store, query);
   const live = await markedRuns(store, store.keys.live, query);
   if (skipsLines(query)) return live;
-  // A run keeps this marker until it ends, so one that enters or leaves a line between the two listings is not missed.
+  // A run keeps its `inline/` marker until it ends, so a run that enters or leaves a line between the two listings is not missed.
   const inLine = await markedRuns(store, store.keys.inLine, query);
   const byId = new Map([...live, ...inLine].map((record) => [record.spec.runId, record]));
   return pageOf(byId.keys(), "", query.limit).map((runId) => byId.get(runId)!);

@@ -22,7 +22,7 @@ export const client = createClient(
       (next) => async (request) => {
         const bearer = hasOidcSession ? await currentIdToken() : token;
         if (!bearer) return await next(request);
-        // The browser would throw a `TypeError`, which looks like a lost connection.
+        // The token is checked here, because the browser would reject the header with a `TypeError` that looks like a lost connection.
         const unsendable = /[^ -~]/u.exec(bearer);
         if (unsendable)
           throw refuseToken(`Character ${unsendable.index + 1} of the token cannot be sent in an HTTP header.`);

@@ -1,4 +1,4 @@
-/** What became of the user's actions. An outcome outlasts its question, its dialog and its page, until the user dismisses it. */
+/** Holds the results of the user's actions. Each stays until the user dismisses it, even if its question, dialog or page is gone. */
 import { useSyncExternalStore } from "react";
 
 interface Outcome {

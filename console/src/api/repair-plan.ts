@@ -16,7 +16,7 @@ export interface RepairOptions {
 
 export interface RepairPlan extends RepairSummary {
   readonly options: RepairOptions;
-  /** The runs that are not left out, with the tokens that make a repeated repair have no second effect. */
+  /** The runs to repair, each with the confirmation token that makes its repair idempotent. */
   readonly targets: readonly { readonly runId: string; readonly confirm: string }[];
   readonly discardsWork: boolean;
 }
@@ -37,7 +37,7 @@ export async function planRepair(
   const entries = sortForRepair(runs, options.action).map(({ runId, parentRunId }) => {
     const preview = previews.get(runId)!;
     const parent = previews.get(parentRunId);
-    // A retry of the child as well would repeat a failure that the parent has handled.
+    // A child is skipped if its parent is repaired too. Retrying both would repeat a failure that the parent has handled.
     return { runId, ...preview, ...(parent && !parent.skipped && !preview.skipped && { skipped: leftToParent }) };
   });
   const targets = entries.filter(({ skipped }) => !skipped);

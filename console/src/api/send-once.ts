@@ -1,10 +1,10 @@
-/** Gives an action one effect when the user repeats it after a lost response, also from a dialog that was closed and opened again. */
+/** Makes an action idempotent when the user repeats it after a lost response, even from a dialog that was closed and reopened. */
 import { Code, ConnectError } from "@connectrpc/connect";
 import { zoned, zoneOf } from "../../../src/run/ids.ts";
 
 type Send<Result> = (isRepeat: boolean) => Promise<Result>;
 
-/** After any other error, the server may have acted on this request or on an earlier copy. */
+/** These codes mean that the server refused the request. After any other error, it may have applied the request. */
 const refusals = [Code.InvalidArgument, Code.FailedPrecondition, Code.NotFound, Code.AlreadyExists];
 
 const unconfirmed = new Map<string, Promise<Send<unknown>>>();

@@ -1,4 +1,4 @@
-/** The filters of the list of runs, and the search that they stand for. */
+/** The filters of the run list, and their conversion to a search request. */
 import { useQuery } from "@tanstack/react-query";
 import { X } from "lucide-react";
 import type { ReactNode } from "react";
@@ -25,7 +25,7 @@ const waits: Readonly<Record<string, string[]>> = {
 };
 
 const hourMs = 3_600_000;
-/** How far back the choice of errors reaches, unless the list has a period. */
+/** The error filter offers the errors of this many hours, unless the list is filtered by a period. */
 const defaultErrorHours = 168;
 
 export function toRunSearch(params: Params) {
@@ -118,7 +118,7 @@ function TimeInput({ label, param }: { label: string; param: string }): ReactNod
   );
 }
 
-/** The server groups the errors of one graph at a time. */
+/** Filters the list by error group. It needs a graph, because the server groups the errors of one graph at a time. */
 function ErrorFilter(): ReactNode {
   const { params } = useRoute();
   const { graph, error = "", ended, endedSince, endedUntil } = params;

@@ -44,7 +44,7 @@ interface OpenQuestion {
 export async function buildEndEntry(host: ChildHost, log: ChildLog, child: ChildTry, end: RunEnd): Promise<EndEntry> {
   const { runId, status } = end;
   const values = end.live?.values ?? (end.values ? decodeValue(end.values) : {});
-  // A refused child has no data, and its parent may have no worker inside the rule either.
+  // A refused child's rule is not passed to its parent: the child has no data, and no worker may be available inside that rule.
   const wasRefused = end.checkpointId === null && end.error?.code === "ResidencyViolation";
   const residency = wasRefused ? undefined : await readStricterRule(host, log, child);
   const fields = { runId, usage: await readChildUsage(host, log, child, end, values), residency };

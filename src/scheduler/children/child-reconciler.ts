@@ -259,7 +259,7 @@ export class ChildReconciler {
     this.#unplaceableSinceMs.delete(child.start.graph);
   }
 
-  /** Nobody may ever wait for a started child, so one that is refused leaves a failed run. Rethrows an error that may pass. */
+  /** Stores a refused `startChild` child as a failed run, because its parent may never wait for it. Rethrows temporary errors. */
   async #storeRefused(child: Child, failed: RunRecord | undefined, thrown: unknown): Promise<void> {
     const { graph: name, version = "unknown", hasHandle } = child.start;
     const error = AgentmaticError.from(thrown);

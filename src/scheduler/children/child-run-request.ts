@@ -34,7 +34,7 @@ export async function buildChildRequest(
   const { owner, correlationId, depth, queueKey, ...origin } = log.state.origins.get(start.origin)!;
   const extras = await readExtras(log, child);
   const { residency = origin.residency } = extras;
-  // The caller of `startChild` has its ID already, and may never wait. If it does, it adopts the child's rule first.
+  // `startChild` skips this check. Its caller gets only the child's ID, and adopts the child's residency rule if it waits later.
   if (!start.hasHandle) checkGraphRule(graph, residency);
   const chain = failed && inheritOptions(failed.spec, "retry").chain;
   const times = { nowMs: ports.clock.wallMs(), chainStartedAtMs: chain?.startedAtMs };

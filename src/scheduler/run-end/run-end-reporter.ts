@@ -93,7 +93,7 @@ export class RunEndReporter {
   /** `owner` is the coordinator that has seen the record end. A poll has none. */
   #add(runId: string, owner?: string): void {
     const earlier = this.#pending.get(runId);
-    // Each of two concurrent cancellations may take itself for the one that ended the record.
+    // Two concurrent cancellations may both believe that they ended the record, so the second report is dropped.
     if ((earlier && (owner ?? anyone) === anyone) || this.#pending.size >= maxPendingReports) return;
     const report: Promise<void> = Promise.resolve(earlier)
       .then(() => this.#report(runId, owner))

@@ -20,7 +20,7 @@ export interface AppRecord {
   readonly renewedAtMs: number;
 }
 
-/** An app that has not renewed its record for this long serves nothing. */
+/** An app counts as stopped if it has not renewed its record for this long. */
 const liveMs = 24_000;
 /** How many unfinished runs of a graph are read to find one of a stopped app. */
 const sampledRuns = 200;
@@ -67,7 +67,7 @@ export function describeStoppedApp(app: string): string {
   return `The app ${name} has stopped, and only it continues its unfinished runs. Start it, or if it was renamed, add formerNames: [${name}] to createApp.`;
 }
 
-/** Adds to the view of an unfinished run that its app has stopped, if another one lists its graph. */
+/** Explains in an unfinished run's view that its app has stopped, if another app lists the run's graph. */
 export async function withStoppedApp(
   { saver, ports }: { readonly saver: Saver; readonly ports: Ports },
   { spec: { app: name, graph } }: RunRecord,

@@ -51,7 +51,7 @@ export class RunStarter {
     return head?.runId ? await this.#coordinator.saver.getRun(head.runId) : undefined;
   }
 
-  /** A run's thread has the run's ID unless the caller has chosen it, so callers mistake one for the other. */
+  /** Detects a run ID that was passed as a thread ID. Callers confuse the two, because they are equal by default. */
   async #unknownThreadError(threadId: string): Promise<AgentmaticError> {
     const run = await this.#coordinator.saver.getRun(threadId, { omitInput: true });
     if (!run || run.spec.threadId === threadId)
@@ -82,7 +82,7 @@ export class RunStarter {
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;
     if (name === undefined) throw await this.#unknownThreadError(runFields.threadId);
-    // A thread takes its run's ID by default.
+    // A thread takes its run's ID by default, so the error then names `runId`, the field that the caller set.
     checkId(runFields.threadId === options.runId ? "runId" : "threadId", runFields.threadId);
     // A remote runner also sends wake-ups and retries, and has checked the IDs that its own callers chose.
     if (!options.encoded) checkChosenRunId(options.runId);

@@ -12,9 +12,9 @@ const maxMessageLength = 2_000;
 /** How long a process publishes after a request. A process whose callers wait renews its request well within that. */
 const requestLifeMs = 60_000;
 const requestIntervalMs = 15_000;
-/** The latest unrequested threads are kept, because a run can end while a request is on its way. */
+/** How many unpublished thread IDs are kept for a later request, because a run can end while a request is in transit. */
 const maxUnrequested = 256;
-/** The first line of these two messages is the sender's ID and one of these words. Release 0.7 reads them as an empty thread ID. */
+/** A control message's first line is the sender's ID and one of these words. Release 0.7 reads it as an empty thread ID. */
 type Control = "request" | "joined";
 
 /** Uses `publish` for a saver that does not know which processes are waiting. */
@@ -66,7 +66,7 @@ export class ThreadNotifier implements Releases {
   }
 
   publishIfRequested(threadId: string): void {
-    // Without a subscription, this process would miss the requests.
+    // A process without a subscription always publishes, because it would miss the requests.
     if (!this.#isSubscribed || this.#ageMs(this.#lastOtherRequestMs) < requestLifeMs) this.publish(threadId);
     else if (this.#unrequested.push(threadId) > maxUnrequested) this.#unrequested.shift();
   }

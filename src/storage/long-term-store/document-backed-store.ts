@@ -240,7 +240,7 @@ export class DocumentBackedStore implements ItemsApi {
   }
 }
 
-/** Records that a person's item is shared on purpose, which tells it from a memory that an old release shared by default. */
+/** Marks a user's item as shared on purpose, to distinguish it from a memory that an old release shared by default. */
 function sharingWriter(writer: Owned, privateUser: string | undefined): Owned {
   return writer.user && !privateUser ? { ...writer, memoryScope: "tenant" } : writer;
 }

@@ -64,8 +64,8 @@ export class ItemVisibility {
   }
 
   /**
-   * False for another user's memory from before release 0.7. If no `memoryScope` is declared, this throws `FailedPrecondition`
-   * instead, because the graph may rely on sharing it. An authorization handler decides for itself.
+   * Returns false for a memory that another user wrote before release 0.7. If no `memoryScope` is declared, it throws
+   * `FailedPrecondition` instead, because the graph may rely on sharing that memory. An authorization handler overrides this check.
    */
   mayShow({ reader, tenant, accepts, protectsShared }: Partition, record: ItemRecord): boolean {
     if (!reader || accepts || tenant === langgraphTenant || !isOthersOldItem(record, reader)) return true;

@@ -25,11 +25,11 @@ const defaultLimit = 100;
 const maxLimit = 1_000;
 /** Results are loaded this many at a time, so that a large page cannot fill the store's connection queue. */
 const loadConcurrency = 16;
-/** Each key can double the number of queries. */
+/** The most keys in `metadataText`. Each key can double the number of queries. */
 const maxTextKeys = 4;
 
 export interface ParsedSearch<Status> extends Omit<SearchQuery<Status>, "terms" | "after"> {
-  /** A result has all terms of one set. There is a set for each reading of `metadataText`. */
+  /** A result must have all terms of one set. Each interpretation of `metadataText`, as strings or as JSON, has a set. */
   readonly termSets: readonly (readonly string[])[];
 }
 
@@ -80,7 +80,7 @@ export async function storesOf(saver: Saver): Promise<(readonly [zone: string, s
   return [...(saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const])];
 }
 
-/** A caller that chooses the ID of a tenant's run or thread need not start it with the tenant's name. No run is in two scopes. */
+/** Returns disjoint scopes for a tenant's runs: by ID prefix, and by search term for caller-chosen IDs that lack the prefix. */
 export function tenantScopes(
   zone: string,
   { tenant, prefixOnly }: TenantRequest,
@@ -165,7 +165,7 @@ function readingsOf(texts: Readonly<Record<string, string>>): JsonObject[] {
 function valuesOf(text: string): Json[] {
   try {
     const value: Json = JSON.parse(text);
-    // A long ID would be rounded to the number of another.
+    // A number beyond the safe integers matches only as text, because rounding could turn one long ID into another.
     return typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER ? [text] : [text, value];
   } catch {
     return [text];

@@ -6,7 +6,7 @@ import { maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { Backlog } from "../checkpoint/search-index-interface.ts";
 
-/** S3 takes a request for each record. */
+/** The page is small on S3, because reading each record takes a request. */
 const maxRunsOnS3 = 100;
 
 /** A delayed run counts from its start time. A store without SQL counts only the first page of its queued runs. */

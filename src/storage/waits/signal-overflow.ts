@@ -24,9 +24,9 @@ interface SignalPage {
 
 /** Chooses the signals to move to the front. */
 export interface SignalSelector {
-  /** Is asked about each signal in turn, oldest first. */
+  /** Returns whether to move the signal. It is called for each signal, oldest first. */
   takes(signal: StoredSignal): boolean;
-  /** Returns the names that it still looks for, which spares reading other pages. Default: all names. */
+  /** Returns the signal names that are still needed, so that pages without them are not read. Default: all names. */
   names?(): readonly string[];
 }
 
@@ -88,7 +88,7 @@ export class SignalOverflow {
     }
   }
 
-  /** The ID derives from the content, so that senders who race write the same page. */
+  /** The page's ID is a hash of its content, so that concurrent senders write the same page. */
   async #writePage(signals: readonly StoredSignal[]): Promise<PageEntry> {
     const id = hashJson(
       signals.map((signal) => [signal.id, signal.sequence!]),
@@ -144,7 +144,7 @@ function describePage(id: string, remaining: readonly StoredSignal[], moved: rea
   return { id, names, moved, count: remaining.length, bytes: measure(remaining) };
 }
 
-/** A collision only costs the read of a page. */
+/** The hash can be short, because a collision only causes one extra page read. */
 function hashName(name: string): string {
   return hashJson(name, 6);
 }

@@ -1,6 +1,6 @@
 /**
- * A thread belongs to the first tenant that uses it. A call that names another tenant is refused, and one that names none is the
- * operator's. The owner is a document, so that only one of two tenants that start with the same ID at once gets the thread.
+ * A thread belongs to the first tenant that uses it. A call that names another tenant is refused, and a call without a tenant counts as
+ * the operator's. The owner is stored in a document, so that only one of two concurrent claims succeeds.
  */
 
 import { AgentmaticError } from "../../errors.ts";
@@ -66,7 +66,7 @@ async function readStored(saver: Saver, threadId: string): Promise<FoundOwner> {
   return document && { tenant: decodeThreadTenant(document).tenant, isStored: true };
 }
 
-/** For threads from before release 0.8, imported ones, and those that needed no document. */
+/** Infers the owner of a thread without a tenant document: one from before release 0.8, an imported one, or one that needed none. */
 async function findFirstTenant(saver: Saver, threadId: string, caller: Owned): Promise<FoundOwner> {
   if (hasOwnPrefix(threadId, caller)) return undefined;
   const [record, runs, inbox] = await Promise.all([
@@ -78,7 +78,7 @@ async function findFirstTenant(saver: Saver, threadId: string, caller: Owned): P
   return [record ?? {}, ...specs, ...decodeInbox(inbox).signals].find((owner) => namedTenant(owner) !== undefined);
 }
 
-/** Generated IDs and those of a tenant's token start with its name. Any other tenant that uses such an ID leaves a document. */
+/** Whether the ID starts with the caller's tenant, as generated IDs do. Another tenant that uses such an ID always stores a document. */
 function hasOwnPrefix(threadId: string, caller: Owned): boolean {
   return withoutZone(threadId).startsWith(`${namedTenant(caller)}/`);
 }

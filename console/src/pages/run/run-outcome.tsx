@@ -126,7 +126,7 @@ function Failure({ run, error }: { run: Run; error: RunError }): ReactNode {
   );
 }
 
-/** A cancellation replaces the run's error, but the reason why a task was waiting to retry is often why it was cancelled. */
+/** Shows the error of a task that was waiting to retry. A cancellation replaces the run's error, but was often prompted by this one. */
 function LastTaskError({ run }: { run: Run }): ReactNode {
   const { runId } = run;
   const { data: task } = useQuery({

@@ -4,7 +4,7 @@ import { formatTime, sumOf } from "../../format.ts";
 import { href } from "../../router.ts";
 import { countOf, measures, runsOf } from "./use-stats.ts";
 
-/** From the top of a bar to its base, where failures are easiest to compare. */
+/** The layers of a bar, from top to bottom. Failures are at the bottom, where their heights are easiest to compare. */
 const layers = [measures.cancelled, measures.succeeded, measures.failed];
 
 export function peakOf(ends: readonly EndsInterval[]): number {

@@ -18,7 +18,7 @@ export interface Period {
   readonly untilMs: number;
 }
 
-/** What the pages count. `isEnding` tells the runs that ended in the period from those that have the status now. */
+/** The counts that the pages show. With `isEnding`, a count covers runs that ended in the period; without it, the current runs. */
 export const measures = {
   succeeded: { label: "Succeeded", tone: "good", statuses: ["succeeded"], isEnding: true },
   failed: { label: "Failed", tone: "bad", statuses: ["failed", "dead"], isEnding: true },

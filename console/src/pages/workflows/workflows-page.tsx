@@ -94,7 +94,7 @@ function WorkflowRow({ workflow, stats }: { workflow: WorkflowStats; stats: GetS
   );
 }
 
-/** Counts that change often are not compared, so that rows rarely move under the pointer. */
+/** Sorts by failures, then by whether a workflow has runs. Other counts change often, and would move rows under the pointer. */
 function compareUrgency(a: WorkflowStats, b: WorkflowStats): number {
   const failed = ({ counts }: WorkflowStats) => countOf(counts, measures.failed);
   const hasAny = ({ counts }: WorkflowStats, isEnding: boolean) =>

@@ -11,14 +11,14 @@ export interface MarkedRun extends Pick<RunSpec, "app"> {
 /** The app that a coordinator belongs to, if it has a name. */
 export interface NamedApp {
   readonly name: string;
-  /** False if no app of another name has used the store. */
+  /** Returns false if no app with another name has used the store. */
   sharesStore(): boolean;
   lists(graphName: string): boolean;
   /** Whether the run belongs to another app. */
   isReserved(run: MarkedRun): boolean;
 }
 
-/** Keeps a coordinator's background work from the runs of other deployments: in a preview all but its own, and another app's. */
+/** Decides which runs a coordinator's background work covers. It skips other apps' runs, and a preview covers only its own. */
 export class RunScope {
   /** The name of this deployment, if it is a preview. */
   readonly preview: string | undefined = findPreview()?.name;
@@ -29,7 +29,7 @@ export class RunScope {
     this.#saver = saver;
   }
 
-  /** Returns the spec with which this deployment admits a run. One that continues another app's run stays that app's. */
+  /** Marks a new run's spec with this app and preview. A run that continues another app's run keeps that app's name. */
   mark(spec: RunSpec): RunSpec {
     const [app, preview] = [this.app?.isReserved(spec) ? spec.app : this.appFor(spec.graph.name), this.preview];
     return app || preview ? { ...spec, ...(app && { app }), ...(preview && { preview }) } : spec;
@@ -44,7 +44,7 @@ export class RunScope {
     return (!this.preview || spec.preview === this.preview) && !this.app?.isReserved(spec);
   }
 
-  /** A missing run is included, so that what it has left behind is cleaned up. A preview cannot tell whose that is. */
+  /** A missing run counts as included, so that its leftovers are cleaned up. A preview excludes it, because its owner is unknown. */
   async includesRun(runId: string): Promise<boolean> {
     if (!this.preview && !this.app) return true;
     const run = await this.#saver.getRun(runId, { omitInput: true });

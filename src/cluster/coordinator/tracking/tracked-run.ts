@@ -83,7 +83,7 @@ export class TrackedRun {
   isEndedHere = false;
   /** True while the record is known to hold the permits of all its lines. */
   hasPermits = false;
-  /** True if the record may be placed without them, for example only to be cleaned up. */
+  /** True if the record may be placed without permits, for example only to be cleaned up. */
   skipsGate = false;
   /** The line whose permit this process has just given to the record. */
   grantedLine: string | undefined;

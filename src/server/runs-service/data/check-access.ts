@@ -31,7 +31,7 @@ export async function mayReadRun(options: DataOptions, request: DataRequest, { s
   return mayRead(options, request, intersectRules(spec.residency, await options.enforcer.threadRule(spec.threadId)));
 }
 
-/** Whether no rule can withhold a run of this store. Every rule in a store allows the store's region. */
+/** Whether the caller may read every run in the store. Checking the store's region suffices, because all its rules allow that region. */
 export async function mayReadStore(options: DataOptions, request: DataRequest, store: Saver): Promise<boolean> {
   const { region } = await cachedIdentity(store);
   return region === "" || mayRead(options, request, { regions: [region] });

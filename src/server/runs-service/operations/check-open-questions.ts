@@ -33,7 +33,7 @@ export async function checkOpenQuestions(
   return answerId;
 }
 
-/** For an admitted answer that is queued behind another. Throws `FailedPrecondition` if that one has taken its question. */
+/** Checks an admitted answer that is queued behind another. Throws `FailedPrecondition` if the other has answered its question. */
 export async function checkNotOvertaken(
   coordinator: CoordinatorCore,
   request: ResumeRequest & { readonly runId: string },
@@ -41,14 +41,17 @@ export async function checkNotOvertaken(
 ): Promise<void> {
   const { saver } = coordinator;
   const ids = await listCheckedIds(coordinator, request, answers);
-  // The answer is stored, so losing sight of it is no failure.
+  // A failed read is ignored, because the answer is already stored.
   const isOvertaken = async () =>
     (await isAnyClosed(saver, request.threadId, ids, request.runId)) &&
     (await saver.getRun(request.runId, { omitInput: true }))?.state.claimSeq === null;
   if (ids.length > 0 && (await isOvertaken().catch(() => false))) throw staleAnswerError();
 }
 
-/** A rollback reopens an answered question, and a process outside the thread's regions may not read it. The worker checks those. */
+/**
+ * Returns the interrupt IDs to check now. It leaves the check to the worker if the request may roll the thread back, which reopens a
+ * question, or if this process is outside the thread's regions.
+ */
 async function listCheckedIds(
   { enforcer }: CoordinatorCore,
   { threadId, whenBusy }: ResumeRequest,

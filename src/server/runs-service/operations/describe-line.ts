@@ -10,7 +10,7 @@ import { type DocumentStore, maxDocumentsPerQuery } from "../../../run/store/doc
 import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
 import { decodeEntry, entryOf } from "../../../storage/waits/lines/line-documents.ts";
 
-/** Finding a place lists the keys of the entries ahead. */
+/** The highest place that is reported, because finding a place means listing the keys of all entries ahead. */
 const maxPlace = 10_000;
 
 /** The caller must have checked that this process may read the run. */

@@ -24,7 +24,7 @@ export async function readRunLog(saver: Saver, records: readonly RunRecord[], af
   return { lines: [...lines, ...warnings], dropped: cursor - start - lines.length, cursor, hasEnded };
 }
 
-/** This line is not stored, because a retry may yet take the signals. So it does not move the cursor either. */
+/** Returns a warning about unhandled signals. It is not stored and does not move the cursor, because a retry may still consume them. */
 async function warnOfSignals(saver: Saver, run: RunRecord, number: number): Promise<LogLine[]> {
   const { unhandledSignals } = await readUnhandledSignals(saver, run);
   if (!unhandledSignals) return [];

@@ -79,12 +79,12 @@ async function plan(coordinator: CoordinatorCore, latest: RunRecord, options: Re
   return await planRepair(coordinator, latest, options);
 }
 
-/** A cancellation applies across the run's pauses, but not to a retry that came after its preview. */
+/** Returns the latest retry, or else the first record. A confirmed cancellation thus stays valid across pauses, but not after a retry. */
 function lastStartOf(chain: readonly RunRecord[], latest: RunRecord): RunRecord {
   return chain.findLast(({ spec }) => linkKindOf(spec) === "retry") ?? chain[0] ?? latest;
 }
 
-/** A record that has ended never changes its step, so its ID stands for everything that the preview has shown. */
+/** Returns the confirmation token. An ended record's step never changes, so the record's ID identifies what the preview showed. */
 function confirmationOf({ spec }: RunRecord, { action, afterCleanup = false, siblings }: RepairOptions): string {
   return hashJson([spec.runId, spec.createdAtMs, action, afterCleanup, siblings ?? ""], 16);
 }

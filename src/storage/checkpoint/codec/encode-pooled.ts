@@ -1,6 +1,6 @@
 /** Encodes short texts into a shared buffer, as Node's `Buffer.from` does. An `ArrayBuffer` of its own costs more than the encoding. */
 
-/** Also the most that one retained value can keep in memory. */
+/** The size of a shared buffer, and so the most memory that one retained value can keep alive. */
 const poolBytes = 8 * 1024;
 const maxPooledLength = 1_024;
 /** UTF-8 needs at most this many bytes for a UTF-16 code unit. */

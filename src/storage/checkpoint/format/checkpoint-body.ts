@@ -91,9 +91,9 @@ export interface StoredReceipts {
   readonly childCalls?: ChildCallCounts | undefined;
 }
 
-/** What a workflow's random values and its clock start from, in one round. */
+/** The random seed and start time of a workflow's body in one round. */
 export interface BodyStart {
-  /** As secret as the thread's state. */
+  /** The seed determines the body's random values, so it must be protected like the thread's state. */
   readonly seed: string;
   /** When the round's checkpoint was created, in epoch milliseconds. */
   readonly atMs: number;

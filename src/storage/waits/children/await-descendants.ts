@@ -36,7 +36,7 @@ export async function awaitChildren(
     await sleep(ports.timers, checkIntervalMs);
     await log.refresh();
   }
-  // A halted child keeps its children.
+  // A halted child is skipped, because its own children are not cancelled.
   for (const child of attached().filter(({ end }) => end?.status !== "succeeded" && end?.haltedAtMs === undefined)) {
     const id = log.idOf(child);
     if (!mayWait() || !(await awaitChildren(store, { threadId: id, runId: id }, ports, mayWait))) return false;

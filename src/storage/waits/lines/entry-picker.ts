@@ -19,7 +19,7 @@ const strides = [1, 8, 64];
 /** Sorts after every character of a group or position. */
 const end = "~";
 
-/** Serves one decision about the line. Its pages are not read again. */
+/** Picks the entries for one decision about a line. It caches the pages that it reads, so it must not be reused. */
 export class EntryPicker {
   readonly #store: DocumentStore;
   readonly #prefix: string;
@@ -38,7 +38,7 @@ export class EntryPicker {
     this.rotation = rotation;
   }
 
-  /** Returns the next entry if it has room. Only descendants are passed over, because each set of ancestors leaves other room. */
+  /** Returns the next entry if a permit is free for it. Only descendants can be skipped, because their room depends on their ancestors. */
   async pick(hasRoom: (entry: LineEntry) => boolean): Promise<LineEntry | undefined> {
     let first = await this.#firstAfter("");
     while (first && groupOf(first.key).startsWith(descendantClass) && !hasRoom(first))
@@ -53,7 +53,7 @@ export class EntryPicker {
     return entry;
   }
 
-  /** Stride scheduling among the priorities, and then the queue key after the last one. Some priority must have an entry. */
+  /** Picks a priority by stride scheduling, and a queue key within it by round robin. Some priority must have an entry. */
   async #rotate(): Promise<{ entry: LineEntry; rotation: Rotation }> {
     const { delays, groups } = this.rotation ?? { delays: strides, groups: strides.map(() => "") };
     const order = [...strides.keys()].sort((a, b) => delays[a]! - delays[b]!);
@@ -64,7 +64,7 @@ export class EntryPicker {
       if (!isInClass(first)) continue;
       const next = groups[index] ? await this.#firstAfter(`${groups[index]}/${end}`) : undefined;
       const entry = isInClass(next) ? next! : first!;
-      // A priority without entries saves up no turns.
+      // A priority without entries restarts its stride, so that it cannot accumulate turns.
       const restarts = order.slice(0, rank + 1);
       const left = delays.map((delay, each) => (restarts.includes(each) ? strides[each]! : delay - delays[index]!));
       return { entry, rotation: { delays: left, groups: groups.with(index, groupOf(entry.key)) } };

@@ -28,7 +28,7 @@ import { sortableTime } from "../../../run/store/timer-documents.ts";
 export interface LineHead {
   /** The limit of the run that got the last permit. */
   readonly limit: number;
-  /** Their submitted IDs, oldest first. */
+  /** The submitted run IDs of the holders, oldest first. */
   readonly holders: readonly string[];
   /** Set on a key's line, in which no run can start while another holds the permit. */
   readonly isKey?: true | undefined;
@@ -37,7 +37,7 @@ export interface LineHead {
   readonly rotation?: Rotation | undefined;
 }
 
-/** Whose turn it is in a limit's line. Both lists are by priority. */
+/** The scheduling state of a limit's line. Both lists are indexed by priority. */
 export interface Rotation {
   /** How long each priority has to wait, in grants to the highest one. */
   readonly delays: readonly number[];
@@ -53,7 +53,7 @@ export interface LineEntry extends Pick<Place, "limit" | "position" | "ancestors
   readonly runId: string;
 }
 
-/** Asks for a look at a line's holders, by default all of them, or for a waiting run to pass the gate again, or to be replaced. */
+/** A scheduled request to inspect a line's holders (by default all of them), or to resume or replace a waiting run. */
 export type Reminder =
   | { readonly line: string; readonly holders?: readonly string[] | undefined }
   | { readonly runId: string; readonly replaces?: Replaces | undefined };
@@ -153,7 +153,7 @@ export async function readHolders(store: DocumentStore, line: string): Promise<r
   return decodeHead(await store.getDocument(headKey(line))).holders;
 }
 
-/** Returns how the keys begin of the reminders for one line or run at one time. */
+/** Returns the key prefix of the reminders for one line or run at one time. */
 export function remindersAt(subject: string, dueMs: number): DocumentKey {
   return `${reminderPrefix}${zoned(zoneOf(subject), sortableTime(Math.ceil(dueMs)))}.${hashJson(subject, 12)}.`;
 }

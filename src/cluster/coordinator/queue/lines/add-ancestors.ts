@@ -5,8 +5,8 @@ import { readLatestRun } from "../../../../storage/waits/chain/read-chain.ts";
 import { standingReader } from "../../../../storage/waits/chain/run-standing.ts";
 
 /**
- * Adds to a child's place the ancestors that have one in the same line, whose permits do not count against it. It also gets their limit if
- * that is higher. After a deploy has lowered the limit, the holders would otherwise leave no room for the children that they wait for.
+ * Adds to a child's place its ancestors in the same line, whose permits do not count against the child. The child also inherits their
+ * limit if that is higher. Otherwise, after a deploy lowers the limit, parents could hold every permit and wait for ever.
  */
 export async function addAncestors(saver: Saver, parent: RunParent | undefined, place: Place): Promise<Place> {
   const reader = standingReader(saver);

@@ -1,6 +1,6 @@
 /**
- * Processes poll the document that marks a run's webhook or `onRunEnd` as pending. A record that has to pass the gate gets these only
- * when it does, or just before it is ended in its line, so that a backlog is never polled.
+ * Stores the documents that mark a run's webhook or `onRunEnd` as pending. Processes poll these documents, so a run with places gets them
+ * only when it passes the gate, or just before it ends in its line. A backlog therefore causes no polling.
  */
 
 import { AgentmaticError } from "../../../../errors.ts";
@@ -13,7 +13,7 @@ import { replaceDocument } from "../../../../storage/retention/collections/decla
 /** How long a report is left to one process: at first to the run's coordinator, and then to the one that has begun it. */
 export const reportLeaseMs = 30_000;
 
-/** Does nothing for the documents that exist. Any coordinator may call it, also one without `onRunEnd`. */
+/** Creates the documents that are missing. Any coordinator may call this, even one without `onRunEnd`. */
 export async function registerEndReports(saver: Saver, spec: RunSpec, ports: Ports): Promise<void> {
   if (!spec.places) return;
   await confirmWebhook(saver, spec, ports);

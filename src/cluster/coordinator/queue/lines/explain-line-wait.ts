@@ -19,7 +19,7 @@ export async function explainLineWait(store: DocumentStore, record: RunRecord, c
     : { reason: "limit", message: `"${name}" has reached its concurrency limit of ${limit}.` };
 }
 
-/** Returns the first of the record's lines whose permit it lacks, or else the last. A delayed run has yet to reach its second. */
+/** Returns the first place whose permit the record lacks, or else its last. A delayed run has not entered its second line yet. */
 export async function findBlockingPlace(
   store: DocumentStore,
   record: RunRecord,

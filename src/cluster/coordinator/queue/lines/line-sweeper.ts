@@ -1,4 +1,4 @@
-/** Acts on due reminders, which start delayed runs, time waiting runs out and repair what a crash has left of a hand-over. */
+/** Processes due reminders, which start delayed runs, time out waiting runs, and finish permit transfers that a crash interrupted. */
 
 import { AgentmaticError } from "../../../../errors.ts";
 import { standaloneJobIntervalsMs } from "../../../../run/background-job.ts";
@@ -40,10 +40,10 @@ export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
 
 const scanIntervalMs = 10_000;
 const remindersPerPage = 64;
-/** A scan covers lost reminders. It reads this many heads, and inspects this many holders of each. */
+/** A periodic scan makes up for lost reminders. It reads this many heads, and inspects this many holders of each. */
 const headsPerScan = 25;
 const holdersPerScan = 16;
-/** A reminder for more holders than this names none, and so covers all. */
+/** The most holders that a reminder lists. With more, it omits the list, which means all holders. */
 const maxNamedHolders = 200;
 const maxForeignReminders = 100_000;
 
@@ -51,7 +51,7 @@ export class LineSweeper {
   readonly #options: LineSweeperOptions;
   readonly #poller: Poller;
   readonly #scanAfter: Map<DocumentStore, string | undefined> = new Map();
-  /** The keys of the due reminders that a preview has left to others. On a copy of a store, they stay for ever. */
+  /** The keys of due reminders that this preview must skip. They are cached, because in a copied store no process deletes them. */
   readonly #foreign: Set<string> = new Set();
   #nextScanMs = 0;
   /** When the next sweep is planned, in wall-clock time. Infinite during a sweep, whose reads may miss a new reminder. */
@@ -109,7 +109,7 @@ export class LineSweeper {
     const [first] = await list(reminderPrefix, 1);
     this.#hasSeenLines ||= first !== undefined;
     if (!first || !isDue(first)) return first ? dueTimeOf(first.key) : Number.POSITIVE_INFINITY;
-    // Later pages pass over the reminders that this process cannot act on.
+    // Paging continues past reminders that this process cannot act on, so that they do not block later ones.
     for (let after = reminderPrefix; ; ) {
       const page = await list(after, remindersPerPage);
       const due = page.filter(isDue);
@@ -136,7 +136,7 @@ export class LineSweeper {
     return true;
   }
 
-  /** A preview acts only for its own runs, and on the lines in which one of them holds a permit or is among the first to wait. */
+  /** Whether a preview must skip a reminder. It handles only its own runs, and lines where one is a holder or near the front. */
   async #isForeign(store: DocumentStore, subject: Reminder): Promise<boolean> {
     const { scope } = this.#options;
     if (!scope.preview) return false;
@@ -152,7 +152,7 @@ export class LineSweeper {
     return replaces ? await this.#options.replace(runId, replaces) : (await this.#options.resume(runId)) !== "excluded";
   }
 
-  /** The process that works for an active holder may be the one whose reminder this was, so the holder gets another. */
+  /** Inspects a line's holders. Active ones get a new reminder, because the process that executes them may no longer renew one. */
   async #inspect(store: DocumentStore, line: string, suspects: readonly string[] | "all"): Promise<void> {
     const { clock, ids } = this.#options.ports;
     const { active } = await new Line(line, this.#options).advance({ suspects, looksAtEntries: true });
@@ -175,13 +175,13 @@ export class LineSweeper {
       const suspects = holders.slice(from, from + holdersPerScan);
       const line = documentName(head.key);
       if (await this.#isForeign(store, { line, holders: suspects })) return;
-      // Stores batch the other reads of a scan, but each listing of entries is a query of its own.
+      // The scan skips a key's entries, because each listing is a separate query, whereas stores batch its other reads.
       await new Line(line, this.#options).advance({ suspects, looksAtEntries: !isKey });
     };
     await Promise.all(heads.map((head) => this.#logFailure(inspect(head))));
   }
 
-  /** One line's failure must not hold up the others. */
+  /** Logs an error instead of throwing it, so that one line's failure does not block the others. */
   async #logFailure<T>(work: Promise<T>): Promise<T | undefined> {
     try {
       return await work;

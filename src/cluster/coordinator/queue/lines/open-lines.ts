@@ -1,6 +1,6 @@
 /**
- * The lines that this process is working on. Each has a reminder in the store that stays ahead of its time, so that another process
- * finishes the work only after a crash.
+ * Tracks the lines that this process is working on. Each has a stored reminder, which this process keeps postponing like a lease. If the
+ * process crashes, the reminder becomes due and another process finishes the work.
  */
 
 import { writeDocument } from "../../../../run/store/collections.ts";
@@ -48,7 +48,7 @@ export class OpenLines {
     return this.#renew(open);
   }
 
-  /** With `isUnfinished`, the current reminder stays in the store, and so becomes due. */
+  /** Removes a user of the line. With `isUnfinished`, the current reminder stays in the store, so a sweep finishes the work. */
   leave(id: string, user: unknown, isUnfinished = false): void {
     const open = this.#lines.get(id);
     if (!open?.users.delete(user)) return;
@@ -57,14 +57,14 @@ export class OpenLines {
     open.cancelClosing = this.#host.ports.timers.after(idleMs, () => void this.#forget(open), { keepAlive: false });
   }
 
-  /** Call this more often than every five seconds. A record that is no longer tracked leaves its reminder to become due. */
+  /** Renews the reminders, except for records that are no longer tracked. Call this more often than every five seconds. */
   async renewAll(isTracked: (runId: string) => boolean): Promise<void> {
     for (const [id, { users }] of this.#lines)
       for (const user of users) if (typeof user === "string" && !isTracked(user)) this.leave(id, user, true);
     await Promise.all([...this.#lines.values()].map((open) => open.users.size > 0 && this.#renew(open)));
   }
 
-  /** The lines that are still in use keep their reminders. */
+  /** Deletes the reminders of idle lines. Lines that are still in use keep theirs, so that another process takes over. */
   async close(): Promise<void> {
     this.#closed = true;
     await Promise.all([...this.#lines.values()].map((open) => open.users.size === 0 && this.#forget(open)));
@@ -93,7 +93,7 @@ export class OpenLines {
     if (reminder) await this.#delete(reminder.key);
   }
 
-  /** A reminder that stays only causes one inspection. */
+  /** Ignores errors, because a leftover reminder only causes one extra inspection. */
   #delete(key: string): Promise<void> {
     return deleteLineDocument(this.#host.saver, key).catch(() => undefined);
   }

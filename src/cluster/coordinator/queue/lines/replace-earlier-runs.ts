@@ -15,7 +15,7 @@ export async function replaceEarlierRuns(lines: Lines, record: RunRecord): Promi
   const { runId } = record.spec;
   const [own, limit] = placesOf(record);
   let { latestMs = Number.POSITIVE_INFINITY } = own!;
-  // The newest goes first, so that none gets its turn meanwhile.
+  // Runs are cancelled newest first, so that cancelling one does not pass the permit to the next.
   for (const other of (await listKeyRuns(saver, own!.line)).reverse()) {
     const [id, [place]] = [other.spec.runId, placesOf(other)];
     if (!place || id === runId) continue;
@@ -25,7 +25,7 @@ export async function replaceEarlierRuns(lines: Lines, record: RunRecord): Promi
   }
   if (own!.latestMs === undefined || latestMs === own!.latestMs) return record;
   const startMs = Math.min(own!.startMs!, latestMs);
-  // Otherwise a long burst would keep sending its run to the end of the limit's line.
+  // The position in the limit's line moves forward too, or a long burst would keep sending its run to the end of that line.
   const behind = limit ? [{ ...limit, position: Math.min(limit.position, Math.floor(startMs) * 1_000) }] : [];
   const places = [{ ...own!, startMs, latestMs }, ...behind];
   return await saver.updateRun(runId, addNote(record, { places }, ports.clock.wallMs()));

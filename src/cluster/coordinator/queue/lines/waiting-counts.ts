@@ -1,4 +1,4 @@
-/** Enforces `maxWaiting` and a queue key's `waiting` for lines. Each process counts the entries now and then, and its own admissions in between. */
+/** Enforces `maxWaiting` and a queue key's `waiting` for lines. Each process recounts the entries at times, and adds its own admissions. */
 
 import { AgentmaticError } from "../../../../errors.ts";
 import type { Clock } from "../../../../ports.ts";
@@ -19,10 +19,10 @@ interface Count {
   pending: number;
 }
 
-/** The entries are counted again after this share of the bound has been admitted, so a count costs each run the same at any size. */
+/** A recount follows once this fraction of the bound has been admitted, so the amortized cost per run is constant. */
 const recountShare = 0.05;
 const retryAfterMs = 1_000;
-/** A full line is counted again after this long for each entry. */
+/** A full line is recounted after this time multiplied by its bound. */
 const recountMsPerEntry = 0.1;
 const maxCounts = 1_000;
 
@@ -47,7 +47,7 @@ export class WaitingCounts {
     submittedBy: string | undefined,
     onPassed: (() => void)[],
   ): Promise<void> {
-    // A holder waits until its child or submission is accepted, so refusing that could block the line for ever.
+    // A holder's child or submission is always accepted. The holder waits for that, so a refusal could block the line for ever.
     const hasRoom = async (place: Place, prefixes: readonly string[], bound: number) =>
       place.ancestors !== undefined ||
       (await this.#add(place, prefixes, bound, onPassed)) ||

@@ -30,7 +30,7 @@ interface LineLength {
   count: number;
 }
 
-/** `unfinishedIds` lead to the lines that only have holders. */
+/** Returns the statistics of a workflow's lines. Lines without waiting runs are found through the runs in `unfinishedIds`. */
 export async function readLineStats(
   options: DataOptions,
   request: RunStatsRequest,

@@ -1,6 +1,6 @@
 /**
- * Counts runs for one request. A store's index counts the records that settle their run's status. All others are read, and count
- * by the standing that lists use too.
+ * Counts runs for one request. A store's index counts the records that are certain to be the latest of their runs. The other records are
+ * read one by one, and get their status from `readRunStanding`, as in run lists.
  */
 
 import type { RunStatsRequest } from "../../../../run/api/run-stats-api.ts";
@@ -31,13 +31,13 @@ const maxSamples = 100;
 
 export class RunCounter {
   readonly tally: RunTally;
-  /** The IDs of some unfinished records of the requested graph, which lead to its lines. */
+  /** The IDs of some unfinished records of the requested graph, through which `readLineStats` finds its lines. */
   readonly unfinishedIds: string[] = [];
   isPartial = false;
   readonly #options: DataOptions;
   readonly #request: RunStatsRequest;
   readonly #period: CountPeriod;
-  /** By run ID. A run that loops has thousands of records. */
+  /** Caches each run's standing by run ID, because a run that loops has thousands of records. */
   readonly #standings: Map<string, Promise<RunStanding>> = new Map();
 
   constructor(options: DataOptions, request: RunStatsRequest, period: CountPeriod) {
@@ -50,7 +50,7 @@ export class RunCounter {
   async countStore(zone: string, store: Saver): Promise<void> {
     const countRuns = store.searchIndex?.countRuns?.bind(store.searchIndex);
     if (!countRuns) return await this.#scan(zone, store);
-    // Only a run's record and its thread's rule tell whether the reader may see it.
+    // If a residency rule could hide some runs from the reader, each record must be checked, so the index only lists them.
     const settlesNothing = !(await mayReadStore(this.#options, this.#request, store));
     const query = { ...this.#period, graph: this.#request.graph, settlesNothing, limit: scanLimit };
     for (const scope of tenantScopes(zone, this.#request)) await this.#add(await countRuns({ ...query, ...scope }));
@@ -106,7 +106,7 @@ export class RunCounter {
       this.unfinishedIds.push(spec.runId);
   }
 
-  /** Returns the status of the record's run, or undefined if another record stands for that run. */
+  /** Returns the status of the record's run, or undefined if the run has a later record. */
   async #readStatusIfLatest(reader: Saver, record: RunRecord): Promise<RunStatus | undefined> {
     if (record.state.status === "succeeded") return "succeeded";
     const first = await readFirstRecord(reader, record);

@@ -1,6 +1,6 @@
 /**
- * Release 0.7 ran a key's runs on one thread. They finish there, and the line's holder waits for them. While that release may add
- * more, the holder occupies the thread with a placeholder run, behind which they queue.
+ * Release 0.7 executed all runs of a key on one thread. Those runs finish there, and the line's holder waits for them. While a 0.7
+ * process may still submit runs, the holder occupies that thread with a placeholder run, so that they queue behind it.
  */
 
 import { AgentmaticError } from "../../../../../errors.ts";
@@ -51,7 +51,7 @@ export class OldKeyThreads {
     if (active && isPlaceholderRun(active.spec) && active.spec.correlationId === holder) await this.#end(active);
   }
 
-  /** Also ends a placeholder that has outlived its holder, or that keeps a paused run from waking. */
+  /** Returns the thread's state. It also ends a placeholder that has outlived its holder, or that keeps a paused run from waking. */
   async readUse(threadId: string, holder: string): Promise<ThreadUse> {
     const active = await activeRun(this.#saver, threadId);
     if (active && !isPlaceholderRun(active.spec)) return "busy";
@@ -84,7 +84,7 @@ export class OldKeyThreads {
     if (!writerId) return { waiting: [], hasFailed: false };
     const reader = standingReader(this.#saver);
     const writer = await reader.getRun(writerId);
-    // A standing takes time in proportion to the thread's history.
+    // `readRunStanding` is skipped after a success, because its cost grows with the thread's history.
     const standing = writer && writer.state.status !== "succeeded" ? await readRunStanding(reader, writer) : undefined;
     const isPaused = standing && (!isEnding(standing.status) || isHaltedRun(standing.latest));
     const held = await new HeldRunQueue(this.#saver, threadId, this.#ports.ids).list();

@@ -1,6 +1,6 @@
 /**
- * Release 0.7 kept the permits of a workflow's limit in a quota. A line's holder takes one of those too, for as long as a run of that
- * release has one or could take one.
+ * Release 0.7 kept the permits of a workflow's limit in a quota document. While a run of that release holds or could take such a permit,
+ * each of the line's holders takes one too, so that both releases together stay within the limit.
  */
 
 import type { Ports } from "../../../../../ports.ts";
@@ -14,8 +14,8 @@ import type { Saver } from "../../../../../storage/checkpoint/saver.ts";
 import { reclaimPermits } from "../../../../../storage/waits/reclaim-permits.ts";
 
 /**
- * A permit names an attempt, and can be reclaimed once its run has a later one. Those of a line's holders name one above this, which no
- * run reaches. All others are called old.
+ * A quota permit records an attempt, and can be reclaimed once its run has a later one. A line's holders record a number above this
+ * constant, which no run reaches. A permit at or below it is "old": it belongs to a run of release 0.7, or to its descendant.
  */
 const maxOldAttempt = 2 ** 30;
 
@@ -39,7 +39,8 @@ export class OldQuotas {
       if (!(await this.#hasRoom(quota, spec, place, isMixed))) return false;
       if (isMixed || hasOldPermits(quota)) {
         quota.spansWaits = !place.releasesAtWaits || undefined;
-        // Each record writes, or a process that has just read the run as failed would remove the permit of its retry.
+        // The ticket makes every record change the quota. Otherwise a process that has just read the run as failed could remove the
+        // permit of its retry.
         const attempt = maxOldAttempt + ((await this.#isExempt(quota, spec, place)) ? -ticket : ticket);
         quota.permits.set(holderOf(spec, place), attempt);
       } else Object.assign(quota, decodeQuota(undefined), { line: undefined });
@@ -59,7 +60,7 @@ export class OldQuotas {
     await this.#change(spec, place, async ({ permits }) => permits.delete(holderOf(spec, place)));
   }
 
-  /** Also removes from `quota` the permits that their runs no longer need, if they could matter. */
+  /** Returns whether the quota has a permit for the run. If unused permits could block the run, it first removes them from `quota`. */
   async #hasRoom(quota: Quota, spec: SpecSummary, place: Place, isMixed: boolean): Promise<boolean> {
     const { permits, line } = quota;
     if (permits.has(holderOf(spec, place))) return true;

@@ -29,10 +29,10 @@ export interface BridgeOptions {
   readonly closing: AbortSignal;
 }
 
-/** This many blocked holders are polled at a growing interval, until it reaches that of the reminders. */
+/** The most blocked holders to poll. Each is polled with backoff, until the delay reaches that of the line's reminders. */
 const maxPolledHolders = 100;
 const firstPollMs = 100;
-/** Outlasts the time between two scans of the lines. */
+/** How long heartbeats continue after the last request for them. It must exceed the time between two scans of the lines. */
 const heartbeatSpanMs = 3 * reminderDelayMs;
 
 export class PreviousReleaseBridge {
@@ -57,7 +57,7 @@ export class PreviousReleaseBridge {
     return (await this.#readMode(spec)) !== "none" && !place.isKey && !isNew && this.#quotas.isExempt(record, place);
   }
 
-  /** Call this once the record holds the line's permit. With false, it keeps that permit and must wait. */
+  /** Acquires the 0.7 thread or quota for a holder of the line's permit. After false, the holder keeps that permit and must wait. */
   async take(record: RunRecord, place: Place): Promise<boolean> {
     const { saver, ports } = this.#options;
     const { spec } = record;
@@ -68,7 +68,7 @@ export class PreviousReleaseBridge {
       ? await this.#threads.take(place.formerId, submittedRunId(spec), mode === "running")
       : await this.#quotas.take(record, place, mode === "running");
     if (isTaken) return true;
-    // The line's own reminders cover only its holders.
+    // An exempt record needs its own reminder, because the line's reminders cover only its holders.
     if (await this.isExempt(record, place))
       await writeDocument(
         saver,
@@ -105,7 +105,7 @@ export class PreviousReleaseBridge {
     return (await this.listKeyRuns(spec, place)).slice(0, 1).map((run) => run.spec.runId);
   }
 
-  /** A wake-up or answer that release 0.7 has admitted and handed over inherits no places. Its worker names the limit's. */
+  /** Restores the key's place of a wake-up or answer that release 0.7 admitted without places. The worker supplies the limit's place. */
   async restoreKeyPlace(record: RunRecord): Promise<RunRecord> {
     const { saver, ports } = this.#options;
     const { spec } = record;
@@ -117,7 +117,7 @@ export class PreviousReleaseBridge {
       : record;
   }
 
-  /** Call this with the holders that are inspected, so that the heartbeat goes on while runs wait behind them. */
+  /** Call this for each inspected holder, so that the heartbeat continues while runs wait in its line. */
   async observe(spec: SpecSummary): Promise<void> {
     if (!this.#unmixedGraphs.has(spec.graph.name)) await this.#readMode(spec);
   }
@@ -131,7 +131,7 @@ export class PreviousReleaseBridge {
     return mode;
   }
 
-  /** Release 0.7 takes `inLine` for a coordinator. Once that seems dead, it loads the waiting runs, although it cannot execute them. */
+  /** Sends heartbeats as `inLine`. Release 0.7 would otherwise see a dead coordinator, and load waiting runs that it cannot execute. */
   async #sendHeartbeats(): Promise<void> {
     const { saver, ports, takeoverMs } = this.#options;
     const isSending = this.#beatsUntilMs !== undefined;
@@ -142,7 +142,7 @@ export class PreviousReleaseBridge {
     this.#beatsUntilMs = undefined;
   }
 
-  /** Nothing tells a line that a run of release 0.7 has ended. Never rejects. */
+  /** Polls until the record is unblocked, because a run of release 0.7 does not notify the line when it ends. Never rejects. */
   async #resumeWhenFree(record: RunRecord, place: Place): Promise<void> {
     const { runId } = record.spec;
     if (this.#polled.has(runId) || this.#polled.size >= maxPolledHolders) return;
