@@ -47,7 +47,7 @@ async function copy(options: { readonly from: string; readonly to: string }, com
       "FailedPrecondition",
       "The source is in use. Stop every process that uses it, and copy again.",
     );
-  // A mistyped source must fail before the target is created.
+  // The source is read first, so that a mistyped URL fails before the target is created.
   await from.identity();
   await checkInStoreZone(from);
   await to.setup();

@@ -10,7 +10,7 @@ const reference = /\\\$|\$\{(\w*)(?::-([^}]*))?\}|\$(\w+)/g;
 /** Unsets the variables that Bun has taken from `.env`, and with `allFiles` those from its other default files. */
 export function unloadBunEnvFiles({ allFiles }: { readonly allFiles: boolean }): void {
   if (!("Bun" in globalThis) || process.execArgv.some((flag) => /^--(no-)?env-file/.test(flag))) return;
-  // Only Linux shows the real environment. Elsewhere, a variable with exactly a file's value counts as the file's.
+  // Only Linux exposes the original environment. Elsewhere, a variable whose value equals a file's is assumed to come from that file.
   const real = new Set(readText("/proc/self/environ").match(/(?<=^|\0)[^=\0]+/g));
   const isChild = process.env.AGENTMATIC_PARENT_TOKEN || process.env.AGENTMATIC_PROCESS;
   if (isChild && real.size === 0) return;

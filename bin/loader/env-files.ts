@@ -33,7 +33,7 @@ export function loadEnvFiles(
   files: readonly string[] = [],
   { dotEnv = true, isBackend = false }: { dotEnv?: boolean; isBackend?: boolean } = {},
 ): void {
-  // A backend may rely on the other files of Bun.
+  // A backend keeps the variables from Bun's other env files, such as `.env.local`, because its code may rely on them.
   if (dotEnv) unloadBunEnvFiles({ allFiles: !isBackend });
   const defaults = dotEnv ? reportProblems(".env", parseDotEnv()) : {};
   const named: Variables = Object.assign({}, ...files.map(readEnvFile));

@@ -5,7 +5,7 @@ const advice = {
   "older-format": "Start an app or a worker of this release on it first, which migrates it.",
 } as const;
 
-/** A store that is missing or outdated advises `setup()`, which an operator at the command line cannot call. */
+/** Replaces the advice to call `setup()` in the error of a missing or outdated store, because a CLI user cannot call it. */
 export function explainMissingStore(thrown: unknown): unknown {
   if (!AgentmaticError.is(thrown, "FailedPrecondition")) return thrown;
   const { code, message, details } = thrown;

@@ -32,7 +32,7 @@ export const jobIntervalsMs = {
   threadExpiry: 60_000,
   cleanup: 3_600_000,
   scheduleMarkers: 3_600_000,
-  /** Only until the store has its upgrade marker. */
+  /** This job has work only until the store has its upgrade marker. */
   storeUpgrade: 86_400_000,
   /** A short TTL shortens these two intervals. */
   threadRetention: 3_600_000,
@@ -60,7 +60,7 @@ export const standaloneJobIntervalsMs = {
   erasures: 5_000,
 } as const;
 
-/** Background work whose owner sets its pace. */
+/** The background jobs that have no interval here, because the component that runs each one schedules it. */
 type UnscheduledJobName = "recovery" | "abandonedClaims" | "runEndReports" | "indexRepair" | "appPresence";
 type AnyJobName = JobName | keyof typeof standaloneJobIntervalsMs | UnscheduledJobName;
 
@@ -95,7 +95,7 @@ const previewPolicies: Readonly<Record<AnyJobName, "own" | "off">> = {
   appPresence: "off",
 };
 
-/** Whether this process may do the job's work. `startJobs` asks for its jobs, and the owner of any other asks before starting it. */
+/** Whether this process may run the job. `startJobs` checks this for its jobs; code that starts any other job must check it itself. */
 export function mayRunJob(name: AnyJobName): boolean {
   return previewPolicies[name] === "own" || findPreview() === undefined;
 }

@@ -42,7 +42,7 @@ export function tenantOf({ caller, user, tenant }: Owned): string | undefined {
   return user && caller && isTenantName(caller) ? caller : undefined;
 }
 
-/** Like `tenantOf`, but a `caller` that only repeats the `user` is that person, who may share a thread with others. */
+/** Like `tenantOf`, except that a `caller` equal to the `user` is a person and not a tenant, since people may share a thread. */
 export function namedTenant(owner: Owned): string | undefined {
   return owner.tenant === undefined && owner.caller === owner.user ? undefined : tenantOf(owner);
 }

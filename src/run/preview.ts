@@ -5,7 +5,7 @@ import type { Logger } from "../ports.ts";
 import { findNetlifyContext, readEnvironmentVariable as read } from "../util/optional-runtime-apis.ts";
 
 export interface Preview {
-  /** Marks the runs that the preview accepts. It is usually the branch, which all its processes share and a push does not change. */
+  /** The name stored on the preview's runs. It is usually the branch, which is the same in all its processes and after a push. */
   readonly name: string;
   /** The variable that shows that this is a preview. */
   readonly recognizedBy: string;

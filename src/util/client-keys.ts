@@ -28,7 +28,7 @@ export function withoutClientKeys(thrown: unknown, client: unknown): unknown {
   return thrown;
 }
 
-/** The run's error has the fields and causes too, such as the body of the response. The request is never stored, and may still be in use. */
+/** Removes keys from fields and causes, which the run's error includes. The request is skipped: it is not stored, and may be in use. */
 function removeKeysInside(holder: object, keys: readonly string[], visited: Set<object>): void {
   visited.add(holder);
   for (const name of holder instanceof Error

@@ -11,7 +11,7 @@ export function localPrototypeOf(value: object): unknown {
   if (prototype === null || prototype === Object.prototype || prototype instanceof Object) return prototype;
   const owner: unknown = Object.getOwnPropertyDescriptor(prototype, "constructor")?.value;
   const name = builtIns.find((each) => typeof owner === "function" && owner.name === each);
-  // An application's class may have the name of a built-in one.
+  // The check for native code excludes an application's class that has the name of a built-in one.
   return name && Function.prototype.toString.call(owner).includes("[native code]")
     ? globalThis[name].prototype
     : prototype;

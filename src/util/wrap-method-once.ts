@@ -1,4 +1,4 @@
-/** One method can have a wrapper of each layer: `fetch` has those of the outbound guard and of workflow bodies. */
+/** A method can have one wrapper for each layer. For example, both the outbound guard and workflow bodies wrap `fetch`. */
 export type WrapperLayer = keyof typeof layerKeys;
 
 // Shared by all copies of this package in a process, which would otherwise wrap each other's wrappers without end.

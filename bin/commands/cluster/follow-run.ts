@@ -21,14 +21,14 @@ const maxAttempts = 60;
 const retryDelayMs = 500;
 const storePollMs = 250;
 
-/** It opens its own connection, because an app adopts a run that a command has stored only once that command's coordinator has closed. */
+/** Opens a new connection, because an app can adopt a run that this command has stored only after the command's coordinator closes. */
 export function followRun(command: Command, { runId, after }: Pick<RunView, "runId" | "after">): Promise<void> {
   return withRunsClient(command, (client, output) =>
     storeFlagOf(command) ? pollStore(client, output, runId) : streamEvents(client, output, runId, after),
   );
 }
 
-/** After a lost connection, it resumes from the last printed event. */
+/** Prints the run's events. After a lost connection, the stream resumes from the last printed event. */
 async function streamEvents(client: RunsApi, output: Output, runId: string, start: string | undefined): Promise<void> {
   let after = start;
   for (let attempts = 1; ; attempts++) {
@@ -49,7 +49,7 @@ async function streamEvents(client: RunsApi, output: Output, runId: string, star
   }
 }
 
-/** Joining an unfinished run could adopt it into this command, which has no worker. Only the end is printed. */
+/** Polls the run's status, because joining an unfinished run could make this command adopt it, and the command has no worker. */
 async function pollStore(client: RunsApi, output: Output, runId: string): Promise<void> {
   for (let shown = ""; ; await sleep(storePollMs)) {
     const { status, waiting } = await client.get(runId);

@@ -45,7 +45,7 @@ export async function repairGroup(
   await confirmAndApply(runs, output, plan, flags);
 }
 
-/** A run that is refused does not stop the others. */
+/** Applies the plan once it is confirmed. If the repair of one run is refused, the other runs are still repaired. */
 export async function confirmAndApply(
   runs: RunsApi,
   output: Output,
@@ -83,7 +83,10 @@ export async function confirmAndApply(
   if (refused > 0) process.exitCode = 1;
 }
 
-/** A retry that discards nothing needs no consent, so without one the others are only skipped. */
+/**
+ * Returns the plan to apply, after asking for confirmation unless it has only retries that discard no work. Without a terminal, a retry
+ * skips the runs that would lose work instead of failing.
+ */
 async function confirm(output: Output, plan: RepairPlan): Promise<RepairPlan> {
   const { action } = plan.options;
   const selected = plan.runs.filter(({ skipped }) => !skipped);

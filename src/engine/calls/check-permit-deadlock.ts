@@ -1,4 +1,4 @@
-/** Refuses to let a run wait for another that can start only after it has ended. Every check does nothing outside a run. */
+/** Detects a deadlock in which a run waits for another run that needs its key or permit. Outside a run, the checks do nothing. */
 
 import { AgentmaticError } from "../../errors.ts";
 import { submittedRunId } from "../../run/chain-links.ts";
@@ -34,7 +34,7 @@ export async function checkMayAwaitNewRun(saver: Saver, plan: Plan, run: NewRun)
 /**
  * Throws `FailedPrecondition` if the caller and its ancestors hold the stored run's key, or all permits of its limit.
  *
- * @param plan Is given for a wait that lasts through the run's pauses. It also names a limit that no worker has named yet.
+ * @param plan Pass it if the caller keeps waiting while the run is paused. It also supplies the limit if the record has none yet.
  */
 export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan): Promise<void> {
   const caller = await findCaller(saver, runId);
@@ -57,7 +57,10 @@ export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan)
   for (const permit of permits) await checkPermit(caller, permit, submittedRunId(spec));
 }
 
-/** Work that a task has left behind does not keep its run from ending, and another store has other lines. */
+/**
+ * Returns the calling task if it could cause a deadlock. A task that is over cannot, because its run no longer waits for it. Neither can a
+ * task whose run is in another store, which has separate permits.
+ */
 async function findCaller(saver: Saver, id: string): Promise<TaskContext | undefined> {
   const caller = currentContextOrNone() as TaskContext | undefined;
   if (!caller?.host || caller.isOver) return undefined;
@@ -66,7 +69,7 @@ async function findCaller(saver: Saver, id: string): Promise<TaskContext | undef
 }
 
 async function findLimit({ name, concurrency }: Plan, run: NewRun): Promise<NeededPermit | undefined> {
-  // The run itself reports a key function that fails.
+  // An error of the key function is ignored here, because the run reports it when it executes.
   const value = await (concurrency?.keyOfRun?.(run.input, run.settings, run.owner).catch(() => undefined) ?? "");
   if (!concurrency || value === undefined) return undefined;
   const line = limitLineId(name, concurrency, value, run.threadId);
@@ -81,7 +84,7 @@ async function findLimit({ name, concurrency }: Plan, run: NewRun): Promise<Need
 async function checkPermit(caller: TaskContext, permit: NeededPermit, awaitedId?: string): Promise<void> {
   const holders = await readHolders(caller.host!.saver, permit.line);
   if (holders.length === 0) return;
-  // An ancestor that gives its permit back at waits soon does so.
+  // With `releasesAtWaits`, ancestors release their permits when they pause, so only the caller's own permit can block the run.
   const blocked = permit.releasesAtWaits ? [caller.runId] : await listWaitingRuns(caller);
   const held = blocked.filter((id) => holders.includes(id) && !permit.ancestors?.includes(id));
   const hasPermit = awaitedId !== undefined && holders.includes(awaitedId) && !blocked.includes(awaitedId);
@@ -92,7 +95,7 @@ async function checkPermit(caller: TaskContext, permit: NeededPermit, awaitedId?
   throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "permit-deadlock", name: permit.name } });
 }
 
-/** Returns the caller's run, and the ancestors that keep their permits until it ends. That of a detached child does not. */
+/** Returns the IDs of the caller's run and of the ancestors that wait for it. The parent of a detached child does not wait. */
 async function listWaitingRuns({ runId, host, ports }: TaskContext): Promise<string[]> {
   const ids = [runId];
   for (;;) {

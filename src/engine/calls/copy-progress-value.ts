@@ -5,7 +5,7 @@ import { replayOf } from "../replay/replay.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
 import { createRunLog } from "./run-log.ts";
 
-/** The run attempts that have dropped a value. A line for each value would displace the rest of the log. */
+/** The run attempts that have warned of a dropped value. Each warns only once, so that the warnings do not flood the run's log. */
 const warnedRuns: WeakSet<object> = new WeakSet();
 
 /**

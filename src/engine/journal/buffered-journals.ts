@@ -144,7 +144,7 @@ export class ExitJournal extends StoreJournal {
     return this.options.claim.head.seq + ++this.#count;
   }
 
-  /** A task with one attempt flushes while the run continues. Flushes take turns, since one may write on another's checkpoint. */
+  /** Serializes flushes, since one may write to another's checkpoint. A task with `maxAttempts: 1` flushes while the run continues. */
   override flush(): Promise<void> {
     this.#flushing = this.#flushing.then(() => this.#flush());
     return this.#flushing;

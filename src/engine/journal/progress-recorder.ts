@@ -98,7 +98,7 @@ export class ProgressRecorder {
     const [value, chainId] = [this.#value, this.#chainId];
     const report = { ...this.#latest!, chainId, marks };
     const isLarge = value.json.length > maxInlineChars;
-    // A run that pauses or ends takes the value along, because its earlier checkpoints may then be pruned.
+    // A run that pauses or ends stores the value again on its last checkpoint, because the earlier ones may then be pruned.
     const isValueStored = value.storedAt !== undefined && (value.storedAt === rootId || !request.finish);
     const valueAt = isValueStored ? value.storedAt! : rootId;
     const writes = [buildProgressWrite(rootId, isLarge ? { ...report, value: undefined, valueAt } : report)];

@@ -1,8 +1,8 @@
-/** Tells the failures of calls from the engine's ways of stopping them. */
+/** Distinguishes the failures of calls from the exceptions with which the engine stops them. */
 import type { AgentmaticError } from "../../errors.ts";
 import { isControlFlowException, isHaltingRefusal, isReplayRefusal } from "../scope/control-flow-exceptions.ts";
 
-/** Whether this is an outcome of a call. */
+/** Whether `thrown` is a call's own failure, as opposed to control flow or a replay refusal. */
 export function isFailure(thrown: unknown): boolean {
   return !isControlFlowException(thrown) && !isRefusal(thrown);
 }

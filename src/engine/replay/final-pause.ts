@@ -8,7 +8,7 @@ import { refusal } from "./identity/problems.ts";
 import type { KernelState } from "./kernel-state.ts";
 import { markPromiseRaces } from "./promise-races.ts";
 
-/** Call this only if every branch was blocked when the function paused. */
+/** Returns an error if a race has changed since an earlier execution. Call it only if every branch was blocked at the pause. */
 export function checkRaces(kernel: KernelState): AgentmaticError | undefined {
   const { attempt, log, open, earlierPauses, position } = kernel;
   if (kernel.oldCalls) return undefined;

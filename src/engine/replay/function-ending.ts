@@ -37,7 +37,7 @@ export class FunctionEnding {
   /** Set if every branch was blocked when the function paused, so that the pause has kept it from no call. */
   #hasPausedIdle = false;
   #refusedCount = 0;
-  /** Set while a workflow has returned, but is open until its tasks have ended. It takes a failure of theirs instead of the result. */
+  /** Set while a workflow that has returned waits for its tasks. Call it to end the wait, with a task's failure if there is one. */
   #finishReturn: ((failure: Outcome | undefined) => void) | undefined;
 
   constructor(kernel: KernelState, endingOf: (attempt: TaskAttempt) => FunctionEnding) {
@@ -156,7 +156,7 @@ export class FunctionEnding {
     else call.promise.reject(this.#kernel.unawaited!.onDropped(call));
   }
 
-  /** Call this before an admitted call starts. Returns whether it must not. */
+  /** Call this before an admitted call starts. Rejects the call and returns true if the function has paused, failed or must hand off. */
   refuseIfClosed(call: Call): boolean {
     if (call.request.kind === "task" && !this.#outcome && mustHandOff(this.#kernel.attempt)) {
       this.#isHandingOff = true;
@@ -295,12 +295,12 @@ export class FunctionEnding {
   }
 }
 
-/** Whether `thrown` replaces what has closed the function. `first` is undefined if that was its result. */
+/** Whether `thrown` replaces `first`, the exception that closed the function. `first` is undefined if the function returned. */
 function takesPrecedence(thrown: unknown, first: unknown): boolean {
-  // A result must not hide a held call.
+  // Only the refusal of a held call, which may have replaced a stored one, overrides the function's result.
   if (first === undefined) return AgentmaticError.is(thrown) && thrown.details.reason === "replay-call-replaced";
   // A pause must not hide an invalid answer or a refusal in a call that was still running.
   if (isGraphInterrupt(first)) return thrown instanceof InvalidResumeValue || isRefusal(thrown);
-  // Nor may a failure hide a halting refusal, since cleanup would then act on work that has been done.
+  // A halting refusal overrides a failure, because a failed run would start its cleanup and undo finished work.
   return isFailure(first) && isHaltingRefusal(thrown);
 }

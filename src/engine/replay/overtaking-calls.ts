@@ -20,7 +20,7 @@ const marginMs = 2_000;
 
 interface Overtaking {
   readonly slot: string;
-  /** How long the function had been making calls by then. */
+  /** The time from the function's first durable call until this one. */
   readonly elapsedMs: number;
 }
 
@@ -46,13 +46,13 @@ export class OvertakingCalls {
     this.#startMs = this.#nowMs;
   }
 
-  /** Call this for each call. Returns the claim with what it must store, or an error if the function has taken the other branch. */
+  /** Call this for each call. Returns the claim with the order to store, or an error if a race has another winner in this replay. */
   onCall(claim: Claim, request: CallRequest): Claim | AgentmaticError {
     const { slot, fields, ordered } = claim;
     const { names, position } = this.#kernel;
     const isOutsideTick = fields.order?.cause === outsideTick;
     if (slot === this.#hold?.slot) this.release();
-    // The overtaken outcome has led to this call, whose stored result belongs to the other branch.
+    // The task has won the race this time and led to this call, but the call's stored result belongs to the timer's branch.
     if (slot === this.#missedSlot && !isOutsideTick && request.id === undefined && request.kind !== "wait") {
       const text = `${describeCall(request)} was first made after a timer or plain I/O had won a race, and this replay has another winner. ${patchOrRollBack}`;
       return refusal("replay-race-changed", text);
@@ -63,7 +63,7 @@ export class OvertakingCalls {
     return { ...claim, fields: { ...fields, order: { ...fields.order, overtakes: [position.highestSeq, elapsedMs] } } };
   }
 
-  /** Call this before an outcome is stored. A crash may leave no record of the call that has overtaken it. */
+  /** Adds the overtaking call to the outcome that is about to be stored, because a crash may prevent that call's own record. */
   beforeStore(call: Call): void {
     const [latest, { fields, ordered }] = [this.#latest, call];
     if (latest && latest.index > ordered!.index)

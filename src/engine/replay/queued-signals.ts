@@ -1,6 +1,6 @@
 /**
- * A pause costs a second run and a replay, so a woken workflow takes the further signals that are already in its inbox without one.
- * It stores the same `resume` write as a wake run, and then makes the call again, which finds its signal there.
+ * Lets a woken workflow consume further signals from its inbox without pausing, since a pause costs a second run and a replay. The workflow
+ * stores the same `resume` write as a wake run would, and then repeats the wait, which finds its signal in that write.
  */
 import type { Interrupt } from "../graph/nodes/node-context.ts";
 import { buildInterruptWrite } from "../records/checkpoints/pending-writes.ts";

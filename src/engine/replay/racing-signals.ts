@@ -1,7 +1,7 @@
 /**
- * Lets a signal win a race against a running task. Only a wake-up delivers signals, and a run does not pause while a task runs. So
- * before the function gets the task's outcome, this looks for the signal. If that has arrived, the function pauses instead, and the
- * wait takes the place just before the task in the order of outcomes.
+ * Lets a signal win a race against a running task. Only a wake-up delivers signals, and a run does not pause while a task runs. The kernel
+ * therefore checks the inbox before it delivers the task's outcome. If the signal has arrived, the function pauses instead, and the wait is
+ * placed just before the task in the order of outcomes.
  */
 import { isFromEarlierRelease } from "../scope/is-from-earlier-release.ts";
 import { type Call, isNeeded } from "./call.ts";
@@ -27,7 +27,7 @@ export class RacingSignals {
     if (this.#isReading) return true;
     if (open.paused.size === 0 || call === this.#checked || call.isReplayed || call.request.kind === "wait")
       return false;
-    // Nothing tells `Promise.race` from `Promise.all` here. In the latter, the signal only arrives sooner.
+    // `Promise.race` and `Promise.all` look the same here. For `Promise.all`, the pause only delivers the signal sooner.
     const rivals = [...open.paused].filter(
       ([wait, raised]) =>
         wait.request.kind === "wait" &&

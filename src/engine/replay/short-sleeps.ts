@@ -11,8 +11,8 @@ const minPausedSleepMs = 1_000;
 const maxSleptInMemoryMs = 10_000;
 
 /**
- * Whether a wait of this function may end without a pause. Timeouts and a graph's step limit cover the work between two pauses, so a
- * wait under one of them pauses. A turn refuses every wait alike.
+ * Whether a wait of this function may end without a pause. Under a timeout or a graph's step limit it may not, because those measure the
+ * work between two pauses. In a turn it may not either, because a turn must refuse short and long waits alike.
  */
 export function maySkipPause(attempt: TaskAttempt): boolean {
   const { scope, location } = attempt.options;

@@ -9,7 +9,7 @@ import { findNextTick } from "../../util/optional-runtime-apis.ts";
 
 const nextTick = findNextTick();
 const resolved = Promise.resolve();
-/** Each of these begins a tick of its own, once the earlier ones have ended. */
+/** The callbacks of `inOwnTick` that wait for the open tick to end. Each then begins a tick of its own. */
 const waiting: (() => void)[] = [];
 /** The number of the open tick, or else of the next one. */
 let current = 0;

@@ -1,4 +1,4 @@
-/** Adds their location to the errors that nodes and workflows throw. */
+/** Adds the location to the errors that nodes and workflows throw. */
 import { AgentmaticError } from "../../errors.ts";
 import { describeLocation } from "../../run/errors/error-location.ts";
 import { pointStackAtCause } from "../../run/errors/serialize-error-cause.ts";
@@ -67,7 +67,7 @@ export function wrapNodeError(plan: Plan, node: string, caught: unknown): Agentm
   return pointStackAtCause(new AgentmaticError("NodeFailed", message, { cause: thrown, details }));
 }
 
-/** A timeout's message starts with the name that ends its location, which need not be repeated. */
+/** Prefixes the message with the location. A timeout's message starts with the name that ends the location, so that name is dropped. */
 function joinMessage(location: string, name: string | undefined, message: string): string {
   const subject = `"${name}" `;
   return message.startsWith(subject) ? `${location} ${message.slice(subject.length)}` : `${location}: ${message}`;

@@ -1,4 +1,4 @@
-/** The options and the preview of a repair, which needs no choice of a task, and so can be applied to many runs. */
+/** The options and the preview of a repair. A repair does not require choosing a task, so it can be applied to many runs at once. */
 import { checkNames, invalid } from "../../errors.ts";
 import { checkBoolean, checkObject, checkOneOf } from "../request/field-validators.ts";
 
@@ -32,7 +32,7 @@ export interface RepairPreview {
   readonly effects: readonly string[];
   /** Whether finished work is discarded, so that its effects can happen again. */
   readonly discardsWork: boolean;
-  /** Stands for this failure of the run. Empty if the run is skipped. */
+  /** A token that identifies this failure of the run, to pass to `repair`. Empty if the run is skipped. */
   readonly confirm: string;
 }
 

@@ -1,4 +1,4 @@
-/** Repairs all runs that match a search. Each run gets its own calls, so permissions, tenants and residency apply to it as usual. */
+/** Repairs all runs that match a search. Each run is a separate API call, so permissions, tenants and residency apply as usual. */
 import {
   AgentmaticError,
   checkNames,
@@ -51,7 +51,7 @@ export interface RepairProgress {
 const pageSize = 200;
 const concurrency = 4;
 
-/** A search ignores an unknown filter, so a misspelled one would select every run. */
+/** Filter names are validated here, because a search ignores an unknown filter, and a misspelled one would select every run. */
 const filterNames: OptionNames<RepairRequest["where"]> = {
   graph: true,
   statuses: true,
@@ -105,7 +105,7 @@ export async function previewRepairs(
       if (!errorCodes || errorCodes.some((code) => code === run.error?.code)) found.set(run.runId, run);
     after = page.next;
   } while (after !== undefined);
-  // The runs of a line come in its order, and all others newest first.
+  // A search by line returns runs in the line's order, so reversing the usual newest-first order is not enough.
   const oldestFirst = [...found.values()].reverse().sort((a, b) => a.createdAtMs - b.createdAtMs);
   const previewed = await mapRuns([oldestFirst], progress, async (run) => {
     const preview = await api.previewRepair(run.runId, options, progress.signal).catch(skipAfterError);
@@ -136,7 +136,7 @@ export async function applyRepairs(
   );
 }
 
-/** A parent's repair continues, replaces or cancels the children that it still needs. */
+/** Skips a child whose parent is repaired too, because the parent's repair continues, replaces or cancels its children. */
 function leaveChildrenToParents(runs: readonly PlannedRepair[]): PlannedRepair[] {
   const repairedIds = new Set(runs.flatMap(({ runId, skipped }) => (skipped ? [] : [runId])));
   const left = skip({
@@ -146,7 +146,7 @@ function leaveChildrenToParents(runs: readonly PlannedRepair[]): PlannedRepair[]
   return runs.map((each) => (repairedIds.has(each.run.parentRunId ?? "") ? { ...each, ...left } : each));
 }
 
-/** A cancelled run lets the next one of its key, limit or thread start, so the queued runs go first, from the back. */
+/** Cancelling a run lets the next one of its key, limit or thread start, so the queued runs are cancelled first, newest to oldest. */
 function orderCancellations(oldestFirst: readonly PlannedRepair[]): PlannedRepair[][] {
   const isQueued = ({ run }: PlannedRepair) => run.status === "queued";
   return [oldestFirst.filter(isQueued).reverse(), oldestFirst.filter((each) => !isQueued(each))];
@@ -166,7 +166,7 @@ function errorOfOneRun(thrown: unknown): ErrorValue {
   return errorValue(AgentmaticError.from(thrown));
 }
 
-/** Starts the calls in order, and finishes each stage before the next. After an error, it only waits for the calls that are open. */
+/** Starts the calls in order, and finishes each stage before the next. After an error, it awaits the calls in flight and throws. */
 async function mapRuns<Run, Result>(
   stages: readonly (readonly Run[])[],
   { signal, onProgress }: RepairProgress,

@@ -6,7 +6,7 @@ import { normalizeLocations } from "./error-location.ts";
 
 const maxComparedChars = 2_000;
 const word = /[\p{L}\d_@+-]+(?:\.[\p{L}\d_@+-]+)*/gu;
-/** An HTTP status tells failures apart, unlike the other numbers of a message. */
+/** Matches an HTTP status, which is the only number in a message that puts failures into different groups. */
 const httpStatus = /(?:^|\b(?:http|status|code|error|returned|responded|answered|with)\W{1,3})([45]\d\d)\b/i;
 
 /** Errors of one node and task share a group if their messages differ only in words with a digit or an `@`. */

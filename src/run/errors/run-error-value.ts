@@ -12,7 +12,7 @@ export function runErrorValue(error: AgentmaticError): ErrorValue {
   return cause ? { ...errorValue(error), cause } : errorValue(error);
 }
 
-/** The innermost errors get the room first, because the outer ones are mostly the engine's wrappers. */
+/** Spends the size limit on the innermost errors first, because the outer ones are mostly the engine's wrappers. */
 function serializeWithFields(thrown: unknown): ErrorCause | undefined {
   let remainingChars = maxEncodedChars;
   return listCauses(thrown).reduceRight<ErrorCause | undefined>((cause, [value, fields]) => {

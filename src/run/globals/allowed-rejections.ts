@@ -46,7 +46,7 @@ export function allowUnhandled(error: unknown, { warns = true }: { readonly warn
   globals[registryKey].hook(error);
 }
 
-/** Like `allowUnhandled`, for a caller that acts on the rejection itself. The result gives later ones their usual effect again. */
+/** Like `allowUnhandled`, but reports each rejection to `onUnhandled`. Returns a function that restores the default handling. */
 export function watchUnhandled(error: unknown, onUnhandled: (promise: object) => void): () => void {
   allowUnhandled(error, { warns: false });
   const registry = globals[registryKey];
@@ -62,21 +62,21 @@ export function findAllowedError(thrown: unknown, depth = 0): object | undefined
   return AgentmaticError.is(thrown) ? undefined : findAllowedError(readProperty(thrown, "cause"), depth + 1);
 }
 
-/** Node asks `process.emit` whether a rejection is handled. The host's own listeners thus never see an allowed one. */
+/** Wraps `process.emit`, through which Node reports unhandled rejections, so the application's listeners never see an allowed one. */
 function createNodeHook(events: ProcessEvents): Registry["hook"] {
   const ignored = new WeakSet<object>();
   const wrap = (emit: ProcessEvents["emit"]): ProcessEvents["emit"] =>
     function (this: unknown, event, ...args) {
       if (event === "unhandledRejection" && isIgnored(args[0], args[1])) return Boolean(ignored.add(Object(args[1])));
-      // Otherwise Node would warn when the node awaits the helper after all.
+      // Without this, Node.js would warn when the graph's node awaits the helper later.
       if (event === "rejectionHandled" && ignored.has(args[0] as object)) return true;
       return emit.call(this, event, ...args);
     };
-  // The package signal-exit restores the `emit` that it has found, which removes the wrapper.
+  // The wrapper is checked for each error, because the package signal-exit removes it by restoring an earlier `emit`.
   return () => wrapMethodOnce(events, "emit", wrap);
 }
 
-/** A web listener changes nothing for the events that it does not cancel. */
+/** Deno can keep a permanent listener, because an event that the listener does not cancel still has its default effect. */
 function createDenoHook(): Registry["hook"] {
   (globalThis as object as EventTarget).addEventListener("unhandledrejection", (event) => {
     if (!isIgnored(readProperty(event, "reason"), readProperty(event, "promise"))) return;
@@ -97,11 +97,11 @@ function createBunHook(events: ProcessEvents): Registry["hook"] {
   };
   const listener = (reason: unknown, promise?: unknown) => {
     if (isIgnored(reason, promise)) return;
-    // The host's listeners run next, and may count the others.
+    // This listener removes itself, because the application's listeners run next and may check whether they are the only ones.
     events.off(event, listener);
     if (events.listeners(event).length > 0) return queueMicrotask(listen);
-    // Repeats the rejection for Bun's default. That cannot wait, because Bun runs nothing that a listener schedules after a
-    // program's last timer.
+    // Rejects again without a listener, so that Bun's default handling applies. This must happen synchronously, because Bun runs nothing
+    // that a listener schedules after a program's last timer.
     void Promise.reject(reason);
     setImmediate(listen);
   };

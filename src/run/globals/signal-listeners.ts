@@ -1,6 +1,6 @@
 /**
- * Counts the signal listeners of a Deno process. Deno lists none of those of `Deno.addSignalListener`, so they are counted as they
- * are added.
+ * Counts the signal listeners of a Deno process. Deno cannot list the listeners of `Deno.addSignalListener`, so this module wraps that
+ * function and counts them as they are added.
  */
 
 import { findBuiltinModule, findNativeApis, findRuntimeName } from "../../util/optional-runtime-apis.ts";

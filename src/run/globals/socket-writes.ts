@@ -1,4 +1,4 @@
-/** Shows the writes to the sockets of `node:net` and `node:tls`, through which database and HTTP clients send their requests. */
+/** Intercepts the writes to the sockets of `node:net` and `node:tls`, through which database and HTTP clients send their requests. */
 import { findBuiltinModule } from "../../util/optional-runtime-apis.ts";
 import { type WrapperLayer, wrapMethodOnce } from "../../util/wrap-method-once.ts";
 

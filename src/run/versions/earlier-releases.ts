@@ -1,10 +1,10 @@
 /**
- * Whether releases before 0.8 have a part in a workflow's keys and limits. The graph's catalog says so: those releases register their
- * versions without `earlierReleases`, and so turn on the mixed mode by starting, even after a rollback.
+ * Tracks whether releases before 0.8 may still use a workflow's keys and limits. Those releases register versions in the graph's catalog
+ * without `earlierReleases`, so starting one of them turns on the mixed mode, even after a rollback.
  */
 
 /**
- * `running` is the mixed mode, in which their processes may be running. `stopped` says that only their runs may be left, and `none`
+ * `running` is the mixed mode: processes of earlier releases may be running. `stopped` means that only their runs may be left, and `none`
  * that they have never served the graph in this store.
  */
 export type EarlierReleases = "running" | "stopped" | "none";

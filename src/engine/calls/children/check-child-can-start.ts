@@ -1,4 +1,4 @@
-/** `ctx.startChild` returns before a coordinator admits the child. What would keep the child from even having a run must throw now. */
+/** Validates a child before `ctx.startChild` returns. Admission happens later, and a child that fails it has no run to show the error. */
 
 import { invalid } from "../../../errors.ts";
 import { maxSettingsBytes } from "../../../run/request/build-run-spec.ts";
@@ -13,10 +13,10 @@ import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import type { RunScope } from "../../scope/run-scope.ts";
 import type { ChildCall } from "./child-call-arguments.ts";
 
-/** The graphs that each attempt has started by name. */
+/** Caches, for each run attempt, the catalog entries of the graphs that it has started by name. */
 const entries: WeakMap<RunScope, Map<string, Promise<CatalogEntry | undefined>>> = new WeakMap();
 
-/** Throws `InvalidArgument` or `ResidencyViolation`. A store that cannot be read leaves the checks to the admission. */
+/** Throws `InvalidArgument` or `ResidencyViolation`. If the store is unreadable, the checks that need it are left to the admission. */
 export async function checkChildCanStart(
   scope: RunScope,
   { graph, plan, options }: ChildCall,

@@ -14,7 +14,10 @@ export function hasFinalFailure({ state }: RunRecord): boolean {
   return state.status === "failed" && state.outcome?.error?.message.includes(finalFailureHint) === true;
 }
 
-/** Without the engine's hint, it finds a failure whose message the run's error quotes, if a plain retry has no failed call to repeat. */
+/**
+ * Returns the call that the hint in the run's error names. Without a hint, it returns the latest final failure whose message the error
+ * quotes, but only if all failures are final, since a plain retry repeats any other.
+ */
 export function findFailedCall(run: RunRecord, calls: ReadonlyMap<string, StepCall>): StepCall | undefined {
   const message = run.state.status === "failed" ? (run.state.outcome?.error?.message ?? "") : "";
   const failed = [...calls.values()].filter(({ status }) => status === "failed");
@@ -34,7 +37,7 @@ export function findFailedCall(run: RunRecord, calls: ReadonlyMap<string, StepCa
   return named.filter(isQuoted).findLast(isParallel) ?? last;
 }
 
-/** Subgraphs and the calls of a `durableCall` store no readable `id`. If their name is not enough, their path takes its place. */
+/** Returns the `from` that selects the call. If name and `id` are ambiguous, as they can be for subgraphs, its path serves as the `id`. */
 export function selectCall(calls: ReadonlyMap<string, StepCall>, call: StepCall): RetryFrom {
   const from = createCallSelector(calls)(call.taskId);
   const found = from ? listMatchingCalls(calls, from, new Set()) : [];

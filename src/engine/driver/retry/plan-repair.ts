@@ -106,7 +106,7 @@ async function planRestart(
   return { request: await startFromInput(saver, first, request, step), effects, discardsWork: true };
 }
 
-/** A graph's input is merged into its thread's state, so a graph has to return to the state from before its first step. */
+/** Makes the request start from the original input. A graph merges input into its state, so it returns to the state before the run. */
 async function startFromInput(
   saver: Saver,
   { spec, state }: RunRecord,

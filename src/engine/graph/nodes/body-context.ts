@@ -1,22 +1,22 @@
-/** Tells a workflow's body, which is its code outside its tasks, from other code with the same `ctx`. It needs no second async context. */
+/** Distinguishes a workflow's body (its code outside tasks) from other code with the same `ctx`, within one async context. */
 import type { BodyGlobals } from "../../../run/globals/body/body-globals-interface.ts";
 import { asyncContext, contextStorage, type NodeContext, runInContext } from "./node-context.ts";
 
-/** What the kernel of replay and the SDK tell the body of a stored workflow. */
+/** The hooks through which the replay kernel and the SDK report events to the body of a stored workflow. */
 export interface WorkflowBody extends BodyGlobals {
-  /** Called before each durable call, in its async context. An error closes the function instead. */
+  /** Called before each durable call, in its async context. If it returns an error, the function is closed and the call is not made. */
   beforeCall(): Error | undefined;
   /** Called before the function gets an outcome. `atMs` is when that was stored, and is undefined for an answer. */
   onOutcome(slot: string, atMs: number | undefined): void;
-  /** Notes that the body has changed another run, which halts it at its next durable call. `effect` completes "The workflow has". */
+  /** Records that the body changed another run, so that its next durable call halts it. `effect` completes "The workflow has …". */
   onEffect(effect: string): void;
-  /** Halts the run and throws, except in code that the finished body has left behind. */
+  /** Called when the body submits a run outside a task. Halts the run and throws, unless the body has already finished. */
   refuseSubmit(): void;
   /** Returns a promise like `work`, after which the body may make durable calls. */
   watchRepeatable<T>(work: Promise<T>): Promise<T>;
 }
 
-/** What the async context holds instead of a bare context. */
+/** The value that the async context holds when a node's context comes with a body or a branch. */
 export interface ContextFrame {
   readonly frameContext: NodeContext;
   readonly body?: WorkflowBody | undefined;
@@ -43,7 +43,7 @@ export function outsideBody<T>(run: () => T): T {
     : run();
 }
 
-/** Marks the rest of the calling function, and what it starts, with a value. Other branches of the same node do not see it. */
+/** Sets `currentBranch()` for the rest of the calling function and the async work that it starts. Other branches keep their value. */
 export function enterBranch(branch: object): void {
   const storage = contextStorage();
   const value = storage?.getStore() as ContextFrame | undefined;

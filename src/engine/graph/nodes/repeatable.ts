@@ -22,7 +22,7 @@ export function repeatable(run: () => unknown): unknown {
   return outsideBody(() => {
     const result = run();
     if (!isThenable(result)) return result;
-    // A query builder sends its query only when it is awaited, which must happen in here too.
+    // A query builder sends its query only when it is awaited, so it must be awaited outside the body too.
     const work = Promise.resolve(result);
     return body ? body.watchRepeatable(work) : work;
   });

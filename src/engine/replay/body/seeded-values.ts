@@ -5,7 +5,7 @@ interface Hashing {
   createHmac(algorithm: string, key: string): { update(text: string): { digest(encoding: "hex"): string } };
 }
 
-/** Waiting runs depend on these derivations, so never change them. The two kinds are apart, so that a sampler cannot shift a UUID. */
+/** Never change these derivations: waiting runs depend on them. UUIDs have their own sequence, so `Math.random()` cannot shift them. */
 export class SeededValues {
   readonly #seed: string;
   readonly #slot: string;

@@ -1,7 +1,7 @@
 import { isPlainObject } from "../../request/field-validators.ts";
 import { restoreThrown, type StoredThrown } from "./restore-error.ts";
 
-/** The only key of an object that stands for a value that JSON lacks. */
+/** The key of the wrapper object that encodes a value that JSON cannot represent, such as a bigint. */
 export const valueTag = "agentmatic.value";
 const decoders: Readonly<Record<string, (text: string) => unknown>> = {
   bigint: BigInt,
@@ -19,7 +19,7 @@ export function decodeThrown(encoded: string, message: string): unknown {
   }
 }
 
-/** A reviver of `JSON.parse` would delete the fields that are undefined. */
+/** Walks the parsed value, because a `JSON.parse` reviver would delete the fields that decode to undefined. */
 function fromJson(value: unknown): unknown {
   if (Array.isArray(value)) return value.map(fromJson);
   if (!isPlainObject(value)) return value;

@@ -8,8 +8,8 @@ import { storeThrown } from "./store-error.ts";
 export const maxEncodedChars = 131_072;
 
 /**
- * Leaves out the message and the cause of an error, which `ErrorCause` has. Returns undefined if it has the rest too, or if not even
- * the classes fit into `maxChars`. Never throws.
+ * Encodes a thrown value without the message and cause, which `ErrorCause` already has. Returns undefined for a plain `Error` without
+ * fields, or if not even the class names fit into `maxChars`. Never throws.
  */
 export function encodeThrown(thrown: unknown, maxChars: number): string | undefined {
   try {

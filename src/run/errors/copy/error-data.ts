@@ -25,7 +25,7 @@ const minTextChars = 256;
 const maxDepth = 64;
 export const maxNestedErrors = 100;
 
-/** Where clients keep the request, or their own settings. After a failed login, the `command` of ioredis has the password. */
+/** The fields in which clients keep the request or their settings. After a failed login, ioredis has the password in `command`. */
 const requestName =
   /^(?:req|request(?:Options|Headers|Body\w*)?|rawHeaders|config|options|parameters|auth|credentials|env|client|connection|command|spawnargs)$/;
 /** Inside these members, the names above belong to the service, as in `issues[0].options`. */

@@ -46,7 +46,7 @@ export function storeThrown(thrown: unknown, budget: CopyBudget = createCopyBudg
   return { value: copyValue(thrown, copier) };
 }
 
-/** An object with a message serves as an error, so it keeps its fields even if it is an instance. Any other instance may be a client. */
+/** Copies the fields of any object with a `message`, even a class instance. Other instances may be clients, so theirs are dropped. */
 function copyValue(value: unknown, copier: ErrorDataCopier): unknown {
   if (value instanceof Error || typeof readProperty(value, "message") !== "string") return copier.copyMember("", value);
   // The message of an error from another realm is not enumerable.

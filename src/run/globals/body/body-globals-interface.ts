@@ -1,6 +1,6 @@
-/** What the patched globals ask of the workflow body that uses them. Call its reads only while `hasOwnValues` is true. */
+/** The interface between the patched globals and a workflow body. Call the `read` methods only while `hasOwnValues` is true. */
 export interface BodyGlobals {
-  /** Whether the body gets its own values at this moment. */
+  /** Whether the running code gets the body's replayable time and random values instead of the real ones. */
   readonly hasOwnValues: boolean;
   readNowMs(): number;
   readRandom(): number;

@@ -6,7 +6,7 @@ import { type Patched, unpatchedKey } from "../../../ports.ts";
 import { findBuiltinModule } from "../../../util/optional-runtime-apis.ts";
 import type { FindBody } from "./body-globals-interface.ts";
 
-/** An assignment, as by fake timers, removes the patch. The next body then patches the new class. */
+/** Assigning to the global `Date`, as fake timers do, removes the patch. The next body then patches the new class. */
 export function patchDate(findBody: FindBody): void {
   const real: Patched<DateConstructor> | undefined = Object.getOwnPropertyDescriptor(globalThis, "Date")?.value;
   if (!real || real[unpatchedKey]) return;
@@ -25,7 +25,7 @@ export function patchDate(findBody: FindBody): void {
   }
 }
 
-/** A module that a body loads may save the view, so each use checks its caller. */
+/** Creates the body's `Date`. A module that a body loads may keep a reference to it, so each use checks whether a body is running. */
 function createView(real: DateConstructor, findBody: FindBody): DateConstructor {
   const readBodyMs = () => {
     const body = findBody();
@@ -46,7 +46,7 @@ function createView(real: DateConstructor, findBody: FindBody): DateConstructor 
   return view;
 }
 
-/** An assignment has the effect that it would have on a plain property, also through an object that inherits this one. */
+/** Defines a getter whose setter behaves like assignment to a plain property, also on an object that inherits from `target`. */
 function defineGetter(target: object, name: string, get: () => unknown): void {
   function set(this: object, value: unknown): void {
     const owner = target === globalThis ? target : this;

@@ -16,7 +16,7 @@ interface Socket extends WrittenSocket {
   readonly server?: unknown;
   /** Set while `node:http` uses the socket. */
   readonly _httpMessage?: unknown;
-  /** The name that was looked up, and the socket below a TLS one. */
+  /** Node's private fields for the host name that was resolved, and for the TCP socket underneath a TLS socket. */
   readonly _host?: string | null;
   readonly _parent?: Socket | null;
   emit(...args: unknown[]): boolean;
@@ -37,7 +37,7 @@ export function guardSocketWrites(): void {
   beforeSocketWrite((socket) => checkWrite(socket as Socket));
 }
 
-/** HTTP requests are checked one by one, and their clients may write one run's request in another's context. */
+/** Exempts an HTTP socket, since each request is checked separately and may be written in another run's async context. */
 function noteHttpSocket({ request, socket }: SentRequest): void {
   if (request?.upgrade) checkedSockets.delete(socket);
   else if (socket) checkedSockets.add(socket);
@@ -58,7 +58,7 @@ function findDestination(socket: Socket): URL | undefined {
   return socketUrl(socket._host || socket._parent?._host || socket.remoteAddress, socket.remotePort);
 }
 
-/** A client cannot skip one write of its protocol, so its connection fails. That must not harm the backend that shares it. */
+/** Closes the connection, since a protocol cannot skip one write. The application that shares the connection must not crash. */
 function closeShared(socket: Socket, error: Error): void {
   const { emit } = socket;
   // node-postgres fails the query, and then throws for a connection that was checked out without an error listener.
@@ -69,6 +69,6 @@ function closeShared(socket: Socket, error: Error): void {
       return true;
     }
   };
-  // The pool reacts by connecting for its next caller, who is not under this run's rule.
+  // The pool then connects for its next caller, so that connection must not be checked against this run's rule.
   withoutAmbientRun(() => socket.destroy(error));
 }

@@ -10,7 +10,7 @@ import { socketUrl } from "../../residency/outbound/socket-url.ts";
 /** Holds a socket's destination as it was named, because `remoteAddress` has only the resolved address. */
 export const destinationKey: unique symbol = Symbol.for("agentmatic.destination");
 
-/** The sockets whose writes need no check: those that are refused already, and those whose requests are checked. */
+/** The sockets whose writes need no check, because the connection was already refused or its requests are checked one by one. */
 export const checkedSockets: WeakSet<object> = new WeakSet();
 
 interface Socket {

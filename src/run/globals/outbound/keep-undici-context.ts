@@ -50,7 +50,7 @@ export function keepUndiciContext(): void {
   }
 }
 
-/** Call this once a request's rule matters. */
+/** Call this once the process checks or forwards residency rules, since only then does an unpatched undici matter. */
 export function warnOfUnpatchedUndici(): void {
   if (isWatching) return;
   // Since version 1.5, Bun's own `fetch` publishes on undici's channels, which says nothing about copies of undici.

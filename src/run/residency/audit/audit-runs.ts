@@ -178,7 +178,10 @@ async function auditRecords(
   );
 }
 
-/** The admission is recorded first, so the repeated submission of a run from before its rule can leave that one entry. */
+/**
+ * Whether the audit record comes only from a repeated submission of a run that has no residency rule. If a rule was added since, the repeat
+ * records an admission before it finds the existing run, and can leave that entry behind.
+ */
 function isLeftByRepeat({ spec }: RunRecord, auditRecord: AuditRecord, key?: Uint8Array): boolean {
   const [first, ...rest] = auditRecord.entries;
   const isLoneAdmission = first?.event === "admitted" && first.reason !== lateAdmission && rest.length === 0;

@@ -97,7 +97,7 @@ export class AuditWriter {
     if (version === undefined && !(await store.getRun(runId))) await this.#records.append(runId, [auditEvent]);
     try {
       const admitted = await admit();
-      // The submission repeats a run from before its rule. The run stays as it was stored, and has no audit record.
+      // The submission repeats a run that was stored without a residency rule. That run is unchanged, so it must have no audit record.
       if (version !== undefined && !admitted.record.spec.residency) await this.#records.discard(runId, version);
       return admitted;
     } catch (thrown) {

@@ -44,7 +44,7 @@ interface Reservation {
 
 interface Queue {
   readonly inFlight: Set<Reservation>;
-  /** Each function admits or refuses its request if it can, and then removes itself. */
+  /** One callback for each waiting request. It removes itself once it has admitted or refused the request. */
   readonly waiting: Set<() => void>;
 }
 
@@ -55,7 +55,7 @@ interface ReservationStorage {
 
 /** What a provider may add to a prompt, such as its instructions for calling tools. */
 const addedPromptTokens = { plain: 256, withTools: 1_024 };
-/** Finite, so that it leaves room in a limit that is not set. */
+/** The reservation of a request without a known maximum. It is finite, so that a limit that is not set still has room. */
 const unknownMaximum: Spending = { calls: 1, inputTokens: 1e30, outputTokens: 0, cost: 1e30 };
 const queuesByAttempt: WeakMap<object, Queue> = new WeakMap();
 let enclosingRequests: ReservationStorage | undefined;
@@ -97,7 +97,7 @@ export async function sendWithinBudget<Response>(
       for (const account of accounts) account.add(request.usageOf(response) ?? noSpending);
       return response;
     })();
-    // A client that ignores its signal must not hold up the retry.
+    // An abort releases the reservation at once, so that a client that ignores its signal cannot block the retry.
     raceAbort(request.signal, sent).catch(() => release(queue, reservation));
     return await sent;
   } finally {
@@ -123,7 +123,7 @@ function fits(
   });
 }
 
-/** A token has at least one byte, so the size of a prompt limits its tokens. */
+/** Returns an upper bound of the request's usage. A token has at least one byte, so the prompt's size bounds its tokens. */
 function findMaximum({ request, models }: BudgetedRequest<unknown>): Spending {
   if (!models.every(limitsOutput) || !isOnlyText(request)) return unknownMaximum;
   const { prompt, tools = [], responseFormat } = request;
@@ -136,7 +136,7 @@ function findMaximum({ request, models }: BudgetedRequest<unknown>): Spending {
   return { calls: 1, inputTokens: input, outputTokens: output, cost: Math.max(...costs) };
 }
 
-/** Some providers add the tokens for reasoning to `maxOutputTokens`. */
+/** Whether `maxOutputTokens` bounds the output. With reasoning it may not, since some providers allow reasoning tokens on top. */
 function limitsOutput({
   settings: { maxOutputTokens, reasoning = "none", providerOptions = {} } = {},
 }: Model): boolean {
@@ -147,7 +147,7 @@ function limitsOutput({
   );
 }
 
-/** A file's URL, or the result of a provider's own tool, can stand for any number of tokens. */
+/** Whether the prompt's size bounds its tokens. A file's URL or a provider-executed tool can expand to any number of tokens. */
 function isOnlyText({ prompt, tools = [] }: Content): boolean {
   const hasFiles = ({ content }: Content["prompt"][number]) =>
     typeof content !== "string" &&

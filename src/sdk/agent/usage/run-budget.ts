@@ -33,8 +33,8 @@ export class RunBudget {
   }
 
   /**
-   * Returns the accounts for a new request. A replayed one is already part of the earlier usage, which the first call reads before
-   * this attempt has stored any of its own.
+   * Returns the accounts to charge for a new request. A replayed request is not charged, because it is part of the earlier usage. That
+   * usage is read once, before this attempt has stored any of its own.
    */
   async readAccounts(): Promise<BudgetAccount[]> {
     const scope = this.#scope;

@@ -68,7 +68,7 @@ export class ChatTransport {
     const { chatId: id, messageId, headers = {}, body: fields = {} } = options;
     const { outbox, isOffline } = this.#tracker.state;
     const failedQuestion = this.#findFailedQuestion(options);
-    // Repeating the question continues a failed answer too, but never replaces one that another tab has already continued.
+    // Resending the question continues a failed answer. Unlike a regeneration, it cannot replace one that another tab has continued.
     const trigger = failedQuestion ? "submit-message" : options.trigger;
     const message = failedQuestion ?? (findPosted(options.messages, trigger, messageId) as ChatMessage);
     // The history cannot tell whether an edit or a regeneration has arrived, so those are never sent again.
@@ -96,7 +96,7 @@ export class ChatTransport {
     return null;
   }
 
-  /** While the latest answer has failed, `regenerate()` means that answer, even if unsent messages follow it. */
+  /** If the latest answer has failed, returns its question for `regenerate()`, skipping any unsent messages that follow it. */
   #findFailedQuestion({ trigger, messageId, messages }: SendOptions): ChatMessage | undefined {
     const { failure, outbox } = this.#tracker.state;
     if (!failure || trigger !== "regenerate-message" || messageId !== undefined) return undefined;

@@ -94,7 +94,7 @@ export async function connectChat<Class extends new (init: never) => Connectable
     const url = chatUrl(api, init.id, "messages");
     const response = await request(`${url}${url.includes("?") ? "&" : "?"}${watchParameter}=${revision}`, "GET");
     const update = (await response.json()) as Update;
-    // Another user has signed in, whose history can have the same revision.
+    // If another user has signed in, the history is loaded again in full, because that user's history can have the same revision.
     return revision !== "" && !update.messages && tracker.isOtherViewer(update) ? await load() : update;
   };
   const first = await load();

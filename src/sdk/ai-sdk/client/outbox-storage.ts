@@ -19,7 +19,7 @@ interface StoredPost {
 }
 
 const namespace = "agentmatic-outbox:";
-/** A user may never return to a chat, and the browser would keep its text for ever. */
+/** Posts expire, because the browser would otherwise keep their text forever if the user never returns to the chat. */
 const maxAgeMs = 30 * 24 * 3_600_000;
 
 /** Each post is an item of its own, so that two tabs never overwrite each other's posts. */

@@ -1,4 +1,4 @@
-/** The two things that a user can do with an unsent message or decision. */
+/** Resends or discards an unsent message or decision. */
 import type { ChatMessage } from "./merge-history.ts";
 import { isMissing } from "./sync-tracker.ts";
 import { type Connection, isIdle, showHistory } from "./watch-history.ts";
@@ -7,7 +7,7 @@ interface Locks {
   request(name: string, callback: () => Promise<void>): Promise<void>;
 }
 
-/** The tabs of a browser take turns, so a second tab finds the message in the history and does not post it. */
+/** Resends under a lock that all tabs share, so that a second tab finds the message in the history and does not post it again. */
 export async function resend(connection: Connection, messageId: string): Promise<void> {
   const { chat, transport, tracker } = connection;
   let answering: Promise<void> | undefined;
@@ -59,7 +59,7 @@ export function discard({ chat, tracker }: Connection, messageId: string): void 
 async function catchUp(connection: Connection, messageId: string): Promise<void> {
   const { chat, transport, tracker, load } = connection;
   const { requestCount } = transport;
-  // Without a history the post is still safe, because the handler checks both its ID and its viewer.
+  // If the history cannot be loaded, posting is still safe, because the handler checks both the post's ID and its viewer.
   const update = await load().catch(() => undefined);
   if (!update?.messages) return;
   const entry = tracker.state.outbox.get(messageId);

@@ -21,7 +21,7 @@ export interface ConnectableChat {
 
 export type Update = HistoryUpdate<ChatMessage>;
 
-/** A page says that it is offline until a poll succeeds, so the polls stay frequent. */
+/** The backoff is short, because a page shows that it is offline until a poll succeeds. */
 const maxBackoffMs = 5_000;
 
 export interface Connection {
@@ -89,7 +89,7 @@ export function showHistory(chat: ConnectableChat, tracker: SyncTracker, update:
   const merged = mergeHistory(isOtherViewer ? [] : (chat.messages as ChatMessage[]), update.messages ?? [], outbox);
   if (JSON.stringify(merged) !== JSON.stringify(chat.messages)) chat.messages = merged;
   const wasDisconnected = chat.error instanceof TypeError || AgentmaticError.is(chat.error, "Unavailable");
-  // A conflict says that the user's decision has lost to another, which stays true.
+  // A `Conflict` error is not cleared, because it means that another decision has won over the user's, which is still true.
   const hasArrived = before.outbox.size > 0 && !AgentmaticError.is(chat.error, "Conflict");
   const hasRecovered = before.failure !== undefined && failure === undefined;
   if (isOtherViewer || (outbox.size === 0 && (wasDisconnected || hasArrived || hasRecovered))) chat.clearError();
