@@ -1,4 +1,4 @@
-/** The cases that drive `feature-jobs.ts`, through an app's graphs or through the URL client. */
+/** The cases that drive `feature-jobs.ts`, through an app's graphs or over HTTP. */
 import { once } from "node:events";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
@@ -93,6 +93,19 @@ async function connectJobs(handler: (request: Request) => Promise<Response>): Pr
   const server = createServer(getRequestListener((request) => handler(request)));
   await once(server.listen(0, "127.0.0.1"), "listening");
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const connect = async (name: string) => [name, await connectGraph(name, { url })];
-  return Object.fromEntries(await Promise.all(Object.keys(definitions).map(connect)));
+  const connect = async ([name, { plan }]: [string, Jobs[keyof Jobs]]) => {
+    const remote = await connectGraph(name, { url });
+    // The URL client cannot submit a workflow with a key.
+    const submit = async (input: unknown, options?: object) =>
+      remote.run(await postRun(url, { graph: name, input, ...options }));
+    return [name, plan.key ? { submit } : remote];
+  };
+  return Object.fromEntries(await Promise.all(Object.entries(definitions).map(connect)));
+}
+
+async function postRun(url: string, request: object): Promise<string> {
+  const headers = { "content-type": "application/json" };
+  const response = await fetch(`${url}/runs`, { method: "POST", headers, body: JSON.stringify(request) });
+  if (!response.ok) throw new Error(`POST /runs failed: ${await response.text()}`);
+  return (await response.json()).runId;
 }

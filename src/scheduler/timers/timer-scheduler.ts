@@ -39,8 +39,6 @@ export class TimerScheduler implements BackgroundJob {
       ports: { ...ports, timers },
       intervalMs: ports.timers.virtual ? virtualPollIntervalMs : jobIntervalsMs.timers,
       subject: "timers",
-      // A burst of wake-ups then fills the store's batches of reads and writes.
-      pageSize: 128,
       createQueue: options.createQueue,
       fire: (document) => this.#fireIfEligible(decodeTimer(document), dueTimeOf(document.key)),
       onDeleted: onDeleted && ((document) => onDeleted(decodeTimer(document))),
