@@ -1,4 +1,4 @@
-/** Takes and hands on the permits of one line. The head's compare-and-set decides who holds them, so any number of processes may do this. */
+/** Grants and releases the permits of one line. Every change is a compare-and-set of the head, so processes may do this concurrently. */
 
 import type { Ports } from "../../../ports.ts";
 import { writeDocument } from "../../../run/store/collections.ts";
@@ -18,7 +18,7 @@ import {
   type LineHead,
 } from "./line-documents.ts";
 
-/** `active`: some process works for the holder, and could die. `paused`: nothing happens until a record is admitted or a reminder is due. */
+/** `active`: a process is working on the holder, and could crash. `paused`: the holder is idle until a new record or a reminder. */
 export type HolderState = "active" | "paused" | "ended";
 
 /** `excluded`: the record still waits, because its residency rule keeps it from this process. */
@@ -38,7 +38,7 @@ export interface LineRequest {
   readonly arrival?: LineEntry;
   /** Set if the arrival's run is not stored yet. */
   readonly reservedUntilMs?: number;
-  /** Writes the head even if the arrival holds a permit, so that a release which has just read its run as ended fails. */
+  /** Rewrites the head even if the arrival holds a permit. A concurrent release, which read the run as ended, then gets a conflict. */
   readonly confirms?: boolean;
   /** A holder that loses its permit without an inspection. */
   readonly released?: string;
@@ -46,7 +46,7 @@ export interface LineRequest {
   readonly suspects?: readonly string[] | "all";
   /** A holder that loses its permit if it has only reserved it. */
   readonly unreserves?: string;
-  /** Reads the first entries although the line looks full, because a crash may have cut a hand-over short. */
+  /** Reads the first entries even if the line looks full, because a crash may have interrupted a permit transfer. */
   readonly looksAtEntries?: boolean;
 }
 
@@ -77,7 +77,7 @@ export class Line {
     this.#host = host;
   }
 
-  /** Requests that arrive during a write share the next one. */
+  /** Applies a request to the line. Requests that arrive during a write are batched into the next write. */
   advance(request: LineRequest): Promise<LineOutcome> {
     const result = Promise.withResolvers<LineOutcome>();
     this.#waiting.push({ request, result });
@@ -167,11 +167,11 @@ export class Line {
       this.#known = { stored: write, head: next };
     } else if (mustWrite) await saver.deleteDocument(stored!.key, stored!.version);
     else this.#known = { stored, head };
-    // A run may have stored its entry after the listing, and read the head before this write.
+    // A permit that stays free needs another round: a run may have stored its entry after the listing, and seen the head still full.
     return { holders, active, granted, mustRepeat: freed > granted.length || granted.length === batchSize };
   }
 
-  /** A release always writes, so it may try the head that this process knows. */
+  /** Releases use the cached head without a read. They always write, so the compare-and-set detects an outdated head. */
   async #readHead(requests: readonly LineRequest[]): Promise<{ stored: StoredDocument | undefined; head: LineHead }> {
     const known = this.#known;
     this.#known = undefined;
@@ -180,7 +180,7 @@ export class Line {
     return known && known.stored?.version === stored?.version ? known : { stored, head: decodeHead(stored) };
   }
 
-  /** Returns the inspected holders that are active. */
+  /** Removes released and ended holders from `holders`, and returns the inspected ones that are still active. */
   async #removeEnded(holders: Set<string>, head: LineHead, requests: readonly LineRequest[]): Promise<string[]> {
     for (const { released, unreserves } of requests) {
       if (released) holders.delete(released);
