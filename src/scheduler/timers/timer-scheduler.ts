@@ -39,11 +39,6 @@ export class TimerScheduler implements BackgroundJob {
       ports: { ...ports, timers },
       intervalMs: ports.timers.virtual ? virtualPollIntervalMs : jobIntervalsMs.timers,
       subject: "timers",
-<<<<<<< ours
-=======
-      // Pages are large, so that a burst of wake-ups fills the store's read and write batches.
-      pageSize: 128,
->>>>>>> theirs
       createQueue: options.createQueue,
       fire: (document) => this.#fireIfEligible(decodeTimer(document), dueTimeOf(document.key)),
       onDeleted: onDeleted && ((document) => onDeleted(decodeTimer(document))),
