@@ -6,7 +6,7 @@ import { isObject } from "../request/field-validators.ts";
 import type { JsonObject } from "../request/json-types.ts";
 import { listTerms, metadataTerms } from "../request/metadata.ts";
 import { type DocumentWrite, documentName } from "./collections.ts";
-import { storeOf } from "./document-index.ts";
+import { repairIndexEntries, storeOf } from "./document-index.ts";
 import { putIfAbsent, readVersionedDocument } from "./document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
 import { type DocumentSummary, isSummarized, packTerms, writeSummary } from "./document-summaries.ts";
@@ -48,6 +48,12 @@ export interface ThreadRecord extends Owned {
   readonly metadata: JsonObject;
   readonly createdAtMs: number;
   readonly updatedAtMs: number;
+}
+
+/** Returns when the thread's pending TTL ends, in Unix milliseconds. */
+export function expiryMsOf({ metadata, updatedAtMs }: ThreadRecord): number | undefined {
+  const ttl = pendingTtlOf(metadata);
+  return ttl && updatedAtMs + ttl.ttlMs;
 }
 
 export function encodeThreadRecord(
@@ -92,15 +98,22 @@ export async function loadThreadRecord(store: DocumentStore, threadId: string): 
   return document && decodeThreadRecord(document);
 }
 
-/** Gives a copy of a thread the record of its source, unless it has its own. A copy is never temporary. */
+/**
+ * Gives a copy of a thread the record of its source, unless it has its own. A copy is never temporary. Its TTL starts again, because
+ * an import of an old export would otherwise expire at once.
+ */
 export async function inheritThreadRecord(
   store: DocumentStore,
   threadId: string,
   source: ThreadRecord,
-  version: string,
+  { version, nowMs }: { version: string; nowMs: number },
 ): Promise<void> {
   const { [temporaryKey]: _temporary, ...metadata } = source.metadata;
-  await createThreadRecord(store, threadId, { ...source, metadata }, version);
+  const hasTtl = pendingTtlOf(metadata) !== undefined;
+  await createThreadRecord(store, threadId, { ...source, metadata, ...(hasTtl && { updatedAtMs: nowMs }) }, version);
+  // The record is read back, so that a repeated call indexes the one that an interrupted call has stored.
+  const stored = hasTtl && (await store.getDocument(threadRecordPrefix + threadId));
+  if (stored) await repairIndexEntries(store, { ...stored, dueMs: expiryMsOf(decodeThreadRecord(stored)) }, nowMs);
 }
 
 /** Returns false, and changes nothing, if the thread has a record. */
@@ -126,5 +139,6 @@ export async function forkThreadRecord(
   const source = await loadThreadRecord(store, sourceId);
   if (!source) return;
   const nowMs = ports.clock.wallMs();
-  await inheritThreadRecord(store, forkId, { ...source, createdAtMs: nowMs, updatedAtMs: nowMs }, ports.ids.next());
+  const record = { ...source, createdAtMs: nowMs, updatedAtMs: nowMs };
+  await inheritThreadRecord(store, forkId, record, { version: ports.ids.next(), nowMs });
 }

@@ -78,7 +78,7 @@ export async function writeThreadDocuments(target: ImportTarget, { record, inbox
   const { saver, ports, threadId, runId: version } = target;
   if (record) {
     const source = decodeThreadRecord({ key: threadRecordPrefix + threadId, version, value: record });
-    await inheritThreadRecord(saver, threadId, source, version);
+    await inheritThreadRecord(saver, threadId, source, { version, nowMs: ports.clock.wallMs() });
   }
   if (inbox) {
     const key = `${inboxPrefix}${threadId}` as const;
