@@ -8,6 +8,7 @@ import { createUIMessageStream, streamText } from "../../../../src/sdk/ai-sdk/tu
 import { scriptedModel, toolCall } from "../../../../src/testing/mod.ts";
 import { expectWarnings } from "../../../support/warnings.ts";
 import type { Wire } from "../../langgraph-api/test-cluster.ts";
+import { mockModel } from "../durable/mock-model.ts";
 import { chunksOf, startApp } from "./deploy-turn.ts";
 
 expectWarnings("is not recorded");
@@ -31,6 +32,19 @@ function settings(refund: object = { execute: async () => "done" }): Wire {
 }
 const afterApproval = () => ({ ...settings({ needsApproval: true, execute: async () => "done" }), messages: approved });
 
+/** Streams a call in which the provider runs a tool. A provider reports the tools of an MCP server as dynamic. */
+function streamProviderTool(dynamic: boolean): Wire {
+  const search = { toolCallId: "c1", toolName: "search", providerExecuted: true, dynamic };
+  const model = mockModel([
+    [
+      { type: "tool-call", ...search, input: "{}" },
+      { type: "tool-result", ...search, result: "found" },
+    ],
+  ] as Wire);
+  const tools: Wire = { search: { type: "provider", id: "mock.search", args: {}, inputSchema: z.object({}) } };
+  return ai.streamText({ model, prompt, tools: dynamic ? {} : tools });
+}
+
 async function runTurn(execute: (writer: Wire) => unknown) {
   const { answer, app } = await startApp(() =>
     ai.createUIMessageStreamResponse({
@@ -50,6 +64,7 @@ it.each<[string, () => Wire]>([
     "a tool that throws",
     () => ai.streamText({ ...settings({ execute: () => Promise.reject(new Error("no")) }), prompt }),
   ],
+  ["a provider's call to an MCP server", () => streamProviderTool(true)],
   ["an approved tool", () => ai.streamText(afterApproval())],
   [
     "a call after a recorded one",
@@ -68,6 +83,7 @@ it.each<[string, () => Wire]>([
 it.each<[string, (writer: Wire) => unknown]>([
   ["a recorded tool", merging(() => streamText({ ...settings(), prompt }))],
   ["a recorded tool after its approval", merging(() => streamText(afterApproval()))],
+  ["a provider's own tool", merging(() => streamProviderTool(false))],
   ["a browser's tool", merging(() => ai.streamText({ ...settings({}), prompt }))],
   [
     "a durable agent",
