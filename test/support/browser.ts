@@ -8,11 +8,15 @@ import { requirePackages, requireTool } from "./tools.ts";
 // Playwright is not a dependency of this package, so the types that tests use are declared here.
 export interface Page {
   readonly mouse: { move(x: number, y: number): Promise<void> };
+  readonly keyboard: { type(text: string): Promise<void> };
   goto(url: string): Promise<{ status(): number } | null>;
   waitForURL(pattern: string): Promise<void>;
   reload(): Promise<unknown>;
   url(): string;
   route(pattern: string, handler: (route: Route) => unknown): Promise<unknown>;
+  unroute(pattern: string): Promise<void>;
+  waitForResponse(pattern: string): Promise<unknown>;
+  inputValue(selector: string): Promise<string>;
   fill(selector: string, text: string): Promise<void>;
   selectOption(selector: string, value: string | { label: string }): Promise<unknown>;
   setInputFiles(selector: string, path: string): Promise<void>;

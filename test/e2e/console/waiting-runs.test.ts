@@ -23,7 +23,11 @@ const poll = workflow("poll", (_input, ctx) =>
     Promise.reject(new Error("The bank is closed")),
   ),
 );
-const app = createApp({ graphs: { index, sync, push, nap, ask, poll }, store: "memory:" });
+const review = workflow("review", async (_input, ctx) => {
+  await ctx.waitForSignal("ready");
+  return ctx.interrupt("Any remarks?");
+});
+const app = createApp({ graphs: { index, sync, push, nap, ask, poll, review }, store: "memory:" });
 const stack = new AsyncDisposableStack();
 let openConsole: Awaited<ReturnType<typeof serveConsole>>;
 let ui: ConsolePage;
@@ -97,6 +101,27 @@ it("names the requesting user in the Inbox", async () => {
   await ui.open("inbox");
   await ui.see("mia", ".inbox-list");
   await ui.see("Requested by mia");
+});
+
+it("keeps an answer that is typed before the page has seen the run wake", async () => {
+  await pause("review", "review");
+  await ui.open("runs?id=review");
+  await ui.see("Send signal", ".answer-form");
+  const held = Promise.withResolvers<void>();
+  await ui.page.route("**/Get", (route) => held.promise.then(() => route.continue()));
+  await app.runs.signal({ threadId: (await app.runs.get("review")).threadId, name: "ready" });
+  await ui.see("Any remarks?", ".question");
+  await ui.see("Waiting for the signal ready", "header .badge");
+  await ui.page.selectOption(".answer-mode select", "Text");
+  await ui.page.fill(".answer-form input", "Looks");
+  const reloaded = ui.page.waitForResponse("**/GetState");
+  held.resolve();
+  await ui.see("Waiting for an answer", "header .badge");
+  await reloaded;
+  await ui.page.waitForSelector(".answer-form [type=submit]:enabled");
+  await ui.page.keyboard.type(" good");
+  expect(await ui.page.inputValue(".answer-form input")).toBe("Looks good");
+  await ui.page.unroute("**/Get");
 });
 
 it("refuses a token that cannot be sent at sign-in, and then takes a good one", async () => {

@@ -235,7 +235,6 @@ it("takes an invoice through a failed task, a retry from an earlier one, and an 
   await ui.audit("retry-from");
   await ui.press("Retry from extract");
 
-  // The question can appear while the page still follows the run that slept. Its form is reset when the page catches up.
   await ui.see("Waiting for an answer", ".badge");
   await ui.see("Pay ACME 990 EUR?", ".question");
   await ui.see("Discarded", row("extract"));
