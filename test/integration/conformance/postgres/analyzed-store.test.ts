@@ -98,10 +98,15 @@ async function changeDocument(key: string): Promise<void> {
 
 const live: RunStatus[] = ["queued", "running"];
 const search = { terms: [], limit };
+const rareThreads = { termSets: [["rare"]], excludedTerms: [], plainIdsOnly: false };
 const operations: Record<string, () => Promise<unknown>> = {
   "execute a run": executeRun,
   "admit unless a document exists": () =>
     saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", busyDocument: "held/t" }),
+  "admit in a transaction": () => {
+    const transaction = { execute: (text: string) => sql.unsafe(text), documents: [], submissionHashes: [] };
+    return saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", transaction });
+  },
   "read a run": () => saver.getRun(id),
   "list runs": () => saver.listRuns({ after: id, limit }),
   "list failed runs": () => saver.listRuns({ statuses: ["failed"], limit }),
@@ -132,6 +137,9 @@ const operations: Record<string, () => Promise<unknown>> = {
     saver.searchIndex.runs({ ...search, statuses: ["succeeded"], firstRecords: true, endedSinceMs: firstMs * 2 }),
   "search threads by status": () => saver.searchIndex.threads({ ...search, statuses: ["error"] }),
   "count queued runs": () => saver.searchIndex.countQueued!(firstMs * 2),
+  "list threads by metadata": () =>
+    saver.searchIndex.lister!.list(rareThreads, { order: { by: "createdAt", isAscending: false }, offset: 0, limit }),
+  "count threads by metadata": () => saver.searchIndex.lister!.count(rareThreads),
   "keep a member alive": () => saver.beat("me").then(() => saver.members()),
   "look up a thread": () => saver.searchIndex.threads({ ...search, threadId: id, limit: 1 }),
   "search the newest threads": () => saver.searchIndex.threads(search),
