@@ -8,6 +8,7 @@ const typeModules = [
   "src/run/api/runs-api.ts",
   "src/run/api/child-runs-api.ts",
   "src/run/api/run-stats-api.ts",
+  "src/run/api/repair-api.ts",
   "src/run/api/retry-api.ts",
   "src/run/api/run-log-api.ts",
   "src/run/api/thread-search-and-store-api.ts",

@@ -105,7 +105,7 @@ export interface InvokeConfig extends ThreadConfig, Partial<Omit<RunContext, "re
 
 /** Options for `submit`. Without a `threadId`, the run gets a thread of its own. A `runId` makes the call idempotent. */
 export interface SubmitOptions extends Omit<InvokeConfig, (typeof invokeOnlyOptions)[number] | "user">, StartOptions {
-  /** The person that the run acts for, or `null` for nobody. Default: the user of the run that makes the call, if any. */
+  /** The person that the run acts for, or `null` for no user. Default: the user of the run that makes the call, if any. */
   user?: string | null | undefined;
   /**
    * Stores the run in your open transaction on the store's Postgres database, so that it exists only if that commits. The function
