@@ -9,7 +9,9 @@ const advice = {
 export function explainMissingStore(thrown: unknown): unknown {
   if (!AgentmaticError.is(thrown, "FailedPrecondition")) return thrown;
   const { code, message, details } = thrown;
-  const fact = message.replace(/[;:] (run|call) setup\(\).*$/, "");
+  const [fact, ownAdvice] = message.split(/[;:] (?:run|call) setup\(\)[^.]*\.? ?/);
   const fix = advice[details.reason as keyof typeof advice];
-  return fix && fact !== message ? new AgentmaticError(code, `${fact}. ${fix}`, { details }) : thrown;
+  if (!fix || ownAdvice === undefined) return thrown;
+  // A command such as `check` has already added advice that fits it better.
+  return new AgentmaticError(code, `${fact}. ${ownAdvice || fix}`, { details });
 }

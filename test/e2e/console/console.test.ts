@@ -263,6 +263,7 @@ it("gives a tenant only its own runs and its token's permissions", async () => {
   await tenant.see("Access token");
   await tenant.audit("sign-in");
   await tenant.signIn(tokenOf("acme"));
+  await tenant.open("workflows");
   await tenant.page.click(".totals [data-measure=succeeded] .stat:text-is('1')");
   await tenant.see("of-acme", "tbody tr:only-child");
   await tenant.open("runs?id=globex/of-globex");

@@ -135,10 +135,10 @@ describe("the packed package", () => {
   });
 
   // Opening files dominates the package's import time.
-  it("loads at most three files and no dependencies for the main entry", () => {
+  it("loads at most three files and lru-cache for the main entry", () => {
     const files = listStaticImports(join(installed, "dist", "src", "mod.js"));
-    expect(files.filter((file) => !file.startsWith(installed))).toEqual([]);
-    expect(files.length, files.join("\n")).toBeLessThanOrEqual(3);
+    expect(files.filter((file) => !file.startsWith(installed))).toEqual(["lru-cache"]);
+    expect(files.filter((file) => file.startsWith(installed)).length, files.join("\n")).toBeLessThanOrEqual(3);
   });
 
   it.each([
