@@ -36,9 +36,13 @@ test(
             submitted.push({ run, release: releaseOf(backend.label!) });
           }
       };
+      const hasEnded = ({ run }: { run: string }) =>
+        listEffects().some((each) => each.run === run && each.step === "credit");
       const waitForEffects = (count: number) => {
         const wanted = listEffects().length + count;
-        return until(() => listEffects().length >= wanted, { what: "the jobs to continue", timeoutMs });
+        // If the jobs have kept up with the submissions, fewer than `count` effects are left.
+        const hasProgressed = () => listEffects().length >= wanted || submitted.every(hasEnded);
+        return until(hasProgressed, { what: "the jobs to continue", timeoutMs });
       };
 
       await submitToEach();
@@ -53,8 +57,6 @@ test(
       await replace(backends[1]!, "current", "SIGKILL");
       expect(await runCommand("agentmatic-worker", "--migrate", "--finish")).toMatchObject({ code: 0 });
       await submitToEach();
-      const hasEnded = ({ run }: { run: string }) =>
-        listEffects().some((each) => each.run === run && each.step === "credit");
       await until(() => submitted.every(hasEnded), { what: "every job to end", timeoutMs: 2 * timeoutMs });
       for (const { run } of submitted) expect((await traffic.call("wait", run)).run.status).toBe("succeeded");
 
