@@ -15,7 +15,8 @@ export class OpenCalls {
   readonly queue: IndexedHeap<Call> = new IndexedHeap((a, b) => a.seq! < b.seq!);
   /**
    * Set for the turn in which the function gets a failure, and holds its calls without an id. If the failure ends the function, a
-   * limiter's next job must not take the number that the failed branch needs in a retry.
+   * limiter's next job must not take the number that the failed branch needs in a retry. A call with an id is held too once the body has read
+   * the clock or a random value. Those derive from the failure, which a retry forgets, so the retry would read other values.
    */
   held: Map<Call, () => void> | undefined;
   limiter: TaskLimiter | undefined;

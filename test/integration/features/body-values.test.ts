@@ -142,6 +142,32 @@ test("a fork starts with new values, unless it takes over tasks or an answer", a
   for (const [nowMs] of forks) expect(nowMs).toBeGreaterThanOrEqual((source[0] as number) + hourMs);
 });
 
+test.each([
+  ["a UUID", () => crypto.randomUUID()],
+  ["the time", () => Date.now()],
+])("a limiter's next job that reads %s after a failure gets the same value in the retry", async (_, read) => {
+  const ports = virtualPorts();
+  let attemptCount = 0;
+  const charge = async () => {
+    await sleep(ports.timers, 10);
+    if (++attemptCount === 1) throw new Error("outage");
+  };
+  const body: Body = (ctx) => {
+    const charged = ctx.task("charge", charge).then(() => ctx.task("receipt", () => "sent"));
+    const mail = async () => {
+      const code = read();
+      return [code, await ctx.task({ name: "mail", id: "a" }, () => code)];
+    };
+    // A limiter starts its next job when the last one settles.
+    return Promise.all([charged.then(mail, mail), charged]);
+  };
+  const retryPolicy = { maxAttempts: 2, initialInterval: 5, logWarning: false, retryOn: () => true };
+  const { graphs } = await inApp({ flow: define(body, { retryPolicy }) }, undefined, ports);
+  const [[kept, mailed]] = (await ports.settle(graphs.flow.invoke("", { threadId: "t" }))) as [unknown[]];
+  expect(attemptCount).toBe(2);
+  expect(mailed).toBe(kept);
+});
+
 test("a wait for the rest of a deadline that has passed ends at once", async () => {
   const ports = virtualPorts();
   const flow = define(async (ctx) => {

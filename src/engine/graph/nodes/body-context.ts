@@ -4,6 +4,8 @@ import { asyncContext, contextStorage, type NodeContext, runInContext } from "./
 
 /** The hooks through which the replay kernel and the SDK report events to the body of a stored workflow. */
 export interface WorkflowBody extends BodyGlobals {
+  /** Whether the body has read the clock or a random value since its latest outcome. */
+  readonly hasReadValues: boolean;
   /** Called before each durable call, in its async context. If it returns an error, the function is closed and the call is not made. */
   beforeCall(): Error | undefined;
   /** Called before the function gets an outcome. `atMs` is when that was stored, and is undefined for an answer. */
