@@ -99,9 +99,9 @@ async function runPlainly(program: Block): Promise<Expected> {
       if (failure === "declined") throw new Error(`declined ${label}`);
       return results.set(label, resultOf(label, input)).get(label)!;
     },
-    forget(callback, tasks) {
+    forget(callback, steps) {
       callbacks.push(callback);
-      forgotten.push(...tasks);
+      forgotten.push(...steps.filter((step) => step.type === "task"));
     },
     wait: ({ type, label }, input) => ({ question: resultOf(label, input), signal: label, sleep: undefined })[type],
     enter: ({ body }, input) => interpret(body, input, calls),

@@ -33,7 +33,8 @@ export type Step =
   | (Call & { readonly type: "question" | "signal" | "sleep" })
   | (Call & { readonly type: "nested" | "subgraph" | "child" | "started-child"; readonly body: Block })
   | { readonly type: "io"; readonly latencyMs: number }
-  | { readonly type: "map" | "race" | "forgotten"; readonly tasks: readonly TaskStep[] }
+  | { readonly type: "map" | "race"; readonly tasks: readonly TaskStep[] }
+  | { readonly type: "forgotten"; readonly steps: Block }
   | { readonly type: "all" | "settled" | "limited"; readonly branches: readonly Block[] }
   | { readonly type: "catch" | "finally"; readonly body: Block; readonly handler: Block };
 
@@ -94,10 +95,12 @@ export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasT
     ]),
   });
 
-  /** A callback that nothing awaits. */
-  const forgotten = (place: Place, count: number): Step => {
+  /** A callback that nothing awaits. Only one that starts just before the return may sleep, or go on to a second task. */
+  const forgotten = (place: Place, isLast: boolean): Step => {
     const inCallback = { ...place, isConcurrent: true, mayDecline: false, mayHaveOutage: false };
-    return { type: "forgotten", tasks: Array.from({ length: count }, () => task(inCallback)) };
+    const sleep = (): Block => (random() < 0.3 ? [{ type: "sleep", ...call(true) }] : []);
+    const steps = isLast ? [...sleep(), task(inCallback), ...sleep(), task(inCallback)] : [task(inCallback)];
+    return { type: "forgotten", steps };
   };
 
   const block = (place: Place): Block => several(place.depth === 0 ? 2 : 1, () => step(place));
@@ -109,7 +112,7 @@ export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasT
       case "task":
         return { ...task(place), reads: hasTicks && !hasPlainIo && place.within !== "task" };
       case "forgotten":
-        return hasTicks && place.within === "program" ? forgotten(place, 1) : task(place);
+        return hasTicks && place.within === "program" ? forgotten(place, false) : task(place);
       case "question":
       case "signal":
       case "sleep":
@@ -155,6 +158,5 @@ export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasT
 
   const root: Place = { depth: 0, within: "program", isConcurrent: false, mayDecline: false, mayHaveOutage: true };
   const steps = block(root);
-  // Only a callback that starts just before the return may go on to further tasks.
-  return hasTicks && random() < 0.4 ? [...steps, ...several(1, () => forgotten(root, 2))] : steps;
+  return hasTicks && random() < 0.4 ? [...steps, ...several(1, () => forgotten(root, true))] : steps;
 }

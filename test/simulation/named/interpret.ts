@@ -13,7 +13,7 @@ export interface Calls {
   enter(step: Scope, input: string): Promise<string>;
   delay(ms: number): Promise<void>;
   /** Takes the promise of a callback that the program does not await. */
-  forget(callback: Promise<string>, tasks: readonly TaskStep[]): void;
+  forget(callback: Promise<string>, steps: Block): void;
   onResult(step: TaskStep): void;
   onRace(firstLabel: string, winner: string): void;
 }
@@ -49,7 +49,7 @@ async function interpretStep(step: Step, input: string, calls: Calls): Promise<s
       calls.onRace(step.tasks[0]!.label, await Promise.race(step.tasks.map((task) => calls.task(task, input))));
       return input;
     case "forgotten":
-      calls.forget(run(step.tasks), step.tasks);
+      calls.forget(run(step.steps), step.steps);
       return input;
     case "all":
       return String(await Promise.all(step.branches.map(run)));

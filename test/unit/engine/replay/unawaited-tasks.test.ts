@@ -3,6 +3,7 @@ import { type NodeRunContext, workflow } from "../../../../src/mod.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
 import { dayMs, type Program, refusedWith, retryPolicy, TestThread } from "./test-thread.ts";
 
+const hourMs = dayMs / 24;
 const decline = () => Promise.reject(new Error("declined"));
 const declined = errorWith("NodeFailed", {}, "declined");
 
@@ -44,6 +45,86 @@ test("it pauses for a task's retry", async () => {
   expect(await thread.run(program)).toMatchObject({ __interrupt__: [{}] });
   expect(await thread.answer(program)).toBe("saved");
   expect(thread.effects).toEqual(["mail", "mail"]);
+});
+
+function remindAfter(thread: TestThread, ctx: NodeRunContext, ms: number) {
+  return async (user: string) => {
+    await ctx.sleep(ms);
+    await ctx.task("remind", thread.act, `remind ${user}`);
+    await ctx.sleep(ms);
+    await ctx.task("close", thread.act, `close ${user}`);
+  };
+}
+
+test.each([20, hourMs])("it waits for callbacks that sleep %i ms before each task", async (ms) => {
+  const thread = new TestThread();
+  thread.children = {};
+  const order = await thread.deploy((ctx) => {
+    ["a", "b"].forEach(remindAfter(thread, ctx, ms));
+    return "sent";
+  });
+  const handle = await thread.ports.settle(order.submit("start"));
+  expect(await thread.ports.settle(handle.result())).toBe("sent");
+  expect(thread.effects.toSorted()).toEqual(["close a", "close b", "remind a", "remind b"]);
+});
+
+test("it waits for a callback's sleep without a store too", async () => {
+  const sent: string[] = [];
+  const notify = workflow("notify", (users: string[], ctx) =>
+    users.forEach(async (user) => {
+      await ctx.sleep(1);
+      await ctx.task("mail", () => sent.push(user), user);
+    }),
+  );
+  await notify.invoke(["a", "b"]);
+  expect(sent.toSorted()).toEqual(["a", "b"]);
+});
+
+const invoice = workflow("invoice", async (user: string, ctx) => {
+  await ctx.sleep(hourMs);
+  return user === "broke" ? await ctx.task("pay", decline) : user;
+});
+
+async function mailInvoices(thread: TestThread, method: "runChild" | "startChild", users: string[]) {
+  thread.children = { invoice };
+  const order = await thread.deploy((ctx) =>
+    users.forEach(async (user) => {
+      await ctx[method](invoice, user);
+      await ctx.task("mail", thread.act, user);
+    }),
+  );
+  const handle = await thread.ports.settle(order.submit("start"));
+  return await thread.ports.settle(handle.result());
+}
+
+test.each(["runChild", "startChild"] as const)("it waits for callbacks that await %s first", async (method) => {
+  const thread = new TestThread();
+  await mailInvoices(thread, method, ["a", "b"]);
+  expect(thread.effects.toSorted()).toEqual(["a", "b"]);
+});
+
+test("the failure of a child that such a callback awaits fails the run", async () => {
+  await expect(mailInvoices(new TestThread(), "runChild", ["broke"])).rejects.toThrow("declined");
+});
+
+const leftBehind: [string, Program][] = [
+  ["a sleep that nothing awaits", (ctx) => void ctx.sleep(dayMs)],
+  ["a deadline with a callback", (ctx) => void ctx.sleep(dayMs).then(String)],
+  ["a deadline that has lost to a plain value", (ctx) => Promise.race([ctx.sleep(dayMs), undefined])],
+  ["a signal", (ctx) => void (async () => await ctx.waitForSignal("stop"))()],
+  [
+    "an earlier deadline in an async function",
+    (ctx) => Promise.race([(async () => await ctx.sleep(dayMs))(), ctx.task("fast", () => undefined)]),
+  ],
+  [
+    "a deadline that a callback's task has beaten",
+    (ctx) => void (async () => await Promise.race([ctx.sleep(dayMs), ctx.task("fast", () => 1)]))(),
+  ],
+];
+
+test.each(leftBehind)("it does not wait for %s", async (_, start) => {
+  const program: Program = async (ctx) => (await start(ctx)) ?? "done";
+  expect(await new TestThread().run(program)).toBe("done");
 });
 
 const forgotten: [string, (ctx: NodeRunContext) => unknown][] = [
