@@ -73,7 +73,7 @@ test("it waits for a callback's sleep without a store too", async () => {
   const notify = workflow("notify", (users: string[], ctx) =>
     users.forEach(async (user) => {
       await ctx.sleep(1);
-      await ctx.task("mail", () => sent.push(user), user);
+      await ctx.task("mail", (to: string) => sent.push(to), user);
     }),
   );
   await notify.invoke(["a", "b"]);
@@ -89,7 +89,7 @@ async function mailInvoices(thread: TestThread, method: "runChild" | "startChild
   thread.children = { invoice };
   const order = await thread.deploy((ctx) =>
     users.forEach(async (user) => {
-      await ctx[method](invoice, user);
+      await (method === "runChild" ? ctx.runChild(invoice, user) : ctx.startChild(invoice, user));
       await ctx.task("mail", thread.act, user);
     }),
   );
