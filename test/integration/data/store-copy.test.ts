@@ -108,8 +108,11 @@ test("moves every kind of record from SQLite to encrypted Postgres and back, and
   const fillers = Object.keys(collectionPolicies).filter((name) => !["thread", "item"].includes(name));
   for (const name of fillers)
     await source.putDocument({ key: `${name}/~filler`, version: "1", expected: null, value: filler });
-  const expected = await dump(source);
+  // The app has closed without draining, so its last writes may land until the saver has closed too.
   await source.close();
+  const reopened = compress(open(sourceUrl));
+  const expected = await dump(reopened);
+  await reopened.close();
 
   expect(await copy(sourceUrl, targetUrl, withKeys)).toMatchObject(succeeded);
   expect(await copy(targetUrl, backUrl, withKeys)).toMatchObject(succeeded);
