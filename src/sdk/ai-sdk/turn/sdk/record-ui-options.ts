@@ -1,6 +1,7 @@
 /** Makes the options of a UI message stream durable: its messages, its message ID, and the callbacks that save it. */
 import type { Fields } from "../../durable/fields.ts";
 import { endCallbacks, saveWithRetries } from "../execution/recovery-retries.ts";
+import { restoreApprovals } from "../execution/restore-approvals.ts";
 import { currentTurn, type Turn } from "../execution/turn.ts";
 import { messagesPrefix } from "../execution/turn-values.ts";
 
@@ -37,7 +38,7 @@ export function recordUIOptions(
 
 /** Returns the UI messages of the first execution, since the application's history may have grown. */
 export function keepMessages(turn: Turn, key: string, given: unknown): unknown {
-  const messages = turn.keep(messagesPrefix + key, given);
+  const messages = restoreApprovals(turn.keep(messagesPrefix + key, given));
   const last = Array.isArray(messages) ? (messages.at(-1) as Fields | undefined) : undefined;
   if (last?.role === "assistant") turn.continuedMessage = last;
   return messages;
