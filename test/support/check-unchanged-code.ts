@@ -13,9 +13,10 @@ export async function checkUnchangedCode(
   saver: Saver,
   time: Pick<Ports, "clock" | "timers"> = systemPorts,
   region = "",
+  allow: readonly string[] = [],
 ): Promise<string[]> {
   const ports = { ...systemPorts, clock: time.clock, timers: time.timers };
-  const { groups } = await checkWaitingRuns(plans, { saver, ports, region }, {});
+  const { groups } = await checkWaitingRuns(plans, { saver, ports, region }, { allow });
   return groups
     .filter(({ ok, verdict }) => !ok || verdict === "bad-retry")
     .map(({ graph, verdict, cause, examples }) => `unchanged ${graph}: ${verdict}, ${cause} (${examples})`);

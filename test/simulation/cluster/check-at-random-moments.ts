@@ -10,7 +10,7 @@ export function checkAtRandomMoments(
   world: SimCluster,
   getPlans: () => readonly Plan[],
   seed: number,
-  { meanPauseMs = 2_000, region = "" } = {},
+  { meanPauseMs = 2_000, region = "", allow = [] as readonly string[] } = {},
 ): void {
   const { sim } = world;
   // The simulation's own draws must stay as they are.
@@ -21,7 +21,10 @@ export function checkAtRandomMoments(
     get: (...args) => sim.sleep(random() * meanPauseMs).then(() => store.get(...args)),
   });
   const check = async () => {
-    for (const problem of await checkUnchangedCode(getPlans(), saver, ports, region)) sim.reportProblem(problem);
+    const { failoverCount } = world;
+    const problems = await checkUnchangedCode(getPlans(), saver, ports, region, allow);
+    // Across a failover, the check can read a run's record from one history and its checkpoint from another.
+    if (world.failoverCount === failoverCount) for (const problem of problems) sim.reportProblem(problem);
     sim.after(random() * 2 * meanPauseMs, check);
   };
   sim.after(random() * 2 * meanPauseMs, check);

@@ -109,17 +109,21 @@ function start(seed: number, isLikePostgres: boolean) {
     hasFailedOver: true,
   });
   const valuesOf = async (threadId: string) => threadState((await saver.get(threadId, ""))!, false).values;
-  return { sim, store, saver, send, submit, finish, succeeded, valuesOf };
+  return { sim, store, saver, failovers, send, submit, finish, succeeded, valuesOf };
 }
 
-async function checkParents(seed: number, isLikePostgres: boolean): Promise<void> {
-  const { sim, submit, finish, succeeded, valuesOf } = start(seed, isLikePostgres);
+async function checkParents(seed: number, isLikePostgres: boolean, mayLoseChild = false): Promise<void> {
+  const { sim, failovers, submit, finish, succeeded, valuesOf } = start(seed, isLikePostgres);
   const runIds = ["a", "b"];
   for (const [index, runId] of runIds.entries())
     sim.after(index * 5_000, () => void submit({ graph: "parent", runId }));
 
-  expect(await finish(runIds)).toEqual(succeeded(runIds));
-  for (const runId of runIds) expect(await valuesOf(runId)).toEqual([true, true, true, true]);
+  const { statuses, ...rest } = await finish(runIds);
+  // The protocol repairs one failover for each operation. After two, a parent may fail, but gets no wrong result.
+  const mayFail = mayLoseChild && failovers.hasLostAnAdmissionTwice;
+  const kept = runIds.filter((_, index) => !(mayFail && statuses[index]?.endsWith("lost in a store failover")));
+  expect({ ...rest, statuses: kept.map((runId) => statuses[runIds.indexOf(runId)]) }).toEqual(succeeded(kept));
+  for (const runId of kept) expect(await valuesOf(runId)).toEqual([true, true, true, true]);
 }
 
 const replayed = givenSeed();
@@ -173,7 +177,7 @@ describe.each(cases)("seed %i, like Postgres: %s", (seed, isLikePostgres) => {
     }
   });
 
-  test("every parent gets the results of its own children", () => checkParents(seed, isLikePostgres));
+  test("every parent gets the results of its own children", () => checkParents(seed, isLikePostgres, true));
 
   test("every held run gets its turn, once and in order", async () => {
     const { sim, submit, finish, succeeded, valuesOf } = start(seed, isLikePostgres);

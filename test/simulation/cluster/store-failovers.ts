@@ -44,7 +44,9 @@ export function snapshotShard(store: MemoryStore, isOnShard: (threadId: string) 
 }
 
 export class StoreFailovers {
-  count = 0;
+  /** Whether two failovers have lost the admission of the same run, and so have met one operation. */
+  hasLostAnAdmissionTwice = false;
+  readonly #lostRunIds: Set<string> = new Set();
   readonly #world: SimCluster;
   #lag: { readonly restore: () => void; readonly promoted: PromiseWithResolvers<void>; calls: number } | undefined;
   #nextAtMs = 0;
@@ -80,6 +82,10 @@ export class StoreFailovers {
           };
         },
       });
+  }
+
+  get count(): number {
+    return this.#world.failoverCount;
   }
 
   /** Resolves once no failover can lose what has been written so far. */
@@ -121,12 +127,17 @@ export class StoreFailovers {
   }
 
   #promote(): void {
-    const { sim } = this.#world;
+    const { sim, store } = this.#world;
+    const runIds = [...store.runs.keys()];
     this.#lag!.restore();
+    for (const runId of runIds.filter((each) => !store.runs.has(each))) {
+      this.hasLostAnAdmissionTwice ||= this.#lostRunIds.has(runId);
+      this.#lostRunIds.add(runId);
+    }
     this.#lag!.promoted.resolve();
     this.#lag = undefined;
     this.#nextAtMs = sim.nowMs + minGapMs;
-    this.count++;
+    this.#world.failoverCount++;
     sim.note("the replica is promoted");
   }
 }

@@ -62,7 +62,9 @@ export class JobSimulation {
     this.#store = this.cluster.world.open();
     this.#operator = new SimProcess(this.sim, "operator");
     this.#checkedPlans = defineWorkflows(readOnly(this.model), 1);
-    checkAtRandomMoments(this.cluster.world, () => this.#checkedPlans, seed, { meanPauseMs: 5_000 });
+    // The task that the second version adds is rightly reported for a run that has passed it under the first.
+    const allow = ['new task "audit"'];
+    checkAtRandomMoments(this.cluster.world, () => this.#checkedPlans, seed, { meanPauseMs: 5_000, allow });
     if (!hasFailovers) return;
     const { checker } = this.cluster.world;
     const { onStoreCall } = checker;

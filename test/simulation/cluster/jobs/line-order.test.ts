@@ -59,7 +59,8 @@ test.each(seeds)(
     const [high, normal, low] = priorities.map((priority) => startedAs(priority, [...started].slice(0, 73)).length);
     expect([high! - 64, normal! - 8, low! - 1].map(Math.abs).filter((error) => error > 2)).toEqual([]);
     expect(low).toBeGreaterThan(0);
-    expect(startedAs("high small", startedAs("high").slice(0, 40))).toHaveLength(20);
+    // A crash can likewise cost a queue key its turn. By age alone, only 10 of these would have started.
+    expect(startedAs("high small", startedAs("high").slice(0, 40)).length).toBeGreaterThanOrEqual(18);
     for (const group of ["high small", "high large", "normal small", "normal large", "low small", "low large"])
       expect(startedAs(group)).toEqual(startedAs(group).toSorted());
   },
