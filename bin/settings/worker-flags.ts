@@ -33,7 +33,6 @@ export interface Flags extends QueueFlags {
   readonly runTtl?: number;
   readonly telemetryContent?: ContentLevel;
   readonly migrate?: boolean;
-  readonly finish?: boolean;
   readonly tlsCert?: string;
   readonly tlsKey?: string;
   readonly tlsCa?: string;
