@@ -143,6 +143,14 @@ it("patches the runtime's globals only in src/run/globals, whose manual page lis
   expect(others.filter(({ code }) => patch.test(code)).map(({ path }) => path)).toEqual([]);
 });
 
+it("imports src/upgrade only in commands and at start-up", () => {
+  const mayMigrate = /^(?:src\/upgrade|bin|adapters\/open-store)\/|^adapters\/sqlite\/migrate-at-start\.ts$/;
+  const importers = files.filter(({ path, imports }) =>
+    imports.some(({ specifier }) => resolve(path, specifier).startsWith("src/upgrade/")),
+  );
+  expect(importers.map(({ path }) => path).filter((path) => !mayMigrate.test(path))).toEqual([]);
+});
+
 describe("entry modules", () => {
   const { exports, bin } = JSON.parse(readFileSync(join(root, "package.json"), "utf8")) as {
     exports: Record<string, string | { default: string }>;

@@ -383,6 +383,24 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
     ],
     packages: ["hono", "@noble/hashes"],
   },
+  "src/upgrade": {
+    folders: [
+      "src/scheduler",
+      "src/cluster/coordinator",
+      "src/engine",
+      "src/engine/graph",
+      "src/storage/admission",
+      "src/storage/retention",
+      "src/storage/long-term-store",
+      "src/storage/saver-wrappers",
+      "src/storage/waits",
+      "src/storage/checkpoint",
+      "src/run/residency",
+      "src/run/telemetry",
+      "src/run",
+      ...base,
+    ],
+  },
   "src/testing": { folders: ["src"], packages: ["@ai-sdk/provider"] },
   "src/storage": {
     folders: [

@@ -1,0 +1,4 @@
+import type { MigrationStep } from "./migration-step.ts";
+
+/** The steps that convert a store of any earlier release, in the order in which they run. Each has a file in `steps/`. */
+export const migrationSteps: readonly MigrationStep[] = [];
