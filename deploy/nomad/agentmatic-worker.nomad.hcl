@@ -2,7 +2,7 @@
 # token and its permissions per line.
 variable "image" {
   type    = string
-  default = "agentmatic-worker:0.8.0"
+  default = "agentmatic-worker:0.9.0"
 }
 
 job "agentmatic-worker" {

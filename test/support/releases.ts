@@ -14,6 +14,7 @@ const commits = {
   "0.5.0": "b830cb87109250b7b7e6e00869028b44fd538281",
   "0.6.0": "997f1282082f3fbb1a5ced17d3ded398111965d6",
   "0.7.0": "315b734f7a72d346a78ca9611677681a173bb83a",
+  "0.8.0": "8a28d5e43593d643450d5004aca8a1bff4098b3c",
 } as const;
 
 export type Release = keyof typeof commits;
@@ -21,7 +22,7 @@ export type Release = keyof typeof commits;
 /** Oldest first. */
 export const releases = Object.keys(commits) as readonly Release[];
 
-/** The only release whose processes may share a store or a cluster with those of this checkout. */
+/** The latest release, from which most users upgrade. */
 export const previousRelease: Release = releases.at(-1)!;
 
 /** Inside the repository, so that a release finds its dependencies in this checkout's node_modules. */

@@ -36,7 +36,7 @@ spec:
       initContainers:
         # Creates or migrates the store's tables. Does nothing if they are up to date.
         - name: migrate
-          image: agentmatic-worker:0.8.0
+          image: agentmatic-worker:0.9.0
           args: ["--migrate"]
           env:
             - name: AGENTMATIC_STORE
@@ -49,7 +49,7 @@ spec:
           volumeMounts: [{ name: tmp, mountPath: /tmp }]
       containers:
         - name: worker
-          image: agentmatic-worker:0.8.0
+          image: agentmatic-worker:0.9.0
           args: ["--listen", "0.0.0.0:9090", "--metrics", "0.0.0.0:9091"]
           ports:
             - { name: grpc, containerPort: 9090 }

@@ -6,7 +6,7 @@ namespace: agentmatic-eu-west-1
 resources: [namespace.yaml, ../../base]
 components: [../../components/hpa]
 images:
-  - { name: agentmatic-worker, newName: agentmatic-worker, newTag: 0.8.0 }
+  - { name: agentmatic-worker, newName: agentmatic-worker, newTag: 0.9.0 }
 patches:
   - target: { kind: Deployment, name: agentmatic-worker }
     path: region.yaml

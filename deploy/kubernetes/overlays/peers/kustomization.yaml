@@ -3,7 +3,7 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources: [../../base]
 images:
-  - { name: agentmatic-worker, newName: agentmatic-worker, newTag: 0.8.0 }
+  - { name: agentmatic-worker, newName: agentmatic-worker, newTag: 0.9.0 }
 patches:
   - target: { kind: Deployment, name: agentmatic-worker }
     path: stateful.yaml

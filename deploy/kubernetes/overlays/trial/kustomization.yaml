@@ -5,7 +5,7 @@ kind: Kustomization
 resources: [../../base]
 components: [../../components/postgres]
 images:
-  - { name: agentmatic-worker, newName: agentmatic-worker, newTag: 0.8.0 }
+  - { name: agentmatic-worker, newName: agentmatic-worker, newTag: 0.9.0 }
 replicas:
   - { name: agentmatic-worker, count: 3 }
 patches:

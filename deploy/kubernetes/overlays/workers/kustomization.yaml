@@ -4,4 +4,4 @@ kind: Kustomization
 resources: [../../base]
 components: [../../components/hpa]
 images:
-  - { name: agentmatic-worker, newName: agentmatic-worker, newTag: 0.8.0 }
+  - { name: agentmatic-worker, newName: agentmatic-worker, newTag: 0.9.0 }
