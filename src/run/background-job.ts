@@ -32,8 +32,6 @@ export const jobIntervalsMs = {
   threadExpiry: 60_000,
   cleanup: 3_600_000,
   scheduleMarkers: 3_600_000,
-  /** This job has work only until the store has its upgrade marker. */
-  storeUpgrade: 86_400_000,
   /** A short TTL shortens these two intervals. */
   threadRetention: 3_600_000,
   runRetention: 3_600_000,
@@ -84,7 +82,6 @@ const previewPolicies: Readonly<Record<AnyJobName, "own" | "off">> = {
   schedules: "off",
   declaredSchedules: "off",
   scheduleMarkers: "off",
-  storeUpgrade: "off",
   threadExpiry: "off",
   cleanup: "off",
   threadRetention: "off",

@@ -15,7 +15,6 @@ const minimumRoles = {
   waitRepair: "application",
   schedules: "recovery",
   scheduleMarkers: "recovery",
-  storeUpgrade: "recovery",
   cleanup: "server",
   threadExpiry: "server",
   webhooks: "recovery",

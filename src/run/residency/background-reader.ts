@@ -4,14 +4,10 @@
  */
 import { zoned } from "../ids.ts";
 import type { RunRecord } from "../run-record.ts";
-import { type ReadScope, storeOf, type ZonedDocuments } from "../store/document-index.ts";
+import type { ReadScope, ZonedDocuments } from "../store/document-index.ts";
 import type { DocumentStore } from "../store/document-store-interface.ts";
 import type { RunReadOptions, RunStore } from "../store/run-store-interface.ts";
 import type { ResidencyEnforcer } from "./residency-enforcer.ts";
-import { findBlockingRule } from "./thread-rule-store.ts";
-
-/** A process inside the rule polls several times within this delay, and its write records the document's scope. */
-export const unknownScopeDelayMs = 60_000;
 
 export class BackgroundReader {
   readonly #store: ZonedDocuments & Pick<RunStore, "getRun">;
@@ -49,23 +45,9 @@ export class BackgroundReader {
   }
 
   /** Whether this process may list the content of one zone's store, whatever its rules. */
-  mayScan(store: DocumentStore): Promise<boolean> {
+  async mayScan(store: DocumentStore): Promise<boolean> {
     const [zone = ""] = [...(this.#store.zones ?? [])].find(([, candidate]) => candidate === store) ?? [];
-    return this.#isInStoreZone(zoned(zone, "any"));
-  }
-
-  /**
-   * For a document that a release before 0.5 stored without its scope. Outside the store's zone it is read only as a last
-   * resort: no other process has handled it for `waitedMs`, and no thread's rule excludes this one.
-   */
-  async mayReadUnscoped(id: string, waitedMs: number): Promise<boolean> {
-    if (await this.#isInStoreZone(id)) return true;
-    return (
-      waitedMs >= unknownScopeDelayMs && !(await findBlockingRule(storeOf(this.#store, id), this.#enforcer.region))
-    );
-  }
-
-  async #isInStoreZone(id: string): Promise<boolean> {
+    const id = zoned(zone, "any");
     await this.#enforcer.storeRegion(id);
     return !this.#enforcer.isOutsideStoreZone(id);
   }

@@ -41,7 +41,7 @@ export interface IndexedVersion extends IndexFields, Pick<StoredDocument, "key" 
 
 export interface IndexEntry extends Pick<StoredDocument, "key" | "version"> {
   readonly writtenAtMs: number;
-  /** Absent in entries that were stored before release 0.5. */
+  /** Only the entries of schedules have one. */
   readonly scope?: ReadScope | undefined;
 }
 
@@ -54,7 +54,7 @@ const duePrefix = "due/";
 export const linkPrefix = "link/";
 const format = 1;
 const hashDigits = 32;
-/** Ends the versions that were written with their entries. Versions stored before release 0.3 lack it. */
+/** Ends the versions that were written with their entries. */
 export const indexedSuffix = ".i";
 /** Far longer than a write takes. A younger entry may belong to a document that is still being written. */
 export const writeGraceMs = 30_000;
@@ -80,7 +80,7 @@ export async function writeIndexedDocument(
   return next.version;
 }
 
-/** Adds the entries that a release before 0.3 did not write, or that were discarded while their writer was stalled. */
+/** Adds the entries of a version that was written without them, or whose entries were discarded while its writer was stalled. */
 export async function repairIndexEntries(store: ZonedDocuments, target: IndexedVersion, nowMs: number): Promise<void> {
   const isOverdue = target.dueMs !== undefined && target.dueMs < nowMs - writeGraceMs;
   if (target.version.endsWith(indexedSuffix) && !isOverdue) return;
@@ -96,7 +96,7 @@ export async function deleteIndexEntries(store: ZonedDocuments, target: IndexedV
   await Promise.all(entryKeys(target).map((entryKey) => zoneStore.deleteDocument(entryKey, target.version)));
 }
 
-/** Deletes the entries that crashes and releases before 0.3 left behind. Those of `deletedKeys` get no grace period. */
+/** Deletes the entries that crashes have left behind. Those of `deletedKeys` get no grace period. */
 export async function deleteObsoleteEntries(
   store: ZonedDocuments,
   deletedKeys: ReadonlySet<string>,

@@ -5,14 +5,12 @@ import { type CollectionName, documentName } from "../../run/store/collections.t
 import {
   decodeIndexEntry,
   dueKeyPrefix,
-  type ReadScope,
   repairIndexEntries,
   writeGraceMs,
   type ZonedDocuments,
 } from "../../run/store/document-index.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import { DueTimePoller, type FireOutcome } from "../../run/store/due-time-poller.ts";
-import { dueTimeOf } from "../../run/store/timer-documents.ts";
 import { indexedVersionOf } from "../../storage/retention/collections/declared-documents.ts";
 import type { IndexRepair } from "./index-repair.ts";
 
@@ -63,27 +61,17 @@ export class DueDocuments {
   }
 
   async #fire(entry: StoredDocument): Promise<FireOutcome> {
-    const { documents, ports, handle } = this.#options;
+    const { documents, ports, reader, handle } = this.#options;
     const { key, version, writtenAtMs, scope } = decodeIndexEntry(entry);
-    const id = documentName(key);
-    if (!(await this.#mayRead(id, scope, dueTimeOf(entry.key)))) return "keep";
+    if (reader && !(scope && (await reader.mayRead(documentName(key), scope)))) return "keep";
     const document = await documents.getDocument(key);
     const nowMs = ports.clock.wallMs();
     if (document?.version === version) {
-      // An unscoped document shows its rules only now.
-      const actual = scope ? undefined : this.#options.reader && indexedVersionOf(document).scope;
-      if (!actual || (await this.#mayRead(id, actual, nowMs))) await handle(document);
+      await handle(document);
       return "keep";
     }
     // The entry is obsolete. Before it is deleted, the current version must have its own.
     if (document) await repairIndexEntries(documents, indexedVersionOf(document), nowMs);
     return writtenAtMs < nowMs - writeGraceMs ? "done" : "retry";
-  }
-
-  async #mayRead(id: string, scope: ReadScope | undefined, dueMs: number): Promise<boolean> {
-    const { reader, ports } = this.#options;
-    if (!reader) return true;
-    if (scope) return await reader.mayRead(id, scope);
-    return await reader.mayReadUnscoped(id, ports.clock.wallMs() - dueMs);
   }
 }

@@ -10,7 +10,6 @@ import type { Json, JsonObject } from "../../run/request/json-types.ts";
 import { metadataTerms, tenantTerm } from "../../run/request/metadata.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import { cachedIdentity } from "../../run/store/cached-identity.ts";
-import { isUpgraded } from "../../run/store/upgrade-marker.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import {
   mergeHits,
@@ -37,7 +36,7 @@ type TenantRequest = Pick<SearchRequest<never>, "tenant" | "prefixOnly">;
 
 export interface SearchSubject<Status, Hit, View> {
   readonly statuses: readonly Status[];
-  find(index: SearchIndex, query: SearchQuery<Status>, store: Saver): Promise<readonly Hit[]>;
+  find(index: SearchIndex, query: SearchQuery<Status>): Promise<readonly Hit[]>;
   /** Resolves with undefined if the hit no longer matches or the caller may not see it. */
   load(hit: Hit, search: ParsedSearch<Status>): Promise<View | undefined>;
 }
@@ -61,7 +60,7 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
   for (let after = bounds.sort(newestFirst).at(-1); ; ) {
     const pages = zones.flatMap(([zone, store]) =>
       tenantScopes(zone, request).flatMap((scope) =>
-        termSets.map((terms) => subject.find(searchIndexOf(store), { ...query, ...scope, terms, after, limit }, store)),
+        termSets.map((terms) => subject.find(searchIndexOf(store), { ...query, ...scope, terms, after, limit })),
       ),
     );
     const hits = await mergeHits(pages, limit);
@@ -97,13 +96,6 @@ export function isInTenant({ threadId, terms }: RunSpec, { tenant, prefixOnly }:
 
 export function searchIndexOf(saver: Saver): SearchIndex {
   return saver.searchIndex ?? scanningIndex(saver);
-}
-
-/** Whether threads can be found by the items of their lists, which 0.2 did not index. */
-export async function indexesListItems(store: Saver): Promise<boolean> {
-  const { searchIndex } = store;
-  if (!searchIndex?.lister) return !searchIndex;
-  return (await isUpgraded(store)) || (await searchIndex.lister.outdated("", 1)).length === 0;
 }
 
 /** The hit after a small page is loaded only if an earlier one was withheld. */

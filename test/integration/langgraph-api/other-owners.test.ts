@@ -3,7 +3,6 @@ import { Auth } from "@langchain/langgraph-sdk/auth";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../adapters/cluster/mod.ts";
 import { Annotation, type Saver, START, StateGraph } from "../../../src/mod.ts";
-import { markUpgraded } from "../../../src/run/store/upgrade-marker.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
 import { harness as postgres } from "../conformance/postgres.ts";
@@ -33,8 +32,6 @@ async function seed(harness: typeof sqlite) {
   const context = await harness.create();
   onTestFinished(() => context.dispose());
   const saver = encrypted(await context.open(), { keys });
-  // The upgrade job would read every thread record in the background.
-  await markUpgraded(saver);
   for (const name of ["ada", "bob"]) {
     const { assistants, crons, runs, store, threads } = startReplica(saver, name);
     const metadata = { members: [name], text: `of-${name}` };

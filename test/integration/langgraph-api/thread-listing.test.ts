@@ -3,14 +3,14 @@ import { Auth } from "@langchain/langgraph-sdk/auth";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../adapters/cluster/mod.ts";
 import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import type { JsonObject } from "../../../src/run/request/json-types.ts";
 import { metadataTerms } from "../../../src/run/request/metadata.ts";
 import { encodeThreadRecord, temporaryKey } from "../../../src/run/store/thread-record.ts";
-import { isUpgraded, markUpgraded } from "../../../src/run/store/upgrade-marker.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
+import { runMigrationSteps } from "../../../src/upgrade/run-migration-steps.ts";
 import { seedRun } from "../../support/data-api.ts";
 import { refusingAddress } from "../../support/unreachable.ts";
-import { until } from "../../support/wait.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 import { harness as postgres } from "../conformance/postgres.ts";
 import { harness as sqlite } from "../conformance/sqlite.ts";
@@ -69,8 +69,6 @@ describe.each([sqlite, postgres])("$name", (harness) => {
 
   test("agrees with a scan, and loads only the page", async () => {
     const [saver, reference] = [await openSaver(), new MemorySaver()];
-    // The upgrade job would read the temporary threads' records in the background.
-    await markUpgraded(saver);
     // Ada's threads are sorted, and the other users' are read in order.
     Object.assign(saver.searchIndex!.lister!, { maxCandidates: 1_000 });
     for (const store of [saver, reference])
@@ -127,7 +125,7 @@ describe.each([sqlite, postgres])("$name", (harness) => {
     expect(await threads.count({ metadata: { members: [] } })).toBe(0);
   });
 
-  test("lists a record of 0.2 before and after the upgrade job has indexed it", async () => {
+  test("lists a record of 0.2 once the migration has indexed it", async () => {
     const plain = await openSaver();
     const [before, after] = [oldKey, `${newKey},${oldKey}`].map((ring) =>
       encrypted(plain, { keys: KeyRing.parse(ring) }),
@@ -142,12 +140,10 @@ describe.each([sqlite, postgres])("$name", (harness) => {
     });
     const listOutdated = () => plain.searchIndex!.lister!.outdated("", 1);
     expect(await listOutdated()).toEqual(["old"]);
-    const { threads } = serve(after!)("ada");
-    const list = async () => (await threads.search({ sortBy: "updated_at" })).map(({ thread_id }) => thread_id);
-    expect(await list()).toEqual(["old", "new"]);
-    await until(() => isUpgraded(plain), { what: "the upgrade" });
+    await runMigrationSteps({ saver: after!, ports: systemPorts, graphs: new Map() });
     expect(await listOutdated()).toEqual([]);
-    expect(await list()).toEqual(["old", "new"]);
+    const listed = await serve(after!)("ada").threads.search({ sortBy: "updated_at" });
+    expect(listed.map(({ thread_id }) => thread_id)).toEqual(["old", "new"]);
   });
 
   test("counts and lists a user's threads with a delayed run as busy", async () => {

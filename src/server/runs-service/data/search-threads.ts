@@ -7,7 +7,7 @@ import { checkBoolean } from "../../../run/request/field-validators.ts";
 import { metadataTerms } from "../../../run/request/metadata.ts";
 import type { ResidencyRule } from "../../../run/run-record.ts";
 import type { ThreadHit } from "../../../storage/checkpoint/search-index-interface.ts";
-import { executeSearch, indexesListItems } from "../../../storage/search/execute-search.ts";
+import { executeSearch } from "../../../storage/search/execute-search.ts";
 import { InboxFilter } from "../operations/inbox-filter.ts";
 import { listThreads } from "../operations/list-threads.ts";
 import { mayRead } from "./check-access.ts";
@@ -35,10 +35,9 @@ export async function searchThreads(options: DataOptions, request: ThreadListing
   const inboxFilter = inbox && new InboxFilter(options.saver, (threadId) => isInterrupted(options, threadId));
   const { views, ...cursor } = await executeSearch(options.saver, request, {
     statuses: threadStatuses,
-    find: async (index, query, store) => {
-      const extraTerms = request.terms?.length && (await indexesListItems(store)) ? request.terms : [];
+    find: async (index, query) => {
       const statuses = inbox ? indexedAs.interrupted : query.statuses?.flatMap((status) => indexedAs[status]);
-      const terms = [...new Set([...query.terms, ...extraTerms])];
+      const terms = [...new Set([...query.terms, ...(request.terms ?? [])])];
       return await index.threads({ ...query, terms, statuses, skipsUnattended: inbox });
     },
     load: async (hit, { termSets, statuses = threadStatuses }) => {

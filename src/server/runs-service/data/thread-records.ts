@@ -20,7 +20,6 @@ import {
   type ThreadRecord,
   threadRecordPrefix,
 } from "../../../run/store/thread-record.ts";
-import { indexOldSchedules } from "../../../scheduler/upgrade-store.ts";
 import { touchThread } from "../../../storage/checkpoint/langgraph/companion-thread.ts";
 import { replaceDocument } from "../../../storage/retention/collections/declared-documents.ts";
 import { deleteThread } from "../../../storage/retention/deletion/delete-thread.ts";
@@ -85,7 +84,6 @@ export async function removeThread(options: DataOptions, request: ThreadRequest)
   await checkThreadAccess(options, request);
   // An imported LangGraph.js thread has its residency rule on the companion.
   if (!(await saver.head(threadId))) await companionWithState(options, threadId);
-  await indexOldSchedules(options, threadId);
   await deleteThread(saver, threadId, { ports });
 }
 

@@ -17,7 +17,6 @@ import { loadThreadRecord, temporaryKey } from "../../../run/store/thread-record
 import { compareCodePoints } from "../../../storage/checkpoint/code-point-order.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { ListedHit, ThreadFilter, ThreadLister } from "../../../storage/checkpoint/search-index-interface.ts";
-import { indexesListItems } from "../../../storage/search/execute-search.ts";
 
 export interface ListingDependencies {
   readonly saver: Saver;
@@ -68,7 +67,7 @@ export async function listThreads(
   return { threads: threads.filter((thread) => thread !== undefined), listed: { count: hits.length, mayWithhold } };
 }
 
-/** Resolves with undefined if some zone's store cannot list threads, or has records that the upgrade job has yet to index. */
+/** Resolves with undefined if some zone's store cannot list threads. */
 async function prepareZones(
   dependencies: ListingDependencies,
   { terms, statuses, endUserZone }: ThreadListing,
@@ -85,7 +84,7 @@ async function prepareZones(
   for (const [zone, store] of saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const]) {
     if (zone !== (endUserZone ?? zone)) continue;
     const lister = store.searchIndex?.lister;
-    if (!lister || !(await indexesListItems(store))) return undefined;
+    if (!lister) return undefined;
     const filter = { ...conditions, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
     zones.push({ lister, filter, region: (await cachedIdentity(store)).region });
   }

@@ -5,7 +5,6 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { ClusterConfig, langGraphFetch } from "../../../../adapters/cluster/mod.ts";
 import { RetryingClient } from "../../../../adapters/postgres/connection/retrying-client.ts";
 import { AgentmaticError, Annotation, type Saver, START, StateGraph } from "../../../../src/mod.ts";
-import { markUpgraded } from "../../../../src/run/store/upgrade-marker.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { refusingAddress } from "../../../support/unreachable.ts";
 import { connect } from "../../langgraph-api/test-cluster.ts";
@@ -41,8 +40,6 @@ test("batched reads equal single ones, for small, cached, large, repeated and mi
 test("a page of 20 threads with their state and delayed runs takes six statements", async () => {
   const texts = Array.from({ length: 20 }, (_, n) => `t${n}`);
   const saver = await storeThreads(texts);
-  // Until the upgrade job has written this marker, each search also looks for unindexed records.
-  await markUpgraded(saver);
   await using cluster = new ClusterConfig({ topology: "coordinator-worker", workers: [refusingAddress] });
   const handler = langGraphFetch(cluster.coordinator(saver), { access: "open", graphs: [], basePath: "/api" });
   const { threads } = connect("http://localhost/api", (url, init) => handler(new Request(url, init))).client();

@@ -1,13 +1,15 @@
 /** Runs every background job in the US on an EU store, and records all that the store sends there. */
 import { expect, test, vi } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { type JobName, jobIntervalsMs } from "../../../../src/run/background-job.ts";
 import type { Ownership, OwnershipListener } from "../../../../src/run/peer-ownership-interface.ts";
-import { unknownScopeDelayMs } from "../../../../src/run/residency/background-reader.ts";
+import { writeIndexedDocument } from "../../../../src/run/store/document-index.ts";
 import { startJobs } from "../../../../src/scheduler/background-jobs.ts";
 import { createRetentionJobs } from "../../../../src/scheduler/cleanup/retention-jobs.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
+import { runMigrationSteps } from "../../../../src/upgrade/run-migration-steps.ts";
 import { SimProcess } from "../../../simulation/cluster/simulated-cluster.ts";
 import { TestCluster } from "../../cluster/test-cluster.ts";
 
@@ -67,7 +69,6 @@ const keysByJob: Record<JobName, string> = {
   heldRuns: "held/",
   schedules: "due/schedule/",
   scheduleMarkers: "sweep/schedule-markers",
-  storeUpgrade: "feature/indexed",
   cleanup: "sweep/cleanup",
   threadExpiry: "due/thread/",
   threadRetention: "sweep/threads",
@@ -104,8 +105,7 @@ test("no job fetches or changes EU work from the US, and the EU finishes it late
   await cluster.settle(outside.coordinator.connect());
   await cluster.advance(2_000);
   await vi.dynamicImportSettled();
-  // The upgrade makes its first attempts within minutes.
-  await cluster.advance(Math.max(...Object.values({ ...jobIntervalsMs, storeUpgrade: 0 })) + minuteMs);
+  await cluster.advance(Math.max(...Object.values(jobIntervalsMs)) + minuteMs);
   expect(leaks()).toEqual([]);
   for (const key of Object.values(keysByJob))
     expect(
@@ -148,23 +148,25 @@ test("a US peer that is handed an EU run does not fetch its input", async () => 
   expect(leaks()).toEqual([]);
 });
 
-test.each([
-  ["fires if the store has no thread that excludes the US", false],
-  ["is not read if it has one", true],
-])("a schedule of an earlier release %s", async (_, hasEuThread) => {
-  const { cluster, serve, openInUs, leaks, store } = await setUp();
-  if (hasEuThread) {
-    const inside = serve(eu);
-    await cluster.settle(inside.runs.submit({ graph: "g", input: {}, context }));
-    await cluster.advance(1_000);
-    inside.proc.kill();
-  }
-  const value = { scheduleId: "old", atMs: 1, nextMs: 1, run: { graph: "g", input } };
-  const bytes = new TextEncoder().encode(JSON.stringify({ format: 1, value }));
-  await store.putDocument({ key: "schedule/old", version: "1", expected: null, value: bytes });
-  serve(us, { saver: openInUs() }).runs.startBackgroundJobs();
-  await cluster.advance(unknownScopeDelayMs - 1_000);
-  expect(leaks()).toEqual([]);
-  await cluster.advance(minuteMs);
-  expect([leaks().length === 0, Boolean(await store.getDocument("schedule/old"))]).toEqual([hasEuThread, hasEuThread]);
-});
+test.each(["no index entry", "an entry without a scope"])(
+  "an EU schedule with %s is left to the EU after the migration",
+  async (kind) => {
+    const { cluster, serve, openInUs, leaks, store } = await setUp();
+    const value = { scheduleId: "old", atMs: 1, nextMs: 1, run: { graph: "g", input, context } };
+    const bytes = new TextEncoder().encode(JSON.stringify({ format: 1, value }));
+    const write = { key: "schedule/old", version: "1", expected: null, value: bytes } as const;
+    if (kind === "no index entry") await store.putDocument(write);
+    else await writeIndexedDocument(store, write, { fields: { dueMs: 1 }, previous: undefined, nowMs: 0 });
+    await runMigrationSteps({ saver: store, ports: systemPorts, graphs: new Map() });
+    expect(await store.listDocuments({ prefix: "due/", limit: 2 })).toHaveLength(1);
+
+    serve(us, { saver: openInUs() }).runs.startBackgroundJobs();
+    await cluster.advance(2 * minuteMs);
+    expect([leaks(), Boolean(await store.getDocument("schedule/old"))]).toEqual([[], true]);
+
+    serve(eu).runs.startBackgroundJobs();
+    await cluster.advance(minuteMs);
+    expect(await store.getDocument("schedule/old")).toBeUndefined();
+    expect(await store.listRuns({ limit: 2 })).toHaveLength(1);
+  },
+);

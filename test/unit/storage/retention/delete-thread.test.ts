@@ -8,6 +8,7 @@ import type { CollectionPolicy } from "../../../../src/storage/retention/collect
 import { ownedCollections } from "../../../../src/storage/retention/collections/declared-documents.ts";
 import { finishThreadDeletions, ThreadDeletion } from "../../../../src/storage/retention/deletion/delete-thread.ts";
 import { deleteThread, erase, RegionalSaver, ThreadExpiry } from "../../../../src/storage/savers.ts";
+import { runMigrationSteps } from "../../../../src/upgrade/run-migration-steps.ts";
 import { openDataApi, portsAt, seedRun } from "../../../support/data-api.ts";
 import { startCluster } from "../../server/runs-service/eu-cluster.ts";
 
@@ -115,7 +116,7 @@ test("a thread with a pending schedule does not expire", async () => {
   expect(await contentsOf(saver)).toEqual(before);
 });
 
-test("the runs API deletes a thread's schedules, including unindexed ones, and no others", async () => {
+test("the runs API deletes a thread's schedules, including migrated ones, and no others", async () => {
   await using stack = new AsyncDisposableStack();
   const { runs, saver } = await startCluster(stack);
   const put = (scheduleId: string, threadId: string) =>
@@ -124,6 +125,7 @@ test("the runs API deletes a thread's schedules, including unindexed ones, and n
   await put("moved", "other");
   const value = Buffer.from(JSON.stringify({ format: 1, value: { ...(await put("cron", "t")), scheduleId: "old" } }));
   await saver.putDocument({ key: "schedule/old", version: "1", expected: null, value });
+  await runMigrationSteps({ saver, ports: systemPorts, graphs: new Map() });
   await runs.deleteThread({ threadId: "t" });
   expect(await runs.schedules()).toMatchObject([{ scheduleId: "moved" }]);
 });
