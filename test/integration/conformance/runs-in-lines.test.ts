@@ -17,7 +17,6 @@ import { createDataDirectory } from "../../support/data-directory.ts";
 import { root } from "../../support/imports.ts";
 import { createDatabase } from "../../support/postgres.ts";
 import { sharedRedis } from "../../support/redis.ts";
-import { checkoutRelease, previousRelease } from "../../support/releases.ts";
 import { createBucket } from "../../support/s3.ts";
 import { replayable } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
@@ -34,8 +33,8 @@ const stores = {
 };
 type StoreName = keyof typeof stores;
 
-async function open(name: StoreName, options: object, checkout: string = root): Promise<Saver> {
-  const adapter = await import(join(checkout, "adapters", name.toLowerCase(), "mod.ts"));
+async function open(name: StoreName, options: object): Promise<Saver> {
+  const adapter = await import(join(root, "adapters", name.toLowerCase(), "mod.ts"));
   const saver: Saver = new adapter[`${name}Saver`](options);
   onTestFinished(() => saver.close());
   await saver.setup();
@@ -56,14 +55,13 @@ async function give(saver: Saver, runId: string, coordinator: string): Promise<v
 }
 
 describe.each(Object.keys(stores) as StoreName[])("%s", (name) => {
-  test("lists what a model predicts while two releases move runs into and out of lines", () =>
+  test("lists what a model predicts while two processes move runs into and out of lines", () =>
     replayable(async (random) => {
       const options = await stores[name]();
-      const old = await open(name, options, checkoutRelease(previousRelease));
       const savers = [await open(name, options), await open(name, options)];
       const pick = <T>(items: readonly T[]) => items[Math.floor(random() * items.length)]!;
       const runIds = ["a", "b", "c", "d", "e", "f"];
-      for (const runId of runIds) await admitRun(pick([old, ...savers]), { runId, threadId: runId });
+      for (const runId of runIds) await admitRun(pick(savers), { runId, threadId: runId });
       const change = async (runId: string, saver: Saver, action: string) => {
         const run = await requireRun(saver, runId);
         if (isTerminal(run.state.status)) {
@@ -73,7 +71,6 @@ describe.each(Object.keys(stores) as StoreName[])("%s", (name) => {
       };
       for (let round = 0; round < 20; round++) {
         const changes = runIds.map(async (runId) => {
-          if (random() < 0.2) return await change(runId, old, pick(["old", "old", "end"]));
           await change(runId, pick(savers), pick([inLine, inLine, inLine, "new", "new", "end"]));
         });
         await Promise.all([...changes, listIds(pick(savers), recovery)]);

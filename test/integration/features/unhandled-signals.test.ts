@@ -90,22 +90,3 @@ test("a run gets a signal from behind a burst, then the whole burst in order, an
   expect(await ports.settle(run.result())).toEqual(notices);
   expect(await ports.settle(run.get())).not.toHaveProperty("unhandledSignals");
 });
-
-test("a burst is refused while release 0.7 may be running", async () => {
-  const saver = new MemorySaver();
-  const { graphs } = await inApp({ digest }, saver);
-  const run = await graphs.digest.submit(0);
-  const [catalog] = await saver.listDocuments({ prefix: "graph/", limit: 1 });
-  const text = new TextDecoder()
-    .decode(catalog!.value)
-    .replace('"earlierReleases":"none"', '"earlierReleases":"running"');
-  await saver.putDocument({
-    key: catalog!.key,
-    version: "old",
-    expected: catalog!.version,
-    value: new TextEncoder().encode(text),
-  });
-  const send = () => run.signal("notice", "x".repeat(30_000));
-  await send();
-  await expect(send()).rejects.toThrow(errorWith("ResourceExhausted", { limit: "signals" }, "--migrate --finish"));
-});

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { type JobOptions, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { writeDocument } from "../../../src/run/store/collections.ts";
-import { workflowQuotaKey } from "../../../src/run/store/workflow-quota.ts";
+import { quotaKey } from "../../../src/run/store/quota-document.ts";
 import { sweepQuotas } from "../../../src/scheduler/cleanup/cleanup-sweeps.ts";
 import { erase } from "../../../src/storage/savers.ts";
 import { checkCrashes } from "../../../src/testing/mod.ts";
@@ -206,7 +206,7 @@ describe("a workflow's concurrency", () => {
   it("sweeps the quota that a dead process has left", async () => {
     const { ports, openStore } = createDeployment();
     const quota = { format: 1, permits: [["gone", 1]], waiting: [], blocked: [["dead", { untilMs: 1 }]], fullMs: 0 };
-    const [key, value] = [workflowQuotaKey("job", ""), new TextEncoder().encode(JSON.stringify(quota))];
+    const [key, value] = [quotaKey("acme"), new TextEncoder().encode(JSON.stringify(quota))];
     await writeDocument(openStore(), { key, value, version: "1", expected: null });
     await sweepQuotas(openStore(), ports);
     expect(await openStore().getDocument(key)).toBeUndefined();

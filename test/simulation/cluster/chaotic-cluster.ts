@@ -15,19 +15,11 @@ type Options = Pick<WorkerOptions, "graphs" | "slots"> &
   Pick<CoordinatorOptions, "queue"> & {
     /** The coordinators that have the workers' code. With a key, they all know the key functions. */
     readonly withCode?: readonly string[];
-    /** Whether each coordinator uses only the worker with its number, as the replicas of an app do. */
-    readonly isPaired?: boolean;
-    /** The classes of another release. */
-    readonly release?: typeof thisRelease;
   };
-
-const thisRelease = { CoordinatorCore, RunsService, Worker };
 
 export class ChaoticCluster {
   readonly world: SimCluster;
   #options: Options;
-  /** The options of the processes that a rolling upgrade has not reached. */
-  readonly #outdated = new Map<string, Options>();
   readonly #sim: Simulator;
   readonly #processes = new Map<string, SimProcess>();
   readonly #workers = new Map<string, Worker>();
@@ -77,25 +69,6 @@ export class ChaoticCluster {
     }
   }
 
-  /** Replaces one pair of a worker and a coordinator after the other, with `gapMs` in between. */
-  async upgrade(options: Options, gapMs: number): Promise<void> {
-    for (const name of this.#processes.keys()) this.#outdated.set(name, this.#options);
-    this.#options = options;
-    for (const [index, worker] of addresses.entries()) {
-      if (index > 0) await this.#sim.sleep(gapMs);
-      await Promise.race([this.#workers.get(worker)?.shutDown(drainMs), this.#sim.sleep(3 * drainMs)]);
-      for (const name of [worker, `c${index}`]) {
-        this.#outdated.delete(name);
-        this.#restart(name);
-      }
-    }
-  }
-
-  /** Whether a coordinator of this checkout serves the API. */
-  isThisRelease(api: object): boolean {
-    return [...this.#services.values()].some((service) => service.api === api && service instanceof RunsService);
-  }
-
   /** Repeats a call on random coordinators until one acknowledges it. */
   call(request: (api: RunsService["api"]) => Promise<unknown>): Promise<void> {
     return this.#retry(() => request(this.#sim.pick([...this.#services.values()]).api));
@@ -106,10 +79,9 @@ export class ChaoticCluster {
     const proc = new SimProcess(this.#sim, `${name}#${this.#sim.id()}`);
     this.#processes.set(name, proc);
     const shared = { saver: this.world.saver(proc), ports: proc.ports };
-    const options = this.#outdated.get(name) ?? this.#options;
-    const { graphs, slots, withCode, isPaired, release = thisRelease, ...coordinatorOptions } = options;
+    const { graphs, slots, withCode, ...coordinatorOptions } = this.#options;
     if (addresses.includes(name)) {
-      const worker = new release.Worker({ ...shared, graphs, ...(slots && { slots }), heartbeatMs: 500, leaseMs });
+      const worker = new Worker({ ...shared, graphs, ...(slots && { slots }), heartbeatMs: 500, leaseMs });
       this.#workers.set(name, worker);
       void this.#retry(async () => {
         if (proc.alive) await worker.start();
@@ -118,17 +90,17 @@ export class ChaoticCluster {
       return;
     }
     const dialer = this.world.dialer(proc);
-    const coordinator = new release.CoordinatorCore({
+    const coordinator = new CoordinatorCore({
       ...shared,
       ...coordinatorOptions,
       dialer,
-      workers: isPaired ? [name.replace("c", "w")] : addresses,
+      workers: addresses,
       ...(withCode && { workflowKeys: new Map(graphs.map((plan) => [plan.name, plan.key])) }),
       heartbeatTimeoutMs: 1_500,
       takeoverMs: 3_000,
     });
     if (withCode?.includes(name)) coordinator.loadedPlans = graphs;
-    const service = new release.RunsService(coordinator);
+    const service = new RunsService(coordinator);
     this.#services.set(name, service);
     void this.#retry(async () => proc.alive && (await coordinator.connect().then(() => service.startTimers())));
   }

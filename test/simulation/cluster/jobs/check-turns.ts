@@ -4,7 +4,7 @@ import { attachedAncestors, limits, type ModelRun, precedes, type Span, sharesKe
 
 type Report = (run: ModelRun, text: string) => void;
 
-export function checkTurns(runs: readonly ModelRun[], hasFormerRelease: boolean, report: Report): void {
+export function checkTurns(runs: readonly ModelRun[], report: Report): void {
   const spans = runs.flatMap((run) => run.spans);
   for (const span of spans) {
     checkLimit(span, spans, report);
@@ -12,7 +12,7 @@ export function checkTurns(runs: readonly ModelRun[], hasFormerRelease: boolean,
     const earlier = spans.filter((other) => sharesKey(span.run, other.run) && other.firstMs <= span.firstMs);
     for (const other of earlier)
       if (other.lastMs > span.firstMs) report(span.run, `began before ${other.run.job.id} had ended`);
-    checkOrder(span, earlier, hasFormerRelease, report);
+    checkOrder(span, earlier, report);
   }
 }
 
@@ -35,12 +35,9 @@ function limitOf({ run: { job }, key }: Span): { line: string; permits: number }
 }
 
 /** `earlier` has the spans of the key's other runs that began before this one. */
-function checkOrder(span: Span, earlier: readonly Span[], hasFormerRelease: boolean, report: Report): void {
+function checkOrder(span: Span, earlier: readonly Span[], report: Report): void {
   const { run, isRetry } = span;
-  // Runs that different releases have accepted may swap places.
-  const isSameRelease = (other: ModelRun) =>
-    run.releases.size === 1 && [...run.releases].join() === [...other.releases].join();
-  const later = earlier.filter((other) => precedes(run, other.run) && (!hasFormerRelease || isSameRelease(other.run)));
+  const later = earlier.filter((other) => precedes(run, other.run));
   if (!isRetry) for (const other of later) report(run, `was overtaken by ${other.run.job.id}`);
   // A retry keeps its position, so it waits only for the run that holds the key by then.
   const overtaking = later.filter(({ firstMs }) => firstMs > (run.retry?.acceptedMs ?? Number.POSITIVE_INFINITY));

@@ -1,9 +1,19 @@
 /** Generates the submissions of a job simulation, and what their callers do with them. */
 import type { Simulator } from "../simulated-cluster.ts";
 
-/** The kinds that release 0.7 can declare too. */
-export const formerKinds = ["plain", "limited", "throttled", "ordered", "replacing", "debounced"] as const;
-const submittedKinds = [...formerKinds, "assess", "review", "tree", "rejecting", "joining"] as const;
+const submittedKinds = [
+  "plain",
+  "limited",
+  "throttled",
+  "ordered",
+  "replacing",
+  "debounced",
+  "assess",
+  "review",
+  "tree",
+  "rejecting",
+  "joining",
+] as const;
 export type Kind = (typeof submittedKinds)[number] | "child" | "independent";
 export const keyedKinds: readonly Kind[] = ["ordered", "replacing", "debounced", "rejecting", "joining", "independent"];
 
@@ -49,10 +59,9 @@ const commonSteps: readonly Step[] = ["work", "sleep", "retry", "signal", "quest
 /** Submissions arrive in bursts, which fill the queue and give a debounce something to replace. */
 const burstsAtMs = [0, 6_000, 14_000, 22_000];
 
-/** With `isFormer`, the jobs use only what release 0.7 could do. */
-export function generateSubmissions(sim: Simulator, count: number, isFormer: boolean): Submission[] {
+export function generateSubmissions(sim: Simulator, count: number): Submission[] {
   // A few kinds per seed make longer lines than all of them would.
-  const kinds = Array.from({ length: 5 }, () => sim.pick<Kind>(isFormer ? formerKinds : submittedKinds));
+  const kinds = Array.from({ length: 5 }, () => sim.pick<Kind>(submittedKinds));
   return Array.from({ length: count }, (_, index) => {
     const [burstMs, kind] = [sim.pick(burstsAtMs), sim.pick(kinds)];
     const isKeyed = keyedKinds.includes(kind);
@@ -62,21 +71,19 @@ export function generateSubmissions(sim: Simulator, count: number, isFormer: boo
     const choices =
       kind === "tree" ? (["child", "sleep"] as const) : commonSteps.filter((step) => !isErased || step !== "submit");
     const steps: Step[] = Array.from({ length: sim.pick([1, 2, 3]) }, () => sim.pick(choices));
-    if ((isErased || isCancelled) && sim.chance(0.5))
-      steps.push(isKeyed && !isFormer && sim.chance(0.4) ? "halt" : "hang");
-    else if (kind === "limited" && !isFormer && sim.chance(0.4)) steps.push("round");
+    if ((isErased || isCancelled) && sim.chance(0.5)) steps.push(isKeyed && sim.chance(0.4) ? "halt" : "hang");
+    else if (kind === "limited" && sim.chance(0.4)) steps.push("round");
     else if (sim.chance(0.2)) steps.push("fail");
-    // In release 0.7, all runs of a key have one user.
-    const key = isErased && isFormer ? "erased" : sim.pick(["a", "a", "b"]);
+    const key = sim.pick(["a", "a", "b"]);
     const isReplaceable = kind === "replacing" || kind === "debounced";
     return {
       job: { id: `job-${index}`, kind, key, steps, stepMs: sim.pick([20, 200, 1_200]) },
       atMs: burstMs + sim.between(0, 1_500),
       delayMs: sim.chance(0.2) ? sim.pick([500, 4_000]) : undefined,
       cancelAfterMs: isCancelled ? sim.between(0, sim.pick([500, 4_000, 20_000])) : undefined,
-      user: isErased ? erasedUser : isFormer || kind === "joining" ? undefined : sim.pick([undefined, "ada", "bob"]),
-      hasThread: !isKeyed && !isFormer && sim.chance(0.2),
-      isRetried: steps.includes("fail") && !isFormer && !isErased && !isCancelled && !isReplaceable,
+      user: isErased ? erasedUser : kind === "joining" ? undefined : sim.pick([undefined, "ada", "bob"]),
+      hasThread: !isKeyed && sim.chance(0.2),
+      isRetried: steps.includes("fail") && !isErased && !isCancelled && !isReplaceable,
     };
   });
 }

@@ -29,8 +29,6 @@ export class JobModel {
   readonly runs: Map<string, ModelRun> = new Map();
   /** A failover may have lost finished work of the runs that were sent before this time, so they only have to end as planned. */
   lossyUntilMs = 0;
-  /** True if release 0.7 takes part, which gives up a key before a run's children have ended. */
-  hasFormerRelease = false;
   readonly #sim: Simulator;
   readonly #checker: () => InvariantChecker;
   readonly #executing: Set<Execution> = new Set();
@@ -47,7 +45,6 @@ export class JobModel {
         sentMs: this.#sim.nowMs,
         results: new Map(),
         spans: [],
-        releases: new Set(),
         ...fields,
       });
     return this.runs.get(job.id)!;
@@ -84,23 +81,19 @@ export class JobModel {
     run.cleanupMs = undefined;
   }
 
-  startTask(job: Job, name: string, { runId, threadId, epoch }: NodeContext, isFormerRelease: boolean): Execution {
+  startTask(job: Job, name: string, { runId, threadId, epoch }: NodeContext): Execution {
     const { nowMs } = this.#sim;
     const run = this.#identify(job, runId);
     const execution = { id: this.#sim.id(), job, threadId, epoch };
     this.#sim.note(`${job.id} starts ${name} in epoch ${epoch}`);
-    if (isFormerRelease && run.releases.has("new") && !run.releases.has("old") && job.kind !== "plain")
-      this.#report(run, `is in a line, but release 0.7 started its task ${name}`);
     if (this.#isLossy(run)) return execution;
     if (epoch >= (run.results.get(name)?.epoch ?? Number.POSITIVE_INFINITY))
       this.#report(run, `repeated its finished task ${name}`);
     // A frozen worker may start a task before it learns that it has lost the run.
     if (!this.#holdsClaim(execution)) return execution;
-    // An erasure ends a run without its cleanup, which the next run on a key's thread of release 0.7 then calls.
-    const isLateCleanup = name === "cleanup" && this.hasFormerRelease && isErased(run);
-    if ((run.endStatus && !isLateCleanup) || run.isTurnedAway)
+    if (run.endStatus || run.isTurnedAway)
       this.#report(run, `started ${name} after it was ${run.endStatus ?? "turned away"}`);
-    for (const ancestor of this.hasFormerRelease ? [] : attachedAncestors(run)) {
+    for (const ancestor of attachedAncestors(run)) {
       if (ancestor.cleanupMs !== undefined)
         this.#report(run, `started ${name} after the cleanup of ${ancestor.job.id}`);
       for (const span of ancestor.spans.slice(-1)) span.lastMs = nowMs;
@@ -162,7 +155,7 @@ export class JobModel {
   /** Checks the whole history, and the rows that the runs API lists at its end. */
   checkHistory(rows: readonly RunView[]): void {
     const runs = [...this.runs.values()];
-    checkTurns(runs, this.hasFormerRelease, (run, text) => this.#report(run, text));
+    checkTurns(runs, (run, text) => this.#report(run, text));
     for (const run of runs) {
       if (run.runId === undefined || run.isGone) continue;
       const statuses = rows.filter(({ runId }) => runId === run.runId).map(({ status }) => status);

@@ -14,7 +14,6 @@ import { ChaoticCluster } from "../chaotic-cluster.ts";
 import { checkAtRandomMoments } from "../check-at-random-moments.ts";
 import { type SimCluster, SimProcess, Simulator } from "../simulated-cluster.ts";
 import { StoreFailovers } from "../store-failovers.ts";
-import type { FormerRelease } from "./former-release.ts";
 import { erasedUser, generateSubmissions, type Job, type Submission } from "./generate-jobs.ts";
 import { JobModel, ttlMs } from "./job-model.ts";
 import { defineWorkflows, readOnly, signalName } from "./job-workflows.ts";
@@ -27,8 +26,6 @@ export interface JobSimulationOptions {
   readonly replaceStore?: (world: SimCluster) => void;
   /** Lets the store lose its latest writes again and again, during the first three bursts of submissions. */
   readonly hasFailovers?: boolean;
-  /** Starts with this release, and replaces its replicas one by one. */
-  readonly upgradesFrom?: FormerRelease;
 }
 
 const pollMs = 2_000;
@@ -44,7 +41,6 @@ export class JobSimulation {
   readonly model: JobModel;
   readonly cluster: ChaoticCluster;
   readonly failovers: StoreFailovers | undefined;
-  readonly #former: FormerRelease | undefined;
   /** Has no faults and no latency, so the model sees each status as it is. */
   readonly #store: Saver;
   readonly #operator: SimProcess;
@@ -52,12 +48,12 @@ export class JobSimulation {
   /** The latest version of the workflows, for the deploy check. */
   #checkedPlans: readonly Plan[];
 
-  constructor(seed: number, { replaceStore, hasFailovers, upgradesFrom: former }: JobSimulationOptions = {}) {
+  constructor(seed: number, { replaceStore, hasFailovers }: JobSimulationOptions = {}) {
     this.sim = new Simulator(generator(seed));
     this.model = new JobModel(this.sim, () => this.cluster.world.checker);
-    this.model.hasFormerRelease = former !== undefined;
-    this.#former = former;
-    this.cluster = new ChaoticCluster(this.sim, this.#clusterOptions(former));
+    const graphs = defineWorkflows(this.model, 1);
+    // One coordinator lacks the code, so workers have to name the lines of its runs.
+    this.cluster = new ChaoticCluster(this.sim, { graphs, slots: 3, queue: { max: 4 }, withCode: ["c0"] });
     replaceStore?.(this.cluster.world);
     this.#store = this.cluster.world.open();
     this.#operator = new SimProcess(this.sim, "operator");
@@ -75,21 +71,12 @@ export class JobSimulation {
       void (this.sim.nowMs > this.model.lossyUntilMs && onStoreCall.apply(checker, call));
   }
 
-  /** Outside an upgrade, one coordinator lacks the code, so workers have to name the lines of its runs. */
-  #clusterOptions(release?: FormerRelease): ConstructorParameters<typeof ChaoticCluster>[1] {
-    const graphs = defineWorkflows(this.model, 1, release?.workflow);
-    const replicas = this.#former ? { isPaired: true, withCode: ["c0", "c1"] } : { withCode: ["c0"] };
-    return { graphs, slots: 3, queue: { max: 4 }, ...replicas, ...(release && { release }) };
-  }
-
   /** Returns the violations that the model and the protocol's checker have found. */
   async run(submissionCount: number): Promise<readonly string[]> {
     let isOver = false;
-    const played = this.#play(generateSubmissions(this.sim, submissionCount, this.#former !== undefined)).finally(
-      () => {
-        isOver = true;
-      },
-    );
+    const played = this.#play(generateSubmissions(this.sim, submissionCount)).finally(() => {
+      isOver = true;
+    });
     if (await this.sim.run(() => isOver, 2 * giveUpMs)) await played;
     else this.sim.reportProblem("the runs API did not list the runs");
     return this.sim.problems;
@@ -130,8 +117,7 @@ export class JobSimulation {
 
   async #deploy(): Promise<void> {
     const { sim, cluster } = this;
-    await sim.sleep(sim.between(3_000, this.#former ? 14_000 : 28_000));
-    if (this.#former) return await cluster.upgrade(this.#clusterOptions(), sim.between(2_000, 25_000));
+    await sim.sleep(sim.between(3_000, 28_000));
     this.#checkedPlans = defineWorkflows(readOnly(this.model), 2);
     await cluster.deploy(defineWorkflows(this.model, 2));
   }
@@ -148,7 +134,7 @@ export class JobSimulation {
   async #submit({ job, atMs, delayMs, user, hasThread }: Submission): Promise<RunView | undefined> {
     const { sim, model, cluster } = this;
     await sim.sleep(atMs);
-    const run = model.add(job, { delayMs });
+    model.add(job, { delayMs });
     const request = {
       graph: job.kind,
       runId: job.id,
@@ -164,7 +150,6 @@ export class JobSimulation {
     await this.#call(async (api) => {
       if (!model.runs.has(job.id)) return;
       attempts++;
-      run.releases.add(cluster.isThisRelease(api) ? "new" : "old");
       const wasStored = isStored();
       try {
         view = await api.submit(request);
@@ -198,12 +183,8 @@ export class JobSimulation {
       if (step !== "signal") return;
       await this.sim.sleep(this.sim.between(0, 8_000));
       const name = signalName(job, index);
-      // The runs API of release 0.7 cannot address a signal to one run.
-      const address = (api: Api) => ({
-        threadId: view.threadId,
-        ...(this.cluster.isThisRelease(api) && { runId: view.runId }),
-      });
-      await this.#continueRun(run, (api) => api.signal({ ...address(api), name, idempotencyKey: name }));
+      const { threadId, runId } = view;
+      await this.#continueRun(run, (api) => api.signal({ threadId, runId, name, idempotencyKey: name }));
     });
     if (cancelAfterMs !== undefined) {
       await this.sim.sleep(cancelAfterMs);
@@ -213,7 +194,7 @@ export class JobSimulation {
     }
     await Promise.all(signals);
     if (isRetried) await this.#retry(run);
-    else if (job.kind === "debounced" && cancelAfterMs === undefined && !this.#former) await this.#retryIfReplaced(run);
+    else if (job.kind === "debounced" && cancelAfterMs === undefined) await this.#retryIfReplaced(run);
   }
 
   async #untilEnded(run: ModelRun): Promise<void> {

@@ -2,7 +2,7 @@
 import type { Plan } from "../../../../src/engine/graph/execution-plan.ts";
 import { type JobOptions, type NodeContext, type WorkflowContext, workflow } from "../../../../src/mod.ts";
 import { sleep } from "../../../../src/ports.ts";
-import { formerKinds, type Job, type Kind, nestedJobs } from "./generate-jobs.ts";
+import { type Job, type Kind, nestedJobs } from "./generate-jobs.ts";
 import type { JobModel } from "./job-model.ts";
 import { debounceMs, hasCleanup, limits } from "./model-run.ts";
 
@@ -37,18 +37,14 @@ export function readOnly({ runs }: JobModel): Observer {
   return { runs, startTask: refuse, endTask: refuse, receiveResult: ignore, accept: ignore, addNested };
 }
 
-/**
- * The second version adds a task before the last one.
- *
- * @param formerWorkflow The `workflow` of release 0.7, for the processes of that release.
- */
-export function defineWorkflows(model: Observer, version: 1 | 2, formerWorkflow?: typeof workflow): Plan[] {
+/** The second version adds a task before the last one. */
+export function defineWorkflows(model: Observer, version: 1 | 2): Plan[] {
   const failedOnce = new Set<string>();
 
   async function runTask(job: Job, baseName: string, ctx: NodeContext, failsOnce = false): Promise<void> {
     const name = job.isSecondRound && baseName === "begin" ? "begin-again" : baseName;
     const result = await ctx.task({ name, ...(failsOnce && { retryPolicy }) }, async () => {
-      const execution = model.startTask(job, name, ctx, formerWorkflow !== undefined);
+      const execution = model.startTask(job, name, ctx);
       await sleep(ctx.ports.timers, job.stepMs, ctx.signal).finally(() => model.endTask(execution));
       const task = `${job.id} ${name}`;
       if (!failsOnce || failedOnce.has(task)) return execution.id;
@@ -93,7 +89,7 @@ export function defineWorkflows(model: Observer, version: 1 | 2, formerWorkflow?
   }
 
   const define = (name: Kind) =>
-    (formerWorkflow ?? workflow)(
+    workflow(
       {
         name,
         version: `v${version}`,
@@ -110,9 +106,7 @@ export function defineWorkflows(model: Observer, version: 1 | 2, formerWorkflow?
         return job.id;
       },
     );
-  const kinds = formerWorkflow
-    ? ([...formerKinds, "child", "independent"] as const)
-    : (Object.keys(jobOptions) as Kind[]);
+  const kinds = Object.keys(jobOptions) as Kind[];
   const workflows = new Map(kinds.map((kind) => [kind, define(kind)]));
   return [...workflows.values()].map(({ plan }) => plan);
 }
@@ -122,7 +116,6 @@ function isRealResult(result: unknown): boolean {
   return typeof result === "string";
 }
 
-/** In release 0.7, the runs of a key share their signals, so each wait has its own name. */
 export function signalName(job: Job, index: number): string {
   return `${job.id}-${index}`;
 }

@@ -26,8 +26,6 @@ export interface ModelRun {
   readonly results: Map<string, { readonly id: string; readonly epoch: number }>;
   /** A retry and a round with another key each begin a new one. */
   readonly spans: Span[];
-  /** The releases that got a request to submit it. */
-  readonly releases: Set<"old" | "new">;
   runId?: string;
   acceptedMs?: number;
   retry?: { acceptedMs?: number };
