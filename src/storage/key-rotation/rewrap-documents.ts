@@ -32,7 +32,7 @@ type RewrapPorts = Pick<Ports, "clock" | "ids">;
 export const rewrappedCollections: readonly CollectionName[] = [
   ...(["schedule", "item", "evidence", "residency", "turnfile"] as const),
   ...(["cache", "feature", "graph", "limit", "peers", "queue", "quota", "sweep"] as const),
-  ...(["line", "inline", "linecheck"] as const),
+  ...(["line", "inline", "linecheck", "linepage"] as const),
 ];
 
 /** A schedule's version identifies its tick, so it must not change while a coordinator fires it. */

@@ -37,6 +37,24 @@ export interface LineHead {
   readonly rotation?: Rotation | undefined;
 }
 
+/** A head as it is stored. Its `holders` are only those that follow the pages. */
+interface HeadDocument extends LineHead {
+  readonly pageIds?: readonly string[] | undefined;
+}
+
+export interface HolderPage {
+  readonly id: string;
+  readonly holders: readonly string[];
+}
+
+/** One version of a line's head, with all of its holders. */
+export interface StoredHead {
+  /** Null if the line has no holders. */
+  readonly version: string | null;
+  readonly head: LineHead;
+  readonly pages: readonly HolderPage[];
+}
+
 /** The scheduling state of a limit's line. Both lists are indexed by priority. */
 export interface Rotation {
   /** How long each priority has to wait, in grants to the highest one. */
@@ -62,7 +80,7 @@ export type Replaces = NonNullable<Place["replaces"]>;
 
 export const entryPrefix = "inline/";
 export const reminderPrefix = "linecheck/";
-/** Entries and reminders never change, so any process can repeat a write or a deletion. */
+/** Entries, pages and reminders never change, so any process can repeat a write or a deletion. */
 const onlyVersion = "1";
 /** How long work on a line is left to the process that has begun it. */
 export const reminderDelayMs = 10_000;
@@ -141,16 +159,47 @@ export async function hasEntries(store: DocumentStore, line: string): Promise<bo
   return first?.key.startsWith(within) === true;
 }
 
-export function encodeHead(line: string, head: LineHead, expected: string | null, ids: Ids): DocumentWrite {
+export function encodeHead(line: string, head: HeadDocument, expected: string | null, ids: Ids): DocumentWrite {
   return { key: headKey(line), version: ids.next(), expected, value: encode(head) };
 }
 
-export function decodeHead(document: StoredDocument | undefined): LineHead {
-  return document ? decode<LineHead>(document) : { limit: 0, holders: [] };
+export function pageKey(line: string, id: string): DocumentKey {
+  return `linepage/${line}/${id}`;
+}
+
+export function encodePage(line: string, { id, holders }: HolderPage): DocumentWrite {
+  return { key: pageKey(line, id), version: onlyVersion, expected: null, value: encode({ holders }) };
+}
+
+/** @param known An earlier version, whose pages are not read again. */
+export async function readHead(store: DocumentStore, line: string, known?: StoredHead): Promise<StoredHead> {
+  return await loadHead(store, line, await store.getDocument(headKey(line)), known);
+}
+
+/** Adds the holders of its pages to a head that the caller has read. */
+export async function loadHead(
+  store: DocumentStore,
+  line: string,
+  document: StoredDocument | undefined,
+  known?: StoredHead,
+): Promise<StoredHead> {
+  if (!document) return { version: null, head: { limit: 0, holders: [] }, pages: [] };
+  if (document.version === known?.version) return known;
+  const { pageIds = [], ...fields } = decode<HeadDocument>(document);
+  const readPage = async (id: string) => {
+    const page = await store.getDocument(pageKey(line, id));
+    return page ? { id, holders: decode<HolderPage>(page).holders } : [];
+  };
+  const found = pageIds.map((id) => known?.pages.find((page) => page.id === id) ?? readPage(id));
+  const pages = (await Promise.all(found)).flat();
+  const head = { ...fields, holders: [...pages, fields].flatMap(({ holders }) => holders) };
+  const loaded = { version: document.version, head, pages };
+  // A newer head has replaced the missing page. If there is none, a failover has lost the page, and its permits with it (P32).
+  return pages.length < pageIds.length ? await readHead(store, line, loaded) : loaded;
 }
 
 export async function readHolders(store: DocumentStore, line: string): Promise<readonly string[]> {
-  return decodeHead(await store.getDocument(headKey(line))).holders;
+  return (await readHead(store, line)).head.holders;
 }
 
 /** Returns the key prefix of the reminders for one line or run at one time. */
@@ -167,7 +216,7 @@ export function decodeReminder(document: StoredDocument): Reminder {
   return decode<Reminder>(document);
 }
 
-/** Deletes an entry or reminder. Only a rotation of the encryption key gives it another version. */
+/** Deletes an entry, page or reminder. Only a rotation of the encryption key gives it another version. */
 export async function deleteLineDocument(store: DocumentStore, key: string): Promise<void> {
   if (!(await deleteIfUnchanged(store, { key, version: onlyVersion }))) await deleteByKey(store, key);
 }

@@ -1,22 +1,22 @@
 /** Grants and releases the permits of one line. Every change is a compare-and-set of the head, so processes may do this concurrently. */
 
 import type { Ports } from "../../../ports.ts";
-import { writeDocument } from "../../../run/store/collections.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
-import type { DocumentStore, StoredDocument } from "../../../run/store/document-store-interface.ts";
+import type { DocumentStore } from "../../../run/store/document-store-interface.ts";
 import { EntryPicker } from "./entry-picker.ts";
 import {
-  decodeHead,
   deleteLineDocument,
-  encodeHead,
   groupOf,
   hasEntries,
-  headKey,
   keyGroup,
   type LineEntry,
   type LineHead,
+  pageKey,
+  readHead,
+  type StoredHead,
 } from "./line-documents.ts";
+import { holdersPerPage, listPageKeys, writeHead } from "./write-head.ts";
 
 /** `active`: a process is working on the holder, and could crash. `paused`: the holder is idle until a new record or a reminder. */
 export type HolderState = "active" | "paused" | "ended";
@@ -48,6 +48,8 @@ export interface LineRequest {
   readonly unreserves?: string;
   /** Reads the first entries even if the line looks full, because a crash may have interrupted a permit transfer. */
   readonly looksAtEntries?: boolean;
+  /** Deletes the pages that a crash may have left. */
+  readonly deletesUnusedPages?: boolean;
 }
 
 export interface LineOutcome {
@@ -58,6 +60,7 @@ export interface LineOutcome {
 
 interface Decision extends LineOutcome {
   readonly granted: readonly LineEntry[];
+  readonly unusedPageKeys: readonly string[];
   readonly mustRepeat: boolean;
 }
 
@@ -70,7 +73,11 @@ export class Line {
   readonly #waiting: { readonly request: LineRequest; readonly result: PromiseWithResolvers<LineOutcome> }[] = [];
   #isWorking = false;
   /** The head as this process last read or wrote it. */
-  #known: { readonly stored: StoredDocument | undefined; readonly head: LineHead } | undefined;
+  #known: StoredHead | undefined;
+  /** False after a decision has failed, because `#known` may then be outdated. */
+  #isKnownCurrent = false;
+  /** Set after a write with pages has failed. */
+  #mayHaveUnusedPages = false;
 
   constructor(id: string, host: LineHost) {
     this.id = id;
@@ -109,7 +116,8 @@ export class Line {
         if ((await this.#host.resume(runId, this.id)) === "ended") suspects.push(id);
         await deleteLineDocument(this.#host.saver, key);
       };
-      await Promise.all(decision.granted.map(start));
+      const deletePage = (key: string) => deleteLineDocument(this.#host.saver, key);
+      await Promise.all([...decision.granted.map(start), ...decision.unusedPageKeys.map(deletePage)]);
       // A permit that an ended run has left may go to an arrival.
       const arrivals = requests.filter(({ arrival }) => arrival && !decision.holders.has(arrival.id));
       const mustRepeat =
@@ -122,8 +130,11 @@ export class Line {
 
   /** The head is read before the records and entries, so that the write fails if a decision rests on outdated ones. */
   async #decide(requests: readonly LineRequest[]): Promise<Decision> {
-    const { saver, ports } = this.#host;
-    const { stored, head } = await this.#readHead(requests);
+    const { saver } = this.#host;
+    const listsPages = this.#mayHaveUnusedPages || requests.some(({ deletesUnusedPages }) => deletesUnusedPages);
+    const listedPageKeys = listsPages ? await listPageKeys(saver, this.id) : [];
+    const stored = await this.#readHead(requests);
+    const { head } = stored;
     const holders = new Set(head.holders);
     const active = await this.#removeEnded(holders, head, requests);
     const freed = head.holders.length - holders.size;
@@ -160,24 +171,38 @@ export class Line {
       reservedUntilMs = untilMs;
     }
 
-    if (mustWrite && holders.size > 0) {
-      const next = { limit, holders: [...holders], isKey, reservedUntilMs, rotation: picker.rotation };
-      const write = encodeHead(this.id, next, stored?.version ?? null, ports.ids);
-      await writeDocument(saver, write);
-      this.#known = { stored: write, head: next };
-    } else if (mustWrite) await saver.deleteDocument(stored!.key, stored!.version);
-    else this.#known = { stored, head };
+    // See `listPageKeys`.
+    mustWrite ||= stored.version !== null && this.#findUnused(listedPageKeys, stored).length > 0;
+    const next = { limit, holders: [...holders], isKey, reservedUntilMs, rotation: picker.rotation };
+    const current = mustWrite ? await this.#writeHead(stored, next) : stored;
+    [this.#known, this.#isKnownCurrent, this.#mayHaveUnusedPages] = [current, true, false];
+    const unusedPageKeys = this.#findUnused([...listedPageKeys, ...this.#pageKeysOf(stored)], current);
     // A permit that stays free needs another round: a run may have stored its entry after the listing, and seen the head still full.
-    return { holders, active, granted, mustRepeat: freed > granted.length || granted.length === batchSize };
+    const mustRepeat = freed > granted.length || granted.length === batchSize;
+    return { holders, active, granted, unusedPageKeys, mustRepeat };
+  }
+
+  #writeHead(stored: StoredHead, next: LineHead): Promise<StoredHead> {
+    this.#mayHaveUnusedPages ||= stored.pages.length > 0 || next.holders.length > holdersPerPage;
+    return writeHead(this.#host.saver, this.#host.ports.ids, this.id, stored, next);
+  }
+
+  #pageKeysOf({ pages }: StoredHead): string[] {
+    return pages.map(({ id }) => pageKey(this.id, id));
+  }
+
+  #findUnused(pageKeys: readonly string[], stored: StoredHead): string[] {
+    const used = new Set(this.#pageKeysOf(stored));
+    return [...new Set(pageKeys)].filter((key) => !used.has(key));
   }
 
   /** Releases use the cached head without a read. They always write, so the compare-and-set detects an outdated head. */
-  async #readHead(requests: readonly LineRequest[]): Promise<{ stored: StoredDocument | undefined; head: LineHead }> {
-    const known = this.#known;
-    this.#known = undefined;
+  async #readHead(requests: readonly LineRequest[]): Promise<StoredHead> {
+    const known = this.#isKnownCurrent ? this.#known : undefined;
+    this.#isKnownCurrent = false;
     if (known && requests.every(({ released }) => released && known.head.holders.includes(released))) return known;
-    const stored = await this.#host.saver.getDocument(headKey(this.id));
-    return known && known.stored?.version === stored?.version ? known : { stored, head: decodeHead(stored) };
+    this.#known = await readHead(this.#host.saver, this.id, this.#known);
+    return this.#known;
   }
 
   /** Removes released and ended holders from `holders`, and returns the inspected ones that are still active. */

@@ -9,12 +9,12 @@ import { dueTimeOf } from "../../../../run/store/timer-documents.ts";
 import { Line, type LineHost, type ResumeOutcome } from "../../../../storage/waits/lines/line.ts";
 import {
   decodeEntry,
-  decodeHead,
   decodeReminder,
   deleteLineDocument,
   encodeReminder,
   entriesOf,
   entryPrefix,
+  loadHead,
   type Reminder,
   type Replaces,
   readHolders,
@@ -155,7 +155,11 @@ export class LineSweeper {
   /** Inspects a line's holders. Active ones get a new reminder, because the process that executes them may no longer renew one. */
   async #inspect(store: DocumentStore, line: string, suspects: readonly string[] | "all"): Promise<void> {
     const { clock, ids } = this.#options.ports;
-    const { active } = await new Line(line, this.#options).advance({ suspects, looksAtEntries: true });
+    const { active } = await new Line(line, this.#options).advance({
+      suspects,
+      looksAtEntries: true,
+      deletesUnusedPages: true,
+    });
     if (active.length === 0) return;
     const holders = active.length <= maxNamedHolders ? active : undefined;
     await writeDocument(store, encodeReminder({ line, holders }, clock.wallMs() + reminderDelayMs, ids));
@@ -169,11 +173,11 @@ export class LineSweeper {
     this.#scanAfter.set(store, page.length > heads.length ? heads.at(-1)!.key : undefined);
     this.#hasSeenLines ||= heads.length > 0;
     const inspect = async (head: StoredDocument) => {
-      const { holders, isKey } = decodeHead(head);
+      const line = documentName(head.key);
+      const { holders, isKey } = (await loadHead(store, line, head)).head;
       const pages = Math.ceil(holders.length / holdersPerScan);
       const from = (Math.floor(this.#nextScanMs / scanIntervalMs) % pages) * holdersPerScan;
       const suspects = holders.slice(from, from + holdersPerScan);
-      const line = documentName(head.key);
       if (await this.#isForeign(store, { line, holders: suspects })) return;
       // The scan skips a key's entries, because each listing is a separate query, whereas stores batch its other reads.
       await new Line(line, this.#options).advance({ suspects, looksAtEntries: !isKey });
