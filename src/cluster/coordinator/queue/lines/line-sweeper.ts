@@ -2,10 +2,11 @@
 
 import { AgentmaticError } from "../../../../errors.ts";
 import { standaloneJobIntervalsMs } from "../../../../run/background-job.ts";
-import { documentName, writeDocument } from "../../../../run/store/collections.ts";
+import { writeDocument } from "../../../../run/store/collections.ts";
 import { zoneStores } from "../../../../run/store/document-index.ts";
 import { type DocumentStore, headPrefix, type StoredDocument } from "../../../../run/store/document-store-interface.ts";
 import { dueTimeOf } from "../../../../run/store/timer-documents.ts";
+import type { Saver } from "../../../../storage/checkpoint/saver.ts";
 import { Line, type LineHost, type ResumeOutcome } from "../../../../storage/waits/lines/line.ts";
 import {
   decodeEntry,
@@ -17,6 +18,7 @@ import {
   loadHead,
   type Reminder,
   type Replaces,
+  readHead,
   readHolders,
   reminderDelayMs,
   reminderPrefix,
@@ -26,6 +28,7 @@ import type { RunScope } from "../../recovery/run-scope.ts";
 import type { OpenLines } from "./open-lines.ts";
 
 export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
+  readonly saver: Saver;
   readonly open: OpenLines;
   readonly scope: RunScope;
   readonly isTracked: (runId: string) => boolean;
@@ -40,7 +43,7 @@ export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
 
 const scanIntervalMs = 10_000;
 const remindersPerPage = 64;
-/** A periodic scan makes up for lost reminders. It reads this many heads, and inspects this many holders of each. */
+/** A periodic scan makes up for lost reminders. It reads up to this many heads, and inspects this many holders of each. */
 const headsPerScan = 25;
 const holdersPerScan = 16;
 /** The most holders that a reminder lists. With more, it omits the list, which means all holders. */
@@ -89,7 +92,7 @@ export class LineSweeper {
     const isBusy = () => this.#hasSeenLines || declaresLines();
     const scans = this.#nextScanMs === 0 || (isBusy() && ports.clock.monotonicMs() >= this.#nextScanMs);
     if (scans) this.#nextScanMs = ports.clock.monotonicMs() + scanIntervalMs;
-    const sweepStore = async (store: DocumentStore) => {
+    const sweepStore = async (store: Saver) => {
       if (scans) await this.#scan(store);
       return await this.#fireDue(store);
     };
@@ -165,16 +168,19 @@ export class LineSweeper {
     await writeDocument(store, encodeReminder({ line, holders }, clock.wallMs() + reminderDelayMs, ids));
   }
 
-  async #scan(store: DocumentStore): Promise<void> {
+  async #scan(store: Saver): Promise<void> {
+    // S3 keeps a tombstone for each deleted head, and a listing would read them all. Entries have none, so there the scan covers only
+    // the lines in which a run waits.
+    const prefix = store.kind === "s3" ? entryPrefix : headPrefix;
     const after = this.#scanAfter.get(store);
-    const query = { prefix: headPrefix, limit: headsPerScan + 1, strict: false, ...(after && { after }) };
-    const page = await store.listDocuments(query);
-    const heads = page.slice(0, headsPerScan);
-    this.#scanAfter.set(store, page.length > heads.length ? heads.at(-1)!.key : undefined);
-    this.#hasSeenLines ||= heads.length > 0;
-    const inspect = async (head: StoredDocument) => {
-      const line = documentName(head.key);
-      const { holders, isKey } = (await loadHead(store, line, head)).head;
+    const page = await store.listDocuments({ prefix, limit: headsPerScan + 1, strict: false, ...(after && { after }) });
+    const found = new Map(page.slice(0, headsPerScan).map((document) => [document.key.split("/")[1]!, document]));
+    const lastLine = [...found.keys()].at(-1);
+    this.#scanAfter.set(store, page.length > headsPerScan ? `${prefix}${lastLine}/~` : undefined);
+    this.#hasSeenLines ||= found.size > 0;
+    const inspect = async (line: string, listed: StoredDocument) => {
+      const stored = await (prefix === headPrefix ? loadHead(store, line, listed) : readHead(store, line));
+      const { holders, isKey } = stored.head;
       const pages = Math.ceil(holders.length / holdersPerScan);
       const from = (Math.floor(this.#nextScanMs / scanIntervalMs) % pages) * holdersPerScan;
       const suspects = holders.slice(from, from + holdersPerScan);
@@ -182,7 +188,7 @@ export class LineSweeper {
       // The scan skips a key's entries, because each listing is a separate query, whereas stores batch its other reads.
       await new Line(line, this.#options).advance({ suspects, looksAtEntries: !isKey });
     };
-    await Promise.all(heads.map((head) => this.#logFailure(inspect(head))));
+    await Promise.all([...found].map(([line, listed]) => this.#logFailure(inspect(line, listed))));
   }
 
   /** Logs an error instead of throwing it, so that one line's failure does not block the others. */
