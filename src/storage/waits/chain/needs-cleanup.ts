@@ -17,6 +17,15 @@ export async function needsCleanup(saver: Saver, record: RunSummary): Promise<bo
   return record.spec.cleanup === true || (await readCatalogEntry(saver, record))?.cleanup === true;
 }
 
+/** Whether the run is a dead letter whose cleanup handler has to be called. A cleanup that is itself dead-lettered gets no other. */
+export async function isDeadLetterWithCleanup(saver: Saver, run: RunSummary): Promise<boolean> {
+  if (run.state.status !== "dead" || !(await needsCleanup(saver, run))) return false;
+  const { runId, kind, threadId, chain } = run.spec;
+  const hasChangedThread = kind === "resume" || (await saver.head(threadId))?.runId === runId;
+  const before = chain?.link === "wake" ? await saver.getRun(chain.after, { omitInput: true }) : undefined;
+  return hasChangedThread && before?.state.status !== "dead";
+}
+
 export async function readCatalogEntry(saver: Saver, record: RunSummary): Promise<CatalogEntry | undefined> {
   const { name, version } = currentGraph(record);
   try {
