@@ -4,6 +4,7 @@ import { describe, expect, it, vi } from "vitest";
 import { type JobOptions, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { encodeHead, remindersAt } from "../../../src/storage/waits/lines/line-documents.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 
 const key = () => "k";
@@ -49,6 +50,24 @@ describe("the next run of a key", () => {
     expect((await runs.get("fork")).waiting?.reason).toBe("key");
     await ports.settle(Promise.all([second.signal("go"), fork]));
     await ports.settle(graphs.job.submit("3").then((run) => run.result()));
+  });
+
+  it("cannot be a fork of the paused run that holds the key", async () => {
+    const { start, ports } = createDeployment();
+    const log: string[] = [];
+    const job = workflow({ name: "job", key }, async (id: string, ctx) => {
+      await ctx.task("begin", () => void log.push(id));
+      return ctx.interrupt("Proceed?");
+    });
+    const { graphs, runs } = await start({ job });
+    const first = await ports.settle(graphs.job.submit("1"));
+    await ports.settle(graphs.job.submit("2"));
+    await ports.advance(1_000);
+    const { checkpointId } = (await runs.getHistory({ threadId: first.id })).at(-1)!;
+    await ports.settle(runs.updateState({ threadId: first.id, values: null }));
+    const fork = () => ports.settle(graphs.job.invoke(null, { threadId: first.id, checkpointId }));
+    await expect(fork()).rejects.toEqual(errorWith("FailedPrecondition", { reason: "has-key" }));
+    expect(log).toEqual(["1"]);
   });
 });
 

@@ -1,5 +1,6 @@
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { workflow } from "../../../src/mod.ts";
+import { keyThreadId } from "../../../src/run/workflow-key.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { newRun, TestCluster } from "./test-cluster.ts";
 
@@ -24,3 +25,17 @@ test("a worker that is called without a coordinator takes a free permit itself, 
   gate.resolve();
   expect([await cluster.settle(first), await cluster.settle(call("third"))]).toEqual(["succeeded", "succeeded"]);
 });
+
+test.each(["own", keyThreadId("steps", "k", undefined, "")])(
+  "it refuses a workflow with a key, on thread %s",
+  async (threadId) => {
+    const body = vi.fn();
+    const cluster = new TestCluster(workflow({ name: "steps", key: () => "k" }, body).plan);
+    const { worker } = await cluster.addWorker("w");
+    const frames = worker.endpoint.execute({ ...newRun("r"), threadId }, new AbortController().signal);
+    await expect(cluster.settle(Array.fromAsync(frames))).rejects.toEqual(
+      errorWith("InvalidArgument", { reason: "has-key" }),
+    );
+    expect(body).not.toHaveBeenCalled();
+  },
+);
