@@ -1,12 +1,10 @@
-import { globSync } from "node:fs";
 import { availableParallelism } from "node:os";
 import { defineConfig } from "vitest/config";
 import { BudgetReporter } from "./test/support/budget-reporter.ts";
 import { longRun } from "./test/support/long-run.ts";
-import { isInCurrentTier, needsOwnProcess, needsVitestLoader } from "./test/support/tier.ts";
+import { needsOwnProcess, needsVitestLoader, selectTestFiles } from "./test/support/tier.ts";
 
-const files = globSync(["test/**/*.test.ts", "examples/*/test/**/*.test.ts"], { cwd: import.meta.dirname });
-const projects = Object.groupBy(files.filter(isInCurrentTier), projectOf);
+const projects = Object.groupBy(selectTestFiles(), projectOf);
 const { e2e = [], isolated = [], loader = [], shared = [] } = projects;
 
 /**
@@ -55,7 +53,7 @@ function projectOf(file: string): "e2e" | "isolated" | "loader" | "shared" {
   if (needsVitestLoader(file)) return "loader";
   // Examples are applications, which keep state in their modules.
   if (needsOwnProcess(file) || file.startsWith("examples/")) return "isolated";
-  return /^test\/(e2e|integration\/(data|scenarios))\//.test(file) ? "e2e" : "shared";
+  return /^test\/(e2e|smoke|integration\/(data|scenarios))\//.test(file) ? "e2e" : "shared";
 }
 
 function sourcePattern(): RegExp {

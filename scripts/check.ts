@@ -11,11 +11,11 @@ import { checkGenerated } from "./gen.ts";
 import { checkLicences } from "./licences.ts";
 import { checkPackage } from "./package.ts";
 import { checkSiteTypes } from "./site.ts";
-import { runStages, type Stage } from "./stages.ts";
+import { printFailures, reportResult, runStages, type Stage } from "./stages.ts";
 import { exampleNames, installAll } from "./tools.ts";
 
-/** The checks of `npm test`, which need nothing beyond `npm ci`. */
-export const sourceChecks: readonly Stage[] = [
+/** The checks that need nothing beyond `npm ci`. */
+const sourceChecks: readonly Stage[] = [
   { name: "types", work: () => command("tsc", ["-p", "tsconfig.json", "--noEmit"]) },
   { name: "format and lint", work: () => command("biome", ["check", "--error-on-warnings"]) },
   { name: "proto lint", work: () => command("buf", ["lint"]) },
@@ -24,8 +24,8 @@ export const sourceChecks: readonly Stage[] = [
   { name: "dependency licences", work: checkLicences },
 ].map((stage) => ({ ...stage, isConcurrent: true }));
 
-/** The slower checks, and those of the built package. The first stage installs the tools and examples that they need. */
-export const packageChecks: readonly Stage[] = [
+export const staticChecks: readonly Stage[] = [
+  ...sourceChecks,
   { name: "install tools and examples", work: installAll },
   { name: "unused files, exports and dependencies", work: checkUnused },
   { name: "floating promises", work: checkFloatingPromises, isConcurrent: true },
@@ -76,6 +76,7 @@ function checkJsr(): Promise<Outcome> {
 }
 
 if (process.argv[1] === import.meta.filename) {
-  const { failed } = await runStages([...sourceChecks, ...packageChecks]);
-  process.exitCode = failed > 0 ? 1 : 0;
+  const counts = await runStages(staticChecks);
+  printFailures(counts.failures);
+  reportResult(counts);
 }

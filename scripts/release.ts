@@ -2,7 +2,7 @@
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { findBinary } from "../test/support/runtimes.ts";
-import { packageChecks, sourceChecks } from "./check.ts";
+import { staticChecks } from "./check.ts";
 import { command, type Outcome, root } from "./command.ts";
 import { npmCommand } from "./locked.ts";
 import { runStages, type Stage } from "./stages.ts";
@@ -35,8 +35,7 @@ function stages(publish: boolean): Stage[] {
     { name: "versions, changelog and repository agree", work: async () => checkMetadata(publish) },
     { name: "working tree is clean", work: checkWorkingTree },
     { name: "no known vulnerabilities in dependencies", work: () => auditDependencies(publish) },
-    ...sourceChecks,
-    ...packageChecks,
+    ...staticChecks,
     {
       name: publish ? "published to npm" : "npm publish dry run",
       // Provenance is signed by the CI service, so publishing only works from CI.

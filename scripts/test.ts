@@ -1,15 +1,15 @@
 // Runs the quick tier, the integration tier (--integration), or both with many more cases (--long).
 // --deploy runs the tests that build images and install the chart, and --models those that run real models.
-// A long run takes --minutes=N and --seed=N. Any other argument is passed to vitest, and all but --shard=I/N skip the static checks.
+// A long run takes --minutes=N and --seed=N. Any other argument is passed to vitest.
 import { existsSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join, relative, sep } from "node:path";
 import { planLongRun } from "../test/support/long-run.ts";
+import type { Selection } from "../test/support/tier.ts";
 import { buildIfNeeded } from "./build.ts";
 import { buildConsole } from "./build-console.ts";
-import { packageChecks, sourceChecks } from "./check.ts";
 import { command, root } from "./command.ts";
-import { type Counts, type Failure, printStage, runStages, type Stage } from "./stages.ts";
+import { type Counts, type Failure, printFailures, printStage, reportResult, runStages, type Stage } from "./stages.ts";
 import { install, installAll } from "./tools.ts";
 
 /** The fields of vitest's JSON report that this script reads. */
@@ -25,9 +25,6 @@ interface Report {
   }[];
 }
 
-/** Limits for the summary of failed tests. */
-const shown = { tests: 5, lines: 3, chars: 200 } as const;
-
 const modes = ["long", "integration", "deploy", "models"] as const;
 const args = process.argv.slice(2);
 const mode = modes.find((name) => args.includes(`--${name}`)) ?? "quick";
@@ -35,7 +32,7 @@ const isOwnArg = (arg: string) => arg === `--${mode}` || (mode === "long" && /^-
 const vitestArgs = args.filter((arg) => !isOwnArg(arg));
 const isFiltered = vitestArgs.some((arg) => !arg.startsWith("--shard="));
 const longRun = mode === "long" ? planLongRun(args, isFiltered) : undefined;
-process.env.AGENTMATIC_TEST_TIER = mode === "long" ? "" : mode;
+process.env.AGENTMATIC_TEST_TIER = selectFiles();
 if (longRun)
   Object.assign(process.env, { AGENTMATIC_TEST_LONG: "1", AGENTMATIC_TEST_LONG_RUN: JSON.stringify(longRun) });
 
@@ -45,10 +42,7 @@ const tests = await runTests();
 printFailures(counts.failures);
 printSeed();
 for (const key of ["passed", "failed", "skipped"] as const) counts[key] += tests[key];
-console.log(
-  `${counts.passed} passed, ${counts.failed} failed${counts.skipped > 0 ? `, ${counts.skipped} skipped` : ""}`,
-);
-process.exitCode = counts.failed > 0 ? 1 : 0;
+reportResult(counts);
 
 function printSeed(): void {
   if (!longRun) return;
@@ -64,12 +58,16 @@ function selectStages(): Stage[] {
   const fullBuild = [{ name: "console", work: buildConsole }, build];
   if (mode === "deploy") return [{ name: "runtimes", work: async () => install(["runtimes"]) }, ...fullBuild];
   if (mode === "models") return [{ name: "models", work: async () => install(["models"]) }];
+  if (mode === "quick") return [build];
   // In a filtered run, each test installs the tools it needs on first use.
-  if (isFiltered) return mode === "quick" ? [build] : fullBuild;
-  if (mode === "quick") return [...sourceChecks, { ...build, isConcurrent: true }];
-  // The static checks would find the same as in the other tiers.
-  if (mode === "long") return [{ name: "install tools and examples", work: installAll }, ...fullBuild];
-  return [...packageChecks];
+  return isFiltered ? fullBuild : [{ name: "install tools and examples", work: installAll }, ...fullBuild];
+}
+
+/** A file that is asked for by name runs whatever it costs, so nobody has to know its tier. */
+function selectFiles(): Selection {
+  const hasNames = vitestArgs.some((arg) => !arg.startsWith("-"));
+  if (mode === "long" || (mode === "integration" && hasNames)) return "both";
+  return mode === "quick" && hasNames ? "without-tools" : mode;
 }
 
 async function runTests(): Promise<Counts> {
@@ -80,6 +78,9 @@ async function runTests(): Promise<Counts> {
     // With a budget, vitest.config.ts lists these reporters beside the one that keeps the time.
     const hasBudget = longRun?.minutes !== undefined;
     const reporters = [...(hasBudget ? [] : ["--reporter=default", "--reporter=json"]), `--outputFile.json=${file}`];
+    // Files share the cost of their imports, so the times of a few files are not comparable with those of a whole tier.
+    if (!isFiltered && (mode === "quick" || mode === "integration"))
+      reporters.push("--reporter=./test/support/file-times.ts");
     const env = { AGENTMATIC_TEST_INSTALL_LOG: installLog };
     const runVitest = () => command("vitest", ["run", ...reporters, ...vitestArgs], { show: true, env });
     let { ok } = await runVitest();
@@ -89,10 +90,8 @@ async function runTests(): Promise<Counts> {
     }
     const report = readReport(file);
     if (hasBudget) report.testResults = report.testResults.flatMap(ignoreInterruption);
-    if (report.testResults.length === 0 && mode !== "long") {
-      const other = mode === "quick" ? "npm run test:integration" : "npm test";
-      console.log(`No test file of the ${mode} tier ran. Try: ${other} -- ${vitestArgs.join(" ")}`);
-    }
+    if (report.testResults.length === 0 && mode === "quick")
+      console.log(`No test file without tools matches. Try: npm run test:integration -- ${vitestArgs.join(" ")}`);
     const counts = count(report);
     printFailures(listFailures(report));
     // Errors outside every test (a leaked rejection, no test file found) have no count of their own.
@@ -126,15 +125,6 @@ function listFailures({ testResults }: Report): Failure[] {
     if (failed.length === 0) return status === "failed" ? [{ title: file, text: message }] : [];
     return failed.map((test) => ({ title: `${file}: ${test.fullName}`, text: test.failureMessages?.[0] ?? "" }));
   });
-}
-
-/** Repeats failures and their replay commands, because CI often keeps only the end of a long log. */
-function printFailures(failures: readonly Failure[]): void {
-  for (const { title, text } of failures.slice(0, shown.tests)) {
-    console.log(`FAIL ${title}`);
-    const lines = text.split("\n").filter((line, at) => at < shown.lines || line.includes("AGENTMATIC_TEST_SEED"));
-    for (const line of lines) console.log(`     ${line.slice(0, shown.chars)}`);
-  }
 }
 
 function count(report: Report): Counts {

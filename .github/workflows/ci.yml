@@ -33,6 +33,11 @@ jobs:
       - run: npm ci
       - run: npm test
 
+  check:
+    uses: ./.github/workflows/test-on-debian.yml
+    with:
+      script: check
+
   integration:
     strategy:
       fail-fast: false

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { findProgram, type Program } from "../../scripts/debs.ts";
 import { isInstalled } from "../../scripts/locked.ts";
 import { root } from "./imports.ts";
-import { isQuick } from "./tier.ts";
+import { areToolsAllowed } from "./tier.ts";
 
 /** Installer output by tool, so that a failed installation is not repeated for every test. */
 const attempts = new Map<string, string>();
@@ -34,11 +34,8 @@ export function requirePackages(name: string): string {
 
 /** Throws under `npm test` even if the tool is installed, so that the command keeps working on machines without it. */
 export function assertToolsAllowed(name: string): void {
-  if (!isQuick) return;
-  throw new Error(
-    `This test needs ${name}, but "npm test" may only use Node and npm. Add "// @tier integration" to the file, ` +
-      'or add "// @tier both" and wrap the cases in integrationOnly().',
-  );
+  if (areToolsAllowed) return;
+  throw new Error(`This test needs ${name}, but "npm test" may only use Node and npm. Move its file to test/e2e.`);
 }
 
 function install(name: string): string {

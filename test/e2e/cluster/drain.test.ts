@@ -1,4 +1,3 @@
-// @tier both
 /**
  * On SIGTERM, a worker hands off its runs at the next checkpoint, or mid-step once the drain timeout expires
  * (docs/internals/protocol.md, P14).
@@ -7,10 +6,9 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, test } from "vitest";
 import { isLong } from "../../support/seed.ts";
-import { quickOnly } from "../../support/tier.ts";
 import { until } from "../../support/wait.ts";
 import type { RelayInput } from "./graphs.ts";
-import { Cluster, readyz, storeKinds } from "./support/cluster.ts";
+import { Cluster, mainStoreKinds, readyz } from "./support/cluster.ts";
 import { cleanVerdict } from "./support/durability-checker.ts";
 import { runsInFlight, startGated, startRelay } from "./support/load-generator.ts";
 
@@ -21,9 +19,9 @@ function gatedRunPid(cluster: Cluster): number | undefined {
   return cluster.starts("held").find(({ node }) => node === "long")?.pid;
 }
 
-describe.concurrent("drain", () => {
-  test.each(quickOnly(["sqlite"] as const))("%s: a SIGKILL after SIGTERM does not count as a crash", async (kind) => {
-    await using cluster = await Cluster.open(kind);
+describe("drain", () => {
+  test("a SIGKILL after SIGTERM does not count as a crash", async () => {
+    await using cluster = await Cluster.open("sqlite");
     const workers = await cluster.startWorkers(3);
     const coordinator = cluster.coordinator(workers.map(({ address }) => address));
     await cluster.ready(coordinator, workers.length);
@@ -47,7 +45,7 @@ describe.concurrent("drain", () => {
     expect(await end).toMatchObject({ status: "succeeded" });
   });
 
-  test.each(storeKinds)(
+  test.concurrent.each(mainStoreKinds)(
     "%s: on SIGTERM a worker fails readiness, hands off its runs at the next checkpoint and exits with 0",
     async (kind) => {
       await using cluster = await Cluster.open(kind);
@@ -93,7 +91,7 @@ describe.concurrent("drain", () => {
     },
   );
 
-  test.each(storeKinds)(
+  test.concurrent.each(mainStoreKinds)(
     "%s: hands off a step that outlasts the drain timeout without counting it as poison",
     async (kind) => {
       await using cluster = await Cluster.open(kind);

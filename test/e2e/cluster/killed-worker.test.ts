@@ -1,10 +1,9 @@
-// @tier both
 /** Workers killed with SIGKILL in the middle of runs (docs/internals/protocol.md, P1, P6, P8, P10, P14). */
 import { afterEach, expect, test } from "vitest";
 import { isLong, replayable, scaled } from "../../support/seed.ts";
 import { until } from "../../support/wait.ts";
 import type { RelayInput } from "./graphs.ts";
-import { Cluster, storeKinds, type WorkerProcess } from "./support/cluster.ts";
+import { Cluster, mainStoreKinds, type WorkerProcess } from "./support/cluster.ts";
 import { cleanVerdict, readStoredRuns } from "./support/durability-checker.ts";
 import { nowMs } from "./support/execution-log.ts";
 import {
@@ -34,7 +33,7 @@ interface Kill {
   readonly victim: WorkerProcess;
 }
 
-test.each(storeKinds)(
+test.each(mainStoreKinds)(
   `%s: loses no run and repeats no finished step when ${kills} busy workers get SIGKILL`,
   (kind) =>
     replayable(async (random) => {

@@ -15,8 +15,8 @@ it("the GitHub workflows pass actionlint", async () => {
   expect(await run(path, workflows, { cwd: root })).toMatchObject({ code: 0, output: "" });
 });
 
-it("the workflows run every test script", () => {
-  const scripts = Object.keys(JSON.parse(read("package.json")).scripts).filter((name) => name.startsWith("test:"));
+it("the workflows run the static checks and every test script", () => {
+  const scripts = Object.keys(JSON.parse(read("package.json")).scripts).filter((name) => /^(check$|test:)/.test(name));
   expect(workflows.flatMap((path) => read(path).match(/(?<=script: )\S+/g) ?? []).sort()).toEqual(scripts.sort());
 });
 

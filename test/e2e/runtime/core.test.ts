@@ -43,7 +43,7 @@ test.each(sampled(runtimes().filter(({ name }) => name !== "node")))(
     );
     const { code, output } = await run(cmd, forced, {
       cwd: root,
-      env: { ...env, AGENTMATIC_TEST_TIER: "quick" },
+      env: { ...env, AGENTMATIC_TEST_TIER: "without-tools" },
       timeoutMs: 600_000,
     });
     const plain = stripVTControlCharacters(output);

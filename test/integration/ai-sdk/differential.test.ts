@@ -1,4 +1,3 @@
-// @tier quick
 /** Sends the same conversations through the `ai` package and through an agent, and compares requests and outcomes. */
 import { anthropic } from "@ai-sdk/anthropic";
 import { generateText, jsonSchema, type ModelMessage, stepCountIs, streamText, type ToolSet, tool } from "ai";

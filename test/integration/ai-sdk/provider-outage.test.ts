@@ -1,4 +1,3 @@
-// @tier quick
 // @isolate It replaces the global timers, which the AI SDK waits with.
 /** Background runs of both kinds of agent outlast a provider's outage with the setting that the manual gives. */
 import { APICallError } from "@ai-sdk/provider";

@@ -1,4 +1,3 @@
-// @tier integration
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";

@@ -1,4 +1,3 @@
-// @tier integration
 /** Each release's engine leaves typical programs at each of their pauses, and this checkout finishes them. */
 import { describe, expect, onTestFinished, test } from "vitest";
 import type { NodeContext } from "../../../src/mod.ts";

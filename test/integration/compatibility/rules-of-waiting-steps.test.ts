@@ -1,4 +1,3 @@
-// @tier integration
 /** A step that release 0.7 has begun keeps that release's rules of replay, and the next run of its workflow has the new ones. */
 import { join } from "node:path";
 import { setImmediate } from "node:timers/promises";

@@ -1,4 +1,3 @@
-// @tier both
 /** Data written by the release must open and resume, and savers written against the release must keep working. */
 
 import { compileFunction } from "node:vm";
@@ -12,7 +11,6 @@ import type * as dataApi from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";
 import { previousRelease, releases } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
-import { integrationOnly, quickOnly } from "../../support/tier.ts";
 import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
 import {
   createSampleApp,
@@ -39,13 +37,11 @@ beforeEach(() => {
   app = createSampleApp(api, saver);
 });
 
-const servers = integrationOnly(["postgres", "redis", "s3"]);
-const stores = [...quickOnly(["sqlite"]), ...servers];
+const servers = ["postgres", "redis", "s3"];
 const copyTargets: Readonly<Record<string, readonly string[]>> = {
-  sqlite: [...quickOnly(["sqlite"]), ...integrationOnly(["postgres"])],
+  sqlite: ["sqlite", "postgres"],
   postgres: ["sqlite", "postgres"],
 };
-/** The integration tier opens SQLite's data only to copy it to Postgres. */
 const dumps = releases.flatMap((release, index) =>
   ["sqlite", ...sampled(servers, release === previousRelease ? servers.length : 1, index)].map(
     (name) => [name, release] as const,
@@ -78,8 +74,6 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
       expect(effects).toEqual(["publish", "publish"]);
     });
 
-  if (!stores.includes(name)) return;
-
   test("shows the same histories and run records", async () => {
     expect(await readHistories(api, saver)).toMatchObject(fixture.histories);
   });
@@ -109,7 +103,7 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
   testInterruptedThreads();
 });
 
-describe.each(quickOnly(releases))("a saver written against %s", (release) => {
+describe.each(releases)("a saver written against %s", (release) => {
   beforeAll(async () => {
     const released = {} as Pick<typeof api, "MemorySaver">;
     compileFunction(readFixture(release, "memory-saver.js.gz"), ["exports", "InstalledError"])(

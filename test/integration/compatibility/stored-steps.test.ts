@@ -1,11 +1,9 @@
-// @tier both
 /** Steps that a killed app has left must end without repeating a finished call. */
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { afterAll, beforeAll, describe, test } from "vitest";
 import { root } from "../../support/imports.ts";
-import { integrationOnly, quickOnly } from "../../support/tier.ts";
 import { expectToFinish, type StepsApp, startStepsApp, stepGraphs } from "./finish-steps.ts";
 import { loadAppApi, type StepsInFlight } from "./steps-in-flight.ts";
 import { rawStores } from "./store-dumps.ts";
@@ -13,9 +11,9 @@ import { rawStores } from "./store-dumps.ts";
 const api = await loadAppApi(root);
 const fixtures = [
   ...["release-0.6.0", "release-0.7.0"].flatMap((folder) =>
-    [...quickOnly(["sqlite"]), ...integrationOnly(["postgres", "redis"])].map((store) => [folder, store] as const),
+    ["sqlite", "postgres", "redis"].map((store) => [folder, store] as const),
   ),
-  ...quickOnly([["masked-slots", "sqlite"] as const]),
+  ["masked-slots", "sqlite"] as const,
 ];
 
 describe.each(fixtures)("the steps of %s in %s", (folder, store) => {

@@ -1,4 +1,3 @@
-// @tier quick
 import { expect, test } from "vitest";
 import { AgentmaticStore } from "../../../adapters/langgraph/agentmatic-store.ts";
 import { systemPorts } from "../../../src/ports.ts";

@@ -1,4 +1,3 @@
-// @tier quick
 /** The check that keeps a process off a store whose unfinished runs it cannot read, on stores with a long history. */
 import { join } from "node:path";
 import { describe, expect, onTestFinished, test } from "vitest";

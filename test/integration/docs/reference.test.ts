@@ -1,4 +1,3 @@
-// @tier quick
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";

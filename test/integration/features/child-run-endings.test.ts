@@ -1,4 +1,3 @@
-// @tier quick
 /** A child is never lost between its parent's cancellation and retry, or because it cannot start. */
 
 import { describe, expect, test, vi } from "vitest";

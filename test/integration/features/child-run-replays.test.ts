@@ -1,4 +1,3 @@
-// @tier integration
 /** A parent runs again whenever it wakes. These are the programs whose results must not depend on that. */
 import { beforeEach, describe, expect, test, vi } from "vitest";
 import {

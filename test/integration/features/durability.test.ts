@@ -1,4 +1,3 @@
-// @tier integration
 /** Kills a real process with SIGKILL in each durability mode, and checks what a second process has to repeat. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";

@@ -1,4 +1,3 @@
-// @tier integration
 /** Interrupts outlive the process that raised them. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";

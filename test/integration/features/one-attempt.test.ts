@@ -1,4 +1,3 @@
-// @tier integration
 /** A task with `maxAttempts: 1` runs at most once, unless someone asks for another attempt. */
 
 import { readFileSync } from "node:fs";

@@ -1,4 +1,3 @@
-// @tier integration
 /** A caller learns of a run's end at another replica from a notification, without its next poll. */
 import { randomUUID } from "node:crypto";
 import { describe, expect, onTestFinished, test } from "vitest";

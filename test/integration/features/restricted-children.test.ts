@@ -1,5 +1,4 @@
 /** What a child with a stricter residency rule hands to its parent stays under that rule. */
-// @tier integration
 import { expect, test } from "vitest";
 import {
   type AgentmaticError,

@@ -1,4 +1,3 @@
-// @tier integration
 /** Limits that all processes on one store share: nodes, tools and models. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";

@@ -1,4 +1,3 @@
-// @tier integration
 /** Streaming on a cluster: event shapes, run settings, backpressure, interrupts and time travel. */
 import { expect, test } from "vitest";
 import {

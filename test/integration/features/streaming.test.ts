@@ -1,4 +1,3 @@
-// @tier integration
 /** Compares stream events with LangGraph.js 1.7, and tests backpressure, errors and cancellation. */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";

@@ -1,4 +1,3 @@
-// @tier both
 /** Reading, editing, forking, replaying and branching threads, on every store. */
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -21,7 +20,6 @@ import {
 } from "../../../src/mod.ts";
 import { errorWith, invalidField, mentioning } from "../../support/error-matchers.ts";
 import { createDatabase } from "../../support/postgres.ts";
-import { integrationOnly, quickOnly } from "../../support/tier.ts";
 
 const list = () => Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] });
 
@@ -40,7 +38,7 @@ const stores: Record<string, () => Promise<Saver>> = {
 
 afterAll(() => rm(folder, { recursive: true, force: true }));
 
-describe.each([...quickOnly(["memory", "sqlite"]), ...integrationOnly(["postgres"])])("%s", (kind) => {
+describe.each(["memory", "sqlite", "postgres"])("%s", (kind) => {
   let saver: Saver;
   let threads = 0;
   const thread = () => ({ threadId: `t${threads++}` });
@@ -560,7 +558,7 @@ describe.each([...quickOnly(["memory", "sqlite"]), ...integrationOnly(["postgres
   });
 });
 
-test.each(quickOnly(["memory"]))("%s: a task that failed shows its error until it has run again", async () => {
+test("a task that failed shows its error until it has run again", async () => {
   let works = false;
   const graph = new StateGraph({ log: Annotation<string[]>({ reducer: (a, b) => [...a, ...b], default: () => [] }) })
     .addNode("good", () => ({ log: ["good"] }))

@@ -1,4 +1,3 @@
-// @tier integration
 /** Newer versions of a graph read and resume the threads in test/fixtures/threads. */
 
 import { cpSync } from "node:fs";

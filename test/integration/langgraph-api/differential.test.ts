@@ -1,4 +1,3 @@
-// @tier integration
 /** Runs each scenario against LangGraph's development server and ours, and compares what a client observes. */
 import { RemoteGraph } from "@langchain/langgraph/remote";
 import type { Client } from "@langchain/langgraph-sdk";

@@ -1,4 +1,3 @@
-// @tier quick
 import { expect, it, onTestFinished, vi } from "vitest";
 import { MemorySaver, MessagesAnnotation, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";

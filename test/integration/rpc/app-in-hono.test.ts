@@ -1,4 +1,3 @@
-// @tier quick
 /** Applications bring their own copy of Hono, which may be of another major version than ours. */
 import { Hono } from "hono";
 import { Hono as Hono4 } from "hono-4";

@@ -1,4 +1,4 @@
-// Finds outdated patches in the quick tier. The integration tier runs the simulations with each patch applied.
+// Finds outdated patches quickly. planted-bugs.test.ts runs the simulations with each patch applied.
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";

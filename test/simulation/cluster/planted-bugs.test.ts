@@ -1,4 +1,3 @@
-// @tier integration
 // Breaks each protocol rule in turn, to show that the simulation detects the violation.
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";

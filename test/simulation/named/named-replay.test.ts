@@ -1,4 +1,3 @@
-// @tier quick
 import { expect, test } from "vitest";
 import { isLong, replayable, scaled } from "../../support/seed.ts";
 import { checkProgram, emptyCoverage } from "./check-program.ts";

@@ -1,4 +1,3 @@
-// @tier integration
 import { describe, expect, it } from "vitest";
 import { chooseSeed, givenSeed, scaled } from "../../support/seed.ts";
 import { playHistory } from "./differential/history-generator.ts";

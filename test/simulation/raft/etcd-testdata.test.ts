@@ -1,4 +1,3 @@
-// @tier integration
 // Runs our core against the test data in the installed package of etcd's Raft library.
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";

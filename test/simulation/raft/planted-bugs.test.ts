@@ -1,4 +1,3 @@
-// @tier integration
 // Plants bugs in the Raft core and its driver one at a time, to show that the simulation detects each.
 import { spawn } from "node:child_process";
 import { once } from "node:events";

@@ -19,7 +19,6 @@ import { sharedRedis } from "../../../support/redis.ts";
 import { type Runtime, runtimes } from "../../../support/runtimes.ts";
 import { createBucket, sharedUrl } from "../../../support/s3.ts";
 import { isLong } from "../../../support/seed.ts";
-import { isQuick } from "../../../support/tier.ts";
 import { until } from "../../../support/wait.ts";
 import type { ChildOptions } from "./coordinator-child.ts";
 import { checkDurability, readStoredRuns, readStoredTasks, type Verdict } from "./durability-checker.ts";
@@ -27,8 +26,10 @@ import { ExecutionLogReader, type ExecutionMark, executionLogVariable, type Node
 
 export type StoreKind = "sqlite" | "postgres" | "redis" | "s3";
 export const everyStore: readonly StoreKind[] = ["sqlite", "postgres", "redis"];
-/** The stores for scenarios that work the same way on all of them. Each tier covers one; a long run covers all. */
-export const storeKinds: readonly StoreKind[] = isLong ? everyStore : [isQuick ? "sqlite" : "postgres"];
+/** The stores for scenarios that work the same way on all of them. Only a long run covers all. */
+export const storeKinds: readonly StoreKind[] = isLong ? everyStore : ["postgres"];
+/** The stores for the scenarios that the guarantee rests on. */
+export const mainStoreKinds: readonly StoreKind[] = isLong ? everyStore : ["sqlite", "postgres"];
 
 const savers = { sqlite: SqliteSaver, postgres: PostgresSaver, redis: RedisSaver, s3: S3Saver };
 

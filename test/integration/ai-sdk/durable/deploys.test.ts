@@ -1,4 +1,3 @@
-// @tier quick
 /** A durable agent whose tools or approval settings differ between its caller and its worker. */
 import { expect, test, vi } from "vitest";
 import { LocalRunner } from "../../../../src/engine/local/local-runner.ts";

@@ -1,4 +1,3 @@
-// @tier quick
 /** Tests what a durable agent adds to the plain one: pauses, limits, threads and chats. */
 import {
   type Agent,

@@ -1,4 +1,3 @@
-// @tier quick
 /** A worker is lost in the middle of a response, which the next worker requests again. Readers must not end up with parts of both. */
 import { readUIMessageStream, ToolLoopAgent, tool } from "ai";
 import { expect, test, vi } from "vitest";

@@ -1,4 +1,3 @@
-// @tier quick
 /** The callbacks of a call get every event, or the caller is told that they have not. */
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { localCallers } from "../../../../src/sdk/ai-sdk/durable/call-protocol.ts";

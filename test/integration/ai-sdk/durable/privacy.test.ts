@@ -1,4 +1,3 @@
-// @tier quick
 /** Users, call options and approvals, mostly behind the AI SDK's own route helper, which passes neither a user nor a thread. */
 import { createAgentUIStreamResponse, ToolLoopAgent, tool } from "ai";
 import { describe, expect, onTestFinished, test, vi } from "vitest";

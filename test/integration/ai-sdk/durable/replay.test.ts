@@ -1,4 +1,3 @@
-// @tier quick
 /** A replay must give tools the input that they first got, and callbacks each event once. */
 import { streamText, tool } from "ai";
 import { describe, expect, test, vi } from "vitest";

@@ -1,4 +1,3 @@
-// @tier quick
 /** Tests the settings whose functions, timers or contexts behave differently unless a durable agent takes care of them. */
 import { isStepCount, smoothStream, streamText, tool } from "ai";
 import { describe, expect, onTestFinished, test, vi } from "vitest";

@@ -1,4 +1,3 @@
-// @tier quick
 /** A turn cannot pause, so it waits in memory for the children of its tools. */
 import { isStepCount, tool } from "ai";
 import { expect, test } from "vitest";

@@ -1,4 +1,3 @@
-// @tier quick
 /** What keeps a turn cheap: a busy worker merges its deltas, and its history is not stored again as a prompt. */
 import { convertToModelMessages, type UIMessage } from "ai";
 import { expect, it, onTestFinished, vi } from "vitest";

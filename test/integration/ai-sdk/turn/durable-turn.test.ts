@@ -1,4 +1,3 @@
-// @tier quick
 /** The rules of `durableTurn`. test/e2e/runtime/turn.test.ts kills real processes. */
 import * as ai from "ai";
 import { describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";

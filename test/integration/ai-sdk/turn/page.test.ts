@@ -1,4 +1,3 @@
-// @tier quick
 /** What a page shows of a turn through `turnFetch` and `turnHandler`. test/e2e/serve/turn-page.test.ts kills real processes. */
 import * as ai from "ai";
 import { describe, expect, it, onTestFinished, vi } from "vitest";

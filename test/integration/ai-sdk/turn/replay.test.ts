@@ -1,4 +1,3 @@
-// @tier quick
 /** What a turn's replay does if its body, its prompts or its tools have changed. */
 import * as ai from "ai";
 import { describe, expect, it, vi } from "vitest";

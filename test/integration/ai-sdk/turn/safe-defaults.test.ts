@@ -1,4 +1,3 @@
-// @tier quick
 /** What a turn guarantees without an option: equal requests are paid once, sub-agents keep to the budget, and the answer is saved. */
 import * as ai from "ai";
 import { describe, expect, it, onTestFinished, vi } from "vitest";

@@ -1,4 +1,3 @@
-// @tier quick
 /** A turn whose tools a recovery would repeat fails, and no other does. */
 import * as ai from "ai";
 import { expect, it } from "vitest";

@@ -1,6 +1,5 @@
 // @isolate It installs or reads process-wide telemetry.
 /** Runs the autoscaler algorithm, with the rules from the Kubernetes manifests, against a burst of load. */
-// @tier integration
 import { describe, expect, it, test } from "vitest";
 import { metricNames } from "../../../../src/run/telemetry/metrics/metric-definitions.ts";
 import { replayable } from "../../../support/seed.ts";

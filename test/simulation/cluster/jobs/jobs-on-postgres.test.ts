@@ -1,4 +1,3 @@
-// @tier integration
 /** The job simulation with a real store. Its calls take no virtual time, and the simulated faults happen around them. */
 import { expect, test } from "vitest";
 import type { RunRecord } from "../../../../src/run/run-record.ts";

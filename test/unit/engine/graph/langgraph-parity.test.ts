@@ -1,4 +1,3 @@
-// @tier integration
 /** Compares the channels and the messages reducer with those of LangGraph.js on random supersteps. */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";

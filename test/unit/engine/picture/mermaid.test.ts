@@ -1,5 +1,4 @@
 // @isolate It installs a global DOM.
-// @tier integration
 import fc from "fast-check";
 import { beforeAll, describe, expect, it } from "vitest";
 import { END, START } from "../../../../src/engine/graph/execution-plan.ts";

@@ -1,4 +1,3 @@
-// @tier integration
 /** Runs the same functional API programs on LangGraph.js and agentmatic, and compares their results and streams. */
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";

@@ -1,4 +1,3 @@
-// @tier integration
 /** Checks in the store's raw files and tables that erasure removes one tenant's or caller's data and nothing else. */
 import { readFileSync } from "node:fs";
 import postgres from "postgres";
