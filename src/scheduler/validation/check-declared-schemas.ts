@@ -7,7 +7,9 @@ import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core
 import { checkSignalIsDeclared, checkSignalPayload } from "../../engine/graph/declared-schemas.ts";
 import { type Plan, START } from "../../engine/graph/execution-plan.ts";
 import { parseWithSchema } from "../../engine/graph/standard-schema.ts";
+import { inputToUpdates } from "../../engine/state/validate-updates.ts";
 import type { ScheduleRequest } from "../../run/api/runs-api.ts";
+import { isObject } from "../../run/request/field-validators.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
@@ -21,7 +23,9 @@ import type { OutgoingSignal } from "../../storage/waits/send-signal.ts";
 
 /** Throws `InvalidArgument`. The run stores the raw input and parses it again, so that a transform applies once. */
 export async function checkDeclaredInput({ loadedPlans }: CoordinatorCore, request: BoundRequest): Promise<void> {
-  const schema = findPlan(loadedPlans, request.graph)?.channels.get(START)?.schema;
+  const plan = findPlan(loadedPlans, request.graph);
+  if (plan?.agent) checkAgentInput(plan, decodeValue(request.input));
+  const schema = plan?.channels.get(START)?.schema;
   if (schema) await parseWithSchema(schema, decodeValue(request.input), "input");
 }
 
@@ -33,8 +37,14 @@ export async function checkScheduledInput(
   const plans = await coordinator.loadPlans();
   const plan =
     typeof version === "string" ? findPlan(plans, { name, version }) : plans.find((plan) => plan.name === name);
+  if (plan?.agent) checkAgentInput(plan, input);
   const schema = plan?.channels.get(START)?.schema;
   if (schema) await parseWithSchema(schema, input, "run.input");
+}
+
+/** Refuses empty text, and a value that is neither text nor an object. The worker checks an object's messages. */
+function checkAgentInput(plan: Plan, input: unknown): void {
+  if (!isObject(input)) inputToUpdates(plan, input);
 }
 
 /**
