@@ -84,16 +84,15 @@ function decide(url: URL, run: AmbientRun | undefined): RequestDecision {
   const { hosts, guard } = outboundSettings();
   const hostRegion =
     hosts.regionOf(url) ?? ambientRun()?.declared?.region ?? (run && isParentServer(url) ? run.region : "");
-  const violation =
-    findViolation(run?.residency, url, hostRegion) ??
-    findViolation(guard === "pinned" ? pinnedRule() : undefined, url, hostRegion);
+  const ofProcess = findViolation(guard === "pinned" ? pinnedRule() : undefined, url, hostRegion);
+  const violation = findViolation(run?.residency, url, hostRegion) ?? ofProcess;
   const contact = { target: url.host, region: violation?.region ?? hostRegion };
   const record = (event: OutboundContact["event"]) => run && recordOutboundEvent(run, { ...contact, event });
   if (!violation) return { recorded: record("contacted") };
   if (guard === "report") return { recorded: record("reported") };
 
   const recorded = record("blocked");
-  const error = createRefusal(url, violation, run);
+  const error = createRefusal(url, violation, run, !ofProcess || isOwnHost(url));
   (run?.metrics ?? installedMetrics).add(metricNames.residencyRefusals, 1, { gate: "call" });
   warnOnce(url.host, error.message);
   return { recorded, error };
@@ -106,12 +105,17 @@ function findViolation(rule: ResidencyRule | undefined, url: URL, hostRegion: st
   return routedZone && !allowsRegion(rule, routedZone) ? { rule, region: routedZone, isRouted: true } : undefined;
 }
 
-function createRefusal(url: URL, { rule, region, isRouted }: Violation, run: AmbientRun | undefined): AgentmaticError {
+function createRefusal(
+  url: URL,
+  { rule, region, isRouted }: Violation,
+  run: AmbientRun | undefined,
+  isAllowedOutsideRuns: boolean,
+): AgentmaticError {
   const subject = isRouted ? `The model at ${url.host}` : `Host ${url.host}`;
   const ruleName = rule === run?.residency ? "the run's residency rule" : "the rule that this process is pinned to";
   const fix = region ? "" : ` To declare its region, ${describeHostDeclaration(url)}.`;
   const sharedWork =
-    rule === run?.residency
+    rule === run?.residency && isAllowedOutsideRuns
       ? " If this is shared work that the run only started, such as a timer, start it in outsideRun()."
       : "";
   const text = `${subject} is in ${region || "no known region"}, outside of ${ruleName} (${formatRegions(rule.regions) || unknownLocationAdvice}): the request was not sent.${fix}${sharedWork}`;
