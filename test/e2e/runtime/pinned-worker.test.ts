@@ -105,6 +105,28 @@ test.each(["", "127.0.0.1:4318=us"])(
   },
 );
 
+test("a pinned worker advises outsideRun() only where that would help", async () => {
+  await using stack = new AsyncDisposableStack();
+  const { eu, us, cluster, env, worker } = await setUp(stack, "sqlite");
+  const coordinator = cluster.coordinator([(await cluster.startWorker({ ...worker, env })).address], { region });
+  await cluster.ready(coordinator, 1);
+  const { runs } = coordinator;
+  const errorOf = async (input: string) => {
+    const { runId } = await runs.submit({ graph: "send", input, context: { residency: { regions: [region] } } });
+    return (await runs.wait(runId)).run.error;
+  };
+  const code = "ResidencyViolation";
+  expect(await errorOf(us.url)).toMatchObject({ code, message: expect.not.stringContaining("outsideRun") });
+  // Only the run's narrower rule excludes this host.
+  expect(await errorOf(eu.url)).toMatchObject({ code, message: expect.stringContaining("outsideRun") });
+});
+
+test("a worker outside AGENTMATIC_RESIDENCY does not start", async () => {
+  const args = [program, "--graphs", graphs, "--store", "memory:", "--listen", "127.0.0.1:0", "--region", "us-east-1"];
+  const { code, output } = await run(process.execPath, args, { env: { AGENTMATIC_RESIDENCY: "eu" } });
+  expect([code, output]).toEqual([2, expect.stringMatching(/us-east-1.*AGENTMATIC_RESIDENCY/)]);
+});
+
 test("a pinned worker needs a region", async () => {
   const args = [program, "--graphs", graphs, "--store", "memory:", "--listen", "127.0.0.1:0"];
   const { code, output } = await run(process.execPath, args, { env: { AGENTMATIC_OUTBOUND_GUARD: "pinned" } });

@@ -29,7 +29,7 @@ const echo = new StateGraph({ text: Annotation<string>() })
   .addEdge(START, "echo")
   .compile({ name: "echo" });
 
-async function start(region: string, rules: { worker?: string; server?: string } = {}) {
+async function start(region: string, rules: { worker?: string; server?: string } = {}, workerRegion = region) {
   const store = new MemorySaver({ store: new MemoryStore(), region });
   const access = tokenAccess(parseTokens(tokenList));
   const worker = await serveWorker({
@@ -37,7 +37,7 @@ async function start(region: string, rules: { worker?: string; server?: string }
     graphs: [echo],
     store,
     access,
-    region,
+    region: workerRegion,
     residency: rules.worker,
   });
   const workers = [formatAddress(worker.address)];
@@ -183,7 +183,10 @@ it.each(["worker", "server"])("a %s's default rule binds runs that ask for none"
   expect(await ruleOf("a")).toContain("eu");
   const violation = { code: "ResidencyViolation" };
   await expect(runs("app").submit({ ...run, context: { residency: ["eu", "us"] } })).rejects.toMatchObject(violation);
-  const abroad = (await start("us-east-1", { [where]: "eu" })).runs("app");
+  // A worker outside its own rule does not start, so only the store is abroad in that case.
+  const abroad = (await start("us-east-1", { [where]: "eu" }, where === "worker" ? "eu-west-1" : undefined)).runs(
+    "app",
+  );
   await expect(abroad.submit(run)).rejects.toMatchObject(violation);
   await expect(abroad.putSchedule({ scheduleId: "s", cron: "0 0 1 1 *", run })).rejects.toMatchObject(violation);
 });
