@@ -40,6 +40,7 @@ import { yieldToIo } from "../host/server/yield-to-io.ts";
 import { createTelemetry, type Telemetry } from "../host/telemetry/telemetry.ts";
 import { createWorker, type PreparedWorker, prepareWorker, WorkerMaintenance } from "../host/worker-setup.ts";
 import { openWorkerStore } from "../open-store/open-worker-store.ts";
+import { refuseRunsApi } from "./refuse-runs-api.ts";
 
 /** A listening worker, returned by `serveWorker`. */
 export interface WorkerServer {
@@ -257,7 +258,9 @@ class Server implements WorkerServer {
         routes(router);
         peer?.routes(router);
       },
-      ...(peer ? { fallback: peer.fetch, handlersFor: peer.handlersFor, resolveRegion: peer.resolveRegion } : {}),
+      ...(peer
+        ? { fallback: peer.fetch, handlersFor: peer.handlersFor, resolveRegion: peer.resolveRegion }
+        : refuseRunsApi()),
       access,
       origins: this.#options.origins,
       console: peerOptions?.console,

@@ -9,7 +9,7 @@ import {
   createContextValues,
   type HandlerContext,
 } from "@connectrpc/connect";
-import type { Compression } from "@connectrpc/connect/protocol";
+import type { Compression, UniversalHandler } from "@connectrpc/connect/protocol";
 import {
   rejectInvalidNodeRequest,
   universalRequestFromNodeRequest,
@@ -29,6 +29,7 @@ import { toConnectError } from "../../../src/server/rpc/conversion/errors.ts";
 import { alwaysReady, healthRoutes, type Readiness } from "../../../src/server/rpc/health-service.ts";
 import { limitRequestValues } from "../../../src/server/rpc/limits/request-value-count-limit.ts";
 import { reflectionRoutes } from "../../../src/server/rpc/reflection-service.ts";
+import { withShortGrpcError } from "../../../src/server/rpc/shorten-grpc-error.ts";
 import { withEarlyHeaders } from "../../../src/server/rpc/streams/open-streams-early.ts";
 import { withUnaryHeartbeats } from "../../../src/server/rpc/unary-heartbeats.ts";
 import { identifyPrincipal, type PrincipalSources } from "../auth/caller-authorization.ts";
@@ -51,6 +52,8 @@ export type Fallback = (request: Request, env: { readonly shutdown: AbortSignal 
 /** The handlers served on a port. */
 export interface Handlers {
   readonly routes: (router: ConnectRouter) => void;
+  /** Answer the RPCs of a service that belongs on another port. Health checks and reflection do not list it. */
+  readonly refusals?: readonly UniversalHandler[];
   /** Handles non-RPC requests. Default: respond with 404. */
   readonly fallback?: Fallback;
 }
@@ -238,6 +241,7 @@ function createResponder(portHandlers: Handlers, options: HandlerOptions, gzip: 
       withEarlyHeaders(withUnaryHeartbeats(limitRequestValues(handler, decompress))),
     ]),
   );
+  for (const refusal of portHandlers.refusals ?? []) handlers.set(refusal.requestPath, refusal);
   const fetch: Fallback = portHandlers.fallback ?? (() => new Response(null, { status: 404 }));
   const fallback = (shutdown: AbortSignal) =>
     createLimitedListener((request) => fetch(request, { shutdown }), options.calls);
@@ -268,7 +272,7 @@ function createResponder(portHandlers: Handlers, options: HandlerOptions, gzip: 
       const result = await handler!(
         call ? limitRpcBody(incomingRequest, call, handler!.method.methodKind) : incomingRequest,
       );
-      await universalResponseToNodeResponse(result, response);
+      await universalResponseToNodeResponse(withShortGrpcError(result), response);
     }
   };
 }

@@ -6,6 +6,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import {
   ClusterConfig,
   type ClusterOptions,
+  connectRuns,
   parseTokens,
   serveRuns,
   tokenAccess,
@@ -17,6 +18,8 @@ import { inspectSetup } from "../../../bin/commands/doctor/inspect-setup.ts";
 import { Annotation, MemorySaver, type Saver, START, StateGraph } from "../../../src/mod.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { bundled } from "../../support/bundle.ts";
+import { collect } from "../../support/collect.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { freeAddresses } from "../../support/free-port.ts";
 import { run } from "../../support/process.ts";
 import { certificate } from "../../support/tls.ts";
@@ -163,3 +166,52 @@ test("set-region changes a store only with --yes", async () => {
   await using after = SqliteSaver.fromUrl(storeUrl("late"));
   expect(await after.identity()).toMatchObject({ region: "fra" });
 }, 60_000);
+
+test.each(["grpc", "grpc-web", "connect"] as const)(
+  "a worker's port says where the runs API is, over %s",
+  async (transport) => {
+    const refusal = errorWith("Unsupported", { reason: "worker-port" }, "app.handler()", "agentmatic serve");
+    for (const credentials of [{}, { token }]) {
+      await using runs = connectRuns(address, { transport, ...credentials });
+      await expect(runs.submit({ graph: "g" })).rejects.toThrow(refusal);
+      await expect(collect(runs.join("r"))).rejects.toThrow(refusal);
+    }
+  },
+);
+
+test("a worker's port says so to the HTTP API too, and does not report RunService as healthy", async () => {
+  const headers = { authorization: `Bearer ${token}`, "content-type": "application/json" };
+  const post = (path: string, body: object) =>
+    fetch(`http://${address}${path}`, { method: "POST", headers, body: JSON.stringify(body) });
+  expect(await (await post("/runs", { graph: "g" })).json()).toMatchObject({
+    error: { details: { reason: "worker-port" } },
+  });
+  expect((await post("/other", {})).status).toBe(404);
+  const health = await post("/grpc.health.v1.Health/Check", { service: "agentmatic.v1.RunService" });
+  expect(await health.json()).toMatchObject({ code: "not_found" });
+});
+
+test.each([
+  { residency: "eu", region: "us-east-1" },
+  { residency: "eu", region: "eu-west-2" },
+  { residency: "eu", region: "frankfurt-2" },
+  { residency: ["eu-west-1", "ch"], region: "eu-central-1" },
+  { residency: "eu" },
+])("a worker outside its own rule does not start: %j", async (location) => {
+  const graphs = [builder.compile({ name: "g" })];
+  await expect(serveWorker({ listen: "127.0.0.1:0", graphs, store: "memory:", ...location })).rejects.toThrow(
+    invalidField("region", "AGENTMATIC_REGION"),
+  );
+});
+
+test.each([
+  { residency: "eu", region: "EU-West-1" },
+  { residency: "eu", region: "eu" },
+  { residency: "eu", region: "frankfurt-2", zones: { eu: ["frankfurt-2"] } },
+  { region: "us-east-1" },
+])("a worker inside its own rule starts, whatever the rules of its graphs: %j", async (location) => {
+  const graphs = [builder.compile({ name: "g", residency: "eu" })];
+  const started = await serveWorker({ listen: "127.0.0.1:0", graphs, store: "memory:", ...location });
+  onTestFinished(() => started.close({ drainMs: 0 }));
+  await expect.poll(() => started.ready().ok).toBe(true);
+});

@@ -13,7 +13,7 @@ export const retryAfterHeader = "agentmatic-retry-after-ms";
 /** The error's `details`, as percent-encoded JSON. */
 export const detailsHeader = "agentmatic-error-details";
 
-/** Details longer than this are left out: headers have limits of their own. */
+/** A detail that would make the header longer than this is left out: headers have limits of their own. */
 const maxDetailsLength = 2048;
 
 /**
@@ -46,8 +46,9 @@ export function toConnectError(thrown: unknown): ConnectError {
   const error = AgentmaticError.is(thrown)
     ? AgentmaticError.from(thrown)
     : new AgentmaticError("Internal", "internal error");
-  const value = { code: error.code, message: error.message };
-  return new ConnectError(error.message, errorCodes[error.code].connect, metadataOf(error), [
+  // A message that was cut inside a surrogate pair cannot be percent-encoded, and would break the response.
+  const value = { code: error.code, message: error.message.toWellFormed() };
+  return new ConnectError(value.message, errorCodes[error.code].connect, metadataOf(error), [
     { desc: RunErrorSchema, value },
   ]);
 }
@@ -120,9 +121,12 @@ export function abortError(reason: unknown): AgentmaticError {
 function metadataOf(error: AgentmaticError): Headers {
   const metadata = new Headers();
   if (error.retryAfterMs !== undefined) metadata.set(retryAfterHeader, String(Math.ceil(error.retryAfterMs)));
-  if (Object.keys(error.details).length > 0) {
-    const text = encodeURIComponent(JSON.stringify(error.details));
-    if (text.length <= maxDetailsLength) metadata.set(detailsHeader, text);
+  const kept: [string, unknown][] = [];
+  for (const entry of Object.entries(error.details)) {
+    const text = encodeURIComponent(JSON.stringify(Object.fromEntries([...kept, entry])));
+    if (text.length > maxDetailsLength) continue;
+    kept.push(entry);
+    metadata.set(detailsHeader, text);
   }
   return metadata;
 }
