@@ -43,9 +43,14 @@ export function readEnvironmentVariable(variable: string): string | undefined {
   return (isGranted({ name: "env", variable }) && globals.process?.env?.[variable]?.trim()) || undefined;
 }
 
-/** Defined while a Netlify function handles a request. */
+const netlifyContexts: WeakMap<object, NetlifyContext> = new WeakMap();
+
+/** Netlify describes a function's deploy only inside a request. Outside one, this returns what an earlier call has found. */
 export function findNetlifyContext(): NetlifyContext | undefined {
-  return globals.Netlify?.context ?? undefined;
+  const { Netlify } = globals;
+  const { deploy, url } = Netlify?.context ?? {};
+  if (Netlify && deploy) netlifyContexts.set(Netlify, { deploy, ...(url && { url }) });
+  return Netlify && netlifyContexts.get(Netlify);
 }
 
 /** False if Deno would have to ask for permission. */

@@ -1,5 +1,6 @@
 import { AgentmaticError } from "../errors.ts";
 import type { Ports } from "../ports.ts";
+import { outsideRequest } from "./outside-request.ts";
 
 export interface PollerOptions {
   readonly ports: Ports;
@@ -14,7 +15,10 @@ export interface PollerOptions {
 /** The longest delay that every timer accepts. */
 const maxDelayMs = 2 ** 31 - 1;
 
-/** Calls a function periodically and on demand, one call at a time. A failed poll is logged and polling continues. */
+/**
+ * Calls a function periodically and on demand, one call at a time, and never in the async context of whoever asked for a poll. A failed
+ * poll is logged and polling continues.
+ */
 export class Poller {
   readonly #options: PollerOptions;
   #cancelTimer: (() => void) | undefined;
@@ -45,7 +49,7 @@ export class Poller {
       return;
     }
     this.#cancelTimer?.();
-    this.#running = this.#run();
+    this.#running = outsideRequest(() => this.#run());
   }
 
   /** Stops polling permanently, and waits for the poll in progress. */

@@ -11,6 +11,7 @@ import { anyone, type RunRecord, type RunSpec, terminalStatuses } from "../../ru
 import { documentName } from "../../run/store/collections.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
+import { outsideRequest } from "../../util/outside-request.ts";
 import { Semaphore } from "../../util/semaphore.ts";
 import { orTimeout } from "../../util/stream-keepalive.ts";
 import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
@@ -96,7 +97,7 @@ export class RunEndReporter {
     // Two concurrent cancellations may both believe that they ended the record, so the second report is dropped.
     if ((earlier && (owner ?? anyone) === anyone) || this.#pending.size >= maxPendingReports) return;
     const report: Promise<void> = Promise.resolve(earlier)
-      .then(() => this.#report(runId, owner))
+      .then(() => outsideRequest(() => this.#report(runId, owner)))
       // An error's message may quote the run's data, and logs may leave its region.
       .catch((thrown: unknown) => this.#log("warn", "onRunEnd failed", runId, AgentmaticError.from(thrown).code))
       .finally(() => this.#pending.get(runId) === report && this.#pending.delete(runId));

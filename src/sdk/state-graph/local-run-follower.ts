@@ -1,6 +1,7 @@
 /**
  * Continues the paused runs that have no reader, for one graph object without a cluster. It looks only at threads that this object
- * was called on, and each run continues in the async context of the call that handed it over.
+ * was called on, and each run continues in the async context of the call that handed it over. The run of a caller who has died
+ * gets an empty one.
  */
 
 import { defaultLeaseMs } from "../../engine/local/local-runner.ts";
@@ -21,6 +22,7 @@ import type { HeldRun } from "../../storage/waits/held/held-run-queue.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
 import type { WaitStatus } from "../../storage/waits/read-wait-status.ts";
 import { buildJoiningWakeRequest } from "../../storage/waits/wake-run-request.ts";
+import { outsideRequest } from "../../util/outside-request.ts";
 
 export interface LocalRunFollowerOptions {
   readonly graph: GraphRef;
@@ -77,7 +79,7 @@ export class LocalRunFollower {
   takeOverIfDue(runId: string): void {
     if (this.#takeovers.has(runId) || this.#isAttended(runId)) return;
     this.#takeovers.add(runId);
-    withoutAmbientRun(() => this.#takeOver(runId))
+    outsideRequest(() => this.#takeOver(runId))
       .catch((thrown: unknown) => this.#warn(runId, AgentmaticError.from(thrown)))
       .finally(() => this.#takeovers.delete(runId));
   }
@@ -151,7 +153,7 @@ export class LocalRunFollower {
     if (nowMs - seen.sinceMs < defaultLeaseMs / 2 || graph.name !== this.#options.graph.name) return;
     if (this.#takeovers.has(runId)) return;
     this.#takeovers.add(runId);
-    withoutAmbientRun(async () => await (await runner.join?.(runId, []))?.end)
+    outsideRequest(async () => await (await runner.join?.(runId, []))?.end)
       .catch((thrown: unknown) => this.#warn(runId, AgentmaticError.from(thrown)))
       .finally(() => {
         this.#takeovers.delete(runId);

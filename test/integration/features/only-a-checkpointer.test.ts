@@ -265,6 +265,17 @@ describe("a signal from another graph object", () => {
 });
 
 describe("after a kill", () => {
+  test("a run that a signal's sender takes over does not see the sender's async context", async () => {
+    const { ports, define, defineMortal, resultOf } = setUp();
+    const program: Program = (ctx) => ctx.waitForSignal("go").then(() => request.getStore() ?? "nobody");
+    const { graph, kill } = defineMortal(program);
+    await untilPause(graph, "", thread);
+    kill();
+    await request.run("sender", () => define(program).signal("t", "go"));
+    await ports.advance(11_000);
+    expect(await resultOf()).toBe("nobody");
+  });
+
   test.each(["executing", "sleeping"])("invoke(null) continues a run that was %s", async (stage) => {
     const { ports, define, defineMortal, listDocuments } = setUp();
     const charge = vi.fn();

@@ -1,3 +1,4 @@
+import { AsyncLocalStorage } from "node:async_hooks";
 import { readFileSync } from "node:fs";
 import { afterEach, expect, test, vi } from "vitest";
 import { RunScope } from "../../../src/cluster/coordinator/recovery/run-scope.ts";
@@ -5,6 +6,7 @@ import { MemorySaver } from "../../../src/mod.ts";
 import { findPreview } from "../../../src/run/preview.ts";
 import { decodeCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { runSpecFromJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
+import { outsideRequest } from "../../../src/util/outside-request.ts";
 
 afterEach(() => void vi.unstubAllEnvs().unstubAllGlobals());
 
@@ -15,6 +17,17 @@ test.each([
 ])("a Netlify function in the context %s at %s is the preview %s", (context, url, name) => {
   vi.stubGlobal("Netlify", { context: { deploy: { context, id: "deploy-1" }, url: new URL(url) } });
   expect(findPreview()?.name).toBe(name);
+});
+
+test("background work recognizes a Netlify preview, which only a request can see", async () => {
+  const request = new AsyncLocalStorage<object>();
+  vi.stubGlobal("Netlify", {
+    get context() {
+      return request.getStore() ?? null;
+    },
+  });
+  const context = { deploy: { context: "deploy-preview", id: "deploy-1" } };
+  expect(await request.run(context, () => outsideRequest(async () => findPreview()?.name))).toBe("deploy-1");
 });
 
 test.each([{ AGENTMATIC_PREVIEW: "false" }, { IS_PULL_REQUEST: "false" }, { HEROKU_APP_NAME: "shop" }])(
