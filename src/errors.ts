@@ -179,7 +179,7 @@ export interface ErrorValue {
 /** A copy of an error thrown by graph code. It is encrypted, restricted and erased together with the run's state. */
 export interface ErrorCause {
   readonly name: string;
-  /** At most 2,000 characters. */
+  /** At most 2,000 characters, without the rows and query parameters that database libraries quote. */
   readonly message: string;
   /** The error's `code`, such as `ECONNRESET`. */
   readonly code?: string;
@@ -187,7 +187,7 @@ export interface ErrorCause {
   readonly status?: number;
   /** At most 12 frames. */
   readonly stack?: string;
-  /** The classes and fields of what was thrown, in an opaque form from which the SDK rebuilds it. Tenants and end users do not get it. */
+  /** The classes and fields of what was thrown, in an opaque form from which `invoke` and `result` rebuild it. The runs API omits it. */
   readonly encoded?: string;
   /** A chain has at most 8 errors. */
   readonly cause?: ErrorCause;

@@ -2,11 +2,13 @@
  * Handles uncaught exceptions and unhandled rejections. One that comes from a graph node fails only that node's run.
  * One that comes from this package ends the process, whose state can no longer be trusted.
  */
+
 import process from "node:process";
 import { asyncContext, type NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { findAllowedError } from "../../../src/run/globals/allowed-rejections.ts";
+import { toSafeMessage } from "../../../src/util/safe-error.ts";
 import { codeFolder } from "../package-info.ts";
 
 export interface UncaughtErrorOptions {
@@ -25,7 +27,7 @@ export function handleUncaughtErrors({ logger, region, fail, exit }: UncaughtErr
     // Bun loses the async context of a rejection, and Deno that of a timer. Exiting on every error without a context would
     // let one node's stray promise end all runs of the worker, so the stack trace then decides.
     const node = asyncContext()?.get() as NodeContext | undefined;
-    const message = thrown instanceof Error ? thrown.message : String(thrown);
+    const message = toSafeMessage(String(thrown instanceof Error ? thrown.message : thrown), thrown);
     if (node) {
       logger.log("error", "Uncaught error in a node; failing its run", {
         graph: node.graph,

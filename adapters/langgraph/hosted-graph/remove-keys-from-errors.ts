@@ -1,12 +1,13 @@
-/** LangGraph copies a node's error message, which may quote a provider's key, into pending writes and stream chunks. */
+/** LangGraph copies a node's error message, which may quote a provider's key or a database row, into pending writes and stream chunks. */
+
 import { isObject } from "../../../src/run/request/field-validators.ts";
-import { removeLikelyKeys } from "../../../src/util/client-keys.ts";
+import { toSafeMessage } from "../../../src/util/safe-error.ts";
 
 /** Takes a message, or LangGraph's `{ name, message }`. */
 export function withoutKeys(error: unknown): unknown {
-  if (typeof error === "string") return removeLikelyKeys(error, undefined);
+  if (typeof error === "string") return toSafeMessage(error, undefined);
   if (!isObject(error) || typeof error.message !== "string") return error;
-  const message = removeLikelyKeys(error.message, error);
+  const message = toSafeMessage(error.message, error);
   return message === error.message ? error : { name: error.name, message };
 }
 

@@ -1,11 +1,12 @@
 /** Adds the location to the errors that nodes and workflows throw. */
+
 import { AgentmaticError } from "../../errors.ts";
 import { describeLocation } from "../../run/errors/error-location.ts";
 import { pointStackAtCause } from "../../run/errors/serialize-error-cause.ts";
 import { isUnknownOutcome } from "../../run/errors/unknown-outcome.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import { unwrapBlockedRequest } from "../../run/residency/outbound/check-request.ts";
-import { removeLikelyKeys } from "../../util/client-keys.ts";
+import { toSafeMessage } from "../../util/safe-error.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import { isControlFlowException, isLostResult } from "./control-flow-exceptions.ts";
 
@@ -62,7 +63,7 @@ export function wrapNodeError(plan: Plan, node: string, caught: unknown): Agentm
     });
     return pointStackAtCause(wrapped);
   }
-  const message = `${location}: ${removeLikelyKeys(AgentmaticError.from(thrown).message, thrown)}${hint}`;
+  const message = `${location}: ${toSafeMessage(AgentmaticError.from(thrown).message, thrown)}${hint}`;
   const details = isLostResult(thrown) || isUnknownOutcome(thrown) ? { ...thrown.details, ...origin } : origin;
   return pointStackAtCause(new AgentmaticError("NodeFailed", message, { cause: thrown, details }));
 }

@@ -3,9 +3,9 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
 import { overrideMethods } from "../../util/override-methods.ts";
+import { withoutStacks } from "../../util/safe-error.ts";
 import { mapRunViews, withMiddleware } from "../api/middleware.ts";
 import type { RuledRuns, RunsApi } from "../api/runs-api.ts";
-import { withoutStacks } from "../errors/serialize-error-cause.ts";
 import { attributeRequest, type Identity } from "./attribute-request.ts";
 import { type Access, type Action, checkGrant, checkResidency } from "./grant.ts";
 import { type Permission, restrictToPermission } from "./permissions.ts";

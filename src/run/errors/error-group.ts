@@ -1,6 +1,7 @@
 /** Decides which failures count as the same. A group is computed from the decrypted error and never stored, so erasure needs no step for it. */
 
 import type { ErrorValue } from "../../errors.ts";
+import { removeQuotedValues } from "../../util/remove-quoted-values.ts";
 import { hashJson } from "../request/metadata.ts";
 import { normalizeLocations } from "./error-location.ts";
 
@@ -20,5 +21,5 @@ export function errorGroupOf(error: ErrorValue): string {
 }
 
 export function failureMessageOf({ cause, message }: ErrorValue): string {
-  return cause?.message || message;
+  return removeQuotedValues(cause?.message || message);
 }

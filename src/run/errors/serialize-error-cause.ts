@@ -1,20 +1,14 @@
 /** Carries what a node threw to the run's caller, through the store and over the network. */
 
 import { AgentmaticError, type ErrorCause, type ErrorValue, isErrorCode } from "../../errors.ts";
-import { removeLikelyKeys } from "../../util/client-keys.ts";
-import { decodeThrown } from "./copy/decode-thrown.ts";
+import { toSafeMessage } from "../../util/safe-error.ts";
+import { decodeThrown, maxMessageChars } from "./copy/decode-thrown.ts";
 
 /** A longer chain of causes is cut in the middle, keeping its outermost and innermost errors. */
 export const maxCauses = 8;
 const maxVisitedCauses = 256;
 const maxFrames = 12;
-const maxMessageChars = 2_000;
 const maxLineChars = 400;
-
-interface RunErrors {
-  readonly error?: ErrorValue;
-  readonly rejection?: ErrorValue;
-}
 
 /** Rebuilds a run's error. Its `cause` is `original` if the run executed in this process, and otherwise a copy. */
 export function fromRunErrorValue(
@@ -56,24 +50,6 @@ export function chainCauses(causes: readonly ErrorCause[]): ErrorCause | undefin
   return causes.reduceRight<ErrorCause | undefined>((cause, outer) => (cause ? { ...outer, cause } : outer), undefined);
 }
 
-/** Removes stack traces and errors' own fields. They show the server's files and services, so tenants and end users do not get them. */
-export function withoutStacks<Run extends RunErrors>(run: Run): Run {
-  return mapCauses(run, ({ stack: _stack, encoded: _encoded, ...fields }) => fields);
-}
-
-/** Removes errors' own fields, for a receiver that does not rebuild errors. They can have 128 KiB of a service's data. */
-export function withoutEncodedCauses<Run extends RunErrors>(run: Run): Run {
-  return mapCauses(run, ({ encoded: _encoded, ...fields }) => fields);
-}
-
-function mapCauses<Run extends RunErrors>(run: Run, map: (cause: ErrorCause) => ErrorCause): Run {
-  const strip = (field: keyof RunErrors) => {
-    const cause = chainCauses(flattenCauses(run[field]?.cause).map(map));
-    return cause && { [field]: { ...run[field], cause } };
-  };
-  return { ...run, ...strip("error"), ...strip("rejection") };
-}
-
 /** Describes a thrown value and its causes within fixed size limits. Never throws. */
 export function serializeCause(thrown: unknown): ErrorCause | undefined {
   return chainCauses(listCauses(thrown).map(([, fields]) => fields));
@@ -103,7 +79,7 @@ function copyFields(error: object): ErrorCause {
   // `wrapNodeError` has filtered its messages already, and the names of their graphs and nodes must stay.
   const isFiltered = AgentmaticError.is(error, "NodeFailed") && "node" in error.details;
   const quoted = text("message");
-  const message = (isFiltered ? quoted : removeLikelyKeys(quoted, error)).slice(0, maxMessageChars);
+  const message = (isFiltered ? quoted : toSafeMessage(quoted, error)).slice(0, maxMessageChars);
   const code = text("code").slice(0, maxLineChars);
   const status = [fields.status, fields.statusCode].find(isStatus);
   const frames = stackFrames({ message: quoted, stack: text("stack") })
@@ -122,7 +98,8 @@ function isStatus(value: unknown): value is number {
   return typeof value === "number" && Number.isInteger(value) && value >= 0 && value < 1_000;
 }
 
-function reviveCause(stored: ErrorCause | undefined): unknown {
+/** Rebuilds what was thrown. Without `encoded`, the result has only the safe fields. */
+export function reviveCause(stored: ErrorCause | undefined): unknown {
   if (!stored) return undefined;
   const { name, message, stack = formatStack(name, message, []), cause, encoded, ...fields } = stored;
   const decoded = encoded === undefined ? undefined : decodeThrown(encoded, message);

@@ -10,9 +10,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
 import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
-import { withoutEncodedCauses, withoutStacks } from "../../run/errors/serialize-error-cause.ts";
 import { withoutZone } from "../../run/ids.ts";
-import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";
 import { outboundSettings } from "../../run/residency/outbound/outbound-settings.ts";
 import type { ResidencyEnforcer } from "../../run/residency/residency-enforcer.ts";
 import { allowsRegion } from "../../run/residency/rule.ts";
@@ -21,7 +19,9 @@ import type { DocumentStore } from "../../run/store/document-store-interface.ts"
 import { type Webhook, webhookPrefix } from "../../run/store/webhook-documents.ts";
 import { toBase64 } from "../../storage/checkpoint/codec/base64.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
+import { outsideRequest } from "../../util/outside-request.ts";
 import { raceAbort } from "../../util/race-abort.ts";
+import { withoutStacks } from "../../util/safe-error.ts";
 import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
 import { DueDocuments } from "../documents/due-documents.ts";
 import { IndexRepair } from "../documents/index-repair.ts";
@@ -200,7 +200,7 @@ export class Webhooks implements BackgroundJob {
     const isInside =
       !residency ||
       allowsRegion(residency, regions[hostOf(url)] ?? outboundSettings().hosts.regionOf(new URL(url)) ?? "");
-    const problem = await withoutAmbientRun(() =>
+    const problem = await outsideRequest(() =>
       this.#send(url, replaced ? `${runId}~replaced` : runId, replaced ? asReplaced(result) : result, isInside),
     );
     if (this.#closing.signal.aborted && problem !== undefined) return;
@@ -302,7 +302,7 @@ function hostOf(url: string): string {
 function buildPayload({ run: view, output, interrupts }: RunResult, timestamp: number, isInside: boolean): string {
   // A tenant or an end user chooses the URL of its own run.
   const isOperators = view.user === undefined && !withoutZone(view.runId).startsWith(`${view.caller}/`);
-  const run = isOperators ? withoutEncodedCauses(view) : withoutStacks(view);
+  const run = isOperators ? view : withoutStacks(view);
   const envelope = { type: `run.${run.status}`, timestamp: new Date(timestamp * 1_000).toISOString() };
   if (!isInside) return JSON.stringify({ ...envelope, data: { run: redactedOutcome(run) } });
   const whole = JSON.stringify({ ...envelope, data: { run, output, interrupts } });

@@ -8,7 +8,7 @@ import { toErrorResponse } from "../../server/http/error-response.ts";
 import { type HttpGuardOptions, withHttpGuard } from "../../server/http/http-guard.ts";
 import { parseJsonBody, readBytes } from "../../server/http/request-body.ts";
 import { eventStreamHeaders, serverSentEvents } from "../../server/http/server-sent-events.ts";
-import { toJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
+import { toReaderJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
 import { heartbeatIntervalMs } from "../../util/stream-keepalive.ts";
 import { toPublicRun } from "./end-user-run.ts";
 import type { RunOwnerOptions, RunSnapshot, SubmittedRun } from "./submitted-run.ts";
@@ -73,7 +73,7 @@ export function runHandler(
   checkNames("", options, optionNames);
   const { authorize, origins, hosts, onError = console.error } = options;
   const format = (snapshot: RunSnapshot) =>
-    toJson(graph.plan ? toPublicRun(snapshot, graph.plan, graph.plan.agent !== undefined) : snapshot);
+    toReaderJson(graph.plan ? toPublicRun(snapshot, graph.plan, graph.plan.agent !== undefined) : snapshot);
   const mask = (thrown: unknown) => maskServerError(thrown, onError);
   return withHttpGuard({ origins, hosts }, async (request) => {
     let run: SubmittedRun;

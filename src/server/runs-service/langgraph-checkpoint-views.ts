@@ -2,7 +2,7 @@
 
 import type { TaskView, ThreadState } from "../../run/api/runs-api.ts";
 import { isObject } from "../../run/request/field-validators.ts";
-import { toJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
+import { toReaderJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeBody, selectOutputValues } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { decodeChannelValues } from "../../storage/checkpoint/format/decode-channel-values.ts";
 import { pendingInterrupts, readInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
@@ -83,13 +83,13 @@ export function addWrapperState(state: ThreadState, wrapper: StoredCheckpoint): 
   const serialized = wrapperOutput(decodeChannelValues(wrapper.checkpoint));
   const output = serialized && parseSerialized(serialized);
   if (!isObject(output) || !isObject(state.values)) return { ...state, interrupts };
-  return { ...state, interrupts, values: toJson({ ...output, __interrupt__: undefined, ...state.values }) };
+  return { ...state, interrupts, values: toReaderJson({ ...output, __interrupt__: undefined, ...state.values }) };
 }
 
 function taskView({ interrupts, result, ...task }: HostedTask): TaskView {
   return {
     ...task,
     interrupts: interrupts.map(interruptView),
-    ...(result === undefined ? {} : { result: toJson(result) }),
+    ...(result === undefined ? {} : { result: toReaderJson(result) }),
   };
 }

@@ -129,8 +129,8 @@ export class RemoteRunner implements Runner {
   async #toRunEnd({ run, encoded = {} }: RunResult, { output = true }: DeliveryOptions): Promise<RunEnd> {
     const { runId, threadId, attempt, status, checkpointId = null, error } = run;
     const isComplete = output ? encoded.values : status !== "interrupted" || encoded.interrupts;
-    if (!isComplete && checkpointId !== null) {
-      // The result was too large to send, so it is read from the store.
+    if (error?.cause || (!isComplete && checkpointId !== null)) {
+      // Only the store has a result that was too large to send, and all the fields of what a node has thrown.
       const record = await this.#options.saver.getRun(runId);
       if (record) return await loadRunResult(this.#options.saver, runId, threadId, record.state);
     }

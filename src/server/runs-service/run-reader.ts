@@ -22,6 +22,7 @@ import {
   standingReader,
 } from "../../storage/waits/chain/run-standing.ts";
 import { readUnhandledSignals } from "../../storage/waits/unhandled-signals.ts";
+import { withSafeErrors } from "../../util/safe-error.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
 
 type Coordinator = Pick<CoordinatorCore, "saver" | "enforcer" | "explainWait">;
@@ -47,7 +48,7 @@ export class RunReader {
 
   /** `reader` is the `standingReader` that has read the standing. */
   async viewStanding(first: RunRecord, standing: RunStanding, reader: Saver): Promise<RunView> {
-    const { latest, status, error, rejection } = standing;
+    const { latest, status, error, rejection } = withSafeErrors(standing);
     const isReplaced = isWaitReplaced(standing) || (await isFailureReplaced(reader, latest).catch(() => false));
     return await this.#redact(latest, {
       ...asSubmitted(await this.#describe(latest, status !== "cancelled"), first),

@@ -1,4 +1,5 @@
 /** One table of thrown values through every path on which an error reaches other code. */
+
 import { readFileSync } from "node:fs";
 import { describe, expect, test } from "vitest";
 import { z } from "zod";
@@ -7,9 +8,10 @@ import type { ErrorValue } from "../../../src/errors.ts";
 import { Agent, AgentmaticError, Command, MemorySaver, tool, workflow } from "../../../src/mod.ts";
 import { maxEncodedChars } from "../../../src/run/errors/copy/encode-thrown.ts";
 import { runErrorValue } from "../../../src/run/errors/run-error-value.ts";
-import { fromRunErrorValue, withoutStacks } from "../../../src/run/errors/serialize-error-cause.ts";
+import { fromRunErrorValue } from "../../../src/run/errors/serialize-error-cause.ts";
 import { errorFromWire, errorToWire } from "../../../src/server/rpc/conversion/common-proto-messages.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
+import { toSafeError, withoutStacks } from "../../../src/util/safe-error.ts";
 import { inApp } from "../../support/in-app.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 
@@ -192,4 +194,19 @@ test("reads the stored form of release 0.8", () => {
   const { cause } = fromRunErrorValue(JSON.parse(stored) as ErrorValue);
   expect(cause).toBeInstanceOf(TokenExpired);
   expect(cause).toMatchObject({ ...tokenFields, message: text, cause: clientObject });
+});
+
+test("reads a stored error whose whole message is only in its encoding", () => {
+  const stored = readFileSync(new URL("../../fixtures/run-error-quoted-values.json", import.meta.url), "utf8");
+  const error = JSON.parse(stored) as ErrorValue;
+  expect(fromRunErrorValue(error).cause).toMatchObject({ message: "Failed query: select $1\nparams: ada" });
+  expect(JSON.stringify(toSafeError(error))).not.toContain("ada");
+});
+
+test("readers do not get the values in a message that release 0.8 has stored whole", () => {
+  const message = "Failed query: select $1\nparams: ada";
+  const cause = { name: "Error", message, stack: `Error: ${message}\n    at query (db.ts:1:2)` };
+  const safe = toSafeError({ code: "NodeFailed", message, cause });
+  expect(JSON.stringify(safe)).not.toContain("ada");
+  expect(safe.cause?.stack).toContain("db.ts:1:2");
 });

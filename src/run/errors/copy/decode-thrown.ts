@@ -1,6 +1,8 @@
 import { isPlainObject } from "../../request/field-validators.ts";
 import { restoreThrown, type StoredThrown } from "./restore-error.ts";
 
+/** The most that a cause keeps of its message. */
+export const maxMessageChars = 2_000;
 /** The key of the wrapper object that encodes a value that JSON cannot represent, such as a bigint. */
 export const valueTag = "agentmatic.value";
 const decoders: Readonly<Record<string, (text: string) => unknown>> = {
@@ -9,11 +11,13 @@ const decoders: Readonly<Record<string, (text: string) => unknown>> = {
   date: (text) => new Date(Number(text)),
 };
 
-/** Reverses `encodeThrown`. Returns undefined if the text is malformed. */
+/** Reverses `encodeThrown`. `message` is used if the text has none. Returns undefined if the text is malformed. */
 export function decodeThrown(encoded: string, message: string): unknown {
   try {
     const stored = fromJson(JSON.parse(encoded)) as StoredThrown;
-    return restoreThrown("error" in stored ? { error: { ...stored.error, message } } : stored);
+    return restoreThrown(
+      "error" in stored ? { error: { ...stored.error, message: stored.error.message || message } } : stored,
+    );
   } catch {
     return undefined;
   }

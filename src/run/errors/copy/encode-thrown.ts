@@ -1,5 +1,5 @@
 /** Carries the classes and fields of a thrown value in a run's error, which is JSON in stores and on the wire. */
-import { valueTag } from "./decode-thrown.ts";
+import { maxMessageChars, valueTag } from "./decode-thrown.ts";
 import { createCopyBudget } from "./error-data.ts";
 import type { StoredThrown } from "./restore-error.ts";
 import { storeThrown } from "./store-error.ts";
@@ -8,16 +8,20 @@ import { storeThrown } from "./store-error.ts";
 export const maxEncodedChars = 131_072;
 
 /**
- * Encodes a thrown value without the message and cause, which `ErrorCause` already has. Returns undefined for a plain `Error` without
- * fields, or if not even the class names fit into `maxChars`. Never throws.
+ * Encodes a thrown value without what its `ErrorCause` already has: the cause, and the message if that equals `safeMessage`. Returns
+ * undefined for a plain `Error` that has nothing else, or if not even the class names fit into `maxChars`. Never throws.
  */
-export function encodeThrown(thrown: unknown, maxChars: number): string | undefined {
+export function encodeThrown(thrown: unknown, safeMessage: string, maxChars: number): string | undefined {
   try {
     // JSON's quotes and escapes need some of the room.
     const stored = storeThrown(thrown, { ...createCopyBudget(), chars: maxChars * 0.75 });
     if ("value" in stored) return stored.value === undefined ? undefined : encodeFirstThatFits([stored], maxChars);
-    const { cause: _cause, ...error } = { ...stored.error, message: "" };
-    if (error.class === "Error" && !error.subclasses && Object.keys(error.fields).length === 0) return undefined;
+    const message = stored.error.message.slice(0, maxMessageChars);
+    // The engine's own messages are complete, and the copy has only lost the names in them that look like keys.
+    const isKnown = message === safeMessage || stored.error.class === "AgentmaticError";
+    const { cause: _cause, ...error } = { ...stored.error, message: isKnown ? "" : message };
+    const isPlain = error.class === "Error" && !error.subclasses && Object.keys(error.fields).length === 0;
+    if (isPlain && isKnown) return undefined;
     return encodeFirstThatFits([{ error }, { error: { ...error, fields: {}, errors: [], isPartial: true } }], maxChars);
   } catch {
     return undefined;

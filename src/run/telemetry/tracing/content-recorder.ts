@@ -2,6 +2,8 @@
 
 import { invalid } from "../../../errors.ts";
 import { isSameRegion } from "../../../util/region-names.ts";
+import { removeQuotedValues } from "../../../util/remove-quoted-values.ts";
+import { findSafeErrorFields } from "../../../util/safe-error.ts";
 import type { ResidencyRule } from "../../run-record.ts";
 import { summaryHeading } from "./gen-ai-messages.ts";
 import { StateDiffTracker } from "./state-diff-tracker.ts";
@@ -109,7 +111,7 @@ export class ContentRecorder {
   /** Returns the error message to record, or undefined if it could leak a redacted value. */
   message(text: string): string | undefined {
     if (this.#hidesMessages) return undefined;
-    const redacted = this.#redact(text, ["error"]);
+    const redacted = this.#redact(removeQuotedValues(text), ["error"]);
     return (typeof redacted === "string" ? redacted : this.text(redacted)).slice(0, maxContentChars);
   }
 
@@ -216,8 +218,7 @@ function toJsonValue(value: unknown): unknown {
   if (value instanceof Date) return Number.isNaN(value.getTime()) ? null : value.toISOString();
   if (value instanceof URL || value instanceof RegExp) return String(value);
   if (ArrayBuffer.isView(value)) return `${value.byteLength} bytes`;
-  if (value instanceof Error) return { name: value.name, message: value.message };
-  return value;
+  return findSafeErrorFields(value) ?? value;
 }
 
 /** Iterates lazily, because only the first entries of a huge object are recorded. */

@@ -14,7 +14,7 @@ import type { Json } from "../../../run/request/json-types.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { isTerminal } from "../../../run/run-record.ts";
 import { noHead, type ThreadHead } from "../../../run/store/thread-claim-types.ts";
-import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
+import { toReaderJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/format/decode-channel-values.ts";
 import { logKeyOf } from "../../../storage/checkpoint/format/stored-log-lines.ts";
 import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/format/stored-task-reports.ts";
@@ -325,7 +325,7 @@ function toView<T extends Entry>({ result, ...entry }: T): T & { readonly result
 }
 
 export function toBoundedJson(value: unknown): Json {
-  const json = toJson(value);
+  const json = toReaderJson(value);
   const text = JSON.stringify(json);
   return text.length > maxValueChars ? `${text.slice(0, maxValueChars).toWellFormed()}…` : json;
 }

@@ -10,6 +10,7 @@ import type {
   TimelineStep,
 } from "../../../run/api/timeline-and-graph-api.ts";
 import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
+import { failureMessageOf } from "../../../run/errors/error-group.ts";
 import { verifyAuditRecord } from "../../../run/residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../../run/residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../../run/residency/audit/signing-key.ts";
@@ -77,7 +78,7 @@ async function toSegment(saver: Saver, { spec, state, ticket }: RunRecord): Prom
     status: state.status,
     startMs: spec.createdAtMs,
     endedAtMs: atMs,
-    failure: error?.cause?.message || error?.message,
+    failure: error && failureMessageOf(error),
     workerId: state.owner || undefined,
     history: pastAttempts(state),
     // The timeline must stay readable when an approver's document is not.

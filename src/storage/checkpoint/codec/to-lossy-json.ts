@@ -6,6 +6,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import type { Json } from "../../../run/request/json-types.ts";
 import { isInstanceOf, localPrototypeOf } from "../../../util/local-prototype.ts";
+import { findSafeErrorFields } from "../../../util/safe-error.ts";
 import { toBase64 } from "./base64.ts";
 import { maxJsonDepth } from "./from-tagged-json.ts";
 import { decodeValue } from "./state-codec.ts";
@@ -18,7 +19,16 @@ export function valueToJson(bytes: Uint8Array): Json {
  * Parts that are already JSON are shared with `value`, because a copy would double the memory of a wide state. Throws
  * `DataLoss` for a value nested deeper than the codec allows.
  */
-export function toJson(value: unknown, depth = 0): Json {
+export function toJson(value: unknown): Json {
+  return convert(value, 0, false);
+}
+
+/** Like `toJson`, but errors keep only the fields that any reader of a run may see. */
+export function toReaderJson(value: unknown): Json {
+  return convert(value, 0, true);
+}
+
+function convert(value: unknown, depth: number, isForReader: boolean): Json {
   if (value === null || typeof value === "boolean" || typeof value === "string") return value;
   if (typeof value === "number") return Number.isFinite(value) ? value : String(value);
   if (typeof value !== "object") return value === undefined ? null : String(value);
@@ -26,24 +36,25 @@ export function toJson(value: unknown, depth = 0): Json {
   if (text !== undefined) return text;
   if (depth > maxJsonDepth)
     throw new AgentmaticError("DataLoss", "A stored value is corrupt: it is nested too deeply.");
-  if (Array.isArray(value)) return arrayToJson(value, depth);
-  if (isInstanceOf(value, Set)) return [...value].map((item) => toJson(item, depth + 1));
-  if (isInstanceOf(value, Map)) return [...value].map((pair) => pair.map((item: unknown) => toJson(item, depth + 1)));
-  return objectToJson(value, depth);
+  if (Array.isArray(value)) return arrayToJson(value, depth, isForReader);
+  if (isInstanceOf(value, Set)) return [...value].map((item) => convert(item, depth + 1, isForReader));
+  if (isInstanceOf(value, Map))
+    return [...value].map((pair) => pair.map((item: unknown) => convert(item, depth + 1, isForReader)));
+  return objectToJson((isForReader && findSafeErrorFields(value)) || value, depth, isForReader);
 }
 
-function arrayToJson(array: readonly unknown[], depth: number): Json {
-  const items = array.map((item) => toJson(item, depth + 1));
+function arrayToJson(array: readonly unknown[], depth: number, isForReader: boolean): Json {
+  const items = array.map((item) => convert(item, depth + 1, isForReader));
   return items.every((item, index) => item === array[index]) ? (array as Json) : items;
 }
 
-function objectToJson(value: object, depth: number): Json {
+function objectToJson(value: object, depth: number, isForReader: boolean): Json {
   const plain = value instanceof Error ? { name: value.name, message: value.message, ...(value as object) } : value;
   const source = (Object.getPrototypeOf(plain) === Object.prototype ? plain : { ...plain }) as Record<string, unknown>;
   let result = source;
   for (const key of Object.keys(source)) {
     const item = source[key];
-    const converted = toJson(item, depth + 1);
+    const converted = convert(item, depth + 1, isForReader);
     if (converted === item) continue;
     // Spreading makes every key an own property, so that assigning to `__proto__` is safe.
     if (result === source) result = { ...source };

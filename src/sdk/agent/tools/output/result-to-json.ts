@@ -4,8 +4,8 @@ import type { JSONValue } from "@ai-sdk/provider";
 import { isCommand } from "../../../../engine/graph/command.ts";
 import { AgentmaticError } from "../../../../errors.ts";
 import { isPlainObject } from "../../../../run/request/field-validators.ts";
-import { removeLikelyKeys } from "../../../../util/client-keys.ts";
 import { isCredential } from "../../../../util/credential-names.ts";
+import { toSafeMessage } from "../../../../util/safe-error.ts";
 
 /** Values nested deeper than this are assumed to be circular. */
 const maxDepth = 100;
@@ -70,7 +70,7 @@ function listFields(value: object, kind: string): [string, unknown][] {
   const isKept = ([key, field]: [string, unknown]) =>
     key === "issues" || (Object(field) !== field && !isCredential(key, field));
   const fields = Object.fromEntries(Object.entries(value).filter(isKept));
-  return Object.entries({ name, ...fields, message: removeLikelyKeys(String(message), value) });
+  return Object.entries({ name, ...fields, message: toSafeMessage(String(message), value) });
 }
 
 function notSerializableError(path: string, problem: string, replacement = "plain values"): AgentmaticError {
