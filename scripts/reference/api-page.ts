@@ -14,10 +14,12 @@ const memberSources: Readonly<Record<string, readonly [name: string, file: strin
   StateGraph: ["GraphBuilder", "src/engine/graph/graph-builder.ts"],
 };
 
-/** The entry points that export nothing. */
-const importEffects: Readonly<Record<string, string>> = {
-  "./worker": "runs `agentmatic-worker`",
-  "./preload": "loads `.env` and installs the outbound guard",
+/** The entry points that export nothing, or only generated code. */
+const summaries: Readonly<Record<string, string>> = {
+  "./worker": "Importing this module runs `agentmatic-worker`.",
+  "./preload": "Importing this module loads `.env` and installs the outbound guard.",
+  "./rpc":
+    "The descriptors of `RunService` and `WorkerService`, with every message and enum of the [proto files](../../proto/agentmatic/v1), for [gRPC-web and other RPC clients](../backend/grpc-web.md).",
 };
 
 export function apiPage(types: SourceTypes): string {
@@ -26,7 +28,7 @@ export function apiPage(types: SourceTypes): string {
     "The signatures of each entry point, without `readonly` and type constraints. [Options](options.md) describes the fields of option types. Your editor shows the full TSDoc, with defaults and errors.",
     ...Object.entries(manifest.exports).flatMap(([entry, file]) => [
       `## agentmatic${entry.slice(1)}`,
-      ...(importEffects[entry] ? [`Importing this module ${importEffects[entry]}.`] : listExports(types, file)),
+      ...(summaries[entry] ? [summaries[entry]] : listExports(types, file)),
     ]),
   );
 }

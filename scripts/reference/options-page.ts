@@ -31,6 +31,8 @@ export function optionsPage(types: SourceTypes): string {
 function findOptionTypes(types: SourceTypes): OptionType[] {
   const found = new Map<number, OptionType>();
   for (const [entry, file] of Object.entries(manifest.exports)) {
+    // The proto files describe the generated messages.
+    if (entry === "./rpc") continue;
     for (const [name, symbol] of [...types.exportsOf(file)].sort(([a], [b]) => a.localeCompare(b, "en"))) {
       if (!optionTypeName.test(name) || symbol.flags & SymbolFlags.Value || found.has(symbol.id)) continue;
       const fields = listFields(types, types.checker.getDeclaredTypeOfSymbol(symbol));

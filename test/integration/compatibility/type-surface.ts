@@ -27,7 +27,9 @@ export class TypeSurface implements Disposable {
 
   /** Prints the type of every export and of its members, one on each line. Members tagged as internal are left out. */
   reportSignatures(): string {
-    const lines = [...this.#entries.keys()].flatMap((entry) =>
+    // `buf breaking` guards the generated descriptors.
+    const entries = [...this.#entries.keys()].filter((entry) => entry !== "./rpc");
+    const lines = entries.flatMap((entry) =>
       this.#symbolsOf(entry).flatMap(([name, symbol]) =>
         this.#describe(symbol).map((text) => `${entry} ${name}${text}`),
       ),
