@@ -12,6 +12,7 @@ import { requireTool } from "../../support/tools.ts";
 import { until } from "../../support/wait.ts";
 
 const timeoutMs = 90_000;
+const staffToken = crypto.randomUUID();
 const binary = (name: "deno" | "bun") => requireTool("runtimes", () => findBinary(name));
 const next = (route: string) => [process.execPath, join(import.meta.dirname, "serve-next-route.ts"), route];
 const readPage = (page: string) => readFileSync(join(root, "docs", `${page}.md`), "utf8");
@@ -82,7 +83,7 @@ it("guides/ai-sdk finishes its answer after a kill, without a request", { timeou
 });
 
 async function startServer([program, ...args]: string[], cwd: string, port: string) {
-  const server = await start(program!, args, { cwd, env: { PORT: port, NO_COLOR: "1" } });
+  const server = await start(program!, args, { cwd, env: { PORT: port, NO_COLOR: "1", STAFF_TOKEN: staffToken } });
   onTestFinished(() => server[Symbol.asyncDispose]());
   // Any status shows that the server listens.
   const isListening = () => fetch(`http://127.0.0.1:${port}`, { method: "HEAD" }).then(Boolean, () => false);
@@ -132,6 +133,11 @@ async function expectShownResponses(markdown: string, port: string): Promise<voi
 async function sendCurl(text: string, port: string): Promise<string> {
   const [, flags, path, body] = /^curl (.*?)127\.0\.0\.1:3000(\S+)(?: \\\n +--json '(.*)')?/m.exec(text)!;
   const method = body || flags!.includes("POST") ? "POST" : "GET";
-  const init = { method, headers: { "content-type": "application/json" }, body };
+  const authorization = /-H "Authorization: (.*?)"/.exec(flags!)?.[1]?.replace("$STAFF_TOKEN", staffToken);
+  const init = {
+    method,
+    headers: { "content-type": "application/json", ...(authorization && { authorization }) },
+    body,
+  };
   return await (await fetch(`http://127.0.0.1:${port}${path}`, init)).text();
 }
