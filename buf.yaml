@@ -11,3 +11,8 @@ lint:
 breaking:
   use:
     - FILE
+    - FIELD_NO_DELETE_UNLESS_NAME_RESERVED
+    - FIELD_NO_DELETE_UNLESS_NUMBER_RESERVED
+  except:
+    # A field may go once its name and number are reserved.
+    - FIELD_NO_DELETE

@@ -47,7 +47,7 @@ export interface TimelineTask {
 export interface RunTaskView extends TimelineTask {
   /** The `id` that the call was given, if any. */
   readonly id?: string | undefined;
-  /** The `logKey` of its lines in the run's log. Absent from a server of release 0.6. */
+  /** The `logKey` of its lines in the run's log. */
   readonly logKey?: string | undefined;
   /** Absent unless the task has succeeded with a value. One with over 16,384 characters of JSON is replaced by the start of that text. */
   readonly result?: Json | undefined;

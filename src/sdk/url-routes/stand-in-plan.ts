@@ -20,7 +20,7 @@ export function buildStandInPlan(name: string, catalog: GraphCatalog, version: s
   }
   if (entry.agent) return buildAgentPlan(name, catalog, version);
   if (!entry.interfaces) {
-    const text = `Graph "${name}" cannot be called through a URL: it is a LangGraph.js graph, is too large to record, or has outdated workers. Upgrade them, or use the LangGraph API or the runs API.`;
+    const text = `Graph "${name}" cannot be called through a URL: it is a LangGraph.js graph, or is too large to record. Use the LangGraph API or the runs API.`;
     throw new AgentmaticError("FailedPrecondition", text);
   }
   const emptyPlan = new StateGraph({})

@@ -14,7 +14,7 @@ const requestLifeMs = 60_000;
 const requestIntervalMs = 15_000;
 /** How many unpublished thread IDs are kept for a later request, because a run can end while a request is in transit. */
 const maxUnrequested = 256;
-/** A control message's first line is the sender's ID and one of these words. Release 0.7 reads it as an empty thread ID. */
+/** A control message's first line is the sender's ID and one of these words. */
 type Control = "request" | "joined";
 
 /** Uses `publish` for a saver that does not know which processes are waiting. */

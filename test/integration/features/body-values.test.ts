@@ -1,14 +1,6 @@
-/** A workflow's body gets the same time and random values in every replay, and all other code gets the real ones. */
-import { AsyncLocalStorage } from "node:async_hooks";
 import { randomUUID } from "node:crypto";
 import { inspect } from "node:util";
-import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
-import {
-  asyncContext,
-  currentContextOrNone,
-  installAsyncContext,
-  outsideNode,
-} from "../../../src/engine/graph/nodes/node-context.ts";
+import { afterEach, describe, expect, test, vi } from "vitest";
 import { Command, MemorySaver, repeatable, type WorkflowContext, workflow } from "../../../src/mod.ts";
 import { sleep, systemPorts } from "../../../src/ports.ts";
 import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
@@ -34,21 +26,6 @@ const readAll = () => [
 afterEach(() => {
   vi.useRealTimers();
   vi.restoreAllMocks();
-});
-
-test("a body keeps its values if a copy of release 0.7 has installed the async context first", async () => {
-  const [own, storage] = [asyncContext()!, new AsyncLocalStorage()];
-  onTestFinished(() => installAsyncContext(own));
-  installAsyncContext({ run: (value, body) => storage.run(value, body), get: () => storage.getStore() });
-  const drawn: string[] = [];
-  await run(async (ctx) => {
-    drawn.push(crypto.randomUUID());
-    await pauseBriefly(ctx);
-  });
-  expect(drawn).toEqual([drawn[0], drawn[0]]);
-  // A node that the other copy had already started still finds its context, and can leave it.
-  const found = storage.run("old", () => [currentContextOrNone(), outsideNode(currentContextOrNone)]);
-  expect(found).toEqual(["old", undefined]);
 });
 
 test("every replay reads the same values after each kind of outcome, also across a deploy", async () => {

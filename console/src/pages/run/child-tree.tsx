@@ -21,8 +21,8 @@ const indentPx = 20;
 export function ChildTree({ run }: { run: Run }): ReactNode {
   const level = useLevel(run.runId, run.status === RunStatus.SUCCEEDED);
   const { data, error } = level.query;
-  // A server of release 0.2 has no child runs, and the timeline already reports a denied request.
-  const isExpected = hasCode(error, Code.Unimplemented) || hasCode(error, Code.PermissionDenied);
+  // The timeline already reports a denied request.
+  const isExpected = hasCode(error, Code.PermissionDenied);
   if (error && !data) return !isExpected && <ErrorNotice error={error} />;
   if (!data?.counts?.total) return null;
   return (

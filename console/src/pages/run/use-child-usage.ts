@@ -1,8 +1,7 @@
 /** Adds up the model calls of a run's descendants from their timelines, so that the total equals the sum of their pages. */
 
-import { Code } from "@connectrpc/connect";
 import { type QueryClient, useQuery } from "@tanstack/react-query";
-import { client, hasCode } from "../../api/client.ts";
+import { client } from "../../api/client.ts";
 import { type ChildRun, isUnfinished, type Run, RunStatus, revisionOf, type TimelineSpan } from "../../api/messages.ts";
 import { refreshMs } from "../../api/queries.ts";
 import { readParts, timesOf } from "./use-timeline.ts";
@@ -29,7 +28,7 @@ const concurrentReads = 4;
 
 export function useChildUsage(run: Run): ChildUsage {
   const { runId } = run;
-  const { data, error } = useQuery({
+  const { data } = useQuery({
     queryKey: ["child-usage", runId, revisionOf(run)],
     queryFn: ({ client: cache, signal }) => readChildUsage(cache, runId, signal),
     structuralSharing: false,
@@ -37,8 +36,7 @@ export function useChildUsage(run: Run): ChildUsage {
     // Children can outlive their parent.
     refetchInterval: ({ state }) => (state.data?.isLive || isUnfinished(run)) && refreshMs,
   });
-  // A server of release 0.2 has no child runs.
-  return data ?? { modelCalls: [], children: [], isPartial: !hasCode(error, Code.Unimplemented), isLive: true };
+  return data ?? { modelCalls: [], children: [], isPartial: true, isLive: true };
 }
 
 export async function readChildUsage(

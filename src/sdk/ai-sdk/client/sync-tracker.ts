@@ -34,7 +34,7 @@ export interface PostOptions {
 
 export class SyncTracker {
   state: ChatSyncState = { isOffline: false, outbox: new Map(), failure: undefined };
-  /** The viewer who owns the outbox. A handler of release 0.7 sends no viewer, and the outbox is then not stored. */
+  /** The viewer who owns the outbox. Undefined until the history has loaded. */
   viewer: string | undefined;
   readonly #onChange: (state: ChatSyncState) => void;
   readonly #openStorage: (viewer: string) => OutboxStorage | undefined;

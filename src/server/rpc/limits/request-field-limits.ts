@@ -61,7 +61,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     "thread_id",
     "time_zone",
   ),
-  ...limitFields(maxNameLength, "limit_line", "tool_fingerprint", "traceparent", "version", "version_suffix", "zone"),
+  ...limitFields(maxNameLength, "limit_line", "traceparent", "version", "zone"),
   ...limitFields(
     maxNameLength,
     "confirm",

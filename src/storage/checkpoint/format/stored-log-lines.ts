@@ -1,6 +1,6 @@
 /**
  * A run's log is a ring of pending writes on one checkpoint, the run's first. Lines therefore need no request of their own, and are
- * encrypted, pruned, erased and exported with the state. Release 0.6 stores none, and ignores them.
+ * encrypted, pruned, erased and exported with the state. Releases before 0.7 stored none.
  */
 import { type LogLine, maxLogLines } from "../../../run/api/run-log-api.ts";
 import { hash } from "../../../util/string-hash.ts";

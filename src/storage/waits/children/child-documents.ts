@@ -13,10 +13,7 @@ import { damagedDocument, type StoredDocument } from "../../../run/store/documen
 export const childPrefix = "child/";
 /** Leaves room for the first line. */
 export const maxBodyBytes = 63_000;
-/**
- * Only a segment with a `ctx.submit` has format 2. Release 0.6 would start its run as a child of the caller's user, so it must leave
- * the log to a newer process.
- */
+/** Format 1 is the same, but never has a `ctx.submit`. */
 const format = 2;
 const newline = 10;
 /** Leaves room for the suffixes of the child and of its own wake runs. */
@@ -43,15 +40,8 @@ export interface SegmentLink {
   readonly after?: string | undefined;
 }
 
-export function encodeChildDocument(
-  { threadId, runId }: ParentRef,
-  body: Uint8Array,
-  link?: SegmentLink,
-  hasSubmission = false,
-): Uint8Array {
-  const line = new TextEncoder().encode(
-    `${JSON.stringify({ format: hasSubmission ? format : 1, threadId, runId, ...link })}\n`,
-  );
+export function encodeChildDocument({ threadId, runId }: ParentRef, body: Uint8Array, link?: SegmentLink): Uint8Array {
+  const line = new TextEncoder().encode(`${JSON.stringify({ format, threadId, runId, ...link })}\n`);
   const value = new Uint8Array(line.length + body.length);
   value.set(line);
   value.set(body, line.length);

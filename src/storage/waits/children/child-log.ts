@@ -241,12 +241,7 @@ export class ChildLog {
     const body = encoder.encode(json);
     while (!this.#isObsolete) {
       const [key, id] = [this.#segmentKey(this.#segments), this.#ports.ids.next()];
-      const value = encodeChildDocument(
-        this.parent,
-        body,
-        { id, after: this.#last?.id },
-        json.includes('"submissionId":'),
-      );
+      const value = encodeChildDocument(this.parent, body, { id, after: this.#last?.id });
       if (!(await this.#putSegment({ key, version: id, value }))) await this.#readNewSegments();
       else if (await this.#confirmWrite({ key, version: id, value }, json)) return;
     }

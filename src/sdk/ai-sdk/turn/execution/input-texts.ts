@@ -10,7 +10,7 @@ interface TextReference {
 
 /** A reference would save little on a shorter text. Stored indexes depend on this number, so never change it. */
 const minTextChars = 64;
-/** With fewer, the history comes from elsewhere. Release 0.6 ignores a value with references, and could not rebuild that history. */
+/** With fewer, the history comes from elsewhere, and references would save little. */
 const minReferences = 4;
 
 export class InputTexts {
