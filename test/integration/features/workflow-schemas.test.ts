@@ -1,5 +1,5 @@
 /** The `input`, `signals` and `progress` schemas of a workflow. */
-import { describe, expect, expectTypeOf, it, onTestFinished, vi } from "vitest";
+import { describe, expect, expectTypeOf, it } from "vitest";
 import { z } from "zod";
 import {
   Annotation,
@@ -117,13 +117,12 @@ describe("a workflow's schemas", () => {
   });
 
   it("keep the version, and leave no option ignored in silence", async () => {
-    const emitWarning = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-    onTestFinished(() => emitWarning.mockRestore());
     expect(order.plan.version).toBe(workflow("order", () => 1).plan.version);
     const positional = entrypoint({ name: "old", ...{ input: z.object({ id: z.string() }) } }, (input) => input);
     await expect(positional.invoke({ id: 5 as never })).rejects.toEqual(errorWith("InvalidArgument"));
-    workflow({ name: "w", ...{ errorHandler: () => 1 } }, () => 1);
-    expect(emitWarning.mock.calls.map(([text]) => text)).toEqual([expect.stringContaining("errorHandler")]);
+    const unused = { input: ["id"], errorHandler: () => 1, ends: [], writes: [], defer: true, subgraphs: [] };
+    for (const [option, value] of Object.entries(unused))
+      expect(() => workflow({ name: "w", [option]: value }, () => 1)).toThrow(invalidField(option));
   });
 
   it("type the context, the handle, the URL client and the page's store", () => {
