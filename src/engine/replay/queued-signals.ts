@@ -4,8 +4,8 @@
  */
 import type { Interrupt } from "../graph/nodes/node-context.ts";
 import { buildInterruptWrite } from "../records/checkpoints/pending-writes.ts";
-import { isFromEarlierRelease } from "../scope/is-from-earlier-release.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
+import { isFromEarlierRelease } from "./old-steps/earlier-rules.ts";
 import { maySkipPause } from "./short-sleeps.ts";
 
 /**

@@ -3,11 +3,12 @@
  * therefore checks the inbox before it delivers the task's outcome. If the signal has arrived, the function pauses instead, and the wait is
  * placed just before the task in the order of outcomes.
  */
-import { isFromEarlierRelease } from "../scope/is-from-earlier-release.ts";
+
 import { type Call, isNeeded } from "./call.ts";
 import type { FunctionEnding } from "./function-ending.ts";
 import { attributeInterrupt } from "./identity/paused-calls.ts";
 import type { KernelState } from "./kernel-state.ts";
+import { isFromEarlierRelease } from "./old-steps/earlier-rules.ts";
 
 export class RacingSignals {
   readonly #kernel: KernelState;

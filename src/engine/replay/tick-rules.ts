@@ -1,6 +1,6 @@
-import { isFromEarlierRelease } from "../scope/is-from-earlier-release.ts";
 import type { TaskAttempt } from "../scope/task-attempt.ts";
 import { canSeeTicks } from "../scope/ticks.ts";
+import { isFromEarlierRelease } from "./old-steps/earlier-rules.ts";
 
 /** Whether the rules that rely on ticks apply to the attempt. A step keeps the rules of the release that began it. */
 export function followsTicks(attempt: TaskAttempt): boolean {

@@ -105,3 +105,17 @@ test("is rejected in a subgraph, where it would not run", async () => {
   const outer = entrypoint("outer", (_: unknown, ctx) => ctx.invoke(inner, {}).catch(({ code }) => code));
   expect(await outer.invoke({})).toBe("Unsupported");
 });
+
+test("a handler's parallel branches need no ids", async () => {
+  const released: number[] = [];
+  const { graph, ports } = setup(fail, (_, __, ctx) => {
+    const work = (ms: number) => new Promise<void>((resolve) => void ports.timers.after(ms, resolve));
+    const undo = async (order: number) => {
+      await ctx.task("release", () => work(30 * (4 - order)));
+      await ctx.task("refund", () => work(100).then(() => released.push(order)));
+    };
+    return Promise.all([1, 2, 3].map(undo));
+  });
+  const error = await ports.settle(graph.invoke({}, thread)).catch((thrown) => thrown);
+  expect([error.code, error.details.cleanupError, released]).toEqual(["NodeFailed", undefined, [3, 2, 1]]);
+});

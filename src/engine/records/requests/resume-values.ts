@@ -24,7 +24,7 @@ export interface ResumeInput {
 export interface RetryFromInput extends RetryFromOptions {
   /** Keys the write that applies the request. A plain retry can repeat this input under another run ID. */
   readonly id: string;
-  /** Set by a repair: the siblings that have failed run again too. Release 0.7 ignores it, and replays their failures. */
+  /** Set by a repair: the siblings that have failed run again too. */
   readonly rerunsFailures?: boolean;
   /** The step that the request was checked against. */
   readonly checkpointId: string;

@@ -1,11 +1,7 @@
-/** The pending writes that `ctx.patched` stores. Coordinators read them too, to keep a run from workers that would ignore them. */
-import { releasePatchIds } from "../../../run/versions/patch-needs.ts";
-import { decodeValue } from "../codec/state-codec.ts";
-import { isDone } from "../commit-types.ts";
 import type { TaskWrites } from "../saver.ts";
 
 /** The fields of a stored call that identify a patch. */
-interface NamedResult {
+export interface NamedResult {
   readonly name?: string | undefined;
   readonly result?: unknown;
 }
@@ -20,14 +16,6 @@ export interface PatchRecord {
 export const patchRecordName = "ctx.patched";
 /** Ends the path of a taken patch's record, so that finding those records decodes no other write. */
 export const takenPatchPath = "~patch";
-
-/** Returns the IDs of the patches that a step has taken while they were not retired. */
-export function listTakenPatches(writes: readonly TaskWrites[]): string[] {
-  return writes
-    .filter((write) => isPatchRecord(write) && isDone(write))
-    .flatMap(({ data }) => readPatchId(decodeValue(data) as NamedResult))
-    .filter((id) => !releasePatchIds.includes(id));
-}
 
 export function isPatchRecord({ path }: TaskWrites): boolean {
   return path.endsWith(`/${takenPatchPath}`);

@@ -6,7 +6,6 @@
 import { isTerminal, type RunRecord } from "../../../../src/run/run-record.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { decodeChannel } from "../../../../src/storage/checkpoint/format/decode-channel-values.ts";
-import { isReleaseMarker } from "../../../../src/storage/checkpoint/format/release-marker.ts";
 import type { Saver, StoredCheckpoint } from "../../../../src/storage/checkpoint/saver.ts";
 import type { Effect, ExecutionLogEntry, ExecutionMark, NodeStart } from "./execution-log.ts";
 
@@ -295,7 +294,7 @@ export async function readStoredTasks(
   for (const threadId of threadIds) {
     const current = await saver.get(threadId, "");
     for (const write of current?.writes ?? []) {
-      if (write.kind !== "done" || isReleaseMarker(write)) continue;
+      if (write.kind !== "done") continue;
       const [updates] = decodeValue(write.data) as [[channel: string, value: unknown][]];
       for (const [channel, value] of updates) if (channel === "trail") found.push(...(value as ExecutionMark[]));
     }
