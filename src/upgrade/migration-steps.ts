@@ -1,6 +1,17 @@
 import type { MigrationStep } from "./migration-step.ts";
+import { cleanRunHistories } from "./steps/clean-run-histories.ts";
 import { indexOldDocuments } from "./steps/index-old-documents.ts";
+import { lineUpKeyThreads } from "./steps/line-up-key-threads.ts";
+import { lineUpQuotaHolders } from "./steps/line-up-quota-holders.ts";
+import { lineUpWaitingRuns } from "./steps/line-up-waiting-runs.ts";
 import { scopeOldSchedules } from "./steps/scope-old-schedules.ts";
 
 /** The steps that convert a store of any earlier release, in the order in which they run. Each has a file in `steps/`. */
-export const migrationSteps: readonly MigrationStep[] = [indexOldDocuments, scopeOldSchedules];
+export const migrationSteps: readonly MigrationStep[] = [
+  indexOldDocuments,
+  scopeOldSchedules,
+  cleanRunHistories,
+  lineUpKeyThreads,
+  lineUpQuotaHolders,
+  lineUpWaitingRuns,
+];

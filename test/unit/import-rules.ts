@@ -386,6 +386,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/upgrade": {
     folders: [
       "src/scheduler",
+      "src/cluster/worker",
       "src/cluster/coordinator",
       "src/engine",
       "src/engine/graph",
