@@ -11,6 +11,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
+import { annotateDeclarations } from "./annotate-declarations.ts";
 import { buildConsole } from "./build-console.ts";
 import { bundle } from "./bundle.ts";
 import { command, type Outcome, root } from "./command.ts";
@@ -23,7 +24,7 @@ const sources = [
   "tsconfig.base.json",
   "tsconfig.build.json",
   "package.json",
-  "scripts/bundle.ts",
+  "scripts/{annotate-declarations,bundle}.ts",
   // The console is embedded. This page names its other files by their hashes.
   "console/dist/index.html",
 ];
@@ -44,6 +45,7 @@ async function build(hash: string, flags: readonly string[] = []): Promise<Outco
     const outcome = await command("tsc", ["-p", "tsconfig.build.json", "--outDir", fresh, ...flags]);
     if (!outcome.ok) return outcome;
     await bundle(fresh);
+    annotateDeclarations(fresh);
     const bin = join(fresh, "bin");
     if (existsSync(bin)) {
       for (const name of readdirSync(bin)) if (name.endsWith(".js")) chmodSync(join(bin, name), 0o755);

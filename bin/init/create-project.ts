@@ -24,7 +24,7 @@ interface Manifest {
   readonly devDependencies?: Record<string, string>;
   readonly files?: readonly string[];
   readonly exclude?: readonly string[];
-  readonly links?: readonly string[];
+  readonly workspaces?: string[] | { readonly packages?: string[] };
   readonly [field: string]: unknown;
 }
 
@@ -81,10 +81,8 @@ export function createProject(
   files.set("package.json", formatJson(buildManifest(folder, runtime, template)));
   if (runtime === "deno") {
     const config = readManifest(join(folder, "deno.json"));
-    const links = [...new Set([...(config.links ?? []), vendorPath])];
     // `deno check`, `deno lint` and `deno fmt` would treat the copy as the project's own code.
-    const exclude = [...new Set([...(config.exclude ?? []), vendorPath])];
-    files.set("deno.json", formatJson({ ...config, links, exclude }));
+    files.set("deno.json", formatJson({ ...config, exclude: withVendorPath(config.exclude) }));
   }
   vendorPackage(join(folder, vendorPath));
   if (usesTarball(runtime, template)) createTarball(join(folder, vendorPath), join(folder, tarballPath));
@@ -189,6 +187,7 @@ function buildManifest(folder: string, runtime: RuntimeName, template: TemplateN
     private: true,
     ...own,
     type: "module",
+    ...(runtime === "deno" && { workspaces: addVendorWorkspace(own) }),
     scripts: { ...scripts, ...Object.fromEntries(ownScripts) },
     dependencies: {
       "@ai-sdk/openai": "^4.0.0",
@@ -197,11 +196,21 @@ function buildManifest(folder: string, runtime: RuntimeName, template: TemplateN
       ...templates[template].dependencies,
       ...dependencies,
       ...own.dependencies,
-      // Deno finds the copy through `links` in deno.json. With a range that the copy does not match, it would ask the registry.
-      agentmatic: runtime === "deno" ? "*" : `file:${usesTarball(runtime, template) ? tarballPath : vendorPath}`,
+      // Any version range would reach the registry, where this name is not ours. Deno installs no dependencies for `file:`.
+      agentmatic:
+        runtime === "deno" ? "workspace:*" : `file:${usesTarball(runtime, template) ? tarballPath : vendorPath}`,
     },
     devDependencies: { "@types/node": "^24.0.0", ...devDependencies, ...own.devDependencies },
   };
+}
+
+function addVendorWorkspace({ workspaces = [] }: Manifest): NonNullable<Manifest["workspaces"]> {
+  if (Array.isArray(workspaces)) return withVendorPath(workspaces);
+  return { ...workspaces, packages: withVendorPath(workspaces.packages) };
+}
+
+function withVendorPath(paths: readonly string[] = []): string[] {
+  return [...new Set([...paths, vendorPath])];
 }
 
 function hasJavaScript(folder: string): boolean {

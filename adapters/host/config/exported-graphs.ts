@@ -73,7 +73,7 @@ function checkRelease(plan: Plan): void {
   if (plan.packageVersion === packageVersion) return;
   throw new AgentmaticError(
     "FailedPrecondition",
-    `Graph "${plan.name}" was built with agentmatic ${plan.packageVersion ?? "0.6 or earlier"}, but this process runs ${packageVersion}. Install agentmatic@${packageVersion} in the graph's project and rebuild its module, or use that project's own agentmatic command.`,
+    `Graph "${plan.name}" was built with agentmatic ${plan.packageVersion ?? "0.6 or earlier"}, but this process runs ${packageVersion}. Install the tarball of release ${packageVersion} in the graph's project and rebuild its module, or use that project's own agentmatic command.`,
   );
 }
 

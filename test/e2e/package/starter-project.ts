@@ -40,15 +40,16 @@ export async function shell(cwd: string, line: string): Promise<string> {
 }
 
 /** Creates a project and links this checkout's dependencies. install.test.ts uses real package managers. */
-export async function init({ command }: Runtime, ...flags: string[]): Promise<string> {
+export async function init({ name, command }: Runtime, ...flags: string[]): Promise<string> {
   const cwd = createProject();
   const { cmd, args } = command([join(root, "dist/bin/agentmatic.js"), "init", cwd, ...flags]);
   await shell(root, [cmd, ...args].map((word) => `'${word}'`).join(" "));
   mkdirSync(join(cwd, "node_modules"));
-  for (const name of readdirSync(join(root, "node_modules"))) {
-    if (!name.startsWith(".")) symlinkSync(join(root, "node_modules", name), join(cwd, "node_modules", name));
+  for (const entry of readdirSync(join(root, "node_modules"))) {
+    if (!entry.startsWith(".")) symlinkSync(join(root, "node_modules", entry), join(cwd, "node_modules", entry));
   }
-  await shell(cwd, "cp -R vendor/agentmatic node_modules/");
+  // Deno imports a workspace member from its own folder, so a copy would be loaded as a second package.
+  await shell(cwd, `${name === "deno" ? "ln -s ../" : "cp -R "}vendor/agentmatic node_modules/`);
   linkPrograms(cwd);
   return cwd;
 }

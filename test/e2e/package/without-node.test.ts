@@ -79,11 +79,8 @@ describe.each(
   });
 
   it("starts workers and a server in an existing project", async () => {
-    const [config] = codeBlocks("start/installation.md", `json ${name}`);
-    const cwd = createProject({
-      "agentmatic.config.ts": graphs,
-      ...(config ? { "deno.json": config } : { "package.json": "{}" }),
-    });
+    const [manifest = "{}"] = codeBlocks("start/installation.md", `json ${name}`);
+    const cwd = createProject({ "agentmatic.config.ts": graphs, "package.json": manifest });
     await shell(cwd, existingProject);
     const lines = codeBlocks("deploy/workers.md", `sh ${name}`)
       .join("")
