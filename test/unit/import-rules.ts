@@ -14,7 +14,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/ports": { folders: ["src/errors"] },
   "src/util": { folders: ["src/errors", "src/ports"], packages: ["eventsource-parser", "lru-cache"] },
   "src/run": { folders: [...base], packages: ["@noble/hashes"] },
-  "src/run/auth": { folders: ["src/run", ...base], packages: ["@noble/hashes"] },
+  "src/run/auth": { folders: ["src/run/residency", "src/run", ...base], packages: ["@noble/hashes"] },
   "src/run/residency": { folders: ["src/run/telemetry", "src/run", ...base], packages: ["@noble/hashes"] },
   "src/run/globals": { folders: ["src/run/residency", "src/run", ...base] },
   "src/storage/checkpoint": { folders: ["src/run/residency", "src/run", ...base] },

@@ -303,12 +303,12 @@ describe("JSON Web Tokens", () => {
 });
 
 it.each([
-  ["app short read", "tokens[0]", "16"],
+  ["app short read", "tokens, line 1, token", "16"],
   [`app ${token("a")} fly`, "tokens, line 1", "fly"],
-  [`app ${token("a")} read\nacme ${token("a")} read acme`, "tokens[1]", "tokens[0]"],
-  [`acme ${token("a")} read ac/me`, "tokens[0].tenant", "ac/me"],
-  [`lg ${token("a")} read lg`, "tokens[0].tenant", "lg"],
-  [`acme ${token("a")} read acme eu,,us`, "tokens[0].residency", "residency"],
+  [`app ${token("a")} read\nacme ${token("a")} read acme`, "tokens, line 2, token", "line 1"],
+  [`acme ${token("a")} read ac/me`, "tokens, line 1, tenant", "ac/me"],
+  [`lg ${token("a")} read lg`, "tokens, line 1, tenant", "lg"],
+  [`acme ${token("a")} read acme eu,,us`, "tokens, line 1, residency", "residency"],
   [`\napp ${token("a")}`, "tokens, line 2", "NAME TOKEN ACTION"],
 ])("rejects an invalid token list and locates the mistake: %s", (text, field, mention) => {
   const load = () => tokenAccess(parseTokens(text));
@@ -318,7 +318,7 @@ it.each([
 
 it.each([
   ["app read,run %", "tokens, line 1"],
-  ["app read,run-read,run read %", "tokens[0].tenant"],
+  ["app read,run-read,run read %", "tokens, line 1, tenant"],
 ])("does not echo a token that is in the wrong column: %s", (line, field) => {
   const secret = "q3VvY2gtYmlyZHM+/aGVyZQ==";
   expect(() => tokenAccess(parseTokens(line.replace("%", secret)))).toThrow(
