@@ -1,21 +1,29 @@
 /** Loads environment variables from `.env` files. */
 import { readFileSync } from "node:fs";
-import { basename } from "node:path";
+import { relative, resolve } from "node:path";
 import process from "node:process";
 import { Option } from "commander";
 import { decodeText, readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { listEnvironmentNames } from "../../src/util/optional-runtime-apis.ts";
-import { describeUnknownName, type EnvFile, parseEnvFile } from "../settings/parse-env-file.ts";
+import { type Assignment, checkForConflicts, turnsOffProtection } from "../settings/conflicting-settings.ts";
+import { describeUnknownName, listAssignments, parseEnvFile } from "../settings/parse-env-file.ts";
 import { findIntendedName } from "../settings/variable-names.ts";
 import { unloadBunEnvFiles } from "./bun-env-files.ts";
 
 type Variables = Record<string, string | undefined>;
 
+interface LoadedFile {
+  readonly variables: Readonly<Variables>;
+  readonly assignments: readonly Assignment[];
+}
+
 /** The variables whose current value comes from `./.env`. */
 const dotEnvNames = new Set<string>();
 /** The variables whose current value comes from the `env` of langgraph.json. */
 const projectEnvNames = new Set<string>();
+/** What `./.env` and the files of `--env-file` assign to our settings. */
+let loadedAssignments: Readonly<Record<"dotEnv" | "named", readonly Assignment[]>> = { dotEnv: [], named: [] };
 /** The warnings printed so far. A file may be both `./.env` and the `env` of langgraph.json. */
 const warnings = new Set<string>();
 
@@ -27,7 +35,8 @@ export function envFileOption(): Option {
 
 /**
  * Loads `./.env`, if there is one, and then `files`. A later file overrides an earlier one, and the real environment
- * overrides them all. Throws `InvalidArgument` if one of `files` cannot be read, or if a file would lose a part of a setting.
+ * overrides them all. Throws `InvalidArgument` if one of `files` cannot be read, if a file would lose a part of a setting,
+ * or if two lines disagree on a protective setting.
  */
 export function loadEnvFiles(
   files: readonly string[] = [],
@@ -35,9 +44,13 @@ export function loadEnvFiles(
 ): void {
   // A backend keeps the variables from Bun's other env files, such as `.env.local`, because its code may rely on them.
   if (dotEnv) unloadBunEnvFiles({ allFiles: !isBackend });
-  const defaults = dotEnv ? reportProblems(".env", parseDotEnv()) : {};
-  const named: Variables = Object.assign({}, ...files.map(readEnvFile));
-  const loaded = { ...defaults, ...named };
+  const defaults = loadFile(".env", dotEnv ? readDotEnvText() : "");
+  const extras = files.map(readEnvFile);
+  loadedAssignments = { dotEnv: defaults.assignments, named: extras.flatMap((file) => file.assignments) };
+  checkForConflicts([...loadedAssignments.dotEnv, ...loadedAssignments.named]);
+  const named: Variables = Object.assign({}, ...extras.map((file) => file.variables));
+  const loaded = { ...defaults.variables, ...named };
+  warnAboutBlankOverrides([...loadedAssignments.dotEnv, ...loadedAssignments.named]);
   // Only near misses count here, because Kubernetes adds variables that start with the name of each service.
   for (const name of listEnvironmentNames())
     if (!(name in loaded) && findIntendedName(name)) warn(describeUnknownName(name));
@@ -50,13 +63,19 @@ export function loadEnvFiles(
 
 /**
  * Applies the `env` of langgraph.json, which overrides `./.env` but not the real environment or `--env-file`. Throws
- * `InvalidArgument` if it names a file that cannot be read.
+ * `InvalidArgument` if it names a file that cannot be read, or disagrees with the other files on a protective setting.
  */
 export function applyProjectEnv(source: string | Readonly<Variables>): void {
-  if (typeof source !== "string")
-    for (const name of Object.keys(source))
-      if (findIntendedName(name)) warn(`langgraph.json: ${describeUnknownName(name)}`);
-  for (const [name, value] of Object.entries(typeof source === "string" ? readEnvFile(source) : source)) {
+  const project = typeof source === "string" ? readEnvFile(source) : loadInlineVariables(source);
+  // The same file may have been edited since it was loaded as `./.env`.
+  const isDotEnv = typeof source === "string" && resolve(source) === resolve(".env");
+  checkForConflicts([
+    ...(isDotEnv ? [] : loadedAssignments.dotEnv),
+    ...project.assignments,
+    ...loadedAssignments.named,
+  ]);
+  warnAboutBlankOverrides(project.assignments);
+  for (const [name, value] of Object.entries(project.variables)) {
     if (process.env[name] !== undefined && !dotEnvNames.delete(name)) continue;
     process.env[name] = value;
     projectEnvNames.add(name);
@@ -74,11 +93,11 @@ export function isSetByDotEnv(name: string): boolean {
 }
 
 export function readDotEnv(): Variables {
-  return parseDotEnv().variables;
+  return parseEnvFile(readDotEnvText()).variables;
 }
 
-function parseDotEnv(): EnvFile {
-  return parseEnvFile(decodeText(readDotEnvBytes(), ".env"));
+function readDotEnvText(): string {
+  return decodeText(readDotEnvBytes(), ".env");
 }
 
 function readDotEnvBytes(): Uint8Array {
@@ -90,13 +109,29 @@ function readDotEnvBytes(): Uint8Array {
   }
 }
 
-function readEnvFile(file: string): Variables {
-  return reportProblems(basename(file), parseEnvFile(readTextFile(file, "--env-file"), basename(file)));
+function readEnvFile(path: string): LoadedFile {
+  return loadFile(relative(".", path), readTextFile(path, "--env-file"));
 }
 
-function reportProblems(file: string, { variables, problems }: EnvFile): Variables {
+function loadFile(file: string, text: string): LoadedFile {
+  const { variables, problems } = parseEnvFile(text, file);
   for (const problem of problems) warn(`${file}, ${problem}`);
-  return variables;
+  return { variables, assignments: listAssignments(text, file) };
+}
+
+function loadInlineVariables(variables: Readonly<Variables>): LoadedFile {
+  for (const name of Object.keys(variables))
+    if (findIntendedName(name)) warn(`langgraph.json: ${describeUnknownName(name)}`);
+  const location = 'the "env" of langgraph.json';
+  const assignments = Object.entries(variables).map(([name, value]) => ({ name, value: String(value), location }));
+  return { variables, assignments };
+}
+
+/** `NAME= command` turns a setting off on purpose, but Compose also passes an empty value for a variable that it lacks. */
+function warnAboutBlankOverrides(assignments: readonly Assignment[]): void {
+  for (const { name, value, location } of assignments)
+    if (turnsOffProtection(name, value, process.env[name] ?? value))
+      warn(`${location}: ${name} is turned off, because the environment overrides it with an empty value`);
 }
 
 /** A child process stays silent, because its parent has read the same files. */

@@ -1,7 +1,9 @@
 /** Parses an env file with dotenv, and checks the lines of our settings, since dotenv skips what it does not understand. */
 import { parse } from "dotenv";
+import { variableNames } from "../../adapters/host/config/setting-names.ts";
 import { AgentmaticError } from "../../src/errors.ts";
-import { findIntendedName, resemblesSetting, variableNames } from "./variable-names.ts";
+import { type Assignment, checkForConflicts } from "./conflicting-settings.ts";
+import { findIntendedName, resemblesSetting } from "./variable-names.ts";
 
 export interface EnvFile {
   readonly variables: Record<string, string>;
@@ -13,7 +15,10 @@ export interface EnvFile {
 const listOfPairs = /_(CLAIMS|ROLES|HOST_REGIONS|ZONES|LABELS)$/;
 const usualVariableName = /^([A-Z\d]+|\w*_\w*)$/;
 
-/** Throws `InvalidArgument`, naming `file` and the line, if one of our settings or a part of its value would be dropped. */
+/**
+ * Throws `InvalidArgument`, naming `file` and the line, if one of our settings or a part of its value would be dropped, or if a
+ * protective setting has two values.
+ */
 export function parseEnvFile(text: string, file = ".env"): EnvFile {
   const variables = parse(text);
   const lines = text
@@ -41,7 +46,21 @@ export function parseEnvFile(text: string, file = ".env"): EnvFile {
     const swallowed = findAssignedSetting(value);
     if (swallowed) report(`${swallowed} is part of the value of ${name}; start a new line`);
   }
+  checkForConflicts(listAssignments(text, file));
   return { variables, problems };
+}
+
+/** Lists each assignment to one of our settings, including those that a later line overrides. */
+export function listAssignments(text: string, file: string): Assignment[] {
+  const lines = text.split(/\r\n?|\n/);
+  const names = lines.map((line) => parseLine(line.trim())[0]);
+  return names.flatMap((name, index) => {
+    if (name === undefined || !variableNames.includes(name)) return [];
+    // A quoted value may span lines.
+    const next = names.indexOf(name, index + 1);
+    const value = parse(lines.slice(index, next === -1 ? undefined : next).join("\n"))[name] ?? "";
+    return { name, value, location: `${file}, line ${index + 1}` };
+  });
 }
 
 function parseLine(line: string): readonly [name?: string, value?: string] {

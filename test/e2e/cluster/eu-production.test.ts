@@ -33,8 +33,9 @@ test.for(["loopback", "mutual TLS"])(
     const secret = randomBytes(32).toString("base64");
     const fill = (name: string) =>
       files[name]!.replaceAll("SECRET", secret).replace(/otel\.internal(:4318)?/g, collector.host);
+    const withNetwork = () => settings.replace(/^AGENTMATIC_HOST_REGIONS=.*\n/m, "") + fill("network.env");
     const cwd = createQuickStart({
-      ".env": settings + fill("keys.env") + (network === "mutual TLS" ? fill("network.env") : ""),
+      ".env": (network === "mutual TLS" ? withNetwork() : settings) + fill("keys.env"),
       tokens: fill("tokens"),
       "tls/ca.crt": readFileSync(certificate.authority, "utf8"),
       "tls/tls.crt": readFileSync(certificate.worker.cert, "utf8"),

@@ -1,7 +1,7 @@
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { describe, expect, it } from "vitest";
-import { variableNames } from "../../../bin/settings/variable-names.ts";
+import { variableNames } from "../../../adapters/host/config/setting-names.ts";
 import { generateReference } from "../../../scripts/reference/generate-reference.ts";
 import { llmsIndex } from "../../../scripts/reference/llms-index.ts";
 import type { RunsApi } from "../../../src/run/api/runs-api.ts";
@@ -33,7 +33,7 @@ it("environment.md lists exactly the AGENTMATIC_ variables in the source", () =>
     filesIn(folder, ".ts").map((file) => read(folder, file)),
   );
   expect(variablesIn(read("docs/reference/environment.md"))).toEqual(variablesIn(sources.join("\n")));
-  expect(variableNames.toSorted(), "bin/settings/variable-names.ts").toEqual(variablesIn(sources.join("\n")));
+  expect(variableNames.toSorted(), "adapters/host/config/setting-names.ts").toEqual(variablesIn(sources.join("\n")));
 });
 
 it("the manual's index or the contributor's guide lists every page", () => {
