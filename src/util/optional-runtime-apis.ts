@@ -2,6 +2,7 @@
  * The only file in `src` that looks beyond web standards. Residency must hold in programs that import no runtime adapter,
  * so these APIs of Node, Deno and Bun are detected at run time. Browsers have none of them.
  */
+import { AgentmaticError } from "../errors.ts";
 
 interface RuntimeGlobals {
   readonly process?: {
@@ -38,9 +39,21 @@ export function findNextTick(): ((run: () => void) => void) | undefined {
   return findBuiltinModule<{ nextTick(run: () => void): void }>("node:process")?.nextTick;
 }
 
-/** Returns undefined if the variable is unset or blank, or if Deno would have to ask for permission to read it. */
+/**
+ * Returns undefined if the variable is unset or blank, or if it is another program's and Deno would have to ask for permission.
+ *
+ * @throws `FailedPrecondition` if Deno hides one of our settings.
+ */
 export function readEnvironmentVariable(variable: string): string | undefined {
+  checkSettingIsReadable(variable);
   return (isGranted({ name: "env", variable }) && globals.process?.env?.[variable]?.trim()) || undefined;
+}
+
+/** Throws `FailedPrecondition` for a setting that Deno hides. Taking it as unset could turn off residency or encryption. */
+export function checkSettingIsReadable(variable: string): void {
+  if (isGranted({ name: "env", variable }) || !/^(AGENTMATIC|OTEL)_/.test(variable)) return;
+  const text = `Deno hides the setting ${variable}. Pass --allow-env='AGENTMATIC_*,OTEL_*', and list none of these in --deny-env or --ignore-env.`;
+  throw new AgentmaticError("FailedPrecondition", text, { details: { field: variable } });
 }
 
 const netlifyContexts: WeakMap<object, NetlifyContext> = new WeakMap();

@@ -1,4 +1,6 @@
 /** Reads environment variables without importing `node:process`, which browsers and edge runtimes lack. */
+import { checkSettingIsReadable } from "../../../src/util/optional-runtime-apis.ts";
+import { variableNames } from "./setting-names.ts";
 
 export type Env = Readonly<Record<string, string | undefined>>;
 
@@ -9,11 +11,15 @@ interface WithProcess {
 /**
  * Returns a live view of the environment, or an empty one if there is no process. Values are trimmed: CRLF env files
  * and secrets created with `echo` leave line endings and byte order marks in them.
+ *
+ * @throws `FailedPrecondition` if Deno hides any setting. Every app, worker and command calls this as it starts.
  */
 export function environment(): Env {
+  for (const name of [...variableNames, "OTEL_*"]) checkSettingIsReadable(name);
   // A proxy reads only the variables in use, so Deno needs no permission for the others.
   return new Proxy((globalThis as WithProcess).process?.env ?? {}, {
     get(env, name) {
+      if (typeof name === "string") checkSettingIsReadable(name);
       const value: unknown = Reflect.get(env, name);
       return typeof value === "string" ? value.trim() : value;
     },

@@ -39,7 +39,7 @@ function hasLevelMethods(logger: ApplicationLogger): logger is LevelMethods {
 
 /** Writes to stderr through the console, which leaves the application's streams untouched. */
 function defaultLogger(defaultLevel: Level): Logger {
-  const env = readLogSettings();
+  const env = environment();
   const threshold = levels.indexOf(levelFrom(env, defaultLevel));
   const format = formatFrom(env, true);
   return {
@@ -48,14 +48,4 @@ function defaultLogger(defaultLevel: Level): Logger {
         console.error(formatLogLine(format, level, message, { name: "agentmatic", ...fields }));
     },
   };
-}
-
-function readLogSettings(): Readonly<Record<string, string | undefined>> {
-  try {
-    const { AGENTMATIC_LOG, AGENTMATIC_LOG_FORMAT } = environment();
-    return { AGENTMATIC_LOG, AGENTMATIC_LOG_FORMAT };
-  } catch {
-    // Deno throws for variables that --allow-env does not list.
-    return {};
-  }
 }

@@ -1,9 +1,10 @@
 /** Verifies the minimal Deno permissions listed in docs/deploy/workers.md. */
 import { realpathSync } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
-import { start } from "../../support/process.ts";
+import { describe, expect, test } from "vitest";
+import { run, start } from "../../support/process.ts";
 import { createProject } from "../../support/project.ts";
+import { startRecordingServer } from "../../support/recording-server.ts";
 import { type Runtime, runtimes } from "../../support/runtimes.ts";
 import { until } from "../../support/wait.ts";
 import { Cluster, type StoreKind } from "../cluster/support/cluster.ts";
@@ -11,6 +12,7 @@ import { cleanVerdict } from "../cluster/support/durability-checker.ts";
 import { startRelay } from "../cluster/support/load-generator.ts";
 
 const root = join(import.meta.dirname, "../../..");
+const settings = "AGENTMATIC_*,OTEL_*";
 const deno = runtimes().find(({ name }) => name === "deno")!;
 
 test.each<[StoreKind, (folder: string) => readonly string[]]>([
@@ -32,15 +34,15 @@ test.each<[StoreKind, (folder: string) => readonly string[]]>([
   const worker = await cluster.startWorker({ runtime });
   const coordinator = cluster.coordinator([worker.address]);
   await cluster.ready(coordinator, 1);
-  const run = await startRelay(cluster, coordinator, "r0", { rounds: 2, width: 2, ms: 5 });
-  await run.end;
+  const relay = await startRelay(cluster, coordinator, "r0", { rounds: 2, width: 2, ms: 5 });
+  await relay.end;
   expect(worker.child.output).not.toContain("NotCapable");
   expect(await cluster.verdict()).toMatchObject(cleanVerdict(1));
 });
 
 test.each<[string, StoreKind, RegExp]>([
   ["net", "sqlite", /Requires net access/],
-  ["env", "sqlite", /Requires env access/],
+  ["env", "sqlite", /--allow-env='AGENTMATIC_\*,OTEL_\*/],
   ["read", "sqlite", /Requires read access/],
   ["write", "sqlite", /Requires write access/],
   ["sys", "s3", /NotCapable/],
@@ -70,13 +72,13 @@ test.each([
   // Deno starts workers by its real path.
   const cmd = realpathSync(deno.command([]).cmd);
   const flags = ["-RES", "--allow-net=127.0.0.1", `--allow-run=${cmd}`, `-W=${folder}`, `--deny-write=${folder}/no go`];
-  const settings = [join(folder, "graphs.ts"), "--listen", "127.0.0.1:0", "--store", `sqlite:${folder}/runs.db`];
-  await using child = await start(cmd, ["run", ...flags, join(root, "bin", program!), ...args, ...settings]);
+  const options = [join(folder, "graphs.ts"), "--listen", "127.0.0.1:0", "--store", `sqlite:${folder}/runs.db`];
+  await using child = await start(cmd, ["run", ...flags, join(root, "bin", program!), ...args, ...options]);
   await child.line(/listening on/, { timeoutMs: 90_000 });
   expect(new Set(child.output.match(/write: .*/g))).toEqual(new Set(["write: granted denied prompt"]));
 });
 
-test("a graph runs without permission to read the environment", async () => {
+test("a graph needs no permission but to read the settings", async () => {
   const folder = createProject({
     "main.ts": `import { entrypoint, MemorySaver, raceWaits } from ${JSON.stringify(join(root, "src/mod.ts"))};
       const graph = entrypoint({ name: "double", checkpointer: new MemorySaver() }, async (n, ctx) => {
@@ -86,8 +88,42 @@ test("a graph runs without permission to read the environment", async () => {
       });
       console.log("result", await graph.invoke(21, { threadId: "t" }));`,
   });
-  const flags = ["--no-prompt", `--config=${join(root, "deno.json")}`];
+  const flags = ["--no-prompt", `--allow-env=${settings}`, `--config=${join(root, "deno.json")}`];
   await using child = await start(deno.command([]).cmd, ["run", ...flags, join(folder, "main.ts")]);
   await until(() => child.exitStatus, { what: "the exit", timeoutMs: 60_000 });
   expect(child.output).toMatch(/result .*42/);
+});
+
+describe("a residency rule in the environment", () => {
+  const source = (path: string) => JSON.stringify(join(root, path));
+  const define = `import { workflow } from ${source("src/mod.ts")};
+    const send = workflow("send", (url, ctx) => ctx.task("post", () => fetch(url).then(() => "sent", (error) => error.code)));`;
+  const programs = {
+    "an app": `${define} import { createApp } from ${source("adapters/app/mod.ts")};
+      await using app = createApp({ graphs: { send }, store: "sqlite:./runs.db?region=eu-west-1" });
+      await app.start();
+      console.log(await app.graphs.send.invoke(Deno.args[0], { threadId: "t" }));`,
+    "a plain graph": `${define} console.log(await send.invoke(Deno.args[0]));`,
+  };
+
+  test.each<[keyof typeof programs, string, string]>([
+    ["an app", `--allow-env=${settings}`, "ResidencyViolation"],
+    ["a plain graph", `--allow-env=${settings}`, "ResidencyViolation"],
+    ["an app", "--allow-env=OTEL_*,AGENTMATIC_REGION,AGENTMATIC_WORKERS", settings],
+    ["an app", "--allow-env=AGENTMATIC_*", settings],
+    ["an app", "--allow-env --deny-env=AGENTMATIC_MEMORY_SCOPE", settings],
+    ["an app", "--allow-env --ignore-env=AGENTMATIC_ENCRYPTION_KEYS", settings],
+    ["a plain graph", "--allow-env=OPENAI_API_KEY", settings],
+    ["a plain graph", "--allow-env --ignore-env=AGENTMATIC_RESIDENCY", settings],
+  ])("holds or stops %s with %s", async (program, flags, expected) => {
+    await using undeclared = await startRecordingServer();
+    const cwd = createProject({ "main.ts": programs[program] });
+    const permissions = ["--no-prompt", "--allow-net=127.0.0.1", "-RW", ...flags.split(" ")];
+    const args = ["run", ...permissions, `--config=${join(root, "deno.json")}`, "main.ts", undeclared.url];
+    const env = { AGENTMATIC_RESIDENCY: "eu", AGENTMATIC_REGION: "eu-west-1" };
+    const { code, output } = await run(deno.command([]).cmd, args, { cwd, env, timeoutMs: 60_000 });
+    expect(output).toContain(expected);
+    expect(code).toBe(expected === settings ? 1 : 0);
+    expect(undeclared.requests).toEqual([]);
+  });
 });

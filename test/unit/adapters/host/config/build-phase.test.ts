@@ -9,6 +9,7 @@ test.each([
 ])("%s=%s marks a build, but is read on Deno only with permission", (name, value) => {
   vi.stubEnv(name, value);
   expect(isBuilding()).toBe(true);
-  vi.stubGlobal("Deno", { permissions: { querySync: () => ({ state: "prompt" }) } });
+  const querySync = ({ variable = "" }) => ({ state: variable.startsWith("AGENTMATIC_") ? "granted" : "prompt" });
+  vi.stubGlobal("Deno", { permissions: { querySync } });
   expect(isBuilding()).toBe(false);
 });
