@@ -3,7 +3,10 @@ import { inspect } from "node:util";
 import { describe, expect, test } from "vitest";
 import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../../../src/mod.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
+import { expectWarnings } from "../../../../support/warnings.ts";
 import { type Program, retryPolicy, TestThread } from "../../replay/test-thread.ts";
+
+expectWarnings('task "load": its result is an instance of Order');
 
 class Order {
   id = "o1";
