@@ -94,6 +94,22 @@ describe("unchanged code passes", () => {
 
     expect(await site.findings(graphs)).toEqual(["unchecked 1: running"]);
   });
+
+  test("if a failover takes back a run's pause, and the run is at its wait again when its record is read", async () => {
+    const site = new Site();
+    const graphs = flow(async (ctx) => {
+      await ctx.task("work", () => 1);
+      await ctx.waitForSignal("go");
+    });
+    await site.deploy(graphs);
+    await site.submit("r");
+    const saver = site.options.store as MemorySaver;
+    const head = (await saver.get("r", ""))!;
+    const writesBeforePause = head.writes.filter(({ kind }) => kind !== "interrupt");
+    vi.spyOn(saver, "get").mockResolvedValueOnce({ ...head, writes: writesBeforePause });
+
+    expect(await site.findings(graphs)).toEqual(["continues 1: same wait"]);
+  });
 });
 
 test("a task that was removed with its wait halts the run, and the check and the error name addedTasks", async () => {

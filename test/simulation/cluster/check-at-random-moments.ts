@@ -5,12 +5,18 @@ import { checkUnchangedCode } from "../../support/check-unchanged-code.ts";
 import { generator } from "../../support/seed.ts";
 import { type SimCluster, SimProcess } from "./simulated-cluster.ts";
 
+interface CheckOptions {
+  readonly meanPauseMs?: number;
+  readonly region?: string;
+  readonly isExpected?: (cause: string, runId: string) => boolean;
+}
+
 /** Runs the deploy check on the workers' code until the simulation ends. Its reads take time, so runs move on meanwhile. */
 export function checkAtRandomMoments(
   world: SimCluster,
   getPlans: () => readonly Plan[],
   seed: number,
-  { meanPauseMs = 2_000, region = "", allow = [] as readonly string[] } = {},
+  { meanPauseMs = 2_000, region = "", isExpected }: CheckOptions = {},
 ): void {
   const { sim } = world;
   // The simulation's own draws must stay as they are.
@@ -21,10 +27,8 @@ export function checkAtRandomMoments(
     get: (...args) => sim.sleep(random() * meanPauseMs).then(() => store.get(...args)),
   });
   const check = async () => {
-    const { failoverCount } = world;
-    const problems = await checkUnchangedCode(getPlans(), saver, ports, region, allow);
-    // Across a failover, the check can read a run's record from one history and its checkpoint from another.
-    if (world.failoverCount === failoverCount) for (const problem of problems) sim.reportProblem(problem);
+    for (const problem of await checkUnchangedCode(getPlans(), saver, ports, region, isExpected))
+      sim.reportProblem(problem);
     sim.after(random() * 2 * meanPauseMs, check);
   };
   sim.after(random() * 2 * meanPauseMs, check);

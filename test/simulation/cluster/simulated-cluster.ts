@@ -349,8 +349,6 @@ export class SimCluster {
   readonly checker: InvariantChecker;
   readonly endpoints: Map<string, { readonly endpoint: WorkerEndpoint; readonly proc: SimProcess }> = new Map();
   readonly links: Set<SimLink> = new Set();
-  /** How often the store has gone back in time. */
-  failoverCount = 0;
   /** The fraction of store calls that get a fault. */
   faultRate = 0;
   /** The maximum latency of a frame. */

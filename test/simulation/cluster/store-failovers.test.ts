@@ -120,8 +120,10 @@ async function checkParents(seed: number, isLikePostgres: boolean, mayLoseChild 
 
   const { statuses, ...rest } = await finish(runIds);
   // The protocol repairs one failover for each operation. After two, a parent may fail, but gets no wrong result.
-  const mayFail = mayLoseChild && failovers.hasLostAnAdmissionTwice;
-  const kept = runIds.filter((_, index) => !(mayFail && statuses[index]?.endsWith("lost in a store failover")));
+  const mayFail = (runId: string) => mayLoseChild && failovers.parentsOfTwiceLostChildren.has(runId);
+  const kept = runIds.filter(
+    (runId, index) => !(mayFail(runId) && statuses[index]?.endsWith("lost in a store failover")),
+  );
   expect({ ...rest, statuses: kept.map((runId) => statuses[runIds.indexOf(runId)]) }).toEqual(succeeded(kept));
   for (const runId of kept) expect(await valuesOf(runId)).toEqual([true, true, true, true]);
 }

@@ -44,8 +44,9 @@ export function snapshotShard(store: MemoryStore, isOnShard: (threadId: string) 
 }
 
 export class StoreFailovers {
-  /** Whether two failovers have lost the admission of the same run, and so have met one operation. */
-  hasLostAnAdmissionTwice = false;
+  count = 0;
+  /** The runs that have a child whose admission was lost twice, so that two failovers have met one operation. */
+  readonly parentsOfTwiceLostChildren: Set<string> = new Set();
   readonly #lostRunIds: Set<string> = new Set();
   readonly #world: SimCluster;
   #lag: { readonly restore: () => void; readonly promoted: PromiseWithResolvers<void>; calls: number } | undefined;
@@ -82,10 +83,6 @@ export class StoreFailovers {
           };
         },
       });
-  }
-
-  get count(): number {
-    return this.#world.failoverCount;
   }
 
   /** Resolves once no failover can lose what has been written so far. */
@@ -128,16 +125,16 @@ export class StoreFailovers {
 
   #promote(): void {
     const { sim, store } = this.#world;
-    const runIds = [...store.runs.keys()];
+    const specs = [...store.runs.values()].map(({ spec }) => spec);
     this.#lag!.restore();
-    for (const runId of runIds.filter((each) => !store.runs.has(each))) {
-      this.hasLostAnAdmissionTwice ||= this.#lostRunIds.has(runId);
+    for (const { runId, parent } of specs.filter((spec) => !store.runs.has(spec.runId))) {
+      if (parent && this.#lostRunIds.has(runId)) this.parentsOfTwiceLostChildren.add(parent.runId);
       this.#lostRunIds.add(runId);
     }
     this.#lag!.promoted.resolve();
     this.#lag = undefined;
     this.#nextAtMs = sim.nowMs + minGapMs;
-    this.#world.failoverCount++;
+    this.count++;
     sim.note("the replica is promoted");
   }
 }

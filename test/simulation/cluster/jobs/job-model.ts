@@ -27,6 +27,8 @@ interface Execution extends Claim {
 
 export class JobModel {
   readonly runs: Map<string, ModelRun> = new Map();
+  /** The runs that the first version has taken past the point where the second adds a task. */
+  readonly runIdsPastAudit: Set<string> = new Set();
   /** A failover may have lost finished work of the runs that were sent before this time, so they only have to end as planned. */
   lossyUntilMs = 0;
   /** True if release 0.7 takes part, which gives up a key before a run's children have ended. */

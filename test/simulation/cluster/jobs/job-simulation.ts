@@ -63,8 +63,9 @@ export class JobSimulation {
     this.#operator = new SimProcess(this.sim, "operator");
     this.#checkedPlans = defineWorkflows(readOnly(this.model), 1);
     // The task that the second version adds is rightly reported for a run that has passed it under the first.
-    const allow = ['new task "audit"'];
-    checkAtRandomMoments(this.cluster.world, () => this.#checkedPlans, seed, { meanPauseMs: 5_000, allow });
+    const isExpected = (cause: string, runId: string) =>
+      cause === 'new task "audit"' && this.model.runIdsPastAudit.has(runId);
+    checkAtRandomMoments(this.cluster.world, () => this.#checkedPlans, seed, { meanPauseMs: 5_000, isExpected });
     if (!hasFailovers) return;
     const { checker } = this.cluster.world;
     const { onStoreCall } = checker;

@@ -25,7 +25,10 @@ const jobOptions: Record<Kind, Pick<JobOptions<Job>, "concurrency" | "key" | "wh
 };
 const retryPolicy = { maxAttempts: 100, initialInterval: 1_500, backoffFactor: 1, jitter: false, pause: true };
 
-type Observer = Pick<JobModel, "runs" | "startTask" | "endTask" | "receiveResult" | "accept" | "addNested">;
+type Observer = Pick<
+  JobModel,
+  "runs" | "runIdsPastAudit" | "startTask" | "endTask" | "receiveResult" | "accept" | "addNested"
+>;
 
 /** For the deploy check, whose replays the model must not count. */
 export function readOnly({ runs }: JobModel): Observer {
@@ -34,7 +37,15 @@ export function readOnly({ runs }: JobModel): Observer {
   };
   const ignore = () => {};
   const addNested = (_: Job, jobs: readonly Job[]) => [...jobs];
-  return { runs, startTask: refuse, endTask: refuse, receiveResult: ignore, accept: ignore, addNested };
+  return {
+    runs,
+    runIdsPastAudit: new Set(),
+    startTask: refuse,
+    endTask: refuse,
+    receiveResult: ignore,
+    accept: ignore,
+    addNested,
+  };
 }
 
 /**
@@ -106,6 +117,7 @@ export function defineWorkflows(model: Observer, version: 1 | 2, formerWorkflow?
         if (job.steps.includes("round"))
           return ctx.continueAsNew({ ...job, key: job.key === "a" ? "b" : "a", steps: ["sleep"], isSecondRound: true });
         if (version === 2) await runTask(job, "audit", ctx);
+        else model.runIdsPastAudit.add(ctx.runId);
         await runTask(job, "end", ctx);
         return job.id;
       },

@@ -9,11 +9,12 @@ import { Simulator } from "../simulated-cluster.ts";
 
 const replayed = givenSeed();
 const seeds = replayed === undefined ? Array.from({ length: isLong ? 20 : 1 }, (_, index) => index + 1) : [replayed];
+const cases = seeds.flatMap((seed) => [false, true].map((hasFaults) => ({ seed, hasFaults })));
 const maxWaiting = 120;
 
-test.each(seeds)(
-  "priorities share permits 64:8:1, then queue keys take turns, then age decides (seed %i)",
-  async (seed) => {
+test.each(cases)(
+  "priorities share permits 64:8:1, then queue keys take turns, then age decides (seed $seed, faults: $hasFaults)",
+  async ({ seed, hasFaults }) => {
     const sim = new Simulator(generator(seed));
     const started = new Set<string>();
     const job = workflow({ name: "job", concurrency: { limit: 1, maxWaiting } }, async (id: string, ctx) => {
@@ -45,7 +46,7 @@ test.each(seeds)(
       while (!refusal && accepted < 2 * maxWaiting)
         await submit({ ...backlog.at(-1)!, runId: `low large x${accepted++}` });
       await cluster.call((api) => api.signal({ threadId: "holder", name: "go", idempotencyKey: "go" }));
-      await cluster.runChaos();
+      if (hasFaults) await cluster.runChaos();
       while (started.size < accepted - 1) await sim.sleep(1_000);
     })().finally(() => {
       isOver = true;
@@ -55,12 +56,15 @@ test.each(seeds)(
     expect(sim.problems).toEqual([]);
     expect(Math.abs(accepted - maxWaiting)).toBeLessThan(maxWaiting / 10);
     const startedAs = (prefix: string, among = [...started]) => among.filter((id) => id.startsWith(prefix));
-    // A crash can make a priority use up a turn for a run that has started already.
+    // A crash can make a priority or a queue key use up a turn for a run that has started already.
+    const maxLostTurns = hasFaults ? 2 : 0;
     const [high, normal, low] = priorities.map((priority) => startedAs(priority, [...started].slice(0, 73)).length);
-    expect([high! - 64, normal! - 8, low! - 1].map(Math.abs).filter((error) => error > 2)).toEqual([]);
+    expect([high! - 64, normal! - 8, low! - 1].map(Math.abs).filter((error) => error > maxLostTurns)).toEqual([]);
     expect(low).toBeGreaterThan(0);
-    // A crash can likewise cost a queue key its turn. By age alone, only 10 of these would have started.
-    expect(startedAs("high small", startedAs("high").slice(0, 40)).length).toBeGreaterThanOrEqual(18);
+    // By age alone, only 10 of these would have started.
+    const smallTurns = startedAs("high small", startedAs("high").slice(0, 40)).length;
+    expect(smallTurns).toBeGreaterThanOrEqual(20 - maxLostTurns);
+    expect(smallTurns).toBeLessThanOrEqual(20);
     for (const group of ["high small", "high large", "normal small", "normal large", "low small", "low large"])
       expect(startedAs(group)).toEqual(startedAs(group).toSorted());
   },
