@@ -26,9 +26,14 @@ export function zoned(zone: string, local: string): string {
   return zone === "" ? local : `${zone}${zoneSeparator}${local}`;
 }
 
+/** Whether the ID starts with the tenant's name, as those that its token creates do. Any ID may, so this proves no ownership. */
+export function hasTenantPrefix(id: string, tenant: string): boolean {
+  return withoutZone(id).startsWith(`${tenant}/`);
+}
+
 /** The id of a new run, in the zone of its thread. It shares the thread's tenant prefix, so that the tenant can address it. */
 export function newRunId(ids: Ids, threadId = "", tenant?: string): string {
-  const prefix = tenant && withoutZone(threadId).startsWith(`${tenant}/`) ? `${tenant}/` : "";
+  const prefix = tenant && hasTenantPrefix(threadId, tenant) ? `${tenant}/` : "";
   return zoned(zoneOf(threadId), prefix + (ids.near?.() ?? ids.next()));
 }
 

@@ -47,6 +47,28 @@ export function namedTenant(owner: Owned): string | undefined {
   return owner.tenant === undefined && owner.caller === owner.user ? undefined : tenantOf(owner);
 }
 
+/** The places where a request can name its tenant. */
+export interface TenantSources {
+  /** The tenant that the server has established, from the caller's token or else from `contextOf`. */
+  readonly confinedTo?: string | undefined;
+  readonly tenant?: string | undefined;
+  readonly context?: Owned | undefined;
+}
+
+/**
+ * Returns the tenant of a request, or undefined for the operator. The server's word overrides the request's.
+ *
+ * @throws `InvalidArgument` if `tenant` and `context.tenant` differ.
+ */
+export function resolveTenant({ confinedTo, tenant, context }: TenantSources): string | undefined {
+  if (confinedTo !== undefined) return confinedTo;
+  if (tenant === undefined) return namedTenant(context ?? {});
+  // The LangGraph API keeps its records under a reserved tenant, and names their owner in the context.
+  if (context?.tenant && context.tenant !== tenant && tenant !== reservedTenant)
+    throw invalid("context.tenant", "differs from tenant; pass only one of them");
+  return tenant;
+}
+
 /** Whether both name a tenant, and not the same one. */
 export function isOtherTenant(owner: Owned | undefined, caller: Owned): boolean {
   const [own, named] = [namedTenant(owner ?? {}), namedTenant(caller)];

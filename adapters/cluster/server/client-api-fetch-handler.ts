@@ -2,9 +2,10 @@
 
 import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
+import { confineToContext } from "../../../src/run/api/confine-to-tenant.ts";
 import type { ContextOf } from "../../../src/run/api/runs-api.ts";
 import type { Access } from "../../../src/run/auth/grant.ts";
-import { overridingOwner } from "../../../src/run/owner.ts";
+import { type Owned, overridingOwner } from "../../../src/run/owner.ts";
 import { pickContextFields } from "../../../src/run/request/normalize-run-context.ts";
 import { regionHeader, unknownRegion } from "../../../src/run/residency/cross-zone/redacted-runs-api.ts";
 import { allowsReader } from "../../../src/run/residency/rule.ts";
@@ -13,6 +14,7 @@ import { ClientApi, callPermissions } from "../../../src/sdk/url-routes/client-a
 import type { CorsOptions, FetchHandler } from "../../../src/server/http/cors.ts";
 import { toErrorResponse } from "../../../src/server/http/error-response.ts";
 import { withHttpGuard } from "../../../src/server/http/http-guard.ts";
+import { storedIdFinder } from "../../../src/storage/search/find-stored-id.ts";
 import { identifyPrincipal, RegionBoundary } from "../../host/auth/caller-authorization.ts";
 import { logCallError } from "../../host/logging/log-call-error.ts";
 import type { ServedRuns } from "./runs-server-dependencies.ts";
@@ -30,7 +32,7 @@ export function clientApiFetch(served: ServedRuns, options: ClientApiOptions): F
   const { saver, ports, enforcer, runs } = served;
   const onError = (thrown: unknown) => logCallError(ports.logger, "service", thrown);
   const { region, zones } = enforcer;
-  const cancel = (runId: string) => runs.cancel(runId);
+  const cancel = (runId: string, caller: Owned) => confineToContext(runs, caller).cancel(runId);
   const defaultRule = enforcer.withDefaultRule(undefined);
   const api = new ClientApi({
     runner: served,
@@ -41,6 +43,7 @@ export function clientApiFetch(served: ServedRuns, options: ClientApiOptions): F
     rules: enforcer,
     defaultRule,
     cancel,
+    findStoredId: storedIdFinder(saver),
     onError,
   });
   const { resolveRegion } = new RegionBoundary(saver, enforcer);

@@ -5,6 +5,7 @@ import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { readCallingRule } from "../../../src/run/auth/calling-run.ts";
 import type { Access, Action } from "../../../src/run/auth/grant.ts";
 import { authenticate, type Principal, restrictToPrincipal } from "../../../src/run/auth/principal.ts";
+import type { FindStoredId } from "../../../src/run/auth/tenant-isolation.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import { filterRunsByRegion, type RuleLookup } from "../../../src/run/residency/cross-zone/filter-runs-by-region.ts";
 import {
@@ -16,6 +17,7 @@ import {
 import { allowsReader, allowsRegion, intersectAllRules } from "../../../src/run/residency/rule.ts";
 import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import type { Saver, StoreIdentity } from "../../../src/storage/checkpoint/saver.ts";
+import { storedIdFinder } from "../../../src/storage/search/find-stored-id.ts";
 import { isSameRegion } from "../../../src/util/region-names.ts";
 
 const maxRegionChars = 64;
@@ -45,6 +47,8 @@ export async function identifyPrincipal(
 
 /** Restricts the run data visible to applications that declare a region other than the store's. */
 export class RegionBoundary {
+  /** Absent if the server cannot read the store itself. */
+  readonly findStoredId: FindStoredId | undefined;
   readonly #saver: Pick<Saver, "identity" | "zones"> | undefined;
   readonly #rules: RuleLookup | undefined;
   #storeLocation: Pick<StoreIdentity, "region" | "zone"> | undefined;
@@ -52,6 +56,7 @@ export class RegionBoundary {
   /** Without `rules`, such applications see only the run metadata that may leave a zone. */
   constructor(saver: Pick<Saver, "identity" | "zones"> | undefined, rules: RuleLookup | undefined) {
     this.#saver = saver;
+    this.findStoredId = saver && "getRun" in saver ? storedIdFinder(saver as Saver) : undefined;
     this.#rules = rules && {
       ruleOf: (runId) => rules.ruleOf(runId).catch(rethrowAsServiceError),
       graphRule: async (...args) => await rules.graphRule?.(...args).catch(rethrowAsServiceError),
@@ -100,7 +105,8 @@ export class RegionBoundary {
   /** Returns the runs API restricted to what this caller may see and do. */
   restrictRuns(runs: RunsApi | RuledRuns, principal: Principal, ids: Ids): RunsApi {
     const residency = this.#ruleForWrites(principal);
-    return restrictToPrincipal(this.#filterByRegion(runs, principal.resolvedRegion), { ...principal, residency }, ids);
+    const filtered = this.#filterByRegion(runs, principal.resolvedRegion);
+    return restrictToPrincipal(filtered, { ...principal, residency }, ids, this.findStoredId);
   }
 
   #ruleForWrites({ residency, callingRule }: Principal): Principal["residency"] {

@@ -21,6 +21,9 @@ import type {
 /** The arguments of any operation as one object. The service has not validated them yet. */
 export interface CallRequest extends NewRunOptions, JoinOptions, Readonly<Partial<Record<IdField, string>>> {
   readonly run?: ScheduleRequest["run"];
+  readonly tenant?: string | undefined;
+  /** The tenant to which the server confines the caller. A remote service receives it only as the `tenant` of a listing or an item. */
+  readonly confinedTo?: string | undefined;
   readonly [field: string]: unknown;
 }
 

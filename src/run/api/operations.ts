@@ -69,7 +69,10 @@ export interface Operation<Returns extends ResultKind = ResultKind> {
   readonly rpc: string;
   /** The JSON route, if it has one. */
   readonly route: `${"GET" | "POST" | "PUT" | "PATCH" | "DELETE"} /${string}` | null;
-  /** The method's parameters, in order. `signalOrOptions` is a signal, or options that may contain one. */
+  /**
+   * The method's parameters, in order. `signalOrOptions` is a signal, or options that may contain one. A method that takes an ID and no
+   * options ends with a `request` too, in which middleware passes on `confinedTo`.
+   */
   readonly parameters: readonly (IdField | "request" | "signal" | "signalOrOptions")[];
   readonly returns: Returns;
   readonly permission: "read" | "run";
@@ -84,12 +87,12 @@ export interface Operation<Returns extends ResultKind = ResultKind> {
    */
   readonly content: "run" | "schedule" | "record" | "json" | "none";
   /**
-   * What confines a tenant, besides the prefix on `ids`.
+   * What confines a tenant.
    *
-   * - `partition`: the service reads only the request's `tenant`. `range`: the listing starts at the tenant's first ID.
+   * - `ids`: the service checks who owns what they name. `partition`: the service reads only the request's `tenant`.
    * - `shared`: the service gives all tenants one answer, which is filtered afterwards. `denied`: tenants may not call it.
    */
-  readonly tenancy: "ids" | "partition" | "range" | "shared" | "denied";
+  readonly tenancy: "ids" | "partition" | "shared" | "denied";
   /**
    * Whose rule decides what a caller in another region sees: that of the `run` or `thread` that the request names, or
    * those of the `entries` in the result. With `service`, the service applies the request's `readerRegion` itself, and
@@ -141,7 +144,7 @@ export const operations: OperationTable = {
     permission: "read", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
   },
   cancel: {
-    rpc: "Cancel", route: "DELETE /runs/:id", parameters: ["runId", "signal"], returns: "run",
+    rpc: "Cancel", route: "DELETE /runs/:id", parameters: ["runId", "signal", "request"], returns: "run",
     permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
   },
   retry: {
@@ -169,7 +172,7 @@ export const operations: OperationTable = {
     permission: "run", ids: ["runId"], content: "none", tenancy: "ids", residency: "run", retry: "safe",
   },
   releasePermit: {
-    rpc: "ReleasePermit", route: "POST /runs/:id/release-permit", parameters: ["runId", "signal"], returns: "run",
+    rpc: "ReleasePermit", route: "POST /runs/:id/release-permit", parameters: ["runId", "signal", "request"], returns: "run",
     permission: "run", ids: ["runId"], content: "none", tenancy: "denied", residency: "run", retry: "safe",
   },
   getState: {
@@ -182,11 +185,11 @@ export const operations: OperationTable = {
   },
   list: {
     rpc: "List", route: "GET /runs", parameters: ["request", "signal"], returns: "runList",
-    permission: "read", ids: ["threadId"], content: "none", tenancy: "range", residency: "entries", retry: "safe",
+    permission: "read", ids: ["threadId"], content: "none", tenancy: "partition", residency: "entries", retry: "safe",
   },
   threads: {
     rpc: "Threads", route: "GET /threads", parameters: ["request", "signal"], returns: "threadIds",
-    permission: "read", ids: [], content: "none", tenancy: "range", residency: "none", retry: "safe",
+    permission: "read", ids: [], content: "none", tenancy: "partition", residency: "none", retry: "safe",
   },
   workers: {
     rpc: "Workers", route: "GET /workers", parameters: ["signal"], returns: "fleet",
@@ -197,15 +200,15 @@ export const operations: OperationTable = {
     permission: "run", ids: ["scheduleId"], content: "schedule", tenancy: "ids", residency: "entries", retry: "safe",
   },
   deleteSchedule: {
-    rpc: "DeleteSchedule", route: "DELETE /schedules/:id", parameters: ["scheduleId", "signal"], returns: "nothing",
+    rpc: "DeleteSchedule", route: "DELETE /schedules/:id", parameters: ["scheduleId", "signal", "request"], returns: "nothing",
     permission: "run", ids: ["scheduleId"], content: "none", tenancy: "ids", residency: "none", retry: "never",
   },
   pauseSchedule: {
-    rpc: "PauseSchedule", route: "POST /schedules/:id/pause", parameters: ["scheduleId", "signal"], returns: "nothing",
+    rpc: "PauseSchedule", route: "POST /schedules/:id/pause", parameters: ["scheduleId", "signal", "request"], returns: "nothing",
     permission: "run", ids: ["scheduleId"], content: "none", tenancy: "ids", residency: "none", retry: "safe",
   },
   resumeSchedule: {
-    rpc: "ResumeSchedule", route: "POST /schedules/:id/resume", parameters: ["scheduleId", "signal"], returns: "nothing",
+    rpc: "ResumeSchedule", route: "POST /schedules/:id/resume", parameters: ["scheduleId", "signal", "request"], returns: "nothing",
     permission: "run", ids: ["scheduleId"], content: "none", tenancy: "ids", residency: "none", retry: "safe",
   },
   runSchedule: {

@@ -14,7 +14,7 @@ export const identityKeyPrefix = "langgraph_auth_";
 const authUserKey = "langgraph_auth_user";
 
 /** Keeps remote callers from setting or reading an identity in run settings. The service checks encoded runs itself. */
-export function rejectIdentityKeys(runs: RunsApi): RunsApi {
+export function rejectIdentityKeys(runs: RunsApi): Required<RunsApi> {
   const guarded = withMiddleware(runs, {
     request(call) {
       const options = runOptionsOf(call);

@@ -18,7 +18,7 @@ export interface RepairRequest extends RepairOptions {
    * The filters of `searchRuns`, such as `{ graph, errorGroup }`. `statuses` defaults to failed and dead runs, or with `cancel`
    * to unfinished ones. `excludeChildren` defaults to false; a child whose parent matches is left to that parent.
    */
-  readonly where: Omit<SearchRunsRequest, "after" | "limit" | "records" | "prefixOnly"> & {
+  readonly where: Omit<SearchRunsRequest, "after" | "limit" | "records"> & {
     /** Only the runs whose error has one of these codes. */
     readonly errorCodes?: readonly ErrorCode[] | undefined;
   };
@@ -51,7 +51,7 @@ export interface RepairProgress {
 const pageSize = 200;
 const concurrency = 4;
 
-/** Filter names are validated here, because a search ignores an unknown filter, and a misspelled one would select every run. */
+/** Filter names are validated here too, because a custom API may ignore an unknown filter, which would select every run. */
 const filterNames: OptionNames<RepairRequest["where"]> = {
   graph: true,
   statuses: true,

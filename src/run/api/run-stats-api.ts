@@ -15,8 +15,6 @@ export interface RunStatsRequest {
   readonly untilMs?: number | undefined;
   /** Into how many equal intervals `ends` divides the period, from 1 to 200. Default: 24. */
   readonly intervals?: number | undefined;
-  /** @internal Leaves out the IDs that do not start with `tenant`, which that tenant's credentials cannot address. */
-  readonly prefixOnly?: boolean | undefined;
   /** Leaves out the runs whose residency rule excludes this region. The server sets it from the caller's headers. */
   readonly readerRegion?: string | undefined;
 }

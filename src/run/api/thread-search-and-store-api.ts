@@ -58,12 +58,10 @@ export interface PatchThreadRequest extends ThreadRequest {
 
 /** A result must match every filter that is set. */
 export interface SearchRequest<Status> extends DataRequest {
-  /** @internal Leaves out the IDs that do not start with `tenant`, which that tenant's credentials cannot address. */
-  readonly prefixOnly?: boolean | undefined;
   readonly graph?: string | undefined;
   /** Matches any of these statuses. An empty list matches all. */
   readonly statuses?: readonly Status[] | undefined;
-  /** Ignored for a tenant's credentials, which always search their own tenant. */
+  /** The tenant of a token or of the server's `contextOf` overrides it. */
   readonly tenant?: string | undefined;
   readonly threadId?: string | undefined;
   /** Matches if each of these top-level keys has an equal value. */
@@ -141,8 +139,10 @@ export interface ItemOrigin {
 
 /** Each tenant and zone has its own items. */
 export interface ItemScope extends DataRequest {
-  /** Ignored for a tenant's credentials. Default: the items that belong to no tenant. */
+  /** The tenant of a token or of the server's `contextOf` overrides it. Default: that of `context`, or else the items of no tenant. */
   readonly tenant?: string | undefined;
+  /** May name the tenant. In a write, `residency` binds the item to a rule, and `user` names its owner for erasure. */
+  readonly context?: CallerContext | undefined;
   /**
    * Uses this user's private items. Reads also find the tenant's shared items, unless a private one has the same namespace
    * and key. Default: only the shared items.
@@ -200,8 +200,6 @@ export interface PutItemRequest extends ItemRequest {
   readonly reembed?: boolean | undefined;
   /** @internal The fields from which `embedding` was computed, so that `reembed` uses the same ones. */
   readonly embeddedFields?: EmbeddedFields | undefined;
-  /** `residency` binds the item to a rule, and `caller` and `user` name its owner for erasure. */
-  readonly context?: CallerContext | undefined;
 }
 
 /** A query over long-term memory. */

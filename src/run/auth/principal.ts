@@ -9,7 +9,7 @@ import type { RuledRuns, RunsApi } from "../api/runs-api.ts";
 import { attributeRequest, type Identity } from "./attribute-request.ts";
 import { type Access, type Action, checkGrant, checkResidency } from "./grant.ts";
 import { type Permission, restrictToPermission } from "./permissions.ts";
-import { scopeRunsToTenant } from "./tenant-isolation.ts";
+import { type FindStoredId, scopeRunsToTenant } from "./tenant-isolation.ts";
 import type { Reauthorize } from "./watch-credential-revocation.ts";
 
 /** An absent field restricts nothing. */
@@ -63,7 +63,12 @@ export function restrictionsKey({
 }
 
 /** Applies a principal's residency rule, tenant and permissions. Throws `Unsupported` for a rule that `runs` cannot enforce. */
-export function restrictToPrincipal(runs: RunsApi | RuledRuns, principal: Principal, ids: Ids): RunsApi {
+export function restrictToPrincipal(
+  runs: RunsApi | RuledRuns,
+  principal: Principal,
+  ids: Ids,
+  findStoredId?: FindStoredId,
+): RunsApi {
   const { subject, tenant, user, onlyPermission, residency } = principal;
   let restricted = residency === undefined ? runs : applyResidencyRule(runs, residency);
   if (subject !== undefined) {
@@ -74,7 +79,7 @@ export function restrictToPrincipal(runs: RunsApi | RuledRuns, principal: Princi
       resume: (request, signal) => inner.resume(attributeRequest({ subject }, request), signal),
     });
   }
-  if (tenant !== undefined) restricted = scopeRunsToTenant(restricted, tenant, ids);
+  if (tenant !== undefined) restricted = scopeRunsToTenant(restricted, tenant, ids, findStoredId);
   if (tenant !== undefined || user !== undefined)
     restricted = withMiddleware(restricted, { results: mapRunViews(withoutStacks) });
   return onlyPermission ? restrictToPermission(restricted, onlyPermission) : restricted;

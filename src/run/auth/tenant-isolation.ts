@@ -1,11 +1,13 @@
 /**
- * Isolates tenants. Stored IDs are prefixed with the tenant's name, so a tenant cannot address another tenant's runs,
- * threads or schedules.
+ * Serves the runs API to a tenant's token. The IDs that the token chooses are stored with the tenant's name as a prefix, so they cannot
+ * collide with another tenant's. It also reaches what a backend has submitted for the tenant under IDs without that prefix.
  */
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Ids } from "../../ports.ts";
+import { confineToTenant } from "../api/confine-to-tenant.ts";
 import { type Call, type CallRequest, mapRunViews, type ResultMappers, withMiddleware } from "../api/middleware.ts";
+import type { IdField } from "../api/operations.ts";
 import { withRetryKey } from "../api/retry-keys.ts";
 import type { RunLine } from "../api/run-response-types.ts";
 import type { RunsApi, RunView, RunWait, ScheduleView, ThreadState } from "../api/runs-api.ts";
@@ -19,28 +21,34 @@ import { hideUnusedGraphs } from "./hide-unused-graphs.ts";
 
 const separator = "/";
 
-export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): RunsApi {
+/** Returns the stored ID of the run or thread that a tenant's token means by `id`. */
+export type FindStoredId = (tenant: string, kind: "runId" | "threadId", id: string) => Promise<string>;
+
+/** @param findStoredId Needs the store. Without it, the token sees only the IDs that have its prefix. */
+export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids, findStoredId?: FindStoredId): RunsApi {
   checkTenant("tenant", tenant);
   const namespace = new TenantNamespace(tenant);
-  return withMiddleware(runs, {
+  const toStoredId = async (field: IdField, id: string) =>
+    findStoredId && field !== "scheduleId"
+      ? await findStoredId(tenant, field === "runId" ? field : "threadId", id)
+      : namespace.toStoredId(id);
+  const confined = confineToTenant(runs, tenant);
+  return withMiddleware(confined, {
     async request(call) {
-      const { tenancy } = call.operation;
-      if (tenancy === "denied")
+      if (call.operation.tenancy === "denied")
         throw new AgentmaticError(
           "PermissionDenied",
           `Tenants cannot call ${call.name}(). Use credentials without a tenant.`,
         );
-      const request = withOwner(call, withStoredIds(call, namespace, ids), tenant);
-      if (["searchRuns", "searchThreads", "getStats"].includes(call.name))
-        return { ...request, tenant, prefixOnly: true };
-      if (tenancy === "partition") return { ...request, tenant };
-      if (tenancy !== "range") return request;
-      const after = request.after ? namespace.toStoredId(request.after) : await startCursor(runs, tenant, call.signal);
-      return { ...request, tenant, caller: tenant, after };
+      const request = { ...withNewIds(call, namespace, ids), ...(await findStoredIds(call, toStoredId)) };
+      if (call.name === "schedules") return { ...request, tenant };
+      if ((call.name === "list" || call.name === "threads") && request.after)
+        return { ...request, after: namespace.toStoredId(request.after) };
+      return withOwner(call, request, tenant);
     },
     results: {
-      ...tenantResults(namespace),
-      graphs: (graphs) => hideUnusedGraphs(runs, tenant, graphs),
+      ...tenantResults(namespace, findStoredId ? () => true : namespace.has),
+      graphs: (graphs) => hideUnusedGraphs(confined, tenant, graphs),
       permissions: (granted) => ({ ...granted, tenant }),
     },
     error(thrown, { request: { newThreadId } }) {
@@ -50,15 +58,26 @@ export function scopeRunsToTenant(runs: RunsApi, tenant: string, ids: Ids): Runs
   });
 }
 
-function withStoredIds(call: Call, { toStoredId }: TenantNamespace, ids: Ids): CallRequest {
+/** An ID that the service generated would have no prefix. */
+function withNewIds(call: Call, { toStoredId }: TenantNamespace, ids: Ids): CallRequest {
   const { operation } = call;
   if (operation.content === "run" && call.request.threadId !== undefined) checkId("threadId", call.request.threadId);
-  // An ID that the service generated would have no prefix.
-  const request = operation.ids.some((field) => field === operation.retry) ? withRetryKey(call, ids) : call.request;
-  const stored = { ...request };
-  for (const field of operation.ids) if (request[field] !== undefined) stored[field] = toStoredId(request[field]);
-  if (request.run?.threadId !== undefined) stored.run = { ...request.run, threadId: toStoredId(request.run.threadId) };
-  return stored;
+  const field = operation.ids.find((each) => each === operation.retry);
+  if (!field) return call.request;
+  const request = withRetryKey(call, ids);
+  return { ...request, [field]: toStoredId(request[field]!) };
+}
+
+/** Returns the request's fields that have IDs, in their stored form. */
+async function findStoredIds(
+  { operation, request }: Call,
+  toStoredId: (field: IdField, id: string) => Promise<string>,
+): Promise<CallRequest> {
+  const given = operation.ids.filter((field) => request[field] !== undefined);
+  const entries = await Promise.all(given.map(async (field) => [field, await toStoredId(field, request[field]!)]));
+  const { run } = request;
+  if (run?.threadId === undefined) return Object.fromEntries(entries);
+  return { ...Object.fromEntries(entries), run: { ...run, threadId: await toStoredId("threadId", run.threadId) } };
 }
 
 function withOwner({ operation }: Call, request: CallRequest, tenant: string): CallRequest {
@@ -76,20 +95,12 @@ function withOwner({ operation }: Call, request: CallRequest, tenant: string): C
   }
 }
 
-/** Returns a cursor just before the tenant's first ID. A store's IDs share one zone and are listed in order. */
-async function startCursor(runs: RunsApi, tenant: string, signal: AbortSignal | undefined): Promise<string> {
-  const [first = ""] = await runs.threads({ limit: 1 }, signal);
-  return zoned(zoneOf(first), `${tenant}${separator}`);
-}
-
-function tenantResults({
-  has,
-  toTenantId,
-  run,
-  thread,
-  schedule,
-}: TenantNamespace): Omit<ResultMappers, "graphs" | "permissions"> {
-  const ownRuns = (runs: readonly RunView[]) => runs.filter(({ runId }) => has(runId)).map(run);
+/** @param isReachable Whether the token can address an ID that the service has listed for its tenant. */
+function tenantResults(
+  { has, toTenantId, run, thread, schedule }: TenantNamespace,
+  isReachable: (id: string) => boolean,
+): Omit<ResultMappers, "graphs" | "permissions"> {
+  const ownRuns = (runs: readonly RunView[]) => runs.filter(({ runId }) => isReachable(runId)).map(run);
   const state = (stored: ThreadState): ThreadState => ({
     ...stored,
     threadId: toTenantId(stored.threadId),
@@ -105,8 +116,11 @@ function tenantResults({
     history: (states) => states.map(state),
     checkpoint: ({ threadId, checkpointId }) => ({ threadId: toTenantId(threadId), checkpointId }),
     thread,
-    threadIds: (threadIds) => threadIds.filter(has).map(toTenantId),
-    threadMatches: (page) => ({ ...page, threads: page.threads.filter(({ threadId }) => has(threadId)).map(thread) }),
+    threadIds: (threadIds) => threadIds.filter(isReachable).map(toTenantId),
+    threadMatches: (page) => ({
+      ...page,
+      threads: page.threads.filter(({ threadId }) => isReachable(threadId)).map(thread),
+    }),
     schedule,
     schedules: (all) => all.filter(({ scheduleId }) => has(scheduleId)).map(schedule),
     // Worker names are often host names, and tenants cannot list workers.
@@ -198,7 +212,7 @@ export class TenantNamespace {
   readonly thread = ({ lastRunId, ...view }: ThreadView): ThreadView => ({
     ...view,
     threadId: this.toTenantId(view.threadId),
-    ...(lastRunId !== undefined && this.has(lastRunId) ? { lastRunId: this.toTenantId(lastRunId) } : {}),
+    ...(lastRunId === undefined ? {} : { lastRunId: this.toTenantId(lastRunId) }),
   });
 
   readonly schedule = ({ run, lastRunId, ...view }: ScheduleView): ScheduleView => ({

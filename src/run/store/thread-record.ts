@@ -1,10 +1,11 @@
 /** A thread's metadata is a separate document, so changing it needs no claim and commits never touch it. */
 
 import type { Ports } from "../../ports.ts";
-import type { Owned } from "../owner.ts";
+import { hasTenantPrefix } from "../ids.ts";
+import { namedTenant, type Owned } from "../owner.ts";
 import { isObject } from "../request/field-validators.ts";
 import type { JsonObject } from "../request/json-types.ts";
-import { listTerms, metadataTerms } from "../request/metadata.ts";
+import { listTerms, metadataTerms, tenantTerm } from "../request/metadata.ts";
 import { type DocumentWrite, documentName } from "./collections.ts";
 import { repairIndexEntries, storeOf } from "./document-index.ts";
 import { putIfAbsent, readVersionedDocument } from "./document-scans-and-updates.ts";
@@ -63,12 +64,12 @@ export function encodeThreadRecord(
   return {
     key: `${threadRecordPrefix}${threadId}`,
     value: new TextEncoder().encode(JSON.stringify({ ...record, format })),
-    index: { createdAtMs: record.createdAtMs, updatedAtMs: record.updatedAtMs, terms: threadTerms(record.metadata) },
+    index: { createdAtMs: record.createdAtMs, updatedAtMs: record.updatedAtMs, terms: threadTerms(threadId, record) },
   };
 }
 
 export function summarizeThreadRecord(document: StoredDocument): DocumentSummary {
-  return { terms: packTerms(threadTerms(decodeThreadRecord(document).metadata)) };
+  return { terms: packTerms(threadTerms(documentName(document.key), decodeThreadRecord(document))) };
 }
 
 /** Call this after writing a record over the version `previous`. */
@@ -81,9 +82,12 @@ export async function writeThreadSummary(
     await writeSummary(store, record, summarizeThreadRecord(record), previous);
 }
 
-export function threadTerms(metadata: JsonObject): string[] {
+/** The tenant's term finds a thread that has neither the tenant's prefix nor a run yet. */
+export function threadTerms(threadId: string, { metadata, ...owner }: ThreadRecord): string[] {
   const lists = Object.entries(metadata).flatMap(([key, value]) => (Array.isArray(value) ? listTerms(key, value) : []));
-  return [...metadataTerms(metadata), ...lists];
+  const tenant = namedTenant(owner);
+  const ofTenant = tenant === undefined || hasTenantPrefix(threadId, tenant) ? [] : [tenantTerm(tenant)];
+  return [...metadataTerms(metadata), ...lists, ...ofTenant];
 }
 
 /** Throws `DataLoss` if the document is corrupt. */

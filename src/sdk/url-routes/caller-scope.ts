@@ -2,7 +2,7 @@
 
 import { attributeRequest } from "../../run/auth/attribute-request.ts";
 import type { Principal } from "../../run/auth/principal.ts";
-import { TenantNamespace } from "../../run/auth/tenant-isolation.ts";
+import { type FindStoredId, TenantNamespace } from "../../run/auth/tenant-isolation.ts";
 import { mapErrorRunId } from "../../run/errors/idempotent-retry-advice.ts";
 import { checkId, withoutZone, zoned, zoneOf } from "../../run/ids.ts";
 import { checkTenant, ownerOf, tenantOf } from "../../run/owner.ts";
@@ -26,32 +26,40 @@ export class CallerScope {
   /** The result of the server's `contextOf`, which overrides the call's options. */
   readonly context: CallerContext;
   readonly #namespace: TenantNamespace | undefined;
+  readonly #findStoredId: FindStoredId;
 
-  constructor(principal: Principal, context: CallerContext) {
+  constructor(principal: Principal, context: CallerContext, findStoredId: FindStoredId) {
     const { tenant } = principal;
     this.principal = principal;
     this.context = context;
+    this.#findStoredId = findStoredId;
     if (tenant !== undefined) checkTenant("tenant", tenant);
     this.#namespace = tenant === undefined ? undefined : new TenantNamespace(tenant);
   }
 
   /** Throws `PermissionDenied` if the options name another tenant or user than the credentials allow. */
-  scopeConfig(given: InvokeConfig & { readonly staff?: boolean }): ScopedConfig {
-    const { tenant, user: endUser } = this.principal;
+  async scopeConfig(given: InvokeConfig & { readonly staff?: boolean }): Promise<ScopedConfig> {
     const threadId = given.threadId ?? given.configurable?.thread_id;
     checkId("threadId", threadId);
+    return {
+      ...this.#withOwner(given),
+      threadId: await this.#toStoredId("threadId", threadId),
+      ...(given.runId !== undefined && { runId: await this.#toStoredId("runId", given.runId) }),
+    };
+  }
+
+  #withOwner(given: InvokeConfig & { readonly staff?: boolean }): InvokeConfig & WithSubject {
+    const { tenant, user: endUser } = this.principal;
     if (tenant !== undefined && (given.tenant ?? tenant) !== tenant)
       throw denied("tenant", "these credentials belong to another tenant");
     if (endUser !== undefined) checkEndUserConfig(given, endUser, tenant);
-    const toStoredId = this.#namespace?.toStoredId ?? ((id: string) => id);
     const { context: options, key, subject } = attributeRequest(this.principal, { context: given }, this.context);
-    return {
-      ...options,
-      ...(key !== undefined && { key }),
-      [callerSubject]: subject,
-      threadId: toStoredId(threadId),
-      ...(given.runId !== undefined && { runId: toStoredId(given.runId) }),
-    };
+    return { ...options, ...(key !== undefined && { key }), [callerSubject]: subject };
+  }
+
+  async #toStoredId(kind: "runId" | "threadId", id: string): Promise<string> {
+    const { tenant } = this.principal;
+    return tenant === undefined ? id : await this.#findStoredId(tenant, kind, id);
   }
 
   /** Names the thread of a submitted run that has none. An end user's must have the form that `checkThread` requires. */
@@ -68,15 +76,15 @@ export class CallerScope {
   async scopeRunCall(saver: Saver, { config: given, graph }: CallBody): Promise<ScopedConfig> {
     const { runId } = given as InvokeConfig;
     checkId("runId", runId);
-    const config = this.scopeConfig({ ...given, threadId: runId }) as ScopedConfig & { readonly runId: string };
+    const config = { ...this.#withOwner(given), threadId: runId, runId: await this.#toStoredId("runId", runId) };
     const { spec } = await readOwnRun(saver, graph, config, this.principal.user !== undefined);
     return { ...config, threadId: spec.threadId };
   }
 
   /** A signal's options name its sender, for erasure and export. Throws like `scopeConfig`. */
-  scopeSignal(threadId: string, options: SignalOptions): SignalOptions {
+  scopeSignal(options: SignalOptions): SignalOptions {
     checkObject("options", options);
-    const { memoryScope: _scope, ...sender } = ownerOf(this.scopeConfig({ ...ownerOf(options), threadId }));
+    const { memoryScope: _scope, ...sender } = ownerOf(this.#withOwner(ownerOf(options)));
     const { caller: _caller, tenant: _tenant, ...rest } = options;
     return { ...rest, ...sender };
   }

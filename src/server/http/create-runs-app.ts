@@ -4,7 +4,7 @@ import { Hono } from "hono";
 import { matchedRoutes, routePath } from "hono/route";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { systemPorts, type Timers } from "../../ports.ts";
-import { dataApiOf } from "../../run/api/data-api-of.ts";
+import { confineToContext } from "../../run/api/confine-to-tenant.ts";
 import { findRoute, maxBodyBytes } from "../../run/api/operations.ts";
 import { rejectIdentityKeys } from "../../run/api/reject-identity-keys.ts";
 import type { ContextOf, RunsApi } from "../../run/api/runs-api.ts";
@@ -42,7 +42,6 @@ export function createRunsApp(api: RunsApi, options: RunsAppOptions = {}): Hono<
   const { timers = systemPorts.timers, bodyMaxBytes = defaultMaxBodyBytes, contextOf, onError } = options;
   if (!(bodyMaxBytes >= 0)) throw invalid("bodyMaxBytes", `must be a number of bytes, got ${bodyMaxBytes}`);
   const runs = rejectIdentityKeys(api);
-  const data = dataApiOf(runs);
   const app = new Hono<RunsEnv>();
   const errorResponse = (thrown: unknown) => {
     if (!AgentmaticError.is(thrown)) onError?.(thrown);
@@ -52,18 +51,20 @@ export function createRunsApp(api: RunsApi, options: RunsAppOptions = {}): Hono<
   app.use(async (c, next) => {
     // Applications mount this app directly, without the HTTP guard.
     checkCsrf(c.req.raw);
-    c.set("known", overridingOwner(pickContextFields(await contextOf?.(c.req.raw.headers))));
+    const known = overridingOwner(pickContextFields(await contextOf?.(c.req.raw.headers)));
+    c.set("known", known);
+    c.set("runs", confineToContext(runs, known));
     c.set("query", readQuery(c));
     await next();
   });
   app.use((c, next) => limitBodySize(maxBodyBytes(findRoute(c.req.method, c.req.path), bodyMaxBytes))(c, next));
 
-  addRunRoutes(app, runs, { timers, errorResponse, onError });
-  addThreadRoutes(app, runs, data);
-  addScheduleRoutes(app, runs);
-  addSearchRoutes(app, data);
-  addLongTermStoreRoutes(app, data);
-  app.get("/workers", async (c) => c.json(await runs.workers()));
+  addRunRoutes(app, { timers, errorResponse, onError });
+  addThreadRoutes(app);
+  addScheduleRoutes(app);
+  addSearchRoutes(app);
+  addLongTermStoreRoutes(app);
+  app.get("/workers", async (c) => c.json(await c.var.runs.workers()));
 
   return app;
 }

@@ -1,6 +1,6 @@
 /** Reads the run options and the caller's context that several routes accept. */
 import type { Context } from "hono";
-import type { NewRunOptions, SubmitRequest } from "../../run/api/runs-api.ts";
+import type { NewRunOptions, RunsApi, SubmitRequest } from "../../run/api/runs-api.ts";
 import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-options.ts";
 import { ownerFields } from "../../run/owner.ts";
 import { checkOneOf } from "../../run/request/field-validators.ts";
@@ -14,7 +14,8 @@ import { checkNestedObject } from "./request-body.ts";
 export interface RunsEnv {
   /** `shutdown` aborts with `Unavailable` when the server ends its calls. */
   Bindings: { shutdown?: AbortSignal };
-  Variables: { known: CallerContext; query: URLSearchParams };
+  /** `runs` is confined to the tenant that `known` names. */
+  Variables: { known: CallerContext; query: URLSearchParams; runs: Required<RunsApi> };
 }
 
 export type RunsContext = Context<RunsEnv>;

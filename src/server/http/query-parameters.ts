@@ -11,12 +11,12 @@ const item = ["namespace", "key", "tenant", "user", "zone"];
 /** The parameters by route. The other routes have none. */
 export const routeParameters: Readonly<Record<string, readonly string[]>> = {
   "POST /runs": stream,
-  "GET /runs": ["status", "thread", "graph", "caller", "user", "after", "limit"],
+  "GET /runs": ["status", "thread", "graph", "caller", "user", "tenant", "after", "limit"],
   "GET /runs/:id/children": ["status", "after", "limit"],
   "GET /runs/:id/logs": ["after", "follow"],
   "GET /runs/:id/result": ["output", "on_disconnect"],
   "GET /runs/:id/events": [...stream, "after"],
-  "GET /threads": ["after", "limit"],
+  "GET /threads": ["tenant", "after", "limit"],
   "POST /threads/:id/resume": ["format", "output"],
   "GET /threads/:id/state": ["checkpoint", "ns"],
   "GET /threads/:id/history": ["before", "ns", "limit"],

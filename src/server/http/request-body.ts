@@ -6,9 +6,19 @@ import { checkValueCount, inputTooLarge } from "../../run/request/input-limits.t
 import { jsonNestingDepth } from "../../run/request/measure-json.ts";
 import { checkBodyUnused } from "../../run/request/used-body.ts";
 
-/** Throws `InvalidArgument`, naming the field, or `ResourceExhausted`. An empty body is an empty object. */
-export async function readBody<T>(request: Request, fields: readonly (keyof T & string)[]): Promise<Partial<T>> {
+/**
+ * Throws `InvalidArgument`, naming the field, or `ResourceExhausted`. An empty body is an empty object.
+ *
+ * @param elsewhere Where to send the fields that belong to another route.
+ */
+export async function readBody<T>(
+  request: Request,
+  fields: readonly (keyof T & string)[],
+  elsewhere: Readonly<Record<string, string>> = {},
+): Promise<Partial<T>> {
   const body = parseJsonBody(await readAll(request));
+  for (const [name, advice] of Object.entries(elsewhere))
+    if (name in body) throw invalid(name, `is not an option of this route; ${advice}`);
   checkFields("", body, fields);
   return body as Partial<T>;
 }

@@ -4,14 +4,17 @@
  */
 
 import { checkOptionNames } from "../../run/api/check-option-names.ts";
-import { forward, forwardStream, interceptCalls } from "../../run/api/middleware.ts";
+import { type Call, forward, forwardStream, interceptCalls } from "../../run/api/middleware.ts";
 import type { RuledRuns, RunsApi } from "../../run/api/runs-api.ts";
 import type { DataApi } from "../../run/api/thread-search-and-store-api.ts";
 import { rethrowAsServiceError } from "../../run/errors/transient-store-errors.ts";
 import type { CallerRule } from "../../run/run-record.ts";
 
 /** Its methods that write take the caller's rule as an extra argument, except those of `data`. */
-type RuleAwareRuns = RunsApi & { data?(callerRule: CallerRule): DataApi };
+type RuleAwareRuns = RunsApi & {
+  data?(callerRule: CallerRule): DataApi;
+  checkTenantAccess?(call: Call): Promise<void>;
+};
 
 /** Converts errors so that a rejection of the service's own credentials is not blamed on its caller. */
 export function withServiceErrors(runs: RuleAwareRuns): Required<RunsApi> {
@@ -33,11 +36,15 @@ function bindCallerRule(runs: RuleAwareRuns, resolveRule: () => CallerRule): Req
       const rule = call.operation.permission === "run" ? resolveRule() : undefined;
       const target = call.name in runs ? runs : (runs.data?.(rule) ?? runs);
       const extra = rule ? [rule] : [];
-      return await forward(target, checkOptionNames(call), ...extra).catch(rethrowAsServiceError);
+      const checked = checkOptionNames(call);
+      if (call.request.confinedTo !== undefined) await runs.checkTenantAccess?.(call).catch(rethrowAsServiceError);
+      return await forward(target, checked, ...extra).catch(rethrowAsServiceError);
     },
     async *stream(call) {
       try {
-        yield* forwardStream(runs, checkOptionNames(call));
+        const checked = checkOptionNames(call);
+        if (call.request.confinedTo !== undefined) await runs.checkTenantAccess?.(call);
+        yield* forwardStream(runs, checked);
       } catch (thrown) {
         rethrowAsServiceError(thrown);
       }

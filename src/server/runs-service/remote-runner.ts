@@ -12,6 +12,7 @@ import { type DeliveryOptions, pickDelivery } from "../../run/events/delivery-op
 import { EventBacklog, eventBytes, waitForBoth } from "../../run/events/event-backpressure.ts";
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
 import { cancelOnAbort } from "../../run/lifecycle/cancel-on-abort.ts";
+import { pickRunOptions } from "../../run/request/run-options.ts";
 import { intersectAllRules } from "../../run/residency/rule.ts";
 import type { BoundRequest, RunHandle, Runner } from "../../run/runner-interface.ts";
 import { deployedVersion } from "../../run/versions/graph-version.ts";
@@ -41,14 +42,30 @@ export class RemoteRunner implements Runner {
   }
 
   async start(request: BoundRequest, signal?: AbortSignal): Promise<RunHandle> {
+    const {
+      graph,
+      kind,
+      input,
+      settings,
+      fromCheckpointId,
+      within = [],
+      context,
+      threadId,
+      events,
+      whenBusy,
+    } = request;
     // The service gives a wake run its link and webhook again.
-    const { chain: _chain, webhook: _webhook, streams: _streams, ...remote } = request;
-    const { graph, kind, input, settings, fromCheckpointId, within = [], ...options } = remote;
-    const residency = options.context?.residency ?? intersectAllRules(within);
+    const { webhook: _webhook, ...options } = pickRunOptions(request);
+    const residency = context?.residency ?? intersectAllRules(within);
     const { runs, ports } = this.#options;
     const { runId, correlationId } = await runs.submit({
       ...options,
-      ...(residency ? { context: { ...options.context, residency } } : {}),
+      ...pickDelivery(request),
+      threadId,
+      events,
+      ...(request.runId !== undefined && { runId: request.runId }),
+      ...(whenBusy && { whenBusy }),
+      ...((context || residency) && { context: { ...context, ...(residency && { residency }) } }),
       graph: graph.name,
       ...(graph.version !== deployedVersion && { version: graph.version }),
       encoded: { kind, input, ...(settings ? { settings } : {}) },

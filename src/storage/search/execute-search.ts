@@ -2,13 +2,12 @@
 
 import { invalid } from "../../errors.ts";
 import type { SearchRequest } from "../../run/api/thread-search-and-store-api.ts";
-import { checkId, withoutZone, zoned, zoneOf } from "../../run/ids.ts";
+import { checkId, zoneOf } from "../../run/ids.ts";
 import { checkTenant } from "../../run/owner.ts";
 import { checkMetadata } from "../../run/request/check-metadata.ts";
 import { checkCount, checkLength, checkOneOf, isObject } from "../../run/request/field-validators.ts";
 import type { Json, JsonObject } from "../../run/request/json-types.ts";
-import { metadataTerms, tenantTerm } from "../../run/request/metadata.ts";
-import type { RunSpec } from "../../run/run-record.ts";
+import { metadataTerms } from "../../run/request/metadata.ts";
 import { cachedIdentity } from "../../run/store/cached-identity.ts";
 import { isUpgraded } from "../../run/store/upgrade-marker.ts";
 import type { Saver } from "../checkpoint/saver.ts";
@@ -20,6 +19,7 @@ import {
   type SearchQuery,
 } from "../checkpoint/search-index-interface.ts";
 import { scanningIndex } from "./scanning-index.ts";
+import { tenantScopes } from "./tenant-scopes.ts";
 
 const defaultLimit = 100;
 const maxLimit = 1_000;
@@ -32,8 +32,6 @@ export interface ParsedSearch<Status> extends Omit<SearchQuery<Status>, "terms" 
   /** A result must have all terms of one set. Each interpretation of `metadataText`, as strings or as JSON, has a set. */
   readonly termSets: readonly (readonly string[])[];
 }
-
-type TenantRequest = Pick<SearchRequest<never>, "tenant" | "prefixOnly">;
 
 export interface SearchSubject<Status, Hit, View> {
   readonly statuses: readonly Status[];
@@ -52,6 +50,7 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
   const { termSets, ...query } = search;
   const { threadId, untilMs } = request;
   const zones = (await storesOf(saver)).filter(([zone]) => threadId === undefined || zone === zoneOf(threadId));
+  const scopes = await Promise.all(zones.map(([zone, store]) => tenantScopes(zone, store, request)));
   // `untilMs` is the position after every ID of that millisecond.
   const bounds: SearchHit[] = untilMs === undefined ? [] : [{ createdAtMs: untilMs, id: "" }];
   if (request.after !== undefined) bounds.push(parseCursor(request.after));
@@ -59,8 +58,8 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
   let limit = query.limit + 1;
   const views: View[] = [];
   for (let after = bounds.sort(newestFirst).at(-1); ; ) {
-    const pages = zones.flatMap(([zone, store]) =>
-      tenantScopes(zone, request).flatMap((scope) =>
+    const pages = zones.flatMap(([, store], index) =>
+      scopes[index]!.flatMap((scope) =>
         termSets.map((terms) => subject.find(searchIndexOf(store), { ...query, ...scope, terms, after, limit }, store)),
       ),
     );
@@ -78,21 +77,6 @@ export async function executeSearch<Status extends string, Hit extends SearchHit
 
 export async function storesOf(saver: Saver): Promise<(readonly [zone: string, store: Saver])[]> {
   return [...(saver.zones ?? [[(await cachedIdentity(saver)).zone, saver] as const])];
-}
-
-/** Returns disjoint scopes for a tenant's runs: by ID prefix, and by search term for caller-chosen IDs that lack the prefix. */
-export function tenantScopes(
-  zone: string,
-  { tenant, prefixOnly }: TenantRequest,
-): Pick<SearchQuery<never>, "tenantPrefix" | "runTerm">[] {
-  const byId = { tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
-  return tenant && !prefixOnly ? [byId, { runTerm: tenantTerm(tenant) }] : [byId];
-}
-
-/** Whether one of the `tenantScopes` has the run. */
-export function isInTenant({ threadId, terms }: RunSpec, { tenant, prefixOnly }: TenantRequest): boolean {
-  if (tenant === undefined || withoutZone(threadId).startsWith(`${tenant}/`)) return true;
-  return !prefixOnly && terms?.includes(tenantTerm(tenant)) === true;
 }
 
 export function searchIndexOf(saver: Saver): SearchIndex {

@@ -5,8 +5,9 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { withoutZone } from "../../run/ids.ts";
+import { hasTenantPrefix } from "../../run/ids.ts";
 import { isOtherTenant, namedTenant, type Owned } from "../../run/owner.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 import { putIfAbsent, readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
 import { damagedDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { loadThreadRecord } from "../../run/store/thread-record.ts";
@@ -27,9 +28,29 @@ export interface ThreadTenant {
 
 /** Throws `NotFound` if `caller` names a tenant, and another one owns the thread. */
 export async function checkThreadTenant(saver: Saver, threadId: string, caller: Owned): Promise<void> {
-  if (namedTenant(caller) === undefined) return;
-  const owner = (await readStored(saver, threadId)) ?? (await findFirstTenant(saver, threadId, caller));
-  if (isOtherTenant(owner, caller)) throw otherTenantError("NotFound");
+  const tenant = namedTenant(caller);
+  if (tenant !== undefined && (await isOtherTenantsThread(saver, threadId, tenant))) throw otherTenantError("NotFound");
+}
+
+export async function isOtherTenantsThread(saver: Saver, threadId: string, tenant: string): Promise<boolean> {
+  return isOtherTenant(await findOwner(saver, threadId, tenant), { tenant });
+}
+
+/** Returns the tenant that owns the thread, if any. */
+export async function findThreadTenant(saver: Saver, threadId: string): Promise<string | undefined> {
+  return namedTenant((await findOwner(saver, threadId)) ?? {});
+}
+
+/** Returns the tenant that a run names, or else that of its thread, which an operator may continue without naming anyone. */
+export async function findRunTenant(saver: Saver, spec: RunSpec): Promise<string | undefined> {
+  return namedTenant(spec) ?? (await findThreadTenant(saver, spec.threadId));
+}
+
+/** Whether a tenant has claimed a thread whose ID starts with `idPrefix`, and not with its own name. */
+export async function hasClaimedThreads(store: Saver, idPrefix = ""): Promise<boolean> {
+  const after = prefix + idPrefix;
+  const [first] = await store.listDocuments({ prefix, after, limit: 1, omitValues: true });
+  return first?.key.startsWith(after) === true;
 }
 
 /** Makes the tenant that `caller` names the thread's owner. Throws `code` if another one owns it. */
@@ -43,8 +64,8 @@ export async function claimThreadForTenant(
 ): Promise<void> {
   const tenant = namedTenant(caller);
   if (tenant === undefined) return;
-  let owner = (await readStored(saver, threadId)) ?? (await findFirstTenant(saver, threadId, caller));
-  if (!owner?.isStored && !isOtherTenant(owner, caller) && !hasOwnPrefix(threadId, caller)) {
+  let owner = await findOwner(saver, threadId, tenant);
+  if (!owner?.isStored && !isOtherTenant(owner, caller) && !hasTenantPrefix(threadId, tenant)) {
     const value = new TextEncoder().encode(JSON.stringify({ format, tenant, atMs: clock.wallMs(), user }));
     const isFirst = await putIfAbsent(saver, { key: `${prefix}${threadId}`, version: ids.next(), value });
     if (!isFirst) owner = await readStored(saver, threadId);
@@ -61,14 +82,20 @@ export function decodeThreadTenant(document: StoredDocument): ThreadTenant {
 
 type FoundOwner = (Owned & { readonly isStored?: true }) | undefined;
 
+/** With the prefix of the `expected` tenant, only the document is read, because another tenant that uses such an ID always stores one. */
+async function findOwner(saver: Saver, threadId: string, expected?: string): Promise<FoundOwner> {
+  const stored = await readStored(saver, threadId);
+  if (stored || (expected !== undefined && hasTenantPrefix(threadId, expected))) return stored;
+  return await findFirstTenant(saver, threadId);
+}
+
 async function readStored(saver: Saver, threadId: string): Promise<FoundOwner> {
   const document = await saver.getDocument(prefix + threadId);
   return document && { tenant: decodeThreadTenant(document).tenant, isStored: true };
 }
 
 /** Infers the owner of a thread without a tenant document: one from before release 0.8, an imported one, or one that needed none. */
-async function findFirstTenant(saver: Saver, threadId: string, caller: Owned): Promise<FoundOwner> {
-  if (hasOwnPrefix(threadId, caller)) return undefined;
+async function findFirstTenant(saver: Saver, threadId: string): Promise<FoundOwner> {
   const [record, runs, inbox] = await Promise.all([
     loadThreadRecord(saver, threadId),
     saver.listRuns({ threadId, limit: sampledRuns, omitInput: true, strict: false }),
@@ -76,11 +103,6 @@ async function findFirstTenant(saver: Saver, threadId: string, caller: Owned): P
   ]);
   const specs = runs.toSorted((a, b) => a.ticket - b.ticket).map(({ spec }) => spec);
   return [record ?? {}, ...specs, ...decodeInbox(inbox).signals].find((owner) => namedTenant(owner) !== undefined);
-}
-
-/** Whether the ID starts with the caller's tenant, as generated IDs do. Another tenant that uses such an ID always stores a document. */
-function hasOwnPrefix(threadId: string, caller: Owned): boolean {
-  return withoutZone(threadId).startsWith(`${namedTenant(caller)}/`);
 }
 
 function otherTenantError(code: "AlreadyExists" | "NotFound"): AgentmaticError {

@@ -94,7 +94,7 @@ test("an operation that would ignore the tenant refuses the call", async () => {
   await chat.submit("a", { runId: threadId, ...acme }).then((run) => run.result());
   const refusal = errorWith("InvalidArgument", {}, "tenant");
   for (const owner of [globex, { context }, { context: { caller: "globex", user: "bob" } }]) {
-    const request = { threadId, runId: threadId, metadata: {}, ...owner };
+    const request = { ...owner, threadId, runId: threadId, metadata: {} };
     for (const name of [
       "getState",
       "getHistory",

@@ -1,5 +1,5 @@
 /** Inheritance, cancellation, answers, streams and webhooks through the waits of a run, in virtual time. */
-import { expect, onTestFinished, test, vi } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { z } from "zod";
 import { Annotation, Command, END, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
@@ -202,14 +202,18 @@ test("input that interrupts a sleep cancels that work", async () => {
   expect((await deliveredHooks()).at(-1)).toBe("r cancelled");
 });
 
-test("misplaced and misspelled options warn once and have no effect", async () => {
-  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  const names = ["budget", "recursionLimit", "thread_id", "maxStep", "timeoutMs", "prioirty"];
-  const options = Object.fromEntries(names.map((name) => [name, 1]));
-  const { runs, settle, answer } = await start(["work", "ask"], options);
-  await settle(runs.wait("r", { timeout: 0 } as never));
-  expect((await settle(answer("yes", options))).run.status).toBe("succeeded");
-  expect(warn.mock.calls.map(([text]) => String(text).split('"')[1])).toEqual([...names, "timeout"]);
+test.each(
+  Object.entries({
+    budget: "settings.budget",
+    recursionLimit: "maxSteps",
+    thread_id: "threadId",
+    prioirty: "priority",
+  }),
+)("%s is rejected in favour of %s", async (name, meant) => {
+  const { runs } = await start(["work"]);
+  const refusal = invalidField(name, `use ${meant}`);
+  await expect(runs.submit({ graph: "script", [name]: 1 })).rejects.toThrow(refusal);
+  await expect(runs.resume({ threadId: "t", [name]: 1 })).rejects.toThrow(refusal);
 });
 
 test("a misplaced residency rule is rejected", async () => {
@@ -236,15 +240,6 @@ test.each(["user", "tenant", "userId", "tenant_id"])(
     await expect(runs.putSchedule(schedule)).rejects.toThrow(invalidField(name));
   },
 );
-
-test("unknown keys of context and settings warn once", async () => {
-  using warn = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-  const options = { context: { shopper: 1 }, settings: { patience: 1 } } as never;
-  const { follow, settle, answer } = await start(["ask"], options);
-  await follow();
-  expect((await settle(answer("yes", options))).run.status).toBe("succeeded");
-  expect(warn.mock.calls.map(([text]) => String(text).split('"')[1])).toEqual(["context.shopper", "settings.patience"]);
-});
 
 test("each retry of a failed run tries again, and repeating the last one changes nothing", async () => {
   const { runs, settle, follow } = await start(["fail once", "fail once"]);

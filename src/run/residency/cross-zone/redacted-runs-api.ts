@@ -43,7 +43,15 @@ const redactedResults: Partial<ResultMappers> = {
 };
 
 /** The options of `wait` and `join` that do not concern content. */
-const followOptions: ReadonlySet<string> = new Set(["runId", "after", "events", "onDisconnect", "awaited", "records"]);
+const followOptions: ReadonlySet<string> = new Set([
+  "runId",
+  "after",
+  "events",
+  "onDisconnect",
+  "awaited",
+  "records",
+  "confinedTo",
+]);
 
 export function redactedRuns(runs: RunsApi): RunsApi {
   return withMiddleware(runs, {

@@ -2,7 +2,6 @@
 import type { Hono } from "hono";
 import { AgentmaticError } from "../../../errors.ts";
 import type {
-  DataApi,
   ItemRequest,
   ListNamespacesRequest,
   PutItemRequest,
@@ -28,28 +27,28 @@ const putFields = [
 ] as const;
 const itemPageFields = ["tenant", "user", "zone", "prefix", "limit", "offset"] as const;
 
-export function addLongTermStoreRoutes(app: Hono<RunsEnv>, data: DataApi): void {
+export function addLongTermStoreRoutes(app: Hono<RunsEnv>): void {
   app.get("/store/items", async (c) => {
-    const item = await data.getItem(parseItemAddress(c));
+    const item = await c.var.runs.getItem(parseItemAddress(c));
     if (!item) throw new AgentmaticError("NotFound", "The item does not exist or has expired.");
     return c.json(item);
   });
   app.put("/store/items", async (c) => {
     const body = await readBody<PutItemRequest>(c.req.raw, putFields);
-    await data.putItem({ ...(body as PutItemRequest), context: resolveContext(c, body.context) });
+    await c.var.runs.putItem({ ...(body as PutItemRequest), context: resolveContext(c, body.context) });
     return c.body(null, 204);
   });
   app.delete("/store/items", async (c) => {
-    await data.deleteItem(parseItemAddress(c));
+    await c.var.runs.deleteItem(parseItemAddress(c));
     return c.body(null, 204);
   });
   app.post("/store/items/search", async (c) => {
     const body = await readBody<SearchItemsRequest>(c.req.raw, [...itemPageFields, "filter", "embedding"]);
-    return c.json({ items: await data.searchItems(body) });
+    return c.json({ items: await c.var.runs.searchItems(body) });
   });
   app.post("/store/namespaces", async (c) => {
     const body = await readBody<ListNamespacesRequest>(c.req.raw, [...itemPageFields, "suffix", "maxDepth"]);
-    return c.json({ namespaces: await data.listNamespaces(body) });
+    return c.json({ namespaces: await c.var.runs.listNamespaces(body) });
   });
 }
 

@@ -3,14 +3,12 @@
 import type { Hono } from "hono";
 import { AgentmaticError, invalid } from "../../../errors.ts";
 import type { Timers } from "../../../ports.ts";
-import { withMiddleware } from "../../../run/api/middleware.ts";
 import { moveRun } from "../../../run/api/move-run-to-version.ts";
 import type { ConfirmedRepairOptions, RepairOptions } from "../../../run/api/repair-api.ts";
 import type { RetryFromOptions, RetryOptions } from "../../../run/api/retry-api.ts";
-import type { JoinOptions, MoveOptions, OnDisconnect, RunsApi, SubmitRequest } from "../../../run/api/runs-api.ts";
+import type { JoinOptions, MoveOptions, OnDisconnect, SubmitRequest } from "../../../run/api/runs-api.ts";
 import type { EventKind } from "../../../run/events/run-event.ts";
 import type { RunStatus } from "../../../run/run-record.ts";
-import { readProperty } from "../../../util/read-property.ts";
 import { keepAliveJsonResponse } from "../keep-alive-json-response.ts";
 import {
   isCompact,
@@ -22,7 +20,7 @@ import {
   submitFields,
   withContext,
 } from "../parse-run-options.ts";
-import { omitUndefined, parseQueryInteger, readBody, readJson } from "../request-body.ts";
+import { omitUndefined, parseQueryInteger, readBody } from "../request-body.ts";
 import { eventStream, finalEventId } from "../run-event-stream.ts";
 import { eventStreamHeaders } from "../server-sent-events.ts";
 
@@ -32,18 +30,14 @@ interface RunRoutesOptions {
   readonly onError: ((error: unknown) => void) | undefined;
 }
 
-export function addRunRoutes(
-  app: Hono<RunsEnv>,
-  runs: RunsApi,
-  { timers, errorResponse, onError }: RunRoutesOptions,
-): void {
+export function addRunRoutes(app: Hono<RunsEnv>, { timers, errorResponse, onError }: RunRoutesOptions): void {
   app.post("/runs", async (c) => {
     const body = await readBody<SubmitRequest>(c.req.raw, [...submitFields, "events"]);
     const { graph } = body;
     if (typeof graph !== "string" || graph === "") throw invalid("graph", "must be the name of a workflow or graph");
     const isStreaming = wantsEvents(c);
     const joinOptions = isStreaming ? parseJoinOptions(c, body.events) : {};
-    const run = await runs.submit({
+    const run = await c.var.runs.submit({
       ...withContext(c, body),
       graph,
       ...parseDelivery(c),
@@ -56,49 +50,50 @@ export function addRunRoutes(
   });
 
   app.get("/runs", async (c) => {
-    const { thread, graph, caller, user, after, limit } = queryOf(c);
+    const { thread, graph, caller, user, tenant, after, limit } = queryOf(c);
     const statuses = queryValues(c, "status") as RunStatus[] | undefined;
     return c.json(
-      await runs.list(
+      await c.var.runs.list(
         omitUndefined({
           statuses,
           threadId: thread,
           graph,
           caller,
           user,
+          tenant,
           after,
           limit: parseQueryInteger("limit", limit),
         }),
       ),
     );
   });
-  app.get("/runs/:id", async (c) => c.json(await runs.get(c.req.param("id"))));
-  app.delete("/runs/:id", async (c) => c.json(await runs.cancel(c.req.param("id"))));
+  app.get("/runs/:id", async (c) => c.json(await c.var.runs.get(c.req.param("id"))));
+  app.delete("/runs/:id", async (c) => c.json(await c.var.runs.cancel(c.req.param("id"))));
   app.post("/runs/:id/move", async (c) => {
     const options = await readBody<MoveOptions>(c.req.raw, ["version"]);
-    return c.json(await moveRun(runs, c.req.param("id"), options));
+    return c.json(await moveRun(c.var.runs, c.req.param("id"), options));
   });
   app.post("/runs/:id/retry", async (c) => {
-    const body = await readJson(c.req.raw).catch(() => undefined);
-    // Ignoring `from` would retry the wrong work.
-    if (readProperty(body, "from") !== undefined)
-      throw invalid("from", "is not an option of this route; send it to POST /runs/{id}/retry-from");
-    const afterCleanup = readProperty(body, "afterCleanup") as boolean | undefined;
-    return c.json(await runs.retry(c.req.param("id"), afterCleanup === undefined ? undefined : { afterCleanup }), 201);
+    const { afterCleanup } = await readBody<RetryOptions>(c.req.raw, ["afterCleanup"], {
+      from: "send it to POST /runs/{id}/retry-from",
+    });
+    return c.json(
+      await c.var.runs.retry(c.req.param("id"), afterCleanup === undefined ? undefined : { afterCleanup }),
+      201,
+    );
   });
-  const { releasePermit, retryFrom, previewRetry, previewRepair, repair, getLog } = withMiddleware(runs, {});
-  app.post("/runs/:id/release-permit", async (c) => c.json(await releasePermit(c.req.param("id"))));
+  app.post("/runs/:id/release-permit", async (c) => c.json(await c.var.runs.releasePermit(c.req.param("id"))));
   app.post("/runs/:id/retry-from", async (c) => {
     const options = await readBody<RetryFromOptions>(c.req.raw, ["from", "siblings", "confirm"]);
-    return c.json(await retryFrom(c.req.param("id"), options as RetryFromOptions), 201);
+    return c.json(await c.var.runs.retryFrom(c.req.param("id"), options as RetryFromOptions), 201);
   });
   app.post("/runs/:id/retry-preview", async (c) => {
     const options = await readBody<RetryOptions>(c.req.raw, ["from", "siblings", "confirm"]);
-    return c.json(await previewRetry(c.req.param("id"), options));
+    return c.json(await c.var.runs.previewRetry(c.req.param("id"), options));
   });
   app.post("/runs/:id/repair-preview", async (c) => {
     const options = await readBody<RepairOptions>(c.req.raw, ["action", "afterCleanup", "siblings"]);
-    return c.json(await previewRepair(c.req.param("id"), options as RepairOptions));
+    return c.json(await c.var.runs.previewRepair(c.req.param("id"), options as RepairOptions));
   });
   app.post("/runs/:id/repair", async (c) => {
     const options = await readBody<ConfirmedRepairOptions>(c.req.raw, [
@@ -107,11 +102,11 @@ export function addRunRoutes(
       "siblings",
       "confirm",
     ]);
-    return c.json(await repair(c.req.param("id"), options as ConfirmedRepairOptions));
+    return c.json(await c.var.runs.repair(c.req.param("id"), options as ConfirmedRepairOptions));
   });
   app.get("/runs/:id/result", async (c) => {
     const { onDisconnect, output } = parseJoinOptions(c);
-    const result = runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output }), requestSignal(c));
+    const result = c.var.runs.wait(c.req.param("id"), omitUndefined({ onDisconnect, output }), requestSignal(c));
     const response = await keepAliveJsonResponse(result, timers, errorResponse);
     // Keeps the headers that the application's middleware has set.
     return c.newResponse(response.body, response);
@@ -120,7 +115,7 @@ export function addRunRoutes(
     const { after, follow = "false" } = queryOf(c);
     if (follow !== "true" && follow !== "false") throw invalid("follow", "must be true or false");
     const request = { runId: c.req.param("id"), after: parseQueryInteger("after", after), follow: follow === "true" };
-    return c.json(await getLog(request, requestSignal(c)));
+    return c.json(await c.var.runs.getLog(request, requestSignal(c)));
   });
   app.get("/runs/:id/events", async (c) => {
     const after = c.req.header("last-event-id") || queryOf(c).after;
@@ -129,7 +124,7 @@ export function addRunRoutes(
     const runId = c.req.param("id");
     // An EventSource gives up on any status but 200, so a transient error must not become an error status.
     const willReconnect = after !== undefined || wantsEvents(c);
-    await runs.get(runId).catch((thrown: unknown) => {
+    await c.var.runs.get(runId).catch((thrown: unknown) => {
       if (!willReconnect || !AgentmaticError.from(thrown).retryable) throw thrown;
     });
     return streamEvents(c, runId, { ...parseJoinOptions(c), ...omitUndefined({ after }) });
@@ -143,7 +138,7 @@ export function addRunRoutes(
   ): Response {
     const disconnected = new AbortController();
     const signal = AbortSignal.any([requestSignal(c), disconnected.signal]);
-    const frames = runs.join(runId, joinOptions, signal)[Symbol.asyncIterator]();
+    const frames = c.var.runs.join(runId, joinOptions, signal)[Symbol.asyncIterator]();
     return new Response(
       eventStream(frames, timers, () => disconnected.abort(), { compact: isCompact(c), onError }),
       {

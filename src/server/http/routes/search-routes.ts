@@ -2,7 +2,7 @@
 import type { Hono } from "hono";
 import type { ChildOutcome } from "../../../run/api/child-runs-api.ts";
 import type { RunStatsRequest } from "../../../run/api/run-stats-api.ts";
-import type { DataApi, SearchRunsRequest, SearchThreadsRequest } from "../../../run/api/thread-search-and-store-api.ts";
+import type { SearchRunsRequest, SearchThreadsRequest } from "../../../run/api/thread-search-and-store-api.ts";
 import { queryOf, queryValues, type RunsEnv } from "../parse-run-options.ts";
 import { parseQueryInteger, readBody } from "../request-body.ts";
 
@@ -32,23 +32,28 @@ const runSearchFields = [
 ] as const;
 const statsFields = ["graph", "tenant", "sinceMs", "untilMs", "intervals"] as const;
 
-export function addSearchRoutes(app: Hono<RunsEnv>, data: Required<DataApi>): void {
+export function addSearchRoutes(app: Hono<RunsEnv>): void {
   app.post("/runs/search", async (c) => {
-    return c.json(await data.searchRuns(await readBody<SearchRunsRequest>(c.req.raw, runSearchFields)));
+    return c.json(await c.var.runs.searchRuns(await readBody<SearchRunsRequest>(c.req.raw, runSearchFields)));
   });
   app.post("/runs/stats", async (c) => {
-    return c.json(await data.getStats(await readBody<RunStatsRequest>(c.req.raw, statsFields)));
+    return c.json(await c.var.runs.getStats(await readBody<RunStatsRequest>(c.req.raw, statsFields)));
   });
   app.get("/runs/:id/children", async (c) => {
     const { after, limit } = queryOf(c);
     const statuses = queryValues(c, "status") as ChildOutcome[] | undefined;
     return c.json(
-      await data.listChildren({ runId: c.req.param("id"), statuses, after, limit: parseQueryInteger("limit", limit) }),
+      await c.var.runs.listChildren({
+        runId: c.req.param("id"),
+        statuses,
+        after,
+        limit: parseQueryInteger("limit", limit),
+      }),
     );
   });
   app.post("/threads/search", async (c) => {
     return c.json(
-      await data.searchThreads(
+      await c.var.runs.searchThreads(
         await readBody<SearchThreadsRequest>(c.req.raw, [...searchFields, "inbox", "excludeChildren"]),
       ),
     );

@@ -4,8 +4,6 @@ import type { ConnectRouter, ServiceImpl } from "@connectrpc/connect";
 import { AgentmaticError } from "../../../errors.ts";
 import { type Clock, systemPorts, type Timers } from "../../../ports.ts";
 import type { ChildOutcome } from "../../../run/api/child-runs-api.ts";
-import { dataApiOf } from "../../../run/api/data-api-of.ts";
-import { withMiddleware } from "../../../run/api/middleware.ts";
 import { moveRun } from "../../../run/api/move-run-to-version.ts";
 import { rejectIdentityKeys } from "../../../run/api/reject-identity-keys.ts";
 import type { RetryFromOptions } from "../../../run/api/retry-api.ts";
@@ -72,21 +70,18 @@ export interface RunRoutesOptions {
 
 /** The routes, for connect-node's adapter, a fetch handler or a router transport. */
 export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router: ConnectRouter) => void {
-  const runs = rejectIdentityKeys(api);
-  const data = dataApiOf(runs);
-  const { pauseSchedule, resumeSchedule, runSchedule, releasePermit, retryFrom, previewRetry } = withMiddleware(
-    runs,
-    {},
-  );
-  const { previewRepair, repair } = withMiddleware(runs, {});
+  const allRuns = rejectIdentityKeys(api);
   const { timers = systemPorts.timers } = options;
   const mapError = createErrorMapper(options.onError);
-  const unary = createUnaryWrapper(mapError, options.contextOf);
+  const unary = createUnaryWrapper(mapError, allRuns, options.contextOf);
   const submit = async (message: SubmitRequest, caller: Caller) => {
-    const run = await runs.submit({ ...submissionFromWire(message), ...resolveRunOptions(caller, message.options) });
+    const run = await caller.runs.submit({
+      ...submissionFromWire(message),
+      ...resolveRunOptions(caller, message.options),
+    });
     return { run: runToWire(run) };
   };
-  const wait = async (request: WaitRequest, { signal }: Caller) => {
+  const wait = async (request: WaitRequest, { signal, runs }: Caller) => {
     const { runId, onDisconnect, encoded, omitOutput } = request;
     const waitOptions = {
       encoded,
@@ -99,7 +94,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
   };
   const answer = async (call: Question["call"], context: CallContext) => {
     // The trace headers belong to the call that opened the stream, not to this one.
-    const caller = { ...(await resolveCaller(context, options.contextOf)), trace: {} };
+    const caller = { ...(await resolveCaller(context, allRuns, options.contextOf)), trace: {} };
     if (call.case === "submit" || call.case === "wait") checkRequest(RunService.method[call.case].input, call.value);
     if (call.case === "submit") return { case: "submit", value: await submit(call.value, caller) } as const;
     if (call.case === "wait") return { case: "wait", value: await wait(call.value, caller) } as const;
@@ -109,12 +104,12 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     );
   };
   const service: ServiceImpl<typeof RunService> = {
-    ...threadHandlers(data, unary),
-    ...longTermStoreHandlers(data, unary),
-    searchRuns: unary(async ({ excludeChildren, user, records, waitingFor, ...request }) => {
+    ...threadHandlers(unary),
+    ...longTermStoreHandlers(unary),
+    searchRuns: unary(async ({ excludeChildren, user, records, waitingFor, ...request }, { runs }) => {
       const statuses = request.statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status));
       const { endedSinceMs, endedUntilMs, errorGroup, holdsLine, waitsInLine } = request;
-      const { runs, next = "" } = await data.searchRuns({
+      const page = await runs.searchRuns({
         ...searchFromWire(request),
         ...{ endedSinceMs, endedUntilMs, errorGroup, holdsLine, waitsInLine },
         statuses,
@@ -123,28 +118,28 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         ...(waitingFor.length > 0 && { waitingFor: waitingFor as WaitReason[] }),
         ...(records && { records: "one" }),
       });
-      return { runs: runs.map(runToWire), next };
+      return { runs: page.runs.map(runToWire), next: page.next ?? "" };
     }),
-    getStats: unary(async ({ graph, tenant, sinceMs, untilMs, intervals }) =>
-      statsToWire(await data.getStats({ graph, tenant, sinceMs, untilMs, intervals })),
+    getStats: unary(async ({ graph, tenant, sinceMs, untilMs, intervals }, { runs }) =>
+      statsToWire(await runs.getStats({ graph, tenant, sinceMs, untilMs, intervals })),
     ),
-    getTimeline: unary(async ({ runId, after, afterSegment }) =>
-      timelineToWire(await data.getTimeline({ runId, after: afterSegment * cursorsPerRecord + after })),
+    getTimeline: unary(async ({ runId, after, afterSegment }, { runs }) =>
+      timelineToWire(await runs.getTimeline({ runId, after: afterSegment * cursorsPerRecord + after })),
     ),
-    getModelCall: unary(async ({ runId, callId }) => ({
-      callJson: JSON.stringify(await data.getModelCall({ runId, callId })),
+    getModelCall: unary(async ({ runId, callId }, { runs }) => ({
+      callJson: JSON.stringify(await runs.getModelCall({ runId, callId })),
     })),
-    listTasks: unary(async ({ runId, after, limit, waits, latest, search }) =>
-      tasksToWire(await data.listTasks({ runId, after, limit, waits, latest, search })),
+    listTasks: unary(async ({ runId, after, limit, waits, latest, search }, { runs }) =>
+      tasksToWire(await runs.listTasks({ runId, after, limit, waits, latest, search })),
     ),
-    getLog: unary(async ({ runId, after, follow }, { signal }) =>
-      logToWire(await data.getLog({ runId, after, follow }, signal)),
+    getLog: unary(async ({ runId, after, follow }, { signal, runs }) =>
+      logToWire(await runs.getLog({ runId, after, follow }, signal)),
     ),
-    listChildren: unary(async ({ runId, statuses, after, limit }) =>
-      childrenToWire(await data.listChildren({ runId, statuses: statuses as ChildOutcome[], after, limit })),
+    listChildren: unary(async ({ runId, statuses, after, limit }, { runs }) =>
+      childrenToWire(await runs.listChildren({ runId, statuses: statuses as ChildOutcome[], after, limit })),
     ),
-    listGraphs: unary(async () => ({ graphs: (await data.listGraphs({})).map(asMessageInit) })),
-    getPermissions: unary(() => data.getPermissions({})),
+    listGraphs: unary(async (_request, { runs }) => ({ graphs: (await runs.listGraphs({})).map(asMessageInit) })),
+    getPermissions: unary((_request, { runs }) => runs.getPermissions({})),
 
     submit: unary(submit),
     wait: unary(wait),
@@ -164,7 +159,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       mapStreamErrors(async function* () {
         checkRequest(context.method.input, request);
         const { runId, after, events, onDisconnect, encoded } = request;
-        const { signal } = await resolveCaller(context, options.contextOf);
+        const { signal, runs } = await resolveCaller(context, allRuns, options.contextOf);
         const joinOptions = {
           ...optionalString("after", after),
           ...(events.length > 0 ? { events: kindsFromWire("events", events) } : {}),
@@ -179,8 +174,10 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         openStream(context);
         for await (const frame of withHeartbeats(frames, undefined, timers)) yield frame ? frameToWire(frame) : {};
       }, mapError),
-    get: unary(async (request) => ({ run: runToWire(await runs.get(request.runId, scopeFromWire(request))) })),
-    list: unary(async ({ statuses, threadId, graph, caller, user, after, limit }) => {
+    get: unary(async (request, { runs }) => ({
+      run: runToWire(await runs.get(request.runId, scopeFromWire(request))),
+    })),
+    list: unary(async ({ statuses, threadId, graph, caller, user, after, limit }, { runs }) => {
       const page = await runs.list({
         statuses: statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status)),
         ...optionalString("threadId", threadId),
@@ -192,30 +189,30 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       });
       return { runs: page.runs.map(runToWire), next: page.next ?? "" };
     }),
-    cancel: unary(async ({ runId }) => ({ run: runToWire(await runs.cancel(runId)) })),
-    releasePermit: unary(async ({ runId }) => ({ run: runToWire(await releasePermit(runId)) })),
-    move: unary(async ({ runId, version }) => ({
+    cancel: unary(async ({ runId }, { runs }) => ({ run: runToWire(await runs.cancel(runId)) })),
+    releasePermit: unary(async ({ runId }, { runs }) => ({ run: runToWire(await runs.releasePermit(runId)) })),
+    move: unary(async ({ runId, version }, { runs }) => ({
       run: runToWire(await moveRun(runs, runId, optionalString("version", version))),
     })),
-    retry: unary(async ({ runId, afterCleanup }) => {
+    retry: unary(async ({ runId, afterCleanup }, { runs }) => {
       const run = await runs.retry(runId, afterCleanup ? { afterCleanup } : undefined);
       return { run: runToWire(run), notice: run.notice };
     }),
-    retryFrom: unary(async (request) => ({
-      run: runToWire(await retryFrom(request.runId, retryOptionsFromWire(request) as RetryFromOptions)),
+    retryFrom: unary(async (request, { runs }) => ({
+      run: runToWire(await runs.retryFrom(request.runId, retryOptionsFromWire(request) as RetryFromOptions)),
     })),
-    previewRetry: unary(async (request) => {
-      const preview = await previewRetry(request.runId, retryOptionsFromWire(request));
+    previewRetry: unary(async (request, { runs }) => {
+      const preview = await runs.previewRetry(request.runId, retryOptionsFromWire(request));
       return { ...preview, discarded: [...preview.discarded] };
     }),
-    previewRepair: unary(async (request) =>
-      repairPreviewToWire(await previewRepair(request.runId, repairOptionsFromWire(request))),
+    previewRepair: unary(async (request, { runs }) =>
+      repairPreviewToWire(await runs.previewRepair(request.runId, repairOptionsFromWire(request))),
     ),
-    repair: unary(async (request) => ({
-      run: runToWire(await repair(request.runId, { ...repairOptionsFromWire(request), confirm: request.confirm })),
+    repair: unary(async (request, { runs }) => ({
+      run: runToWire(await runs.repair(request.runId, { ...repairOptionsFromWire(request), confirm: request.confirm })),
     })),
     resume: unary(async ({ threadId, answer, encoded, graph, options: runOptions }, caller) => {
-      const run = await runs.resume({
+      const run = await caller.runs.resume({
         threadId,
         ...(encoded.length > 0 ? { encoded } : answer && { answer: jsonFromWire("answer", answer) }),
         ...optionalString("graph", graph),
@@ -223,10 +220,10 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       });
       return { run: runToWire(run) };
     }),
-    getState: unary(async ({ threadId, checkpointId, ns }) => ({
+    getState: unary(async ({ threadId, checkpointId, ns }, { runs }) => ({
       state: stateToWire(await runs.getState({ threadId, ...optionalString("checkpointId", checkpointId), ns })),
     })),
-    getHistory: unary(async ({ threadId, before, limit, ns, omitValues }) => {
+    getHistory: unary(async ({ threadId, before, limit, ns, omitValues }, { runs }) => {
       const states = await runs.getHistory({
         threadId,
         ...optionalString("before", before),
@@ -237,7 +234,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       return { states: states.map((state) => stateToWire(omitValues ? { ...state, values: null } : state, budget)) };
     }),
     updateState: unary(async ({ threadId, values, asNode, checkpointId, graph, options: runOptions }, caller) => {
-      const { checkpointId: newCheckpointId } = await runs.updateState({
+      const { checkpointId: newCheckpointId } = await caller.runs.updateState({
         threadId,
         values: values ? jsonFromWire("values", values) : null,
         ...optionalString("asNode", asNode),
@@ -247,7 +244,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       });
       return { checkpointId: newCheckpointId };
     }),
-    fork: unary(async ({ threadId, checkpointId, newThreadId, keepProgress }) => {
+    fork: unary(async ({ threadId, checkpointId, newThreadId, keepProgress }, { runs }) => {
       return await runs.fork({
         threadId,
         ...optionalString("checkpointId", checkpointId),
@@ -255,31 +252,33 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         ...(keepProgress && { keepProgress }),
       });
     }),
-    threads: unary(async ({ after, limit }) => ({
+    threads: unary(async ({ after, limit }, { runs }) => ({
       threadIds: [...(await runs.threads({ ...optionalString("after", after), ...optionalNumber("limit", limit) }))],
     })),
-    putSchedule: unary(async ({ schedule }, { trace: _own, known }) => {
+    putSchedule: unary(async ({ schedule }, { trace: _own, known, runs }) => {
       const { run, nextMs: _given, ...request } = scheduleFromWire("schedule", schedule);
       const withContext = { ...request, run: { ...run, context: { ...run.context, ...known } } };
       return { schedule: scheduleToWire(await runs.putSchedule(withContext)) };
     }),
-    deleteSchedule: unary(async ({ scheduleId }) => {
+    deleteSchedule: unary(async ({ scheduleId }, { runs }) => {
       await runs.deleteSchedule(scheduleId);
       return {};
     }),
-    pauseSchedule: unary(async ({ scheduleId }) => {
-      await pauseSchedule(scheduleId);
+    pauseSchedule: unary(async ({ scheduleId }, { runs }) => {
+      await runs.pauseSchedule(scheduleId);
       return {};
     }),
-    resumeSchedule: unary(async ({ scheduleId }) => {
-      await resumeSchedule(scheduleId);
+    resumeSchedule: unary(async ({ scheduleId }, { runs }) => {
+      await runs.resumeSchedule(scheduleId);
       return {};
     }),
-    runSchedule: unary(async ({ scheduleId, idempotencyKey }) => ({
-      run: runToWire(await runSchedule(scheduleId, idempotencyKey === undefined ? undefined : { idempotencyKey })),
+    runSchedule: unary(async ({ scheduleId, idempotencyKey }, { runs }) => ({
+      run: runToWire(await runs.runSchedule(scheduleId, idempotencyKey === undefined ? undefined : { idempotencyKey })),
     })),
-    listSchedules: unary(async () => ({ schedules: (await runs.schedules()).map(listedScheduleToWire) })),
-    workers: unary(async () => fleetToWire(await runs.workers())),
+    listSchedules: unary(async (_request, { runs }) => ({
+      schedules: (await runs.schedules()).map(listedScheduleToWire),
+    })),
+    workers: unary(async (_request, { runs }) => fleetToWire(await runs.workers())),
   };
   return (router) => {
     router.service(RunService, service);

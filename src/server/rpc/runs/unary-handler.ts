@@ -1,7 +1,8 @@
 /** Adds request validation, caller lookup and error mapping to the unary handlers of `RunService`. */
 import type { Message } from "@bufbuild/protobuf";
 import type { HandlerContext } from "@connectrpc/connect";
-import type { ContextOf } from "../../../run/api/runs-api.ts";
+import { confineToContext } from "../../../run/api/confine-to-tenant.ts";
+import type { ContextOf, RunsApi } from "../../../run/api/runs-api.ts";
 import { overridingOwner } from "../../../run/owner.ts";
 import type { CallerContext } from "../../../run/request/normalize-run-context.ts";
 import { pickContextFields } from "../../../run/request/normalize-run-context.ts";
@@ -18,17 +19,23 @@ export interface Caller {
   readonly trace: Partial<RunContext>;
   /** What the server derived from the headers. It overrides the context in the request. */
   readonly known: CallerContext;
+  /** The API, confined to the tenant that `known` names. */
+  readonly runs: Required<RunsApi>;
 }
 
 export type WrapUnary = <Request extends Message, Response>(
   handle: (request: Request, caller: Caller) => Promise<Response>,
 ) => (request: Request, context: HandlerContext) => Promise<Response>;
 
-export function createUnaryWrapper(mapError: ErrorMapper, contextOf: ContextOf | undefined): WrapUnary {
+export function createUnaryWrapper(
+  mapError: ErrorMapper,
+  runs: Required<RunsApi>,
+  contextOf: ContextOf | undefined,
+): WrapUnary {
   return (handle) => async (request, context) => {
     try {
       checkRequest(context.method.input, request);
-      return await handle(request, await resolveCaller(context, contextOf));
+      return await handle(request, await resolveCaller(context, runs, contextOf));
     } catch (thrown) {
       throw mapError(thrown);
     }
@@ -37,12 +44,10 @@ export function createUnaryWrapper(mapError: ErrorMapper, contextOf: ContextOf |
 
 export async function resolveCaller(
   { requestHeader: headers, signal }: CallContext,
+  runs: Required<RunsApi>,
   contextOf: ContextOf | undefined,
 ): Promise<Caller> {
   const trace = traceOf(headers);
-  return {
-    signal,
-    trace: trace ? { trace } : {},
-    known: overridingOwner(pickContextFields(await contextOf?.(headers))),
-  };
+  const known = overridingOwner(pickContextFields(await contextOf?.(headers)));
+  return { signal, trace: trace ? { trace } : {}, known, runs: confineToContext(runs, known) };
 }

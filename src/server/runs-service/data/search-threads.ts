@@ -6,8 +6,14 @@ import { isChildThread } from "../../../run/child-ids.ts";
 import { checkBoolean } from "../../../run/request/field-validators.ts";
 import { metadataTerms } from "../../../run/request/metadata.ts";
 import type { ResidencyRule } from "../../../run/run-record.ts";
-import type { ThreadHit } from "../../../storage/checkpoint/search-index-interface.ts";
+import {
+  mergeHits,
+  type SearchIndex,
+  type SearchQuery,
+  type ThreadHit,
+} from "../../../storage/checkpoint/search-index-interface.ts";
 import { executeSearch, indexesListItems } from "../../../storage/search/execute-search.ts";
+import { isOtherTenantsThread } from "../../../storage/waits/thread-tenant.ts";
 import { InboxFilter } from "../operations/inbox-filter.ts";
 import { listThreads } from "../operations/list-threads.ts";
 import { mayRead } from "./check-access.ts";
@@ -39,10 +45,11 @@ export async function searchThreads(options: DataOptions, request: ThreadListing
       const extraTerms = request.terms?.length && (await indexesListItems(store)) ? request.terms : [];
       const statuses = inbox ? indexedAs.interrupted : query.statuses?.flatMap((status) => indexedAs[status]);
       const terms = [...new Set([...query.terms, ...extraTerms])];
-      return await index.threads({ ...query, terms, statuses, skipsUnattended: inbox });
+      return await findThreads(index, { ...query, terms, statuses, skipsUnattended: inbox });
     },
     load: async (hit, { termSets, statuses = threadStatuses }) => {
       if (excludeChildren && isChildThread(hit.id)) return undefined;
+      if (request.tenant && (await isOtherTenantsThread(options.saver, hit.id, request.tenant))) return undefined;
       if (!mayRead(options, request, await options.enforcer.threadRule(hit.id))) return undefined;
       const thread = await viewThread(options, hit);
       if (!statuses.includes(thread.status)) return undefined;
@@ -53,6 +60,15 @@ export async function searchThreads(options: DataOptions, request: ThreadListing
     },
   });
   return { threads: views, ...cursor };
+}
+
+/** A tenant's term is on its runs, and on the record of a thread that it created, which may have no run yet. */
+async function findThreads(index: SearchIndex, query: SearchQuery<ThreadStatus>): Promise<readonly ThreadHit[]> {
+  const { runTerm, ...others } = query;
+  if (runTerm === undefined) return await index.threads(query);
+  const pages = [index.threads(query), index.threads({ ...others, terms: [...query.terms, runTerm] })];
+  const hits = await mergeHits(pages, Number.POSITIVE_INFINITY);
+  return [...new Map(hits.map((hit) => [hit.id, hit])).values()].slice(0, query.limit);
 }
 
 async function isInterrupted(options: DataOptions, threadId: string): Promise<boolean> {

@@ -9,7 +9,7 @@ import type {
   ThreadRange,
 } from "../../../run/api/thread-listing.ts";
 import { zoned } from "../../../run/ids.ts";
-import { metadataTerms } from "../../../run/request/metadata.ts";
+import { metadataTerms, tenantTerm } from "../../../run/request/metadata.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
 import type { ResidencyRule } from "../../../run/run-record.ts";
 import { cachedIdentity } from "../../../run/store/cached-identity.ts";
@@ -18,6 +18,7 @@ import { compareCodePoints } from "../../../storage/checkpoint/code-point-order.
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { ListedHit, ThreadFilter, ThreadLister } from "../../../storage/checkpoint/search-index-interface.ts";
 import { indexesListItems } from "../../../storage/search/execute-search.ts";
+import { hasClaimedThreads } from "../../../storage/waits/thread-tenant.ts";
 
 export interface ListingDependencies {
   readonly saver: Saver;
@@ -86,10 +87,18 @@ async function prepareZones(
     if (zone !== (endUserZone ?? zone)) continue;
     const lister = store.searchIndex?.lister;
     if (!lister || !(await indexesListItems(store))) return undefined;
+    // The lister finds a tenant's threads only by their prefix, which another tenant may have used too.
+    if (tenant !== undefined && !(await ownsExactlyItsPrefix(zone, store, tenant))) return undefined;
     const filter = { ...conditions, tenantPrefix: tenant && zoned(zone, `${tenant}/`) };
     zones.push({ lister, filter, region: (await cachedIdentity(store)).region });
   }
   return zones;
+}
+
+async function ownsExactlyItsPrefix(zone: string, store: Saver, tenant: string): Promise<boolean> {
+  const query = { terms: [tenantTerm(tenant)], limit: 1 };
+  const hits = await Promise.all([store.searchIndex!.runs(query), store.searchIndex!.threads(query)]);
+  return hits.flat().length === 0 && !(await hasClaimedThreads(store, zoned(zone, `${tenant}/`)));
 }
 
 async function findHits(zones: readonly ZoneListing[], range: ThreadRange): Promise<readonly ListedHit[]> {

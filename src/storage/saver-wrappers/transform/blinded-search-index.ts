@@ -1,3 +1,4 @@
+import { compareCodePoints } from "../../checkpoint/code-point-order.ts";
 import {
   mergeHits,
   type SearchHit,
@@ -25,7 +26,9 @@ export function blindedSearchIndex(index: SearchIndex, blind: BlindTerms): Searc
       const pages = (await blind(runTerm === undefined ? terms : [...terms, runTerm])).map((blinded) =>
         search({ ...query, terms: blinded.slice(0, terms.length), runTerm: blinded[terms.length] }),
       );
-      return await mergeHits(pages, query.limit);
+      if (query.afterId === undefined) return await mergeHits(pages, query.limit);
+      const hits = (await Promise.all(pages)).flat();
+      return hits.sort((a, b) => compareCodePoints(a.id, b.id)).slice(0, query.limit);
     };
   return {
     runs: underEachKey((query) => index.runs(query)),

@@ -6,18 +6,15 @@ import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
 import type { WrapUnary } from "../unary-handler.ts";
 import { itemToWire, pickScope } from "./proto-conversion.ts";
 
-export function longTermStoreHandlers(
-  data: ItemsApi,
-  unary: WrapUnary,
-): Pick<ServiceImpl<typeof RunService>, keyof ItemsApi> {
+export function longTermStoreHandlers(unary: WrapUnary): Pick<ServiceImpl<typeof RunService>, keyof ItemsApi> {
   return {
-    getItem: unary(async ({ scope, namespace, key }) => {
-      const item = await data.getItem({ ...pickScope(scope), namespace, key });
+    getItem: unary(async ({ scope, namespace, key }, { runs }) => {
+      const item = await runs.getItem({ ...pickScope(scope), namespace, key });
       return item ? { item: itemToWire(item) } : {};
     }),
-    putItem: unary(async (request, { known }) => {
+    putItem: unary(async (request, { known, runs }) => {
       const { scope, namespace, key, value, ttlMs, ifUpdatedAtMs, embedding, extraEmbeddings, context } = request;
-      await data.putItem({
+      await runs.putItem({
         ...pickScope(scope),
         namespace,
         key,
@@ -32,16 +29,16 @@ export function longTermStoreHandlers(
       });
       return {};
     }),
-    deleteItem: unary(async ({ scope, namespace, key }) => {
-      await data.deleteItem({ ...pickScope(scope), namespace, key });
+    deleteItem: unary(async ({ scope, namespace, key }, { runs }) => {
+      await runs.deleteItem({ ...pickScope(scope), namespace, key });
       return {};
     }),
-    searchItems: unary(async ({ scope, prefix, filter, embedding, limit, offset }) => {
+    searchItems: unary(async ({ scope, prefix, filter, embedding, limit, offset }, { runs }) => {
       const query = { prefix, filter, embedding: embedding.length > 0 ? embedding : undefined, limit, offset };
-      return { items: (await data.searchItems({ ...pickScope(scope), ...query })).map(itemToWire) };
+      return { items: (await runs.searchItems({ ...pickScope(scope), ...query })).map(itemToWire) };
     }),
-    listNamespaces: unary(async ({ scope, prefix, suffix, maxDepth, limit, offset }) => {
-      const namespaces = await data.listNamespaces({ ...pickScope(scope), prefix, suffix, maxDepth, limit, offset });
+    listNamespaces: unary(async ({ scope, prefix, suffix, maxDepth, limit, offset }, { runs }) => {
+      const namespaces = await runs.listNamespaces({ ...pickScope(scope), prefix, suffix, maxDepth, limit, offset });
       return { namespaces: namespaces.map((labels) => ({ labels: [...labels] })) };
     }),
   };

@@ -1,18 +1,18 @@
 /** The `RunService` handlers that create, search, update, signal and delete threads. */
 
 import type { ServiceImpl } from "@connectrpc/connect";
-import type { CreateThreadRequest, DataApi, ThreadStatus } from "../../../../run/api/thread-search-and-store-api.ts";
+import type { CreateThreadRequest, ThreadStatus } from "../../../../run/api/thread-search-and-store-api.ts";
 import { contextFromWire } from "../../conversion/common-proto-messages.ts";
 import { jsonFromWire } from "../../conversion/json.ts";
 import type { RunService } from "../../gen/agentmatic/v1/service_pb.ts";
 import type { WrapUnary } from "../unary-handler.ts";
 import { searchFromWire, type ThreadMethod, threadToWire } from "./proto-conversion.ts";
 
-export function threadHandlers(data: DataApi, unary: WrapUnary): Pick<ServiceImpl<typeof RunService>, ThreadMethod> {
+export function threadHandlers(unary: WrapUnary): Pick<ServiceImpl<typeof RunService>, ThreadMethod> {
   return {
-    searchThreads: unary(async ({ inbox, excludeChildren, ...request }) => {
+    searchThreads: unary(async ({ inbox, excludeChildren, ...request }, { runs }) => {
       const statuses = request.statuses as ThreadStatus[];
-      const { threads, next = "" } = await data.searchThreads({
+      const { threads, next = "" } = await runs.searchThreads({
         ...searchFromWire(request),
         statuses,
         ...(inbox && { inbox }),
@@ -20,8 +20,8 @@ export function threadHandlers(data: DataApi, unary: WrapUnary): Pick<ServiceImp
       });
       return { threads: threads.map(threadToWire), next };
     }),
-    createThread: unary(async ({ threadId, metadata, ifExists, context }, { known }) => {
-      const thread = await data.createThread({
+    createThread: unary(async ({ threadId, metadata, ifExists, context }, { known, runs }) => {
+      const thread = await runs.createThread({
         threadId,
         metadata,
         ifExists: ifExists as CreateThreadRequest["ifExists"],
@@ -29,16 +29,16 @@ export function threadHandlers(data: DataApi, unary: WrapUnary): Pick<ServiceImp
       });
       return { thread: threadToWire(thread) };
     }),
-    getThread: unary(async ({ threadId }) => ({ thread: threadToWire(await data.getThread({ threadId })) })),
-    patchThread: unary(async ({ threadId, metadata }) => ({
-      thread: threadToWire(await data.patchThread({ threadId, metadata: metadata ?? {} })),
+    getThread: unary(async ({ threadId }, { runs }) => ({ thread: threadToWire(await runs.getThread({ threadId })) })),
+    patchThread: unary(async ({ threadId, metadata }, { runs }) => ({
+      thread: threadToWire(await runs.patchThread({ threadId, metadata: metadata ?? {} })),
     })),
-    deleteThread: unary(async ({ threadId }) => {
-      await data.deleteThread({ threadId });
+    deleteThread: unary(async ({ threadId }, { runs }) => {
+      await runs.deleteThread({ threadId });
       return {};
     }),
-    signal: unary(({ threadId, name, payload, encoded, idempotencyKey, context, runId }, { known }) =>
-      data.signal({
+    signal: unary(({ threadId, name, payload, encoded, idempotencyKey, context, runId }, { known, runs }) =>
+      runs.signal({
         threadId,
         runId,
         name,

@@ -1,12 +1,13 @@
 /** Describes a workflow's limits and keys. A line's documents do not name its workflow, so lines are found through their runs. */
 
 import type { LineStats, RunStatsRequest } from "../../../../run/api/run-stats-api.ts";
-import { withoutZone, zoneOf } from "../../../../run/ids.ts";
+import { zoneOf } from "../../../../run/ids.ts";
 import { placesOf } from "../../../../run/run-places.ts";
 import type { Place, RunRecord } from "../../../../run/run-record.ts";
 import { eachDocumentPage } from "../../../../run/store/document-scans-and-updates.ts";
 import { maxDocumentsPerQuery } from "../../../../run/store/document-store-interface.ts";
-import { isInTenant, storesOf } from "../../../../storage/search/execute-search.ts";
+import { storesOf } from "../../../../storage/search/execute-search.ts";
+import { isInTenant } from "../../../../storage/search/tenant-scopes.ts";
 import { readFirstRecord, standingReader } from "../../../../storage/waits/chain/run-standing.ts";
 import {
   decodeEntry,
@@ -86,11 +87,8 @@ async function describe(
   const { line, name, limit, isKey } = place;
   const { tenant } = request;
   const mayReadAll = await mayReadStore(options, request, saver.zones?.get(zoneOf(line)) ?? saver);
-  const isVisible = async (runId: string) => {
-    const hasPrefix = tenant === undefined || withoutZone(runId).startsWith(`${tenant}/`);
-    if (!hasPrefix && request.prefixOnly) return false;
-    return (hasPrefix && mayReadAll) || (await readVisibleRun(options, request, runId)) !== undefined;
-  };
+  const isVisible = async (runId: string) =>
+    (mayReadAll && tenant === undefined) || (await readVisibleRun(options, request, runId)) !== undefined;
   const holders: string[] = [];
   for (const runId of await readHolders(saver, line)) if (await isVisible(runId)) holders.push(runId);
   // A key's entries have to be read, because a delayed run keeps its entry while it holds the key.
@@ -116,7 +114,6 @@ async function readVisibleRun(
   runId: string,
 ): Promise<RunRecord | undefined> {
   const record = await readIntactRun(options, runId, { omitInput: true });
-  return record && isInTenant(record.spec, request) && (await mayReadRun(options, request, record))
-    ? record
-    : undefined;
+  if (!record || !(await isInTenant(options.saver, record.spec, request.tenant))) return undefined;
+  return (await mayReadRun(options, request, record)) ? record : undefined;
 }

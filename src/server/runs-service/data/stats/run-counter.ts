@@ -11,7 +11,7 @@ import { isInLine } from "../../../../run/store/in-line.ts";
 import { eachRun, maxRunsPerQuery } from "../../../../run/store/run-store-interface.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
 import type { CountPeriod, RunCounts } from "../../../../storage/checkpoint/search-index-interface.ts";
-import { isInTenant, tenantScopes } from "../../../../storage/search/execute-search.ts";
+import { isInTenant, tenantScopes } from "../../../../storage/search/tenant-scopes.ts";
 import {
   type RunStanding,
   readFirstRecord,
@@ -19,6 +19,7 @@ import {
   standingReader,
   startsRun,
 } from "../../../../storage/waits/chain/run-standing.ts";
+import { hasClaimedThreads } from "../../../../storage/waits/thread-tenant.ts";
 import { mayReadRun, mayReadStore } from "../check-access.ts";
 import type { DataOptions } from "../data-options.ts";
 import { readIntactRun } from "../read-intact-run.ts";
@@ -49,11 +50,16 @@ export class RunCounter {
 
   async countStore(zone: string, store: Saver): Promise<void> {
     const countRuns = store.searchIndex?.countRuns?.bind(store.searchIndex);
-    if (!countRuns) return await this.#scan(zone, store);
+    const scopes = await tenantScopes(zone, store, this.#request);
+    if (!countRuns) return await this.#scan(store, scopes.at(-1)!.tenantPrefix);
     // If a residency rule could hide some runs from the reader, each record must be checked, so the index only lists them.
-    const settlesNothing = !(await mayReadStore(this.#options, this.#request, store));
-    const query = { ...this.#period, graph: this.#request.graph, settlesNothing, limit: scanLimit };
-    for (const scope of tenantScopes(zone, this.#request)) await this.#add(await countRuns({ ...query, ...scope }));
+    const mayWithhold = !(await mayReadStore(this.#options, this.#request, store));
+    const query = { ...this.#period, graph: this.#request.graph, limit: scanLimit };
+    for (const scope of scopes) {
+      // So must the records under a prefix that another tenant has used for a thread.
+      const isShared = scope.tenantPrefix !== undefined && (await hasClaimedThreads(store, scope.tenantPrefix));
+      await this.#add(await countRuns({ ...query, ...scope, settlesNothing: mayWithhold || isShared }));
+    }
   }
 
   async #add({ groups, unsettledIds, failedIds, unfinishedIds, isPartial }: RunCounts): Promise<void> {
@@ -72,8 +78,7 @@ export class RunCounter {
   }
 
   /** Reads the successes last, so that a scan that stops at its limit has the failures and the backlog. */
-  async #scan(zone: string, store: Saver): Promise<void> {
-    const threadPrefix = this.#request.prefixOnly && tenantScopes(zone, this.#request)[0]!.tenantPrefix;
+  async #scan(store: Saver, threadPrefix: string | undefined): Promise<void> {
     const query = { ...(threadPrefix && { threadPrefix }), limit: maxRunsPerQuery, omitInput: true };
     const records = new Map<string, RunRecord>();
     let scanned = 0;
@@ -96,7 +101,8 @@ export class RunCounter {
     const { spec, state } = record;
     const { graph } = this.#request;
     if (isPlaceholderRun(spec) || (graph !== undefined && spec.graph.name !== graph)) return;
-    if (!isInTenant(spec, this.#request) || (isEnding(state.status) && !this.tally.isInPeriod(record))) return;
+    if (isEnding(state.status) && !this.tally.isInPeriod(record)) return;
+    if (!(await isInTenant(this.#options.saver, spec, this.#request.tenant))) return;
     const status = await this.#readStatusIfLatest(reader, record);
     if (!status || !(await mayReadRun(this.#options, this.#request, record))) return;
     this.tally.addRun(record, status);
