@@ -1,5 +1,6 @@
 /** A signal that a run cannot take any more is named wherever the run's end is reported. */
 import { expect, test, vi } from "vitest";
+import { z } from "zod";
 import { formatPresent } from "../../../bin/commands/cluster/format-run.ts";
 import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { runFromWire, runToWire } from "../../../src/server/rpc/runs/run-conversion.ts";
@@ -89,4 +90,18 @@ test("a run gets a signal from behind a burst, then the whole burst in order, an
   await ports.settle(run.signal("close"));
   expect(await ports.settle(run.result())).toEqual(notices);
   expect(await ports.settle(run.get())).not.toHaveProperty("unhandledSignals");
+});
+
+test("a signal that fails its wait's schema gets one line in the run's log, without its payload", async () => {
+  const schema = z.object({ cents: z.number() });
+  const order = workflow("order", (_: number, ctx) => ctx.waitForSignal("paid", { schema }));
+  const app = await inApp({ order }, new MemorySaver(), undefined, { logger: { log() {} } });
+  const run = await app.graphs.order.submit(0);
+  const readLog = async () => (await app.runs.getLog({ runId: run.id })).lines;
+  await run.signal("paid", { cents: "forty" });
+  await until(async () => (await readLog()).length, { what: "the line" });
+  await run.signal("paid", { cents: 40 });
+  expect(await run.result()).toEqual({ cents: 40 });
+  expect(await readLog()).toMatchObject([{ level: "warn", message: expect.stringContaining('"paid"') }]);
+  expect(JSON.stringify(await readLog())).not.toContain("forty");
 });
