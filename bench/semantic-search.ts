@@ -95,7 +95,7 @@ async function seed(sql: postgres.Sql, count: number): Promise<void> {
       { length: Math.min(500, count - start) },
       (_, at) => `('bench/${start + at}', '1', '', '{${randomEmbedding()}}')`,
     );
-    await sql.unsafe(`INSERT INTO agentmatic.documents (key, version, value, embedding) VALUES ${values}`);
+    await sql.unsafe(`INSERT INTO agentmatic.documents (key, document_version, value, embedding) VALUES ${values}`);
   }
   await sql`VACUUM ANALYZE agentmatic.documents`;
 }

@@ -19,6 +19,7 @@ import { otelSpans } from "../../src/run/telemetry/tracing/otel-spans.ts";
 import type { Dialer, WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import type { WebhookSettings } from "../../src/scheduler/webhooks/webhook-settings.ts";
 import { RunsService } from "../../src/server/runs-service/runs-service.ts";
+import { checkCustomSaverFormat } from "../../src/storage/checkpoint/custom-saver-format.ts";
 import type { Saver, StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 import { RegionBoundary } from "../host/auth/caller-authorization.ts";
@@ -337,6 +338,7 @@ function withCachedIdentity(store: Saver, shared: IsolateState): Saver {
   const identity = async (id?: string) => {
     // With zoned stores the identity depends on the ID, so it cannot be cached.
     if (id !== undefined && store.zones) return await store.identity(id);
+    if (!shared.identity) await checkCustomSaverFormat(store);
     shared.identity ??= await store.identity();
     return shared.identity;
   };

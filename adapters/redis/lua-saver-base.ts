@@ -39,6 +39,7 @@ import type {
   WriteResult,
 } from "../../src/storage/checkpoint/saver.ts";
 import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
+import type { FormatAccess } from "../../src/storage/checkpoint/store-format.ts";
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { ThreadNotifier } from "../../src/storage/checkpoint/thread-notifier.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
@@ -83,6 +84,11 @@ export class LuaSaverBase implements Saver {
 
   setup(): Promise<void> {
     return this.#store.setup();
+  }
+
+  /** @internal */
+  get formatAccess(): FormatAccess {
+    return { open: () => this.#store.openFormat(), write: (format) => this.#store.writeFormat(format) };
   }
 
   identity(): Promise<StoreIdentity> {
@@ -190,7 +196,7 @@ export class LuaSaverBase implements Saver {
   /** Encodes the commit before queueing it, so later changes to the caller's buffers have no effect. */
   #commit(entry: Commit): Promise<WriteResult> {
     try {
-      const encoded = encodeCommit(entry, this.#store.usesFastPath);
+      const encoded = encodeCommit(entry, !this.#store.unfenced);
       return this.#commitMutex.run(entry.fence.threadId, () => commit(this.#store, entry, encoded));
     } catch (thrown) {
       return Promise.resolve(toFailedWrite(thrown));

@@ -4,9 +4,11 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
+import { checkFormat, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { createLruCache, type LruCache } from "../../src/util/create-lru-cache.ts";
 import { KeyedMutex } from "../../src/util/keyed-mutex.ts";
+import { OldRecordReporter } from "../host/old-record-reporter.ts";
 import { ScriptBatcher } from "./connection/script-batcher.ts";
 import type { ScriptCallOptions, ScriptClient } from "./connection/script-client.ts";
 import type { Reply } from "./connection/transport-interface.ts";
@@ -14,15 +16,11 @@ import type { Durability } from "./durability-levels.ts";
 import { makeKeys, type RedisKeys } from "./keys.ts";
 import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";
 import { moveEntries, releaseTokens, reserve } from "./lua/indexes.ts";
-import { createIdentity, readIdentity, setMissingRegion } from "./lua/store-identity.ts";
+import { createIdentity, readIdentity, setMissingRegion, writeFormat } from "./lua/store-identity.ts";
 import { FastPathCommitter } from "./operations/fast-path-committer.ts";
 
-/**
- * The storage format of new stores. Format 2 added unlisted commits and spans (lua/fast-path-thread-tip.ts); format 3 moved their
- * timestamp into the tip and inlined small values. Existing stores are not upgraded, because older processes may still
- * be using them.
- */
-export const format = 3;
+/** The format of releases 0.1 to 0.8, whose keys are the same. */
+const releasedFormat = 3;
 
 /** Health probes fail fast, while startup waits longer for an unreachable server. */
 const probeRetries = 1;
@@ -60,12 +58,9 @@ export class StoreContext {
   );
   readonly stepCommitter: FastPathCommitter;
   readonly finalStepCommitter: FastPathCommitter;
-  /**
-   * Whether commits use the current format's fast path. Otherwise they use format 1, which every version reads. Set by
-   * `ready()`.
-   */
-  usesFastPath = false;
+  readonly oldRecords: OldRecordReporter;
   readonly #options: StoreContextOptions;
+  #oldestFormat: number = storeFormat;
   #cachedIdentity: Promise<StoreIdentity> | undefined;
   /** The ID of the first store that was verified. A store with a different ID is never accessed. */
   #id: string | undefined;
@@ -77,16 +72,33 @@ export class StoreContext {
     this.finalStepCommitter = new FastPathCommitter(options.client, commitFinalSteps);
     this.unfenced = options.unfenced;
     this.ports = options.ports;
+    this.oldRecords = new OldRecordReporter(options.ports.logger);
     this.keys = makeKeys(options.prefix);
   }
 
   async setup(): Promise<void> {
     const { client, durability, zone = "", region = "", ports } = this.#options;
     // Read first, so that setup fails if a known store was wiped or the user lacks permissions.
-    await this.#read(startupRetries);
+    const [stored] = await this.#read(startupRetries);
+    if (stored) checkFormat(this.#name, Number(stored));
     const { checkDurability } = await import("./durability-check.ts");
     await checkDurability(client, this.keys.meta[0]!, durability, ports.logger);
-    await client.run(createIdentity, this.keys.meta, [String(format), ports.ids.next(), zone, region]);
+    await client.run(createIdentity, this.keys.meta, [String(storeFormat), ports.ids.next(), zone, region]);
+    await this.identity(startupRetries);
+  }
+
+  /** Implements `FormatAccess.open`. */
+  async openFormat(): Promise<number | undefined> {
+    const [stored] = await this.#read(startupRetries);
+    if (!stored) return undefined;
+    this.#oldestFormat = releasedFormat;
+    await this.identity(startupRetries);
+    return Number(stored);
+  }
+
+  /** Implements `FormatAccess.write`. */
+  async writeFormat(format: number): Promise<void> {
+    await this.client.run(writeFormat, this.keys.meta, [String(format), String(this.ports.clock.wallMs())]);
     await this.identity(startupRetries);
   }
 
@@ -103,15 +115,10 @@ export class StoreContext {
    */
   async identity(maxRetries: number = probeRetries): Promise<StoreIdentity> {
     const { client, zone, region } = this.#options;
-    const [stored, id, storedZone, storedRegion] = await this.#read(maxRetries);
+    const [stored, id, storedZone, storedRegion, migratedAtMs] = await this.#read(maxRetries);
     if (!stored) throw this.#mismatch("is not set up: call setup() once", { reason: "not-set-up" });
-    const found = { id: id ?? "", zone: storedZone ?? "", region: storedRegion ?? "", format: Number(stored) };
-    if (!(found.format <= format)) {
-      throw this.#mismatch(`has format ${stored}, but this version supports up to ${format}. Upgrade agentmatic.`, {
-        reason: "newer-format",
-        format: found.format,
-      });
-    }
+    const found = { id: id ?? "", zone: storedZone ?? "", region: storedRegion ?? "", format: storeFormat };
+    checkFormat(this.#name, Number(stored), this.#oldestFormat);
     if (zone !== undefined && zone !== found.zone) {
       throw this.#mismatch(`belongs to zone "${found.zone}", not zone "${zone}". Check the URL and the zone option.`, {
         field: "zone",
@@ -120,8 +127,7 @@ export class StoreContext {
       });
     }
     checkStoredRegion(`Redis prefix ${this.#options.prefix}`, found.region, region);
-    // Decide only once: if the format is later raised from 1, a tip written earlier may have outlived its fence.
-    if (this.#id === undefined) this.usesFastPath = found.format === format && !this.unfenced;
+    this.oldRecords.migratedAtMs = migratedAtMs ? Number(migratedAtMs) : undefined;
     this.#id = found.id;
     const verify = (storedId: Reply) => this.#verifyId(storedId);
     client.transport.setIdentityCheck?.({ key: this.keys.meta[0]!, field: "id", value: found.id, verify });
@@ -150,6 +156,10 @@ export class StoreContext {
 
   onIndex(script: string, args: readonly string[], options?: ScriptCallOptions): Promise<Reply> {
     return this.client.run(script, this.keys.index, args, options);
+  }
+
+  get #name(): string {
+    return `The Redis store "${this.#options.prefix}"`;
   }
 
   async #read(maxRetries: number): Promise<readonly (string | null)[]> {

@@ -19,8 +19,6 @@ const maxSegmentLength = 200;
 const segmentSeparator = ")/";
 
 export class S3Keys {
-  /** False for format 1, which does not split long IDs. The store sets it before building any key from an ID. */
-  splitsLongIds = true;
   readonly #prefix: string;
 
   constructor(prefix: string) {
@@ -120,7 +118,6 @@ export class S3Keys {
   /** Encodes an ID and splits it at fixed offsets, which preserves sort order. */
   #toPath(id: string): string {
     const text = encodeId(id);
-    if (!this.splitsLongIds) return text;
     let path = text.slice(0, maxSegmentLength);
     for (let at = maxSegmentLength; at < text.length; at += maxSegmentLength)
       path += segmentSeparator + text.slice(at, at + maxSegmentLength);

@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../src/errors.ts";
 import type { RunSpec, RunState } from "../../src/run/run-record.ts";
 import { runSpecFromJson, runSpecToJson } from "../../src/storage/checkpoint/codec/run-spec-json.ts";
+import type { OldRecordReporter } from "../host/old-record-reporter.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
 import { createObjectCache, type ObjectCache } from "./create-object-cache.ts";
 import type { EndEntry } from "./format/log-entries.ts";
@@ -19,6 +20,8 @@ export interface RunObject {
   readonly end?: { readonly state: RunState; readonly ticket: number };
   /** Marks a tombstone. The object is overwritten instead of deleted, because only writes can be conditional. */
   readonly gone?: boolean;
+  /** Set in a migrated store, where it shows that no earlier release has admitted the run. */
+  readonly format?: number;
 }
 
 export interface LoadedRunObject extends RunObject {
@@ -37,9 +40,11 @@ const threadIdPattern = /"spec":\{"runId":"[^"\\]*","threadId":"([^"\\]*)"/;
 export class RunObjectStore {
   readonly #client: BucketClient;
   readonly #keys: S3Keys;
+  readonly #oldRecords: OldRecordReporter;
   readonly #cache: ObjectCache<LoadedRunObject> = createObjectCache(maxCacheBytes);
 
-  constructor(client: BucketClient, keys: S3Keys) {
+  constructor(client: BucketClient, keys: S3Keys, oldRecords: OldRecordReporter) {
+    this.#oldRecords = oldRecords;
     this.#client = client;
     this.#keys = keys;
   }
@@ -74,6 +79,7 @@ export class RunObjectStore {
       spec: runSpecFromJson(spec, blobs[0] ?? new Uint8Array(0)),
       etag: fetched.etag,
     };
+    if (!found.gone) this.#oldRecords.check(found.spec, found.format);
     this.#addToCache(found);
     return found;
   }

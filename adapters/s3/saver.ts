@@ -40,6 +40,7 @@ import {
   type WriteResult,
 } from "../../src/storage/checkpoint/saver.ts";
 import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
+import type { FormatAccess } from "../../src/storage/checkpoint/store-format.ts";
 import { parseRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import { deferErrorDuringBuild } from "../host/config/build-phase.ts";
 import { environment } from "../host/config/environment.ts";
@@ -142,6 +143,11 @@ export class S3Saver implements Saver {
    */
   setup(): Promise<void> {
     return this.#store.setup();
+  }
+
+  /** @internal */
+  get formatAccess(): FormatAccess {
+    return { open: () => this.#store.openFormat(), write: (format) => this.#store.writeFormat(format) };
   }
 
   identity(): Promise<StoreIdentity> {

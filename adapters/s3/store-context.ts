@@ -4,7 +4,9 @@ import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
+import { checkFormat, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
+import { OldRecordReporter } from "../host/old-record-reporter.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
 import { probeConditionalWrites } from "./connection/conditional-write-probe.ts";
 import { corruptObjectError } from "./format/object-format.ts";
@@ -13,10 +15,8 @@ import { HistoryReader } from "./history/history-reader.ts";
 import type { S3Keys } from "./keys.ts";
 import { RunObjectStore } from "./run-object-store.ts";
 
-/**
- * The storage format of new stores. Format 1 stores are not upgraded, because their keys cannot be renamed atomically.
- */
-const format = 2;
+/** The format of releases 0.1 to 0.8, whose keys are the same. */
+const releasedFormat = 2;
 const maxAttempts = 5;
 /** Cleanup beyond this limit is skipped and left to later listings. */
 const maxBackgroundTasks = 64;
@@ -27,6 +27,8 @@ const decoder = new TextDecoder();
 interface StoredIdentity extends StoreIdentity {
   /** The endpoint compares ETags without their quotes. */
   readonly bareEtags: boolean;
+  /** Absent if no earlier release has used the store. */
+  readonly migratedAtMs?: number;
 }
 
 export interface StoreContextOptions {
@@ -49,7 +51,9 @@ export class StoreContext {
   readonly reader: HistoryReader;
   readonly unfenced: boolean;
   readonly ports: Ports;
+  readonly oldRecords: OldRecordReporter;
   readonly #options: StoreContextOptions;
+  #oldestFormat: number = storeFormat;
   readonly #backgroundTasks: Set<Promise<void>> = new Set();
   #cachedIdentity: Promise<StoreIdentity> | undefined;
   /** The ID of the store that was first verified. Only `setup()` accepts another one. */
@@ -62,7 +66,8 @@ export class StoreContext {
     this.keys = keys;
     this.unfenced = options.unfenced;
     this.ports = ports;
-    this.runObjects = new RunObjectStore(client, keys);
+    this.oldRecords = new OldRecordReporter(ports.logger);
+    this.runObjects = new RunObjectStore(client, keys, this.oldRecords);
     this.reader = new HistoryReader(client);
     this.heads = new HeadStore({ client, keys, ports, settleRuns: (ends) => this.runObjects.saveFinalStates(ends) });
   }
@@ -73,11 +78,14 @@ export class StoreContext {
 
   async setup(): Promise<void> {
     const { client, keys, name, zone = "", region = "" } = this.#options;
+    const existing = await this.#read();
+    // The probe writes objects, so another release's store is refused first.
+    if (existing) checkFormat(name, existing.format);
     const bareEtags = await probeConditionalWrites(this.client, keys.probe(this.ids.next()), name);
-    const identity: StoredIdentity = { id: this.ids.next(), zone, region, format, bareEtags };
-    for (let tries = 1; !(await this.#read()); tries++) {
+    const identity: StoredIdentity = { id: this.ids.next(), zone, region, format: storeFormat, bareEtags };
+    for (let tries = 1; !existing; tries++) {
       const put = await client.putIf(keys.format, encoder.encode(JSON.stringify(identity)), "absent");
-      if (put.kind === "written") break;
+      if (put.kind === "written" || (await this.#read())) break;
       if (tries === maxAttempts) {
         throw put.kind === "unknown"
           ? put.error
@@ -100,12 +108,7 @@ export class StoreContext {
     const found = await this.#read();
     this.#checkStoreId(found?.id);
     if (!found) throw mismatch(name, "is not set up: call setup() once", { reason: "not-set-up" });
-    if (found.format > format)
-      throw mismatch(
-        name,
-        `has format ${found.format}, but this version supports up to ${format}. Upgrade agentmatic.`,
-        { reason: "newer-format", format: found.format },
-      );
+    checkFormat(name, found.format, this.#oldestFormat);
     if (zone !== undefined && zone !== found.zone) {
       const text = `zone: this process is configured for "${zone}", but ${name} belongs to "${found.zone}". Check the bucket and the zone option.`;
       throw new AgentmaticError("FailedPrecondition", text, {
@@ -115,10 +118,31 @@ export class StoreContext {
     checkStoredRegion(name, found.region, region);
     this.#storeId = found.id;
     this.client.bareEtags = found.bareEtags;
-    this.keys.splitsLongIds = found.format > 1;
-    const identity = { id: found.id, zone: found.zone, region: found.region, format: found.format };
+    this.oldRecords.migratedAtMs = found.migratedAtMs;
+    const identity = { id: found.id, zone: found.zone, region: found.region, format: storeFormat };
     this.#cachedIdentity = Promise.resolve(identity);
     return identity;
+  }
+
+  /** Implements `FormatAccess.open`. */
+  async openFormat(): Promise<number | undefined> {
+    const found = await this.#read();
+    if (!found) return undefined;
+    this.#oldestFormat = releasedFormat;
+    await this.identity();
+    return found.format;
+  }
+
+  /** Implements `FormatAccess.write`. */
+  async writeFormat(format: number): Promise<void> {
+    const { client, keys, name } = this.#options;
+    const { etag, ...identity } = (await this.#read())!;
+    const body = encoder.encode(JSON.stringify({ ...identity, format, migratedAtMs: this.ports.clock.wallMs() }));
+    await client.putIfWithRetries(keys.format, body, { match: etag });
+    // A conflict may be with an earlier attempt of this write.
+    if ((await this.#read())?.format !== format)
+      throw new AgentmaticError("Unavailable", `${name}: could not write the store's format. Migrate again.`);
+    await this.identity();
   }
 
   async setRegion(region: string): Promise<void> {

@@ -2,38 +2,42 @@
 
 import { AgentmaticError } from "../../src/errors.ts";
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
+import { checkFormat, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import type { SqliteSession } from "./connection/connection.ts";
-import { format } from "./sql/migrations.ts";
+import { releasedFormat } from "./sql/migrations.ts";
 
 export interface ExpectedIdentity {
   readonly zone?: string;
   readonly region?: string;
 }
 
-/** Throws `FailedPrecondition` if the file is not set up or has a different format. */
-export function readIdentity(session: SqliteSession, path: string): StoreIdentity {
+/** Throws `FailedPrecondition` if the file is not set up, or its format is newer or before `oldestFormat`. */
+export function readIdentity(session: SqliteSession, path: string, oldestFormat: number = storeFormat): StoreIdentity {
   const meta = readMeta(session);
   if (!meta)
     throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: is not set up; run setup() on the saver`, {
       details: { reason: "not-set-up" },
     });
-  const stored = Number(meta.get("format"));
-  if (stored < format) {
-    throw new AgentmaticError(
-      "FailedPrecondition",
-      `SQLite ${path}: has the old format ${stored}; run setup() on the saver`,
-      { details: { reason: "older-format", format: stored } },
-    );
-  }
-  checkFormat(path, stored);
-  return { id: meta.get("id") ?? "", zone: meta.get("zone") ?? "", region: meta.get("region") ?? "", format };
+  parseFormat(path, meta.get("format"), oldestFormat);
+  return {
+    id: meta.get("id") ?? "",
+    zone: meta.get("zone") ?? "",
+    region: meta.get("region") ?? "",
+    format: storeFormat,
+  };
+}
+
+/** Returns undefined if the file is not set up. Throws `FailedPrecondition` for a format that this release cannot migrate. */
+export function readFormat(session: SqliteSession, path: string): number | undefined {
+  const meta = readMeta(session);
+  return meta && parseFormat(path, meta.get("format"), releasedFormat);
 }
 
 /** Throws `FailedPrecondition` if a newer version has migrated the file since it was opened. */
 export function checkStoredFormat(session: SqliteSession, path: string): void {
   const row = session.sql<{ value: string | null }>(selectFormatMismatch).get();
-  if (row) checkFormat(path, Number(row.value ?? undefined));
+  if (row) parseFormat(path, row.value ?? undefined, releasedFormat);
 }
 
 /**
@@ -41,7 +45,7 @@ export function checkStoredFormat(session: SqliteSession, path: string): void {
  * lookup.
  */
 const selectFormatMismatch = `
-  SELECT value FROM (SELECT (SELECT value FROM agentmatic_meta WHERE name = 'format') AS value) WHERE value IS NOT '${format}'`;
+  SELECT value FROM (SELECT (SELECT value FROM agentmatic_meta WHERE name = 'format') AS value) WHERE value IS NOT '${storeFormat}'`;
 
 /** Throws `FailedPrecondition` if the configured zone or region differs from the stored one. */
 export function checkIdentity(path: string, stored: StoreIdentity, wanted: ExpectedIdentity): void {
@@ -62,20 +66,15 @@ export function setMissingRegion(session: SqliteSession, path: string, region: s
   checkStoredRegion(`SQLite ${path}`, readIdentity(session, path).region, region);
 }
 
-export function checkFormat(path: string, stored: number): void {
-  if (!Number.isInteger(stored) || stored < 0) {
+function parseFormat(path: string, text: string | undefined, oldestFormat: number): number {
+  const stored = Number(text);
+  if (!Number.isInteger(stored) || stored < 0)
     throw new AgentmaticError("DataLoss", `SQLite ${path}: the format number in agentmatic_meta is corrupt.`);
-  }
-  if (stored > format) {
-    throw new AgentmaticError(
-      "FailedPrecondition",
-      `SQLite ${path}: has format ${stored}, but this version supports up to ${format}. Upgrade to a newer version of agentmatic.`,
-      { details: { reason: "newer-format", format: stored } },
-    );
-  }
+  checkFormat(`SQLite ${path}`, stored, oldestFormat);
+  return stored;
 }
 
-export function readMeta(session: SqliteSession): Map<string, string> | undefined {
+function readMeta(session: SqliteSession): Map<string, string> | undefined {
   const table = session.sql(`SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = 'agentmatic_meta'`).get();
   if (!table) return undefined;
   const rows = session.sql<{ name: string; value: string }>(`SELECT name, value FROM agentmatic_meta`).all();

@@ -12,6 +12,7 @@ import { warnAboutUnstartedSchedules } from "../../src/scheduler/schedules/workf
 import { createOperationsApp, type Health } from "../../src/server/http/routes/health-and-metrics-routes.ts";
 import { workerRoutes } from "../../src/server/rpc/worker/routes.ts";
 import { valueToJson } from "../../src/storage/checkpoint/codec/to-lossy-json.ts";
+import { setUpStore } from "../../src/storage/checkpoint/custom-saver-format.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { packageVersion } from "../../src/util/package-version.ts";
 import { resolveLocalRegion } from "../host/auth/certificate-region.ts";
@@ -332,8 +333,8 @@ class Server implements WorkerServer {
 
   /** The secret comes first, so that a ready worker can authenticate its callers. */
   async #connect(): Promise<void> {
-    const { region = "", zones, usesSecret } = this.#options;
-    await this.#saver.setup();
+    const { region = "", zones, usesSecret, plans } = this.#options;
+    await setUpStore(this.#saver, { graphs: plans });
     await checkStoreReadable(this.#saver, { region, zones: new Zones(zones) });
     if (usesSecret) for (const secret of clusterSecretsOf(this.#saver)) await secret.read({ create: true });
     await this.#worker.start();

@@ -1,8 +1,10 @@
 /** `agentmatic store copy`, which moves everything to another store, and can encrypt it on the way. */
+
 import type { Command } from "commander";
 import { environment } from "../../adapters/host/config/environment.ts";
 import { unquote } from "../../adapters/host/config/unquote-setting.ts";
 import { AgentmaticError, invalid } from "../../src/errors.ts";
+import { migrateCommand, migratingFormat, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
 import { KeyRing } from "../../src/storage/savers.ts";
 import { type CopyableSaver, tables } from "../../src/storage/store-copy/bulk-access-interface.ts";
 import { copyStore } from "../../src/storage/store-copy/copy-store.ts";
@@ -48,9 +50,11 @@ async function copy(options: { readonly from: string; readonly to: string }, com
       "The source is in use. Stop every process that uses it, and copy again.",
     );
   // The source is read first, so that a mistyped URL fails before the target is created.
+  const needsMigration = (await from.formatAccess.open()) !== storeFormat;
   await from.identity();
   await checkInStoreZone(from);
-  await to.setup();
+  // An interrupted copy of an older store has left this format, which `setup()` refuses.
+  if ((await to.formatAccess.open()) !== migratingFormat) await to.setup();
   let nextNoteMs = 0;
   const counts = await copyStore(from, to, {
     keys,
@@ -61,10 +65,11 @@ async function copy(options: { readonly from: string; readonly to: string }, com
       output.note(`Copied ${copied} of ${total} ${table}`);
     },
   });
-  output.print({ counts, encryptedWith: keys?.current }, () => {
+  output.print({ counts, encryptedWith: keys?.current, needsMigration }, () => {
     const rows = tables.map((table) => [table, String(counts[table])]);
     const state = keys ? `encrypted with key ${keys.current}` : "not encrypted";
-    return `${formatTable(["RECORDS", "IN BOTH STORES"], rows)}\nThe copy is complete, and ${state}.`;
+    const next = needsMigration ? ` It holds the data of an earlier release, so run ${migrateCommand} on it.` : "";
+    return `${formatTable(["RECORDS", "IN BOTH STORES"], rows)}\nThe copy is complete, and ${state}.${next}`;
   });
 }
 

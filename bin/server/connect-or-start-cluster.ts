@@ -11,6 +11,7 @@ import { tlsFrom } from "../../adapters/host/options/tls-options.ts";
 import { openStore } from "../../adapters/open-store/open-store-from-url.ts";
 import { invalid } from "../../src/errors.ts";
 import type { Logger } from "../../src/ports.ts";
+import { setUpStore } from "../../src/storage/checkpoint/custom-saver-format.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { findStore, storeSetting, storeSettingName } from "../project/configured-store.ts";
 import { jwtFrom } from "../settings/auth-options.ts";
@@ -122,7 +123,7 @@ async function openServerStore(store: Saver | string, flags: ServeFlags, logger:
   const wrap = await loadSaverWrapper(environment(), logger);
   const saver = wrap(typeof store === "string" ? await openStore(store, { logger, field }) : store);
   if (!saver.shared) throw invalid(field, "must be shared with the workers; use SQLite, Postgres, Redis or S3");
-  await saver.setup();
+  await setUpStore(saver);
   await checkStoreReadable(saver, { ...machineLocation(), ...(flags.region && { region: flags.region }) });
   return saver;
 }

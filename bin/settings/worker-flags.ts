@@ -33,6 +33,8 @@ export interface Flags extends QueueFlags {
   readonly runTtl?: number;
   readonly telemetryContent?: ContentLevel;
   readonly migrate?: boolean;
+  readonly stopped?: boolean;
+  readonly dryRun?: boolean;
   readonly tlsCert?: string;
   readonly tlsKey?: string;
   readonly tlsCa?: string;

@@ -22,11 +22,23 @@ export async function resolveGraphsAndStore(
   folder: string,
   embedded?: EmbeddedGraphs,
 ): Promise<WorkerSettings> {
+  const graphs = await findGraphs(flags, env, folder, embedded);
+  if (!graphs) throw missingModuleError("--graphs", folder);
+  return { graphs, store: await storeSetting(flags, env, folder) };
+}
+
+/** Loads the graphs, or returns undefined if nothing names a module. */
+export async function findGraphs(
+  flags: Flags,
+  env: Env,
+  folder: string,
+  embedded?: EmbeddedGraphs,
+): Promise<Graphs | undefined> {
   const source = flags.graphs ?? env.AGENTMATIC_GRAPHS ?? embedded ?? findDefaultModule(env, folder);
-  if (!source) throw missingModuleError("--graphs", folder);
-  if (typeof source === "function") return { graphs: await source(), store: await storeSetting(flags, env, folder) };
-  if (typeof source !== "string") return { graphs: source, store: await storeSetting(flags, env, folder) };
+  if (!source) return undefined;
+  if (typeof source === "function") return await source();
+  if (typeof source !== "string") return source;
   const graphs = await loadGraphs(source, folder);
   collectPlans(graphs, `--graphs ${source}`);
-  return { graphs, store: await storeSetting(flags, env, folder) };
+  return graphs;
 }

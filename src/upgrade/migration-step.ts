@@ -11,7 +11,7 @@ export interface MigrationContext {
    */
   readonly saver: Saver;
   readonly ports: Ports;
-  /** The app's graphs by name. Empty if the command has found no graph module, and for a SQLite file that migrates at start-up. */
+  /** The app's graphs by name. Empty if the command has found no graph module, or if the application itself calls `setup()` on a SQLite file. */
   readonly graphs: ReadonlyMap<string, Plan>;
 }
 
@@ -38,7 +38,7 @@ export interface MigrationStep {
   check?(context: MigrationContext): Promise<void>;
   /**
    * Reads the store page by page, and writes nothing itself. It must advance by a cursor, because a dry run converts no page. It
-   * runs once before anything changes, so a record that it cannot decrypt or decode stops the migration in time.
+   * runs once before anything changes, so a record that it cannot decrypt stops the migration in time. It skips a corrupt record.
    */
   scan(context: MigrationContext): AsyncIterable<MigrationPage>;
 }

@@ -385,6 +385,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   },
   "src/upgrade": {
     folders: [
+      "src/storage/store-copy",
       "src/scheduler",
       "src/cluster/worker",
       "src/cluster/coordinator",

@@ -203,16 +203,13 @@ export class RetryingClient {
   }
 
   /**
-   * Runs statements that depend on session state on one dedicated connection, without retries. Without `keepAlive`, the
-   * process may exit while they run.
+   * Runs statements that depend on session state on one dedicated connection, without retries. The process may
+   * exit while they run.
    */
-  async withSession(
-    work: (run: (statement: string) => Promise<Rows>) => Promise<void>,
-    keepAlive = true,
-  ): Promise<void> {
+  async withSession(work: (run: (statement: string) => Promise<Rows>) => Promise<void>): Promise<void> {
     try {
       const session = await this.#open();
-      session.setIdle(!keepAlive);
+      session.setIdle(true);
       await work((statement) => session.sql.unsafe(statement).values()).finally(() => session.close());
     } catch (thrown) {
       throw toSaverError(thrown);

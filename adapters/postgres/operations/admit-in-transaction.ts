@@ -60,7 +60,10 @@ function buildStatement(
     : specHas(entry.spec.inputHash);
   // A residency rule or audit record outlives its thread, and must not be replaced by that of a run which reuses the ID.
   const writes = documents.map(
-    ({ key, version, value }, index) => `document_${index} AS (INSERT INTO ${schema}.documents (key, version, value)
+    (
+      { key, version, value },
+      index,
+    ) => `document_${index} AS (INSERT INTO ${schema}.documents (key, document_version, value)
       SELECT ${[key, version, value].map(declare).join(", ")} FROM admitted ON CONFLICT (key) DO NOTHING)`,
   );
   // The statement's snapshot lacks a run that was committed while the statement waited for the thread's lock. Only an upsert can read

@@ -7,8 +7,8 @@ import { encodeSources } from "../batching/statement-parameters.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
 import { byteLiteral } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";
-import { hourMs } from "../sql/migrations.ts";
 import { bytes, encodeJson } from "../sql/rows.ts";
+import { hourMs } from "../sql/shared-fragments.ts";
 import { toTimestamp } from "../sql/validate-values.ts";
 import type { StoreContext } from "../store-context.ts";
 
@@ -46,7 +46,7 @@ export function createBulkAccess(store: StoreContext): BulkAccess {
     list: {
       async threads(after) {
         const query = `SELECT row_to_json(t)::text FROM (SELECT thread_id AS "threadId", epoch, commit_id AS "commitId", seq,
-          checkpoint_id AS "checkpointId", run_id AS "runId", active_run AS "activeRun", waiting, tickets, touched_ms AS "touchedMs",
+          checkpoint_id AS "checkpointId", run_id AS "runId", active_run AS "activeRun", waiting, tickets, touched_at_ms AS "touchedMs",
           touched_hour IS NULL AS "isDeleted" FROM ${schema}.threads WHERE thread_id > $1 ORDER BY thread_id LIMIT ${pageSize}) t`;
         return (await run(query, after?.threadId ?? "")).map(([row]) => JSON.parse(String(row)));
       },
@@ -60,7 +60,9 @@ export function createBulkAccess(store: StoreContext): BulkAccess {
         );
       },
       async documents(after) {
-        const query = `SELECT key, version, value, to_json(embedding)::text FROM ${schema}.documents WHERE key > $1 ORDER BY key LIMIT ${pageSize}`;
+        // An earlier release's store may lack the column.
+        const embedding = store.hasSearchColumns ? "to_json(embedding)" : "nullif(to_jsonb(d) -> 'embedding', 'null')";
+        const query = `SELECT key, document_version, value, ${embedding}::text FROM ${schema}.documents d WHERE key > $1 ORDER BY key LIMIT ${pageSize}`;
         return (await run(query, after?.key ?? "")).map((row) => ({ ...toDocument(row), ...toVectors(row.at(-1)) }));
       },
     },
@@ -111,8 +113,17 @@ function toThreadRow(row: StoreRows["threads"]): object {
   const { epoch, seq, waiting, tickets } = row;
   const touchedMs = toTimestamp(row.touchedMs);
   const head = { commit_id: row.commitId, seq, checkpoint_id: row.checkpointId, run_id: row.runId };
-  const use = { touched_ms: touchedMs, touched_hour: row.isDeleted ? null : Math.floor(touchedMs / hourMs) };
-  return { thread_id: row.threadId, epoch, held_by: "", ...head, active_run: row.activeRun, waiting, tickets, ...use };
+  const use = { touched_at_ms: touchedMs, touched_hour: row.isDeleted ? null : Math.floor(touchedMs / hourMs) };
+  return {
+    thread_id: row.threadId,
+    epoch,
+    holder_nonce: "",
+    ...head,
+    active_run: row.activeRun,
+    waiting,
+    tickets,
+    ...use,
+  };
 }
 
 function toSpecRow({ spec }: StoreRows["runs"]): object {

@@ -12,8 +12,8 @@ import {
   type ThreadCounters,
   threadInUseSqlState,
 } from "../sql/delete-thread.ts";
-import { hourMs } from "../sql/migrations.ts";
 import { nameRow } from "../sql/rows.ts";
+import { hourMs } from "../sql/shared-fragments.ts";
 import { checkText, toTimestamp } from "../sql/validate-values.ts";
 import type { StoreContext } from "../store-context.ts";
 import { maxRaceRetries } from "./runs.ts";

@@ -147,7 +147,7 @@ class IndexRow implements HistoryRow {
     this.checkpointId = String(checkpointId);
     this.runId = String(runId);
     this.#versions = bytes(versions);
-    this.atMs = Math.abs(Number(atMs ?? 0));
+    this.atMs = Number(atMs ?? 0);
     this.hollow = hollow === true;
     this.bytes = Number(size);
   }

@@ -4,7 +4,7 @@ import { type Logger, silentLogger } from "../../../src/ports.ts";
 import { processWarningLogger } from "../../host/logging/process-warning-logger.ts";
 import type { RetryingClient } from "../connection/retrying-client.ts";
 import { type VectorSpace, vectorIndexes } from "../sql/nearest.ts";
-import { buildIndexesConcurrently, listValidIndexes, rebuildStatements } from "./search-setup.ts";
+import { buildIndexesConcurrently, listValidIndexes, rebuildStatements } from "./concurrent-index-build.ts";
 
 export interface VectorIndexOptions {
   readonly client: RetryingClient;
@@ -58,7 +58,7 @@ export class VectorIndex {
     if (client.mode.isBehindPooler) return this.#askOperator("a pooler cannot hold the session");
     logger.log("info", "Building a vector index in the background, because a semantic search covered many items");
     try {
-      await buildIndexesConcurrently(client, name, this.#indexes, { settings: buildSettings, keepAlive: false });
+      await buildIndexesConcurrently(client, name, this.#indexes, buildSettings);
     } catch (thrown) {
       const { details, message } = AgentmaticError.from(thrown);
       // Other errors mean that the connection has closed. The server then continues the build, or a later search repeats it.

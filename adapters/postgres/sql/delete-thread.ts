@@ -43,10 +43,10 @@ export function deletionStatements(schema: string): DeletionStatements {
     hasOldData: `SELECT (SELECT k.epoch FROM ${schema}.checkpoints k WHERE k.thread_id = $1 ORDER BY k.seq LIMIT 1) <= $2::bigint
       OR EXISTS (SELECT FROM ${runsOf(schema, "$1")} r WHERE r.ticket <= $3::bigint)
       FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE OF h`,
-    touch: `UPDATE ${schema}.threads h SET touched_ms = $2::bigint,
+    touch: `UPDATE ${schema}.threads h SET touched_at_ms = $2::bigint,
         touched_hour = CASE WHEN h.touched_hour IS NOT NULL THEN $3::integer END
-      WHERE h.thread_id = $1 AND h.touched_ms < $2::bigint`,
-    listExpired: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.touched_hour <= $2::integer AND h.touched_ms < $1::bigint
+      WHERE h.thread_id = $1 AND h.touched_at_ms < $2::bigint`,
+    listExpired: `SELECT h.thread_id FROM ${schema}.threads h WHERE h.touched_hour <= $2::integer AND h.touched_at_ms < $1::bigint
       AND h.active_run IS NULL ORDER BY h.touched_hour LIMIT $3::bigint`,
   };
 }
@@ -75,7 +75,7 @@ export function deleteSpecsSql(schema: string): string {
 }
 
 /** The thread's row remains as a tombstone with a higher epoch, so that old fences stay invalid. */
-const setTombstone = `epoch = h.epoch + 1, held_by = '', commit_id = NULL, seq = 0, checkpoint_id = NULL, run_id = NULL,
+const setTombstone = `epoch = h.epoch + 1, holder_nonce = '', commit_id = NULL, seq = 0, checkpoint_id = NULL, run_id = NULL,
   active_run = NULL, first_run = NULL, touched_hour = NULL`;
 
 /**
@@ -103,7 +103,7 @@ function deleteThread(schema: string): string {
         WHEN l.active_run IS NOT NULL AND (l.active_run IS DISTINCT FROM $3::text OR l.waiting > 0) THEN 'busy'
         WHEN (s.epoch, s.seq, s.tickets) IS DISTINCT FROM (l.epoch, l.seq, l.tickets) THEN 'again'
         WHEN l.touched_hour IS NULL AND $2::bigint IS NOT NULL THEN 'gone'
-        WHEN l.touched_ms >= $2::bigint THEN 'used'
+        WHEN l.touched_at_ms >= $2::bigint THEN 'used'
         WHEN NOT ${notBeingDeleted(schema)} THEN 'deleting'
         WHEN ${exceedsLimits(threadRows("checkpoints"), "octet_length(t.written) + octet_length(t.body)")}
           OR ${exceedsLimits(threadRows("writes"), "octet_length(t.data)")} OR ${exceedsLimits(runs, input)} THEN 'large'
@@ -135,7 +135,7 @@ function deleteLarge(
   beforeMs: number | null,
 ): string {
   const unchanged = `h.thread_id = id AND (h.epoch, h.seq, h.tickets) = (${epoch}, ${seq}, ${tickets})
-    ${beforeMs === null ? "" : `AND h.touched_ms < ${beforeMs}`}`;
+    ${beforeMs === null ? "" : `AND h.touched_at_ms < ${beforeMs}`}`;
   const abortIfNotFound = `IF NOT FOUND THEN RAISE 'the thread is in use, and is not deleted' USING ERRCODE = '${threadInUseSqlState}'; END IF;`;
   const checkUnchanged = `PERFORM FROM ${schema}.threads h WHERE ${unchanged}; ${abortIfNotFound}`;
   return `DO $limit$ BEGIN PERFORM set_config('lock_timeout', current_setting('statement_timeout'), true); END $limit$;

@@ -7,7 +7,7 @@ export interface DocumentStatements {
   readonly getDocument: string;
   readonly insertDocument: string;
   readonly updateDocument: string;
-  /** These also set the search columns. Other documents avoid them, so that they work before the columns exist. */
+  /** These also set the search columns. */
   readonly insertIndexedDocument: string;
   readonly updateIndexedDocument: string;
   readonly deleteDocument: string;
@@ -20,23 +20,23 @@ export interface DocumentStatements {
 
 export function documentStatements(schema: string): DocumentStatements {
   return {
-    getDocument: `SELECT key, version, value FROM ${schema}.documents WHERE key = $1`,
-    insertDocument: `INSERT INTO ${schema}.documents AS d (key, version, value) VALUES ($1, $2, $3::text::bytea)
-      ON CONFLICT (key) DO UPDATE SET version = d.version WHERE d.version = excluded.version RETURNING d.key`,
-    updateDocument: `UPDATE ${schema}.documents SET version = $2, value = $3::text::bytea
-      WHERE key = $1 AND version IN ($2, $4) RETURNING key`,
-    insertIndexedDocument: `INSERT INTO ${schema}.documents AS d (key, version, value, created_ms, terms, embedding)
+    getDocument: `SELECT key, document_version, value FROM ${schema}.documents WHERE key = $1`,
+    insertDocument: `INSERT INTO ${schema}.documents AS d (key, document_version, value) VALUES ($1, $2, $3::text::bytea)
+      ON CONFLICT (key) DO UPDATE SET document_version = d.document_version WHERE d.document_version = excluded.document_version RETURNING d.key`,
+    updateDocument: `UPDATE ${schema}.documents SET document_version = $2, value = $3::text::bytea
+      WHERE key = $1 AND document_version IN ($2, $4) RETURNING key`,
+    insertIndexedDocument: `INSERT INTO ${schema}.documents AS d (key, document_version, value, created_ms, terms, embedding)
       VALUES ($1, $2, $3::text::bytea, $4::bigint, $5::text::text[], $6::text::real[])
-      ON CONFLICT (key) DO UPDATE SET version = d.version WHERE d.version = excluded.version RETURNING d.key`,
-    updateIndexedDocument: `UPDATE ${schema}.documents SET version = $2, value = $3::text::bytea,
+      ON CONFLICT (key) DO UPDATE SET document_version = d.document_version WHERE d.document_version = excluded.document_version RETURNING d.key`,
+    updateIndexedDocument: `UPDATE ${schema}.documents SET document_version = $2, value = $3::text::bytea,
       created_ms = $4::bigint, terms = $5::text::text[], embedding = $6::text::real[]
-      WHERE key = $1 AND version IN ($2, $7) RETURNING key`,
-    deleteDocument: `DELETE FROM ${schema}.documents WHERE key = $1 AND version = $2 RETURNING key`,
+      WHERE key = $1 AND document_version IN ($2, $7) RETURNING key`,
+    deleteDocument: `DELETE FROM ${schema}.documents WHERE key = $1 AND document_version = $2 RETURNING key`,
     writeDocuments: writeBatch(schema, false),
     writeIndexedDocuments: writeBatch(schema, true),
-    listDocuments: `SELECT key, version, value FROM ${schema}.documents
+    listDocuments: `SELECT key, document_version, value FROM ${schema}.documents
       WHERE key >= $1 AND key > $2 AND key < $3 ORDER BY key LIMIT $4::bigint`,
-    listDocumentVersions: `SELECT key, version, ''::bytea AS value FROM ${schema}.documents
+    listDocumentVersions: `SELECT key, document_version, ''::bytea AS value FROM ${schema}.documents
       WHERE key >= $1 AND key > $2 AND key < $3 ORDER BY key LIMIT $4::bigint`,
   };
 }
@@ -72,10 +72,10 @@ function writeBatch(schema: string, isIndexed: boolean): string {
   const isLocked = "d.key = b.key AND d.key = ANY (ARRAY(SELECT key FROM locked))";
   return `WITH batch AS MATERIALIZED (${batchTableSql(isIndexed ? indexedDocumentColumns : documentColumns, "key")}
     ), locked AS MATERIALIZED (
-      SELECT b.*, d.version AS stored FROM batch b CROSS JOIN LATERAL (
-        SELECT d.version FROM ${schema}.documents d WHERE d.key = b.key FOR UPDATE) d
+      SELECT b.*, d.document_version AS stored FROM batch b CROSS JOIN LATERAL (
+        SELECT d.document_version FROM ${schema}.documents d WHERE d.key = b.key FOR UPDATE) d
     ), updated AS (
-      UPDATE ${schema}.documents d SET version = b.version, value = b.value
+      UPDATE ${schema}.documents d SET document_version = b.version, value = b.value
         ${forSearch((name, type) => `${name} = CASE WHEN b.is_indexed = 1 THEN b.${name}::${type} ELSE d.${name} END`)}
       FROM locked b WHERE ${isLocked} AND b.version IS NOT NULL AND b.expected IS NOT NULL
         AND b.stored IN (b.version, b.expected) RETURNING b.n
@@ -83,10 +83,10 @@ function writeBatch(schema: string, isIndexed: boolean): string {
       DELETE FROM ${schema}.documents d USING locked b
       WHERE ${isLocked} AND b.version IS NULL AND b.stored = b.expected RETURNING b.n
     ), inserted AS (
-      INSERT INTO ${schema}.documents AS d (key, version, value${forSearch((name) => name)})
+      INSERT INTO ${schema}.documents AS d (key, document_version, value${forSearch((name) => name)})
       SELECT b.key, b.version, b.value${forSearch((name, type) => `b.${name}::${type}`)} FROM batch b
       WHERE b.expected IS NULL AND (SELECT count(*) FROM locked) >= 0
-      ON CONFLICT (key) DO UPDATE SET version = d.version WHERE d.version = excluded.version RETURNING d.key
+      ON CONFLICT (key) DO UPDATE SET document_version = d.document_version WHERE d.document_version = excluded.document_version RETURNING d.key
     )
     SELECT b.n FROM batch b WHERE CASE
       WHEN b.expected IS NULL THEN b.key NOT IN (SELECT key FROM inserted)

@@ -10,7 +10,7 @@ export interface PruneStatements {
 
 export function pruneStatements(schema: string): PruneStatements {
   return {
-    headSnapshot: `SELECT h.epoch, h.seq, h.tickets, h.touched_ms, h.checkpoint_id, h.active_run, h.xmin::text
+    headSnapshot: `SELECT h.epoch, h.seq, h.tickets, h.touched_at_ms, h.checkpoint_id, h.active_run, h.xmin::text
       FROM ${schema}.threads h WHERE h.thread_id = $1`,
     index: `SELECT k.seq, k.ns, k.checkpoint_id, k.run_id, k.versions, k.at_ms, k.hollow, octet_length(k.written)
       FROM ${schema}.checkpoints k WHERE k.thread_id = $1 AND k.seq > $2::bigint ORDER BY k.seq LIMIT $3::bigint`,
@@ -43,7 +43,7 @@ function checkSnapshotCte(schema: string): string {
       SELECT l.thread_id, l.active_run, CASE
         WHEN l.active_run IS NOT NULL THEN 'busy'
         WHEN NOT ${notBeingDeleted(schema)} THEN 'deleting'
-        WHEN (l.epoch, l.seq, l.tickets, l.touched_ms, l.version)
+        WHEN (l.epoch, l.seq, l.tickets, l.touched_at_ms, l.version)
           IS DISTINCT FROM ($2::bigint, $3::bigint, $4::bigint, $5::bigint, $9::text) THEN 'again'
         ELSE 'ok' END AS verdict
       FROM locked l

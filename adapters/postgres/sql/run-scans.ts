@@ -13,7 +13,7 @@ export interface RunScan {
 /** This index and its queries mention the status only within expressions, so that the planner cannot choose `runs_status`. */
 const isOutsideLines = `CASE status WHEN 'queued' THEN coordinator IS DISTINCT FROM '${inLine}' ELSE status = 'running' END`;
 
-/** Indexes the runs that recovery reads. It is added without a new format, so a store may lack it. */
+/** Indexes the runs that recovery reads. */
 export function recoveryIndexes(schema: string): Readonly<Record<string, string>> {
   return { runs_outside_lines: `${schema}.runs ((status || ''), run_id) WHERE ${isOutsideLines}` };
 }
@@ -22,12 +22,9 @@ export function scanByStatus(schema: string, scan: RunScan): string {
   return scanIndex(schema, scan, "r.status", "TRUE");
 }
 
-/** Uses the `runs_outside_lines` index if it has been built. Until then, the second branch runs, which also scans the backlog. */
+/** Uses the index `runs_outside_lines`. */
 export function scanOutsideLines(schema: string, scan: RunScan): string {
-  const hasIndex = `EXISTS (SELECT FROM pg_catalog.pg_index
-    WHERE indexrelid = to_regclass('${schema}.runs_outside_lines') AND indisvalid)`;
-  return `${scanIndex(schema, scan, "r.status || ''", isOutsideLines)} WHERE ${hasIndex}
-    UNION ALL ${scanIndex(schema, scan, "r.status", isOutsideLines)} WHERE NOT ${hasIndex}`;
+  return scanIndex(schema, scan, "r.status || ''", isOutsideLines);
 }
 
 /**

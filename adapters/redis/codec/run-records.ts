@@ -2,13 +2,14 @@
 
 import type { RunRecord, RunSpec, RunState, RunStatus } from "../../../src/run/run-record.ts";
 import { runSpecFromJson, runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
+import type { OldRecordReporter } from "../../host/old-record-reporter.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { decodeBytes, encodeBytes } from "./bytes-as-text.ts";
 import { checkText } from "./validate-values.ts";
 
 /** Encodes the spec as a line of JSON followed by the input. */
-export function encodeSpec(spec: RunSpec): string {
-  return `${JSON.stringify(runSpecToJson(spec))}\n${encodeBytes(spec.input)}`;
+export function encodeSpec(spec: RunSpec, stamp: OldRecordReporter["stamp"]): string {
+  return `${JSON.stringify({ ...runSpecToJson(spec), ...stamp })}\n${encodeBytes(spec.input)}`;
 }
 
 /** The 1-based positions by which Lua scripts index the list that `encodeState` builds. */
@@ -56,11 +57,11 @@ export function sameState(a: RunState, b: RunState): boolean {
 }
 
 /** Decodes the result of the Lua function `record`. */
-export function toRecord(reply: Reply): RunRecord {
+export function toRecord(reply: Reply, oldRecords?: OldRecordReporter): RunRecord {
   const [spec, state, lease, active, headSeq] = reply as readonly string[];
   const fields = JSON.parse(state!) as readonly (string | null)[];
   return {
-    spec: toSpec(spec!),
+    spec: toSpec(spec!, oldRecords),
     state: toState(fields, Number(lease)),
     ticket: Number(fields[stateField.ticket - 1]),
     active: active === "1",
@@ -79,9 +80,12 @@ export function mayBeUnlisted(reply: Reply): boolean {
   return (reply as readonly string[])[5] === "1";
 }
 
-function toSpec(stored: string): RunSpec {
+function toSpec(stored: string, oldRecords: OldRecordReporter | undefined): RunSpec {
   const end = stored.indexOf("\n");
-  return runSpecFromJson(JSON.parse(stored.slice(0, end)), decodeBytes(stored.slice(end + 1)));
+  const { format, ...json } = JSON.parse(stored.slice(0, end)) as OldRecordReporter["stamp"];
+  const spec = runSpecFromJson(json, decodeBytes(stored.slice(end + 1)));
+  oldRecords?.check(spec, format);
+  return spec;
 }
 
 function toState(fields: readonly (string | null)[], lease: number): RunState {

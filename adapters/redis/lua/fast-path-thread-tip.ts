@@ -4,10 +4,9 @@
  * lag behind.
  *
  * The tip exists while the thread is claimed. Every script that changes the fence also rewrites or deletes it.
- * Processes that support only format 1 do not, so tips are not relied on in their stores.
  *
  * Commits after the head's `seq`, up to the tip's, are called unlisted. Each is a root-graph checkpoint of the tip's
- * run. The tip ends with their latest timestamp, which format 2 keeps in the field `at`.
+ * run. The tip ends with their latest timestamp.
  *
  * Any other commit, a claim or the end of a run updates the head and adds the unlisted commits to the order set as one
  * span (a range of commits). An idle thread therefore has none.
@@ -52,12 +51,12 @@ local function readHead(skipCheckpoint)
   local head = {epoch = stored[1], nonce = stored[2], commit = stored[3], seq = stored[4], checkpoint = stored[5], run = stored[6], touched = stored[7],
     active = stored[8], tickets = stored[9]}
   if not head.active then return head end
-  local found = redis.call('HMGET', DATA, 'tip', 'at', 'state:' .. head.active)
+  local found = redis.call('HMGET', DATA, 'tip', 'state:' .. head.active)
   local run, seq, commit, at = readTip(found[1])
   local listed = tonumber(head.seq) or 0
-  head.state = found[3]
+  head.state = found[2]
   if not seq or tonumber(seq) <= listed then return head end
-  head.unlisted, head.commit, head.seq, head.run, head.touched = listed + 1, commit, seq, run, maxOf(head.touched, maxOf(found[2], at))
+  head.unlisted, head.commit, head.seq, head.run, head.touched = listed + 1, commit, seq, run, maxOf(head.touched, at)
   if not skipCheckpoint then head.checkpoint = headerOf(redis.call('HGET', DATA, 'm:' .. seq))[2] end
   return head
 end

@@ -8,6 +8,9 @@ end
 return 1
 `;
 
+/** ARGV: format, the time of the migration. */
+export const writeFormat: string = "return redis.call('HSET', KEYS[1], 'format', ARGV[1], 'migrated', ARGV[2])";
+
 /** Sets the region of an existing store that has none. ARGV: region. */
 export const setMissingRegion: string = `
 if redis.call('HGET', KEYS[1], 'region') == '' then redis.call('HSET', KEYS[1], 'region', ARGV[1]) end
@@ -39,7 +42,7 @@ export const readCommands: Readonly<Record<string, number>> = {
 };
 
 /**
- * Returns [format, id, zone, region], or a string listing the commands that the user's ACL denies. Redis does not roll
+ * Returns [format, id, zone, region, time of migration], or a string listing the commands that the user's ACL denies. Redis does not roll
  * back a script that is denied halfway. Read-only users pass, since they cannot leave partial writes, and so do servers
  * without https://redis.io/docs/latest/develop/programmability/lua-api/#redis.acl_check_cmd.
  */
@@ -55,7 +58,7 @@ local function isAnyAllowed(commands)
 end
 if isAnyAllowed(${toLuaCalls(writeCommands)}) then isAnyAllowed(${toLuaCalls(readCommands)}) else denied = {} end
 if #denied > 0 then return table.concat(denied, ' ') end
-return redis.call('HMGET', key, 'format', 'id', 'zone', 'region')
+return redis.call('HMGET', key, 'format', 'id', 'zone', 'region', 'migrated')
 `;
 
 /** Returns [seconds, microseconds]. Its key makes every process of a Redis Cluster ask the same node. */

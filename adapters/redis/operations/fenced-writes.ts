@@ -52,7 +52,7 @@ export interface EncodedCommit {
 
 /** Commits through the fast path if possible, otherwise through the general script. Never rejects. */
 export function commit(store: StoreContext, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
-  if (!store.usesFastPath || !isFastPathCommit(entry)) return commitGeneral(store, entry, encoded);
+  if (store.unfenced || !isFastPathCommit(entry)) return commitGeneral(store, entry, encoded);
   const fallback = () => commitGeneral(store, entry, encoded);
   const { threadId } = entry.fence;
   if (!entry.finish)

@@ -75,7 +75,7 @@ async function tryToAdmit(
   }
   const life = thread?.life ?? 1;
   const since = thread?.nextPos ?? 1;
-  const object: RunObject = { spec, token, life };
+  const object: RunObject = { spec, token, life, ...store.oldRecords.stamp };
   const [etag] = await Promise.all([
     runObjects.write(object, undefined),
     client.put(keys.liveRun(runId, token), emptyBody),

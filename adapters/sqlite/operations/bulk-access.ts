@@ -1,13 +1,14 @@
 /** Reads and writes whole tables, for the copy of a store. */
-import { existsSync } from "node:fs";
+
 import { isTerminal } from "../../../src/run/run-record.ts";
 import { packChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import { runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import { versionsJson } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import { type BulkAccess, pageSize, type StoreRows } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
-import { openDatabase, type SqlValue } from "../connection/driver.ts";
-import { isBusy, toSaverError } from "../connection/errors.ts";
+import type { SqlValue } from "../connection/driver.ts";
+import { toSaverError } from "../connection/errors.ts";
+import { isOpenElsewhere } from "../connection/is-open-elsewhere.ts";
 import { indexRun } from "./search.ts";
 import { findThread, headOf } from "./thread-row.ts";
 
@@ -49,21 +50,6 @@ export function createBulkAccess(path: string, read: Transact, write: Transact):
         session.sql("DELETE FROM agentmatic_documents WHERE key <> ?").run(keptKey);
       }),
   };
-}
-
-/** In WAL mode, every connection holds a shared lock on the file until it closes (https://www.sqlite.org/walformat.html). */
-async function isOpenElsewhere(path: string): Promise<boolean> {
-  if (!existsSync(path)) return false;
-  const db = await openDatabase(path);
-  try {
-    db.exec("PRAGMA locking_mode = EXCLUSIVE; BEGIN EXCLUSIVE; COMMIT");
-    return false;
-  } catch (thrown) {
-    if (isBusy(thrown)) return true;
-    throw thrown;
-  } finally {
-    db.close();
-  }
 }
 
 const selectDocuments = "SELECT key, version, value FROM agentmatic_documents WHERE key > ? ORDER BY key LIMIT ?";

@@ -47,8 +47,7 @@ interface CheckpointRow {
   readonly versions: string;
   readonly body: Uint8Array;
   readonly changed: Uint8Array;
-  /** Null in rows written by format 1. */
-  readonly at_ms: number | null;
+  readonly at_ms: number;
 }
 
 export interface MetadataRow {

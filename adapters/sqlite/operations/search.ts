@@ -1,19 +1,11 @@
 /** Executes search statements, and indexes the metadata of runs and thread records. */
-import { AgentmaticError } from "../../../src/errors.ts";
 import type { DocumentPut } from "../../../src/run/store/document-store-interface.ts";
 import { threadRecordPrefix } from "../../../src/run/store/thread-record.ts";
 import type { SearchParameters } from "../../host/search/sql-dialect-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
-import {
-  deleteThreadTerms,
-  insertRunTerm,
-  insertThreadTerm,
-  selectSearchSchema,
-  updateTimeTerm,
-} from "../sql/search.ts";
+import { deleteThreadTerms, insertRunTerm, insertThreadTerm, updateTimeTerm } from "../sql/search.ts";
 
 export function executeSearch(session: SqliteSession, statement: string, parameters: SearchParameters): unknown[][] {
-  requireSearchSchema(session);
   const values: (string | number | null)[] = [];
   const text = statement.replaceAll(/@(\w+)/g, (_match, name: string) => {
     const value = parameters[name];
@@ -32,15 +24,9 @@ export function indexRun(session: SqliteSession, rowId: number, terms: string): 
 
 export function indexThreadRecord(session: SqliteSession, { key, index }: DocumentPut): void {
   if (!index) return;
-  requireSearchSchema(session);
   const threadId = key.slice(threadRecordPrefix.length);
   session.sql(deleteThreadTerms).run(threadId);
   // This row comes first, or the record would be marked as outdated.
   if (index.updatedAtMs !== undefined) session.sql(insertThreadTerm).run(threadId, updateTimeTerm, index.updatedAtMs);
   for (const term of ["", ...index.terms]) session.sql(insertThreadTerm).run(threadId, term, index.createdAtMs);
-}
-
-export function requireSearchSchema(session: SqliteSession): void {
-  if (session.sql(selectSearchSchema).get()) return;
-  throw new AgentmaticError("FailedPrecondition", "This SQLite file has no search indexes yet. Call setup() once.");
 }

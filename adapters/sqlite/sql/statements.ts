@@ -220,23 +220,16 @@ export const deleteTaskWrites: string = `
 
 // History export and pruning.
 
-/** Format 1 stored no commit times, so those commits use their run's creation time. */
-const atMs = `
-  coalesce(c.at_ms, (
-    SELECT json_extract(s.spec, '$.createdAtMs') FROM agentmatic_runs r JOIN agentmatic_specs s ON s.id = r.id
-    WHERE r.run = c.run_id
-  ), 0) AS at_ms`;
-
 /** Selects the metadata for planning a prune, without the large blob columns. */
 export const selectHistory: string = `
-  SELECT seq, ns, checkpoint_id, run_id, versions, ${atMs}, 0 AS hollow
+  SELECT seq, ns, checkpoint_id, run_id, versions, at_ms, 0 AS hollow
   FROM agentmatic_checkpoints c WHERE thread = ?
   UNION ALL
   SELECT seq, ns, checkpoint_id, run_id, '{}', at_ms, 1
   FROM agentmatic_remains WHERE thread = ? ORDER BY seq`;
 
 const commitsWhere = (condition: string, rest: string): string => `
-  SELECT seq, ns, checkpoint_id, parent_id, run_id, step, epoch, versions, body, changed, ${atMs}, 0 AS hollow
+  SELECT seq, ns, checkpoint_id, parent_id, run_id, step, epoch, versions, body, changed, at_ms, 0 AS hollow
   FROM agentmatic_checkpoints c WHERE ${condition}
   UNION ALL
   SELECT seq, ns, checkpoint_id, parent_id, run_id, step, epoch, '{}', x'', changed, at_ms, 1
@@ -250,7 +243,7 @@ export const selectCommit: string = commitsWhere("thread = ? AND seq = ?", "");
 export const replaceRetainedValues: string = `
   INSERT OR REPLACE INTO agentmatic_remains
     (thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, at_ms, changed)
-  SELECT thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, ${atMs}, ?
+  SELECT thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, at_ms, ?
   FROM agentmatic_checkpoints c WHERE thread = ? AND seq = ?
   UNION ALL
   SELECT thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, at_ms, ?

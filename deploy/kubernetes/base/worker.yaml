@@ -34,7 +34,7 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector: { matchLabels: { app.kubernetes.io/name: agentmatic-worker } }
       initContainers:
-        # Creates or migrates the store's tables. Does nothing if they are up to date.
+        # Creates the tables of a new store. Fails on an earlier release's store, which needs --migrate --stopped.
         - name: migrate
           image: agentmatic-worker:0.9.0
           args: ["--migrate"]

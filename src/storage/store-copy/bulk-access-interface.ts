@@ -1,8 +1,10 @@
 /** What a store must offer beyond `Saver` to be copied as a whole. It bypasses the fence, so no other process may use the store. */
+
 import type { RunRecord } from "../../run/run-record.ts";
 import type { DocumentPut } from "../../run/store/document-store-interface.ts";
 import type { ReadPage } from "../../util/each-page.ts";
 import type { Saver, StoredCommit, TaskWrites, ThreadHead } from "../checkpoint/saver.ts";
+import type { FormatAccess } from "../checkpoint/store-format.ts";
 
 export interface ThreadState extends ThreadHead {
   readonly threadId: string;
@@ -49,6 +51,7 @@ export interface BulkAccess {
 
 export interface CopyableSaver extends Saver {
   readonly bulk: BulkAccess;
+  readonly formatAccess: FormatAccess;
 }
 
 /** A target has this unencrypted document from the start of a copy until its counts have been compared. */

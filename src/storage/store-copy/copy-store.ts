@@ -1,4 +1,5 @@
 /** Copies every row of a stopped store to an empty one. It reads whole tables, so it needs no list of the kinds of document. */
+
 import { AgentmaticError } from "../../errors.ts";
 import { checkStoreRegion } from "../../run/residency/enforcement-points.ts";
 import { expandRule } from "../../run/residency/rule.ts";
@@ -8,6 +9,7 @@ import type { ResidencyRule } from "../../run/run-record.ts";
 import { type CollectionName, type DocumentKey, writeDocument } from "../../run/store/collections.ts";
 import { decodeCatalog } from "../../run/versions/graph-version-catalog.ts";
 import { eachItem, eachPage } from "../../util/each-page.ts";
+import { migratingFormat, storeFormat } from "../checkpoint/store-format.ts";
 import { collectionPolicies } from "../retention/collections/collection-policies.ts";
 import { type CollectionPolicy, isOwnedPolicy } from "../retention/collections/collection-policy.ts";
 import type { KeyRing } from "../saver-wrappers/encryption/key-ring.ts";
@@ -32,13 +34,15 @@ export type RowCounts = Readonly<Record<Table, number>>;
 
 /**
  * Takes savers without wrappers, and returns the counts that both stores have. A copy that was interrupted starts over, because the
- * source may have been used since.
+ * source may have been used since. The copy of an earlier release's store is marked as not yet migrated.
  *
  * @throws `FailedPrecondition` if the target holds other data or the source changes, `ResidencyViolation` if a rule excludes the
  * target, or `DataLoss` if a row is corrupt or the counts differ.
  */
 export async function copyStore(from: CopyableSaver, to: CopyableSaver, options: StoreCopyOptions): Promise<RowCounts> {
   const recoder = new RowRecoder(options.keys, to);
+  const isCurrent = (await from.formatAccess.open()) === storeFormat;
+  await to.formatAccess.open();
   for (const { bulk } of [from, to]) bulk.raiseTimeout?.();
   const revision = await from.bulk.revision();
   const [source, target] = await Promise.all([from.identity(), to.identity()]);
@@ -54,6 +58,7 @@ export async function copyStore(from: CopyableSaver, to: CopyableSaver, options:
       checkStoreRegion(rule && expandRule(rule, options.zones), target.region);
   }
   await claimTarget(to, source.id);
+  await to.formatAccess.write(isCurrent ? storeFormat : migratingFormat);
 
   const totals = await countRows(from);
   const copy = async <Row>(

@@ -22,6 +22,7 @@ import type { SearchHit, SearchIndex } from "../../storage/checkpoint/search-ind
 import { namespaceKeyPrefix } from "../../storage/long-term-store/item-record.ts";
 import { indexedVersionOf, replaceDocument } from "../../storage/retention/collections/declared-documents.ts";
 import { eachPage } from "../../util/each-page.ts";
+import { decodeUnlessCorrupt } from "../decode-unless-corrupt.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
 
 const pageSize = 32;
@@ -55,7 +56,9 @@ async function* searchThreadRecords(
   const { saver, ports } = context;
   const readRecords = async (threadIds: readonly string[]) => {
     const records = await Promise.all(threadIds.map((threadId) => saver.getDocument(threadRecordPrefix + threadId)));
-    return records.filter((record) => record !== undefined);
+    return records
+      .filter((record) => record !== undefined)
+      .filter((record) => decodeUnlessCorrupt(record, decodeThreadRecord));
   };
 
   // The store marks the records that 0.2 indexed without their lists and update times. Writing them again adds those.
@@ -75,13 +78,13 @@ async function* searchThreadRecords(
 }
 
 function addEntries({ saver, ports }: MigrationContext, documents: readonly StoredDocument[]): MigrationPage {
-  const versions = documents.filter(lacksEntries).map(indexedVersionOf);
+  const versions = documents.filter((document) => decodeUnlessCorrupt(document, lacksEntries)).map(indexedVersionOf);
   return toPage(versions.map((version) => () => repairIndexEntries(saver, version, ports.clock.wallMs())));
 }
 
 function lacksEntries(document: StoredDocument): boolean {
   if (document.version.endsWith(indexedSuffix)) return false;
-  // This throws for ciphertext, which a process without encryption receives. `indexedVersionOf` would silently find no entries.
+  // This throws for a document that cannot be decoded, in which `indexedVersionOf` would silently find no entries.
   readDocument(document);
   // Old releases expired only temporary threads. A fork or an import carries its source's TTL, and a due time would delete it.
   return !document.key.startsWith(threadRecordPrefix) || decodeThreadRecord(document).metadata[temporaryKey] === true;

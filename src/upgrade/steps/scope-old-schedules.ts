@@ -9,25 +9,30 @@ import { eachDocumentPage } from "../../run/store/document-scans-and-updates.ts"
 import { readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { schedulePrefix } from "../../run/store/schedule-documents.ts";
 import { replaceDocument } from "../../storage/retention/collections/declared-documents.ts";
+import { decodeUnlessCorrupt } from "../decode-unless-corrupt.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
 
 export const scopeOldSchedules: MigrationStep = {
   subject: "schedules without a residency scope",
   async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
     for await (const page of eachDocumentPage(context.saver, dueKeyPrefix(schedulePrefix), {})) {
-      const unscoped = page.filter((entry) => decodeIndexEntry(entry).scope === undefined);
+      const unscoped = page.filter((entry) => decodeUnlessCorrupt(entry, lacksScope));
       const convert = async () => void (await Promise.all(unscoped.map((entry) => replaceEntry(context, entry))));
       yield { count: unscoped.length, convert };
     }
   },
 };
 
+function lacksScope(entry: StoredDocument): boolean {
+  return decodeIndexEntry(entry).scope === undefined;
+}
+
 async function replaceEntry({ saver, ports }: MigrationContext, entry: StoredDocument): Promise<void> {
   const { key, version } = decodeIndexEntry(entry);
   const schedule = await saver.getDocument(key);
   if (schedule?.version === version) {
-    // This throws for a schedule that cannot be decoded, which would be written without any entry.
-    readDocument(schedule);
+    // A schedule that cannot be decoded would be written without any entry.
+    if (!decodeUnlessCorrupt(schedule, readDocument)) return;
     const write = {
       key: `${schedulePrefix}${documentName(key)}`,
       value: schedule.value,

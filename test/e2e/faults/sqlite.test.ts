@@ -9,15 +9,15 @@ import { fileURLToPath } from "node:url";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
-import { equal } from "../../../src/testing/assert.ts";
-import { dumpStore, seedFormat1 } from "../../fixtures/sqlite/sample-data.ts";
+import { dumpStore, seedPlainSteps } from "../../fixtures/sqlite/sample-data.ts";
+import { canonical } from "../../simulation/model/canonical-result.ts";
 import { bundled } from "../../support/bundle.ts";
 import { createDataDirectory } from "../../support/data-directory.ts";
 import { type Child, start } from "../../support/process.ts";
 import { captureResult, operations, prepareThreads, snapshotThreads } from "./saver-operations.ts";
 
 const program = bundled("test/e2e/faults/sqlite-child.ts");
-const fixture = fileURLToPath(new URL("../../fixtures/sqlite/format-1.db", import.meta.url));
+const fixture = fileURLToPath(new URL("../../fixtures/sqlite/format-4.db", import.meta.url));
 const writes = operations.filter(({ isReadOnly }) => !isReadOnly);
 const isLong = process.env.AGENTMATIC_TEST_LONG === "1";
 const moments = ["inside", "answered", ...Array.from({ length: isLong ? 10 : 0 }, () => "any")];
@@ -84,14 +84,14 @@ test.each(writes)("$name is atomic when its process is killed", { timeout: 120_0
 
 test("recovers when a process is killed during setup or migration", { timeout: 120_000 }, async () => {
   const memory = new MemorySaver({ region: "eu-west-1" });
-  await seedFormat1(memory);
+  await seedPlainSteps(memory);
   for (let round = 0; round < setups; round++) {
     path = join(folder, `${round}.db`);
     const migrates = round % 2 === 0;
     if (migrates) await copyFile(fixture, path);
     await runAndKill("", "setup", "any");
     const saver = await openSaver();
-    if (migrates) equal(await dumpStore(saver), await dumpStore(memory), "the store's contents");
+    if (migrates) expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(memory)));
     else await prepareThreads(saver, "a-", ["idle"]);
     expectIntegrity();
   }

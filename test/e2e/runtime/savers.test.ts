@@ -1,10 +1,12 @@
 /** Each runtime has its own encryption and compression implementation, and must read what the others wrote. */
+
 import { cpSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import { secret } from "../../fixtures/savers/secrets-graph.ts";
+import { raiseToReleasedFormat } from "../../support/migrate.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 
@@ -14,6 +16,7 @@ let folder = "";
 beforeAll(async () => {
   folder = await mkdtemp(join(tmpdir(), "agentmatic-savers-"));
   cpSync(join(fixtures, "encrypted-1.db"), join(folder, "store.db"));
+  await raiseToReleasedFormat(join(folder, "store.db"));
 });
 afterAll(() => rm(folder, { recursive: true, force: true }));
 

@@ -1,7 +1,10 @@
 /** What the deploy check and `getState` show of the steps that positional replay began. */
+
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { root } from "../../support/imports.ts";
+import { migrate } from "../../support/migrate.ts";
 import { createProject } from "../../support/project.ts";
 import { checkoutRelease } from "../../support/releases.ts";
 import { type AppApi, loadAppApi } from "./steps-in-flight.ts";
@@ -51,6 +54,8 @@ async function pauseUnderOldRelease(runs: readonly (readonly [graph: string, run
     await before.runs.wait(runId);
   }
   await before.close();
+  await using store = new SqliteSaver({ path: join(folder, "store.db") });
+  await migrate(store);
   bodies.length = 0;
   return { app: open(current), bodies };
 }

@@ -1,6 +1,7 @@
 /** Continues the threads of `steps-in-flight.ts`, and checks how they end. */
 
 import { expect } from "vitest";
+import { migrate } from "../../support/migrate.ts";
 import { createReplica } from "../../support/replica.ts";
 import { region } from "./sample-app.ts";
 import { type AppApi, createStepGraphs, type Effect, killedGraphs, type StepsInFlight } from "./steps-in-flight.ts";
@@ -37,6 +38,7 @@ export async function startStepsApp(api: AppApi, raw: RawStore, isPositional: bo
   const effects: Effect[] = [];
   const store = raw.open(api);
   const graphs = createStepGraphs(api, effects, { isPositional });
+  await migrate(store, graphs);
   const app = createReplica({ graphs, store, region, logger: { log() {} } }, api.createApp);
   await app.start();
   return {

@@ -1,7 +1,9 @@
 /** Drives the one thread of a pausing program: with only a checkpointer up to release 0.6, and later in an app. */
+
 import type { Saver } from "../../../src/mod.ts";
 import { type Ports, systemPorts } from "../../../src/ports.ts";
 import { root } from "../../support/imports.ts";
+import { migrate } from "../../support/migrate.ts";
 import { checkoutRelease, type Release, releases } from "../../support/releases.ts";
 import { until } from "../../support/wait.ts";
 import { loadPublicApi, type PublicApi, type ReleasedTimers } from "./checkout.ts";
@@ -53,9 +55,11 @@ export async function openInRelease(release: Release, options: ThreadOptions) {
 export async function openInApp(options: ThreadOptions, checkout = root, ports?: Ports) {
   const api = await loadAppApi(checkout);
   const store = options.store.open(api);
+  const graphs = defineGraphs(api, options);
+  if (checkout === root) await migrate(store, graphs);
   const app = api.createApp({
     name: "paused",
-    graphs: defineGraphs(api, options),
+    graphs,
     store,
     region,
     ...(ports && { ports }),

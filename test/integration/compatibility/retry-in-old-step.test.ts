@@ -14,12 +14,11 @@ const thread = { threadId: "t" };
 async function resumeAfterUpgrade(inputOf: (retryAttempt: number) => string): Promise<unknown> {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-old-retry-"));
   onTestFinished(() => rmSync(folder, { recursive: true, force: true }));
-  const define = async (api: AppApi) => {
-    const checkpointer = new api.SqliteSaver({ path: join(folder, "store.db") });
-    onTestFinished(() => checkpointer.close());
+  const invoke = async (api: AppApi, input: object) => {
+    await using checkpointer = new api.SqliteSaver({ path: join(folder, "store.db") });
     await checkpointer.setup();
     const draft = api.entrypoint("draft", (input: string) => input);
-    return new api.StateGraph({ text: api.Annotation<unknown> })
+    return await new api.StateGraph({ text: api.Annotation<unknown> })
       .addNode(
         "write",
         async (_, ctx) => {
@@ -31,10 +30,11 @@ async function resumeAfterUpgrade(inputOf: (retryAttempt: number) => string): Pr
         { retryPolicy: { maxAttempts: 2, initialInterval: 1 } },
       )
       .addEdge(api.START, "write")
-      .compile({ name: "writer", checkpointer });
+      .compile({ name: "writer", checkpointer })
+      .invoke(input, thread);
   };
-  await (await define(released)).invoke({}, thread);
-  return await (await define(current)).invoke(new current.Command({ resume: true }), thread);
+  await invoke(released, {});
+  return await invoke(current, new current.Command({ resume: true }));
 }
 
 test("other input fails instead of getting the first output", async () => {

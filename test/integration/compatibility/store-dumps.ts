@@ -27,6 +27,8 @@ export interface StoreFixture {
 }
 
 export interface RawStore {
+  /** The variables with which a command opens the store. */
+  readonly env: Readonly<Record<string, string>>;
   open(api: PublicApi): Saver;
   dump(): Promise<Dump>;
   restore(dump: Dump): Promise<void>;
@@ -39,6 +41,7 @@ export const rawStores: Readonly<Record<string, (cleanup: AsyncDisposableStack) 
     cleanup.defer(() => rm(folder, { recursive: true, force: true }));
     const path = join(folder, "store.db");
     return {
+      env: { AGENTMATIC_STORE: `sqlite://${path}` },
       open: (api) => new api.SqliteSaver({ path, region }),
       async dump() {
         const database = new DatabaseSync(path);
@@ -55,6 +58,7 @@ export const rawStores: Readonly<Record<string, (cleanup: AsyncDisposableStack) 
     const sql = postgres(url, { max: 1, onnotice: () => {} });
     cleanup.defer(() => sql.end());
     return {
+      env: { AGENTMATIC_STORE: url },
       open: (api) => api.PostgresSaver.fromUrl(url, { region }),
       async dump() {
         const script = execFileSync(requireProgram("postgres", "pg_dump").path, ["--inserts", "--no-owner", url], {
@@ -78,6 +82,7 @@ export const rawStores: Readonly<Record<string, (cleanup: AsyncDisposableStack) 
     await client.configSet("rdbcompression", "no");
     const binary = client.withTypeMapping({ [RESP_TYPES.BLOB_STRING]: Buffer });
     return {
+      env: { AGENTMATIC_STORE: url },
       open: (api) => new api.RedisSaver({ url, region }),
       async dump() {
         const dump: Dump = {};
@@ -91,10 +96,16 @@ export const rawStores: Readonly<Record<string, (cleanup: AsyncDisposableStack) 
   },
 
   async s3(cleanup) {
-    const { bucket: Bucket, options } = await createBucket();
+    const { bucket: Bucket, endpoint, options } = await createBucket();
     const { client } = options();
     cleanup.defer(() => client.destroy());
+    const { accessKeyId, secretAccessKey } = await client.config.credentials();
     return {
+      env: {
+        AGENTMATIC_STORE: `s3://${Bucket}?endpoint=${endpoint}&path_style=true&bucket_region=us-east-1`,
+        AWS_ACCESS_KEY_ID: accessKeyId,
+        AWS_SECRET_ACCESS_KEY: secretAccessKey,
+      },
       open: (api) => new api.S3Saver({ ...options(), region }),
       async dump() {
         const dump: Dump = {};

@@ -23,6 +23,7 @@ async function continueChat(unit?: string) {
     await saver.close();
     await rm(folder, { recursive: true });
   });
+  await saver.setup();
   const thread = { threadId: "c1" };
   const [request] = (await graph.getState(thread))!.interrupts;
   const handler = chatHandler(graph, { authorize: () => true, maxWaitMs: 0 });

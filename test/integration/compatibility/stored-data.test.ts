@@ -7,8 +7,10 @@ import type { Saver } from "../../../src/mod.ts";
 import { Zones } from "../../../src/run/residency/zones.ts";
 import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import { copyStore } from "../../../src/storage/store-copy/copy-store.ts";
+import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import type * as dataApi from "../../support/data-api.ts";
 import { root } from "../../support/imports.ts";
+import { migrate } from "../../support/migrate.ts";
 import { previousRelease, releases } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
 import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
@@ -56,7 +58,7 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
     const store = await rawStores[name]!(cleanup);
     await store.restore(fixture.dump);
     saver = cleanup.adopt(store.open(api), (opened) => opened.close());
-    await saver.setup();
+    await migrate(saver);
   }, 180_000);
   afterAll(() => cleanup.disposeAsync());
 
@@ -111,6 +113,10 @@ describe.each(releases)("a saver written against %s", (release) => {
       api.AgentmaticError,
     );
     saver = Object.assign(new released.MemorySaver({ region }), { kind: "custom", shared: true });
+    // That release stored its runs without a format.
+    await admitRun(saver);
+    await expect(writeInterruptedThreads(api, saver)).rejects.toMatchObject({ details: { reason: "older-format" } });
+    await migrate(saver);
     await writeInterruptedThreads(api, saver);
   });
 

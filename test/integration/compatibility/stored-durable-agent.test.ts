@@ -19,6 +19,7 @@ async function openFixture(name: string): Promise<SqliteSaver> {
     await saver.close();
     await rm(folder, { recursive: true });
   });
+  await saver.setup();
   return saver;
 }
 

@@ -3,12 +3,16 @@ import { join } from "node:path";
 import { gunzipSync } from "node:zlib";
 import { expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
+import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { buildWorkflow, type Release } from "../../fixtures/patches/graph.ts";
+import { migrate } from "../../support/migrate.ts";
 import { createProject } from "../../support/project.ts";
 
 test("stored patch records, sleep marks and needs keep their meaning", async () => {
   const path = join(createProject(), "store.db");
   writeFileSync(path, gunzipSync(readFileSync(new URL("../../fixtures/patches/store.db.gz", import.meta.url))));
+  await using store = new SqliteSaver({ path });
+  await migrate(store);
   const open = (release: Release) =>
     createApp({ graphs: { rounds: buildWorkflow(release) }, store: `sqlite:${path}`, logger: { log() {} } });
   const check = async (release: Release) =>

@@ -20,7 +20,7 @@ const results = {
   delayed: "started",
 };
 
-function openFixture() {
+async function openFixture() {
   const folder = mkdtempSync(join(tmpdir(), "agentmatic-without-an-app-"));
   const path = join(folder, "store.db");
   const fixture = join(import.meta.dirname, "../../fixtures/only-a-checkpointer/store.db.gz");
@@ -30,6 +30,7 @@ function openFixture() {
     await saver.close();
     rmSync(folder, { recursive: true });
   });
+  await saver.setup();
   const act = (effect: string) => void effects.push(effect);
   return {
     effects,
@@ -44,7 +45,7 @@ function openFixture() {
 }
 
 test("an app that lists the graphs finishes every thread, and repeats no finished step", async () => {
-  const { effects, expectAppToFinish } = openFixture();
+  const { effects, expectAppToFinish } = await openFixture();
   await expectAppToFinish(...(Object.keys(results) as (keyof typeof results)[]));
   expect(effects.toSorted()).toEqual(["begin delayed", "begin held", "work"]);
 });
@@ -52,7 +53,7 @@ test("an app that lists the graphs finishes every thread, and repeats no finishe
 test.each([{ whenBusy: "hold" }, { whenBusy: "enqueue" }, { runId: "children" }] as const)(
   "with only a checkpointer, a call on a thread that waits for children is refused: %o",
   async (options) => {
-    const { effects, bare, expectAppToFinish } = openFixture();
+    const { effects, bare, expectAppToFinish } = await openFixture();
     await expect(bare.invoke("children", { threadId: "children", ...options })).rejects.toEqual(
       errorWith("FailedPrecondition", { reason: "needs-app" }),
     );

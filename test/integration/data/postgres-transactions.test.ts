@@ -124,7 +124,7 @@ describe("a run that is submitted in a transaction", () => {
 
   it("is refused if another run keeps the thread of its ID busy", async () => {
     const { graphs } = await start();
-    await sql`insert into agentmatic.threads (thread_id, epoch, held_by, seq, active_run, waiting, tickets, touched_ms, touched_hour)
+    await sql`insert into agentmatic.threads (thread_id, epoch, holder_nonce, seq, active_run, waiting, tickets, touched_at_ms, touched_hour)
       values ('busy', 0, '', 0, 'other', 0, 1, 0, 0)`;
     const submitting = sql.begin((tx) => graphs.echo.submit("x", { runId: "busy", ...within(tx) }));
     await expect(submitting).rejects.toEqual(errorWith("AlreadyExists"));

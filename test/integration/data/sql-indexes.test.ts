@@ -1,4 +1,3 @@
-import { randomBytes } from "node:crypto";
 import postgres from "postgres";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
@@ -10,10 +9,8 @@ import { DocumentBackedStore } from "../../../src/storage/long-term-store/docume
 import { encodeItemRecord, itemKey } from "../../../src/storage/long-term-store/item-record.ts";
 import { encrypted, KeyRing, longTermStore, RegionalSaver } from "../../../src/storage/savers.ts";
 import { scanningIndex } from "../../../src/storage/search/scanning-index.ts";
-import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
 import { openDataApi, seedRun } from "../../support/data-api.ts";
 import { createDatabase, startPostgres } from "../../support/postgres.ts";
-import { PostgresFixture } from "../conformance/postgres/fixture.ts";
 import { harness as postgresHarness } from "../conformance/postgres.ts";
 import { harness as sqliteHarness } from "../conformance/sqlite.ts";
 import { expectSemanticSearch } from "./expect-semantic-search.ts";
@@ -106,54 +103,6 @@ describe.each([sqliteHarness, postgresHarness])("$name", (harness) => {
     });
   });
 });
-
-test("Postgres builds the missing indexes of a large store once, when several processes start", async () => {
-  const url = await createDatabase();
-  const sql = postgres(url, { max: 1 });
-  const savers = [new PostgresSaver({ url }), new PostgresSaver({ url })] as const;
-  onTestFinished(async () => void (await Promise.all([sql.end(), ...savers.map((saver) => saver.close())])));
-  await savers[0].setup();
-  await sql`DROP INDEX agentmatic.specs_created, agentmatic.specs_terms`;
-  await admitRun(savers[0], { input: randomBytes(9_000_000) });
-  await Promise.all(savers.map((saver) => saver.setup()));
-  expect(await sql`SELECT 1 FROM pg_index WHERE indrelid = 'agentmatic.specs'::regclass AND indisvalid`).toHaveLength(
-    5,
-  );
-});
-
-test.for([{ pooler: false }, { pooler: true }])(
-  "Postgres rebuilds an index after an interrupted build: %o",
-  async (options) => {
-    await using fixture = await PostgresFixture.open();
-    const saver = await fixture.saver(options);
-    const invalidIndexes = () =>
-      fixture.query("SELECT FROM pg_index WHERE indrelid = '$.specs'::regclass AND NOT indisvalid");
-    await fixture.query("DROP INDEX $.specs_created");
-    await fixture.admin.begin(async (writer) => {
-      await writer.unsafe(`LOCK ${fixture.schema}.specs IN ROW EXCLUSIVE MODE`);
-      const build = fixture
-        .query("CREATE INDEX CONCURRENTLY specs_created ON $.specs (run_id)")
-        .catch(({ code }) => code);
-      const [pid] = await fixture.waitForBlocked(1);
-      await fixture.query(`SELECT pg_cancel_backend(${pid})`);
-      expect(await build).toBe("57014");
-    });
-
-    // Setup neither waits for a backup nor drops an index that another process is still building.
-    const builderLock = `SELECT pg_advisory_xact_lock(hashtextextended('agentmatic indexes ${fixture.schema}', 0))`;
-    for (const lock of [`LOCK ${fixture.schema}.specs IN ACCESS SHARE MODE`, builderLock]) {
-      await fixture.admin.begin(async (holder) => {
-        await holder.unsafe(lock);
-        await saver.setup();
-      });
-      expect(await invalidIndexes()).toHaveLength(1);
-    }
-
-    await saver.setup();
-    expect(await invalidIndexes()).toHaveLength(0);
-    expect(await fixture.query("SELECT FROM pg_index WHERE indexrelid = '$.specs_created'::regclass")).toHaveLength(1);
-  },
-);
 
 test("semantic search ranks alike with and without pgvector, and keeps an encrypted store's vectors inside its items", async () => {
   const server = await startPostgres("pgvector");

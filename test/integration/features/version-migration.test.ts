@@ -21,6 +21,7 @@ import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-bo
 import { isReleaseMarker } from "../../../src/storage/checkpoint/format/release-marker.ts";
 import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
+import { raiseToReleasedFormat } from "../../support/migrate.ts";
 import { run } from "../../support/process.ts";
 import { runtimes } from "../../support/runtimes.ts";
 import { InProcessCluster } from "./in-process-cluster.ts";
@@ -40,6 +41,7 @@ const ports = {
 beforeEach(async () => {
   folder = await mkdtemp(join(tmpdir(), "agentmatic-change-"));
   cpSync(join(fixtures, "threads.db"), join(folder, "threads.db"));
+  await raiseToReleasedFormat(join(folder, "threads.db"));
   saver = new SqliteSaver({ path: join(folder, "threads.db") });
   await saver.setup();
 });

@@ -109,7 +109,7 @@ test("reads only the marker of a store that 0.8 has indexed", async () => {
 
 test.each([
   ["another key", "FailedPrecondition"],
-  ["no key", "DataLoss"],
+  ["no key", "FailedPrecondition"],
 ] as const)("stops with %s, and leaves the work to a process that can decrypt", async (kind, code) => {
   const store = openStore();
   const withKey = (id: string) => encrypted(store, { keys: KeyRing.parse(`${id}:${btoa(id.repeat(32))}`) });

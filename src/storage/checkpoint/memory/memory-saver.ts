@@ -59,6 +59,7 @@ import {
   revisionConflict,
   runNotFound,
 } from "../store-errors.ts";
+import { storeFormat } from "../store-format.ts";
 import {
   applyPrunePlan,
   copyCheckpoint,
@@ -125,7 +126,7 @@ export class MemorySaver implements Saver {
   async close(): Promise<void> {}
 
   async identity(): Promise<StoreIdentity> {
-    return { id: this.#store.id, zone: this.#zone, region: this.#region, format: 1 };
+    return { id: this.#store.id, zone: this.#zone, region: this.#region, format: storeFormat };
   }
 
   async admit(admission: Admission): Promise<Admitted> {

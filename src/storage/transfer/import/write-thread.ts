@@ -10,6 +10,7 @@ import { ThreadRuleStore } from "../../../run/residency/thread-rule-store.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import { checkCustomSaverFormat } from "../../checkpoint/custom-saver-format.ts";
 import { callersOf, inheritedOwnersOf } from "../../checkpoint/erasure/callers-for-erasure.ts";
 import type { Claim, Saver, StoredCommit, TaskWrites } from "../../checkpoint/saver.ts";
 import { raisedWaits } from "../../waits/pending-waits.ts";
@@ -142,6 +143,7 @@ async function admitImportRun(
     ...(runId === undefined ? {} : { runId }),
   } as const;
   const spec = buildRunSpec(fields, ports);
+  await checkCustomSaverFormat(saver);
   return (await saver.admit({ spec, coordinator: null, whenBusy: "reject" })).record;
 }
 

@@ -1,5 +1,8 @@
 /** Conformance cases for setting up, identifying and closing a store. */
-import { check, equal } from "../../assert.ts";
+import { zoneStores } from "../../../run/store/document-index.ts";
+import { checkCustomSaverFormat, formatAccessOf } from "../../../storage/checkpoint/custom-saver-format.ts";
+import { migratingFormat, storeFormat } from "../../../storage/checkpoint/store-format.ts";
+import { check, equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
 import { admitAndClaim, commitFinalStep, commitStep, dumpThread, nextCommit, taskWrites } from "../fixtures.ts";
 
@@ -86,9 +89,37 @@ const storesAreIsolated: ConformanceCase = {
   },
 };
 
+const formatIsShared: ConformanceCase = {
+  description: "all clients refuse a store during its migration, and find its data afterwards",
+  name: "a store that is being migrated is refused until its format is written",
+  rules: ["port"],
+  async run({ open }) {
+    const first = await open();
+    const [store] = zoneStores(first);
+    // Such a store holds no earlier release's data, or belongs to a built-in saver that this one wraps.
+    if (!store!.shared || (!store!.formatAccess && (await store!.identity()).format === storeFormat)) return;
+    const held = await admitAndClaim(first);
+    await commitStep(first, held);
+    const before = await dumpThread(first, held.threadId, [held.runId]);
+    const start = async () => {
+      const saver = await open({ setup: false });
+      await saver.identity();
+      await checkCustomSaverFormat(saver);
+      return saver;
+    };
+    const access = formatAccessOf(store!);
+    check((await access.open()) !== undefined, "a store with a run not to count as new");
+    await access.write(migratingFormat);
+    await rejects(start(), "FailedPrecondition");
+    await access.write(storeFormat);
+    equal(await dumpThread(await start(), held.threadId, [held.runId]), before, "thread after the migration");
+  },
+};
+
 export const setupCases: readonly ConformanceCase[] = [
   setupIsIdempotent,
   identity,
   dataSurvivesClose,
   storesAreIsolated,
+  formatIsShared,
 ];

@@ -1,88 +1,70 @@
-// Old schemas are migrated once and stay readable, and processes of other versions get a clear error.
-import { existsSync, readFileSync } from "node:fs";
+// Only the migration changes an earlier release's schema, and processes of other releases get a clear error.
+import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import postgres from "postgres";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
-import { format } from "../../../../adapters/postgres/sql/migrations.ts";
 import { end } from "../../../../src/run/lifecycle/state-transitions.ts";
 import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
+import { storeFormat as format } from "../../../../src/storage/checkpoint/store-format.ts";
 import {
   admitAndClaim,
   admitRun,
-  claimRequest,
   commitFinalStep,
   commitStep,
   nextCommit,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
-import { dumpStore, seedFormat1, seedFormat2, seedFormat3 } from "../../../fixtures/sqlite/sample-data.ts";
+import { dumpStore, seedFormat3 } from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
-import { bundled } from "../../../support/bundle.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { migrate } from "../../../support/migrate.ts";
 import { createDatabase } from "../../../support/postgres.ts";
-import { start } from "../../../support/process.ts";
 import { until } from "../../../support/wait.ts";
 import { PostgresFixture } from "./fixture.ts";
 
-const fixtures = join(import.meta.dirname, "../../../fixtures/postgres");
-const program = bundled("bin/agentmatic-worker.ts");
-const dayMs = 24 * 60 * 60 * 1000;
+const olderFormat = errorWith("FailedPrecondition", { reason: "older-format", format: 4 }, "--migrate --stopped");
 
-/** Creates a database from the fixture of the given format, and returns its URL. */
-async function restoreFormat(version: number): Promise<string> {
+/** Creates a database with the tables and data of the released format, from before there were searches. */
+async function restoreReleasedFormat() {
   const url = await createDatabase();
-  const sql = postgres(url, { max: 1, onnotice: () => {} });
-  await sql.unsafe(readFileSync(join(fixtures, `format-${version}.sql`), "utf8"));
-  await sql.end();
-  return url;
+  const sql = connect(url);
+  await sql.unsafe(readFileSync(join(import.meta.dirname, "../../../fixtures/postgres/format-4.sql"), "utf8"));
+  return { url, sql };
 }
 
-test("setup() migrates format 1, which stays readable and writable", async () => {
-  const url = await restoreFormat(1);
-  const saver = new PostgresSaver({ url });
-  await expect(saver.identity()).rejects.toThrow(
-    errorWith("FailedPrecondition", { reason: "older-format", format: 1 }),
-  );
-  await saver.setup();
-  const reference = new MemorySaver({ region: "eu-west-1" });
-  await seedFormat1(reference);
-  expect(await dumpStore(saver)).toEqual(await dumpStore(reference));
-  expect(await saver.identity()).toMatchObject({ id: "YyV0vvQeWk8qxngBq9e0f-", region: "eu-west-1", format });
-  // Existing threads count as last used at the time of the migration.
-  expect(await saver.expire({ beforeMs: Date.now() - dayMs, limit: 100 })).toEqual([]);
-  expect(await saver.threads({ limit: 100 })).toEqual(["asked", "forked", "in-flight"]);
-  expect(await saver.prune({ threadId: "forked", beforeMs: Date.now() - dayMs })).toBe(0);
-  expect(await saver.prune({ threadId: "forked" })).toBe(4);
-  expect((await saver.get("forked", ""))?.checkpoint).toEqual((await reference.get("forked", ""))?.checkpoint);
-  const claim = await saver.claim(claimRequest(await requireRun(saver, "queued-1")));
-  expect(claim.fence.epoch).toBe(1);
-  expect(await saver.expire({ beforeMs: Date.now() + dayMs, limit: 100 })).toEqual(["asked", "deleted", "forked"]);
-  await saver.close();
-});
+function connect(url: string): postgres.Sql {
+  const sql = postgres(url, { max: 2, onnotice: () => {} });
+  onTestFinished(() => sql.end({ timeout: 0 }));
+  return sql;
+}
 
-test("every format has a fixture", () => {
-  const missing = Array.from({ length: format }, (_, index) => `format-${index + 1}.sql`);
-  expect(missing.filter((name) => !existsSync(join(fixtures, name)))).toEqual([]);
-});
+async function describeSchema(sql: postgres.Sql): Promise<string[]> {
+  const rows =
+    await sql`SELECT concat_ws(' ', table_name, ordinal_position, column_name, udt_name, is_nullable, column_default,
+      collation_name) FROM information_schema.columns WHERE table_schema = 'agentmatic'
+    UNION ALL SELECT concat_ws(' ', pg_get_indexdef(indexrelid), indisvalid) FROM pg_index
+    WHERE indrelid::regclass::text LIKE 'agentmatic.%'`.values();
+  return rows.flat().toSorted();
+}
 
-test.each([
-  [2, seedFormat2],
-  [3, seedFormat3],
-  [4, seedFormat3],
-])("reads data stored in format %i", async (version, seed) => {
-  const saver = new PostgresSaver({ url: await restoreFormat(version) });
-  await saver.setup();
-  const reference = new MemorySaver({ region: "eu-west-1" });
-  await seed(reference);
-  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(reference)));
-  await saver.close();
-});
-
-test.each([3, 4])("lists, activates and deletes runs stored in format %i alongside new ones", async (version) => {
-  const url = await restoreFormat(version);
+test("the migration keeps all data, and leaves the schema of a new store", async () => {
+  const { url, sql } = await restoreReleasedFormat();
   await using saver = new PostgresSaver({ url });
-  await saver.setup();
+  await migrate(saver);
+  const reference = new MemorySaver({ region: "eu-west-1" });
+  await seedFormat3(reference);
+  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(reference)));
+
+  const newUrl = await createDatabase();
+  await using created = new PostgresSaver({ url: newUrl });
+  await created.setup();
+  expect(await describeSchema(sql)).toEqual(await describeSchema(connect(newUrl)));
+});
+
+test("lists, activates and deletes migrated runs alongside new ones", async () => {
+  await using saver = new PostgresSaver({ url: (await restoreReleasedFormat()).url });
+  await migrate(saver);
   const runsOf = async (threadId: string) =>
     (await saver.listRuns({ threadId, limit: 10 })).map(({ spec }) => spec.runId);
   await commitFinalStep(saver, await admitAndClaim(saver, { threadId: "forked", runId: "forked-3" }));
@@ -93,45 +75,53 @@ test.each([3, 4])("lists, activates and deletes runs stored in format %i alongsi
   expect(await saver.getRun("flying-2")).toMatchObject({ active: true });
 });
 
-test("format 3 statements that use claims or run records fail on a migrated store", async () => {
-  const url = await restoreFormat(3);
+test.each([false, true])("a start waits for no lock, and changes no table (pooler: %s)", async (pooler) => {
+  const { url, sql } = await restoreReleasedFormat();
+  const tables = "agentmatic.threads, agentmatic.runs, agentmatic.specs, agentmatic.documents";
+  const startWhileLocked = () =>
+    sql.begin(async (holder) => {
+      await holder.unsafe(`LOCK ${tables}`);
+      await using saver = new PostgresSaver({ url, pooler });
+      await saver.setup();
+    });
+  const before = await describeSchema(sql);
+  await expect(startWhileLocked()).rejects.toThrow(olderFormat);
+  expect(await describeSchema(sql)).toEqual(before);
+
+  await using saver = new PostgresSaver({ url, pooler });
+  await migrate(saver);
+  await expect(startWhileLocked()).resolves.toBeUndefined();
+});
+
+test("the migration replaces an index whose concurrent build was interrupted", async () => {
+  const { url, sql } = await restoreReleasedFormat();
+  const build = sql`CREATE UNIQUE INDEX CONCURRENTLY specs_created ON agentmatic.specs ((1))`;
+  await expect(build).rejects.toMatchObject({ code: "23505" });
   await using saver = new PostgresSaver({ url });
-  const sql = postgres(url, { max: 1 });
-  const statements = [
-    () => sql`SELECT holder FROM agentmatic.threads`,
-    () => sql`SELECT claim_seq FROM agentmatic.runs`,
-  ];
-  for (const statement of statements) await statement();
-  await saver.setup();
-  for (const statement of statements) await expect(statement()).rejects.toMatchObject({ code: "42703" });
-  await sql.end();
+  await migrate(saver);
+  const index =
+    await sql`SELECT indisvalid, indisunique FROM pg_index WHERE indexrelid = 'agentmatic.specs_created'::regclass`;
+  expect(index).toEqual([{ indisvalid: true, indisunique: false }]);
 });
 
-test("concurrent migrations by many processes all succeed", async () => {
-  const url = await restoreFormat(1);
-  const command = [program, "--migrate", "--store", url];
-  const children = await Promise.all(Array.from({ length: 3 }, () => start(process.execPath, command)));
-  const savers = Array.from({ length: 12 }, () => new PostgresSaver({ url }));
-  await Promise.all(savers.map((saver) => saver.setup()));
-  for (const child of children) {
-    expect(await child.exited, child.output).toEqual({ code: 0, signal: null });
-    expect(child.output).toContain("YyV0vvQeWk8qxngBq9e0f-");
-    expect(child.output.split(/\W/)).toContain(String(format));
-  }
-  for (const saver of savers) await saver.close();
+test("a role that does not own the tables changes nothing, and is told why", async () => {
+  const { url, sql } = await restoreReleasedFormat();
+  const role = `worker_${new URL(url).pathname.replace(/\W/g, "")}`;
+  await sql.unsafe(`CREATE ROLE ${role} LOGIN PASSWORD 'worker'; GRANT USAGE ON SCHEMA agentmatic TO ${role};
+    GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA agentmatic TO ${role}`);
+  await using saver = new PostgresSaver({
+    url: Object.assign(new URL(url), { username: role, password: "worker" }).href,
+  });
+  await expect(migrate(saver)).rejects.toThrow(errorWith("FailedPrecondition", { sqlstate: "42501" }, "owner"));
+  await expect(saver.setup()).rejects.toThrow(olderFormat);
+  await sql.unsafe(`DROP OWNED BY ${role}; DROP ROLE ${role}`);
 });
 
-test("format 1 statements that write or read checkpoints fail on a migrated store", async () => {
-  const url = await restoreFormat(1);
-  const saver = new PostgresSaver({ url });
-  const sql = postgres(url, { max: 1 });
-  const writes = () => sql`UPDATE agentmatic.threads SET commit_id = commit_id WHERE nonce <> ''`;
-  const reads = () => sql`SELECT body, changed FROM agentmatic.checkpoints`;
-  for (const statement of [writes, reads]) await statement();
-  await saver.setup();
-  for (const statement of [writes, reads]) await expect(statement()).rejects.toMatchObject({ code: "42703" });
-  await sql.end();
-  await saver.close();
+test("a format that no release wrote is not migrated", async () => {
+  const { url, sql } = await restoreReleasedFormat();
+  await sql`UPDATE agentmatic.meta SET format = 3`;
+  await using saver = new PostgresSaver({ url });
+  await expect(migrate(saver)).rejects.toThrow(errorWith("FailedPrecondition", { reason: "unreleased-format" }));
 });
 
 test("every call reports the newer format after another version migrates the store", async () => {
@@ -139,7 +129,7 @@ test("every call reports the newer format after another version migrates the sto
   const saver = await fixture.saver();
   const held = await admitAndClaim(saver);
   await commitStep(saver, held);
-  await fixture.query(`ALTER TABLE $.threads RENAME COLUMN held_by TO other; ALTER TABLE $.checkpoints RENAME COLUMN written
+  await fixture.query(`ALTER TABLE $.threads RENAME COLUMN holder_nonce TO other; ALTER TABLE $.checkpoints RENAME COLUMN written
     TO other; UPDATE $.meta SET format = ${format + 1}`);
   const newerFormat = {
     code: "FailedPrecondition",
@@ -161,13 +151,12 @@ test("every call reports the newer format after another version migrates the sto
 });
 
 test("a migration may exceed the statement timeout", async () => {
-  const url = await restoreFormat(1);
-  const sql = postgres(url, { max: 2, onnotice: () => {} });
+  const { url, sql } = await restoreReleasedFormat();
   const reader = await sql.reserve();
   await reader`BEGIN`;
   await reader`SELECT FROM agentmatic.threads`;
   const saver = new PostgresSaver({ url, statementTimeoutMs: 100 });
-  const migrating = saver.setup();
+  const migrating = migrate(saver);
   // 1,300 ms exceeds the statement timeout plus the client's one-second grace period.
   const waited = async () => {
     const rows = await sql`SELECT FROM pg_stat_activity WHERE wait_event_type = 'Lock' AND datname = current_database()
@@ -180,14 +169,12 @@ test("a migration may exceed the statement timeout", async () => {
   await migrating;
   expect(await saver.identity()).toMatchObject({ format });
   await saver.close();
-  await sql.end();
 });
 
 test("a preview does not migrate a store", async () => {
   vi.stubEnv("AGENTMATIC_PREVIEW", "change");
   onTestFinished(() => void vi.unstubAllEnvs());
-  const saver = new PostgresSaver({ url: await restoreFormat(1) });
-  await expect(saver.setup()).rejects.toThrow(errorWith("FailedPrecondition", {}, "AGENTMATIC_PREVIEW"));
-  await expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { format: 1 }));
-  await saver.close();
+  await using saver = new PostgresSaver({ url: (await restoreReleasedFormat()).url });
+  await expect(migrate(saver)).rejects.toThrow(errorWith("FailedPrecondition", {}, "AGENTMATIC_PREVIEW"));
+  await expect(saver.setup()).rejects.toThrow(olderFormat);
 });

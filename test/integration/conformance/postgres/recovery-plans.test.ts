@@ -61,21 +61,3 @@ test.each([false, true])(
     }
   },
 );
-
-test("recovery is correct and skips finished runs until the index exists, and setup adds it in the same format", async () => {
-  await using fixture = await PostgresFixture.open();
-  const saver = await fixture.saver();
-  const { format } = await saver.identity();
-  await addRuns(fixture, "a", "CASE WHEN n <= 100 THEN 'queued' ELSE 'succeeded' END", inLine);
-  await admitRun(saver, { runId: "z" });
-  await fixture.query("DROP INDEX $.runs_outside_lines; ANALYZE $.runs");
-  const { listRunsOutsideLines } = statements(fixture.schema, false);
-  const visit = () =>
-    countVisitedRuns(fixture, listRunsOutsideLines, "'', NULL, NULL, '{queued}', 32, '{line}', NULL", false);
-  const list = () => saver.listRuns({ statuses: ["queued", "running"], skipQueuedBy: [inLine], limit: 10 });
-  expect(await list()).toMatchObject([{ spec: { runId: "z" } }]);
-  expect(await visit()).toBe(101);
-  expect(await (await fixture.saver()).identity()).toMatchObject({ format });
-  expect(await list()).toMatchObject([{ spec: { runId: "z" } }]);
-  expect(await visit()).toBe(1);
-});

@@ -2,7 +2,7 @@
 import postgres from "postgres";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import { PostgresSaver } from "../../../../adapters/postgres/mod.ts";
-import { format } from "../../../../adapters/postgres/sql/migrations.ts";
+import { storeFormat as format } from "../../../../src/storage/checkpoint/store-format.ts";
 import { admitAndClaim, admitRun, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { refusingAddress } from "../../../support/unreachable.ts";

@@ -1,10 +1,12 @@
 // P21: setup() checks that the server's settings provide the requested durability.
+
 import { readFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { checkDurability, findUnsafeSettings } from "../../../../adapters/redis/durability-check.ts";
 import { type Durability, RedisSaver } from "../../../../adapters/redis/mod.ts";
 import { type Logger, systemPorts } from "../../../../src/ports.ts";
+import { storeFormat } from "../../../../src/storage/checkpoint/store-format.ts";
 import {
   admitAndClaim,
   commitFinalStep,
@@ -231,9 +233,15 @@ test("rejects a store that is not set up, has a newer format, or has a different
     errorWith("FailedPrecondition", { field: "zone", stored: "eu", given: "us" }),
   );
   await expect(other.saver({ region: "us-east-1" })).rejects.toMatchObject({ code: "FailedPrecondition" });
-  expect(await (await other.saver()).identity()).toMatchObject({ zone: "eu", region: "eu-west-1", format: 3 });
-  await other.command("HSET", `${other.prefix}:{meta}`, "format", "4");
-  await expect(other.saver()).rejects.toThrow(errorWith("FailedPrecondition", { reason: "newer-format", format: 4 }));
+  expect(await (await other.saver()).identity()).toMatchObject({
+    zone: "eu",
+    region: "eu-west-1",
+    format: storeFormat,
+  });
+  await other.command("HSET", `${other.prefix}:{meta}`, "format", String(storeFormat + 1));
+  await expect(other.saver()).rejects.toThrow(
+    errorWith("FailedPrecondition", { reason: "newer-format", format: storeFormat + 1 }),
+  );
 });
 
 test("reports foreign data under the key prefix as FailedPrecondition", async () => {

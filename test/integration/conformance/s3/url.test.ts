@@ -1,7 +1,9 @@
 // Opens S3 stores from a URL or the environment, in which case the saver creates its own client.
+
 import { afterEach, beforeAll, beforeEach, expect, test, vi } from "vitest";
 import { openStore } from "../../../../adapters/open-store/open-store-from-url.ts";
 import { S3Saver } from "../../../../adapters/s3/mod.ts";
+import { storeFormat } from "../../../../src/storage/checkpoint/store-format.ts";
 import { admitAndClaim, admitRun, commitFinalStep, commitStep } from "../../../../src/testing/conformance/fixtures.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { createBucket, sharedUrl, type TestBucket } from "../../../support/s3.ts";
@@ -25,7 +27,7 @@ test("--store s3://… takes the endpoint, path style and residency from the URL
   const query = `endpoint=${testBucket.endpoint}&path_style=true&agentmatic_region=eu-west-1&agentmatic_zone=eu`;
   const store = await openStore(`s3://${testBucket.bucket}/by-url?${query}`);
   await store.setup();
-  expect(await store.identity()).toMatchObject({ region: "eu-west-1", zone: "eu", format: 2 });
+  expect(await store.identity()).toMatchObject({ region: "eu-west-1", zone: "eu", format: storeFormat });
   const held = await admitAndClaim(store, { threadId: "eu::t", runId: "eu::r" });
   await commitStep(store, held);
   await commitFinalStep(store, held);

@@ -1,32 +1,21 @@
-// setup() migrates old files, and older processes that still have them open get a clear error.
-import { copyFile, readdir, rm } from "node:fs/promises";
+// setup() migrates an earlier release's file if no other process has it open.
+import { copyFile, readdir, readFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import { DatabaseSync } from "node:sqlite";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
-import { format, migrations } from "../../../../adapters/sqlite/sql/migrations.ts";
+import { SqliteSaver, type SqliteSaverOptions } from "../../../../adapters/sqlite/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
 import { MemorySaver } from "../../../../src/storage/checkpoint/memory/memory-saver.ts";
-import { equal } from "../../../../src/testing/assert.ts";
-import {
-  admitAndClaim,
-  admitRun,
-  commitFinalStep,
-  commitStep,
-  requireRun,
-  toHeldClaim,
-} from "../../../../src/testing/conformance/fixtures.ts";
-import {
-  dumpStore,
-  seedFormat1,
-  seedFormat2,
-  seedFormat3,
-  seedPlainSteps,
-} from "../../../fixtures/sqlite/sample-data.ts";
+import { storeFormat as format, migratingFormat } from "../../../../src/storage/checkpoint/store-format.ts";
+import { admitAndClaim, admitRun, commitFinalStep } from "../../../../src/testing/conformance/fixtures.ts";
+import { dumpStore, seedPlainSteps } from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { createDataDirectory } from "../../../support/data-directory.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
+import { createProject } from "../../../support/project.ts";
 
-const fixtures = join(import.meta.dirname, "../../../fixtures/sqlite");
+const olderFormat = (stored: number) =>
+  errorWith("FailedPrecondition", { reason: "older-format", format: stored }, "--migrate --stopped");
 let folder: string;
 let path: string;
 let savers: SqliteSaver[];
@@ -42,147 +31,79 @@ afterEach(async () => {
   await rm(folder, { recursive: true, force: true });
 });
 
-async function openSaver(file?: string): Promise<SqliteSaver> {
-  if (file) await copyFile(join(fixtures, file), path);
-  const saver = new SqliteSaver({ path });
+async function openSaver(options: Partial<SqliteSaverOptions> = {}): Promise<SqliteSaver> {
+  const saver = new SqliteSaver({ path, ...options });
   savers.push(saver);
   return saver;
 }
 
-async function createReference(): Promise<MemorySaver> {
-  const memory = new MemorySaver({ region: "eu-west-1" });
-  await seedFormat1(memory);
-  return memory;
+/** Writes a file of the released format, from before there were searches. */
+async function restoreReleasedFormat(): Promise<void> {
+  await copyFile(join(import.meta.dirname, "../../../fixtures/sqlite/format-4.db"), path);
+  using db = new DatabaseSync(path);
+  db.exec("PRAGMA journal_mode = WAL");
 }
 
-test("every format has a fixture", async () => {
-  const files = (await readdir(fixtures)).filter((name) => name.endsWith(".db"));
-  for (let number = 1; number <= format; number++) expect(files).toContain(`format-${number}.db`);
-  expect(migrations.length).toBe(format);
-});
+async function expectSampleData(saver: SqliteSaver): Promise<void> {
+  const memory = new MemorySaver({ region: "eu-west-1" });
+  await seedPlainSteps(memory);
+  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(memory)));
+}
 
-test("rejects a format 1 file until setup() migrates it, and then reads all its data", async () => {
-  const before = await openSaver("format-1.db");
-  await expect(before.head("asked")).rejects.toThrow(
-    errorWith("FailedPrecondition", { reason: "older-format", format: 1 }),
-  );
+function describeSchema(file: string): unknown[] {
+  using db = new DatabaseSync(file);
+  const query = `SELECT s.type, s.name AS object, c.* FROM sqlite_schema s LEFT JOIN pragma_table_info(s.name) c ORDER BY 2, c.cid`;
+  return db.prepare(query).all();
+}
+
+const listOtherFiles = async () => (await readdir(folder)).filter((name) => !/^store\.db(-wal|-shm)?$/.test(name));
+
+test("refuses an older file until setup() has migrated it, also if several processes start together", async () => {
+  await restoreReleasedFormat();
+  const before = await openSaver();
+  await expect(before.head("asked")).rejects.toThrow(olderFormat(4));
   const processes = await Promise.all(Array.from({ length: 5 }, () => openSaver()));
   await Promise.all(processes.map((saver) => saver.setup()));
+  await expectSampleData(before);
+  expect(await listOtherFiles()).toEqual([]);
+
+  const created = await openSaver({ path: join(folder, "new.db") });
+  await created.setup();
+  expect(describeSchema(path)).toEqual(describeSchema(created.path));
+});
+
+test("leaves a file unchanged while another process has it open", async () => {
+  await restoreReleasedFormat();
+  const before = await readFile(path);
+  using old = new DatabaseSync(path);
+  old.prepare("SELECT count(*) FROM agentmatic_runs").get();
+  const timers = { after: (ms: number, run: () => void) => systemPorts.timers.after(ms / 50, run) };
+  await expect((await openSaver({ ports: { ...systemPorts, timers } })).setup()).rejects.toThrow(olderFormat(4));
+  old.exec("PRAGMA wal_checkpoint");
+  expect((await readFile(path)).equals(before)).toBe(true);
+});
+
+test("keeps a copy of the older file until a migration has succeeded", async () => {
+  await restoreReleasedFormat();
+  const failing = await openSaver({
+    inTransaction() {
+      throw new Error("The disk has failed.");
+    },
+  });
+  await expect(failing.setup()).rejects.toThrow("The disk has failed.");
+  await expect(failing.head("asked")).rejects.toThrow(olderFormat(migratingFormat));
+  const restored = join(createProject(), "restored.db");
+  await copyFile(`${path}.before-migration`, restored);
+
   const saver = await openSaver();
-  const memory = await createReference();
-  equal(await dumpStore(saver), await dumpStore(memory), "the store's contents");
-  expect(await saver.identity()).toMatchObject({ region: "eu-west-1", format });
-  const readCommits = (store: SqliteSaver | MemorySaver) =>
-    store.commits({ threadId: "forked", afterSeq: 0, limit: 10 });
-  equal(
-    (await readCommits(saver)).map(({ checkpoint, ...row }) => ({
-      ...row,
-      checkpoint: { ...checkpoint, atMs: undefined },
-    })),
-    await readCommits(memory),
-    "commits",
-  );
-});
-
-test("reads, prunes and expires a format 2 file", async () => {
-  const saver = await openSaver("format-2.db");
   await saver.setup();
-  const memory = new MemorySaver({ region: "eu-west-1" });
-  await seedFormat2(memory);
-  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(memory)));
-  const expired: (readonly string[])[] = [];
-  for (const store of [saver, memory]) {
-    expect(await store.prune({ threadId: "long", beforeMs: 1_700_000_000_012 })).toBe(2);
-    expired.push(await store.expire({ beforeMs: 1_700_000_000_012, limit: 10 }));
-  }
-  expect(expired[0]).toEqual(expired[1]);
-  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(memory)));
-});
+  await expectSampleData(saver);
+  expect(await listOtherFiles()).toEqual([]);
 
-test.each([
-  { number: 3, seed: seedFormat3 },
-  { number: 4, seed: seedPlainSteps },
-])("reads a format $number file", async ({ number, seed }) => {
-  const saver = await openSaver(`format-${number}.db`);
-  await saver.setup();
-  const memory = new MemorySaver({ region: "eu-west-1" });
-  await seed(memory);
-  expect(canonical(await dumpStore(saver))).toBe(canonical(await dumpStore(memory)));
-});
-
-test("a migrated file supports commits, pruning and deletion", async () => {
-  const saver = await openSaver("format-1.db");
-  await saver.setup();
-  const memory = await createReference();
-  for (const store of [saver, memory]) {
-    await expect(store.prune({ threadId: "in-flight" })).rejects.toMatchObject({ code: "ThreadBusy" });
-    expect(await store.prune({ threadId: "forked" })).toBe(4);
-    await store.deleteRun("asked-1");
-    const record = await requireRun(store, "flying-1");
-    const request = {
-      threadId: "in-flight",
-      runId: "flying-1",
-      attempt: 1,
-      owner: "w",
-      nonce: "another one".repeat(2),
-    };
-    const held = toHeldClaim(await store.claim(request), { n: 1 });
-    expect(held.fence.epoch).toBe(2);
-    expect(record.state.owner).toBe("worker");
-    await commitStep(store, held, { checkpointId: "b" });
-  }
-  const [actual, expected] = [await dumpStore(saver), await dumpStore(memory)];
-  const selectPruned = (all: Record<string, unknown>) =>
-    ["forked, ", "forked, , current", "asked, "].map((name) =>
-      (Array.isArray(all[name]) ? all[name] : [all[name]]).map(({ checkpoint, writes }) => ({
-        ...checkpoint,
-        atMs: undefined,
-        writes,
-      })),
-    );
-  equal(selectPruned(actual), selectPruned(expected), "pruned threads");
-  expect(await saver.head("deleted")).toBeUndefined();
-  const again = await admitAndClaim(saver, { threadId: "deleted" });
-  expect(again.fence.epoch).toBe(3);
-});
-
-test("format 1 commits inherit their run's timestamp, and threads that of their last run", async () => {
-  const saver = await openSaver("format-1.db");
-  await saver.setup();
-  expect(await saver.prune({ threadId: "forked", beforeMs: 1_700_000_000_000 })).toBe(0);
-  expect(await saver.expire({ beforeMs: 1_700_000_000_000, limit: 10 })).toEqual([]);
-  expect(await saver.prune({ threadId: "forked", beforeMs: 1_700_000_000_001 })).toBe(4);
-  expect(await saver.expire({ beforeMs: 1_700_000_000_001, limit: 10 })).toEqual(["asked", "forked"]);
-});
-
-test("a format 1 process cannot write to a file that was migrated while it was open", async () => {
-  await copyFile(join(fixtures, "format-1.db"), path);
-  const old = new DatabaseSync(path);
-  const head = "SELECT seq FROM agentmatic_threads WHERE thread = 'in-flight'";
-  // Format 1 wrote the head first and then the checkpoint.
-  const commit = () => {
-    old.exec("BEGIN IMMEDIATE");
-    try {
-      old.exec("UPDATE agentmatic_threads SET commit_id = 'late', seq = seq + 1 WHERE thread = 'in-flight'");
-      old.exec(`INSERT INTO agentmatic_checkpoints
-        (thread, seq, ns, checkpoint_id, parent_id, run_id, step, epoch, versions, body, changed)
-        VALUES (3, 2, '', 'late', NULL, 'flying-1', 2, 1, '{}', x'01', x'01')`);
-      old.exec("COMMIT");
-    } catch (error) {
-      old.exec("ROLLBACK");
-      throw error;
-    }
-  };
-  const before = old.prepare(head).get();
-  await (await openSaver()).setup();
-  // 1811 is SQLITE_CONSTRAINT_TRIGGER.
-  const abortedByTrigger = expect.objectContaining({ errcode: 1811 });
-  expect(commit).toThrow(abortedByTrigger);
-  expect(old.prepare(head).get()).toEqual(before);
-  expect(() =>
-    old.exec("INSERT INTO agentmatic_threads (thread, epoch, nonce, seq, tickets) VALUES ('new', 0, '', 0, 0)"),
-  ).toThrow(abortedByTrigger);
-  old.close();
+  const copy = await openSaver({ path: restored });
+  await expect(copy.identity()).rejects.toThrow(olderFormat(4));
+  await copy.setup();
+  await expectSampleData(copy);
 });
 
 test("rejects calls after a newer version migrates the open file", async () => {
@@ -205,20 +126,12 @@ test("rejects calls after a newer version migrates the open file", async () => {
   await commitFinalStep(saver, held);
 });
 
-test("a new file omits the insert triggers that block format 1 processes", async () => {
-  await (await openSaver()).setup();
-  const db = new DatabaseSync(path);
-  expect(db.prepare("SELECT name FROM sqlite_schema WHERE type = 'trigger' AND sql LIKE '%INSERT ON%'").all()).toEqual(
-    // This one only marks the search terms that 0.2 writes.
-    [{ name: "agentmatic_thread_terms_outdated" }],
-  );
-  db.close();
-});
-
 test("a preview does not migrate a file", async () => {
   vi.stubEnv("AGENTMATIC_PREVIEW", "change");
   onTestFinished(() => void vi.unstubAllEnvs());
-  const saver = await openSaver("format-1.db");
+  await restoreReleasedFormat();
+  const saver = await openSaver();
   await expect(saver.setup()).rejects.toThrow(errorWith("FailedPrecondition", {}, "AGENTMATIC_PREVIEW"));
-  await expect(saver.identity()).rejects.toThrow(errorWith("FailedPrecondition", { format: 1 }));
+  await expect(saver.identity()).rejects.toThrow(olderFormat(4));
+  expect(await listOtherFiles()).toEqual([]);
 });

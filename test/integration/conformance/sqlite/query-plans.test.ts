@@ -1,7 +1,7 @@
 // No statement may scan a table that grows, with or without statistics.
 import { DatabaseSync } from "node:sqlite";
 import { expect, test } from "vitest";
-import { migrations, recoveryIndex } from "../../../../adapters/sqlite/sql/migrations.ts";
+import { createTables, recoveryIndex } from "../../../../adapters/sqlite/sql/migrations.ts";
 import { addPauseColumn, searchSchema } from "../../../../adapters/sqlite/sql/search.ts";
 import * as statements from "../../../../adapters/sqlite/sql/statements.ts";
 import { isLong } from "../../../support/seed.ts";
@@ -35,7 +35,7 @@ function fill(database: DatabaseSync): void {
 
 test("every statement finds its rows by a key", { timeout: 600_000 }, () => {
   using database = new DatabaseSync(":memory:");
-  for (const text of [...migrations, addPauseColumn, searchSchema, recoveryIndex]) database.exec(text);
+  for (const text of [createTables, addPauseColumn, searchSchema, recoveryIndex]) database.exec(text);
   const listScans = () =>
     texts.flatMap(([name, text]) =>
       database

@@ -1,6 +1,6 @@
 import { DatabaseSync } from "node:sqlite";
 import { expect, test } from "vitest";
-import { migrations, recoveryIndex } from "../../../../adapters/sqlite/sql/migrations.ts";
+import { createTables, recoveryIndex } from "../../../../adapters/sqlite/sql/migrations.ts";
 import { selectOwnedRunIds, selectRuns } from "../../../../adapters/sqlite/sql/statements.ts";
 
 const filters = {
@@ -17,11 +17,10 @@ test.each([
   ["a sweep", selectRuns({ ...filters, statuses: 2, skipQueuedBy: true, notCoordinator: true, after: true })],
   ["a coordinator's queue", selectRuns({ ...filters, statuses: 1, coordinator: true })],
   ["a coordinator's IDs", selectOwnedRunIds],
-])("%s reads the index without the runs in lines, and that of unfinished runs until it exists", (_, query) => {
+])("%s reads the index without the runs in lines", (_, query) => {
   using database = new DatabaseSync(":memory:");
-  for (const migration of migrations) database.exec(migration);
+  database.exec(createTables);
   const plan = () => JSON.stringify(database.prepare(`EXPLAIN QUERY PLAN ${query}`).all());
-  expect(plan()).toContain("agentmatic_runs_live");
   database.exec(recoveryIndex);
   expect(plan()).toContain("agentmatic_runs_outside_lines");
   database.exec(`WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 5000)

@@ -1,4 +1,5 @@
 /** Checks the files of an encrypted store for plaintext, and reads fixtures from earlier versions. */
+
 import { cpSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
@@ -14,6 +15,7 @@ import { newKey, oldKey, ring } from "../../../../fixtures/savers/keys.ts";
 import { samples, writeSamples } from "../../../../fixtures/savers/samples.ts";
 import { buildSecretsGraph, secret, secrets, seedSecretThreads } from "../../../../fixtures/savers/secrets-graph.ts";
 import { mentioning } from "../../../../support/error-matchers.ts";
+import { raiseToReleasedFormat } from "../../../../support/migrate.ts";
 
 const fixtures = join(import.meta.dirname, "../../../../fixtures/savers");
 let folder = "";
@@ -130,6 +132,7 @@ async function expectStoredData(saver: Saver, edits: number): Promise<void> {
 describe("data stored by earlier versions", () => {
   it.each(["encrypted-1.db", "encrypted-2.db"])("%s can be read and updated, and stays encrypted", async (file) => {
     cpSync(join(fixtures, file), join(folder, "store.db"));
+    await raiseToReleasedFormat(join(folder, "store.db"));
     expect(leakedSecrets()).toEqual([]);
     const inner = sqlite();
     const saver = compressed(encrypted(inner, { keys: ring(newKey, oldKey) }));
