@@ -34,6 +34,8 @@ export interface LineHead {
   readonly isKey?: true | undefined;
   /** Set while a key's holder may not be stored yet. */
   readonly reservedUntilMs?: number | undefined;
+  /** The run that `join` has started behind a holder that is ending. It may not be stored until its reservation lapses. */
+  readonly successor?: { readonly id: string; readonly reservedUntilMs: number } | undefined;
   readonly rotation?: Rotation | undefined;
 }
 

@@ -18,8 +18,12 @@ import {
 } from "./line-documents.ts";
 import { holdersPerPage, listPageKeys, writeHead } from "./write-head.ts";
 
-/** `active`: a process is working on the holder, and could crash. `paused`: the holder is idle until a new record or a reminder. */
-export type HolderState = "active" | "paused" | "ended";
+/**
+ * - `active`: a process is working on the holder, and could crash.
+ * - `paused`: the holder is idle until a new record, a dispatch or a reminder.
+ * - `missing`: the run has been deleted, or is not stored yet.
+ */
+export type HolderState = "active" | "paused" | "ended" | "missing";
 
 /** `excluded`: the record still waits, because its residency rule keeps it from this process. */
 export type ResumeOutcome = "live" | "ended" | "excluded";
@@ -38,13 +42,15 @@ export interface LineRequest {
   readonly arrival?: LineEntry;
   /** Set if the arrival's run is not stored yet. */
   readonly reservedUntilMs?: number;
+  /** Makes a reserving arrival the successor, if this run is still the successor or, without one, the holder. */
+  readonly succeeds?: string | undefined;
   /** Rewrites the head even if the arrival holds a permit. A concurrent release, which read the run as ended, then gets a conflict. */
   readonly confirms?: boolean;
   /** A holder that loses its permit without an inspection. */
   readonly released?: string;
   /** Holders that may have ended. */
   readonly suspects?: readonly string[] | "all";
-  /** A holder that loses its permit if it has only reserved it. */
+  /** A run that loses its reservation, as the holder or the successor. */
   readonly unreserves?: string;
   /** Reads the first entries even if the line looks full, because a crash may have interrupted a permit transfer. */
   readonly looksAtEntries?: boolean;
@@ -56,10 +62,13 @@ export interface LineOutcome {
   readonly holders: ReadonlySet<string>;
   /** The holders that were inspected and are active. */
   readonly active: readonly string[];
+  readonly successor: LineHead["successor"];
 }
 
 interface Decision extends LineOutcome {
   readonly granted: readonly LineEntry[];
+  /** The successor, if it has got the permit without an entry. */
+  readonly promoted: string | undefined;
   readonly unusedPageKeys: readonly string[];
   readonly mustRepeat: boolean;
 }
@@ -111,7 +120,7 @@ export class Line {
     for (let round = requests; ; ) {
       const decision = await retryOnConflict(() => this.#decide(round));
       active.push(...decision.active);
-      const suspects: string[] = [];
+      const suspects = decision.promoted === undefined ? [] : [decision.promoted];
       const start = async ({ id, runId, key }: LineEntry) => {
         if ((await this.#host.resume(runId, this.id)) === "ended") suspects.push(id);
         await deleteLineDocument(this.#host.saver, key);
@@ -123,7 +132,7 @@ export class Line {
       const mustRepeat =
         suspects.length > 0 ||
         (decision.mustRepeat && (arrivals.length > 0 || (await hasEntries(this.#host.saver, this.id))));
-      if (!mustRepeat) return { holders: decision.holders, active };
+      if (!mustRepeat) return { holders: decision.holders, active, successor: decision.successor };
       round = [{ suspects }, ...arrivals.map(({ suspects: _inspected, ...request }) => request)];
     }
   }
@@ -140,7 +149,8 @@ export class Line {
     const freed = head.holders.length - holders.size;
     let { limit, isKey } = head;
     let reservedUntilMs = freed > 0 ? undefined : head.reservedUntilMs;
-    let mustWrite = freed > 0;
+    let successor = requests.some(({ unreserves }) => unreserves === head.successor?.id) ? undefined : head.successor;
+    let mustWrite = freed > 0 || successor !== head.successor;
     const hasRoom = (entry: LineEntry) =>
       holders.has(entry.id) ||
       holders.size - (entry.ancestors?.filter((id) => holders.has(id)).length ?? 0) < entry.limit;
@@ -162,8 +172,16 @@ export class Line {
       take(entry);
       granted.push(entry);
     }
-    for (const { arrival, confirms, reservedUntilMs: untilMs } of requests) {
+    const promoted = holders.size === 0 ? successor?.id : undefined;
+    if (promoted !== undefined) {
+      holders.add(promoted);
+      reservedUntilMs = successor!.reservedUntilMs;
+    }
+    for (const { arrival, confirms, succeeds, reservedUntilMs: untilMs } of requests) {
       if (!arrival) continue;
+      const isNext = succeeds !== undefined && (successor ? successor.id === succeeds : holders.has(succeeds));
+      if (isNext && granted.length === 0)
+        [successor, mustWrite] = [{ id: arrival.id, reservedUntilMs: untilMs! }, true];
       const mayOvertake = picker.isEmpty || arrival.ancestors?.some((id) => holders.has(id));
       const isConfirmed = untilMs === undefined && (confirms || reservedUntilMs !== undefined);
       if (!(holders.has(arrival.id) ? isConfirmed : mayOvertake && hasRoom(arrival))) continue;
@@ -171,15 +189,17 @@ export class Line {
       reservedUntilMs = untilMs;
     }
 
+    if (successor && holders.has(successor.id)) successor = undefined;
+
     // See `listPageKeys`.
     mustWrite ||= stored.version !== null && this.#findUnused(listedPageKeys, stored).length > 0;
-    const next = { limit, holders: [...holders], isKey, reservedUntilMs, rotation: picker.rotation };
+    const next = { limit, holders: [...holders], isKey, reservedUntilMs, successor, rotation: picker.rotation };
     const current = mustWrite ? await this.#writeHead(stored, next) : stored;
     [this.#known, this.#isKnownCurrent, this.#mayHaveUnusedPages] = [current, true, false];
     const unusedPageKeys = this.#findUnused([...listedPageKeys, ...this.#pageKeysOf(stored)], current);
     // A permit that stays free needs another round: a run may have stored its entry after the listing, and seen the head still full.
     const mustRepeat = freed > granted.length || granted.length === batchSize;
-    return { holders, active, granted, unusedPageKeys, mustRepeat };
+    return { holders, active, successor, granted, promoted, unusedPageKeys, mustRepeat };
   }
 
   #writeHead(stored: StoredHead, next: LineHead): Promise<StoredHead> {
@@ -213,12 +233,12 @@ export class Line {
     }
     const named = new Set(requests.flatMap(({ suspects = [] }) => (suspects === "all" ? head.holders : suspects)));
     const suspects = [...named].filter((id) => holders.has(id));
-    if ((head.reservedUntilMs ?? 0) > this.#host.ports.clock.wallMs()) return suspects;
+    const isReserved = (head.reservedUntilMs ?? 0) > this.#host.ports.clock.wallMs();
     const active: string[] = [];
     const inspect = async (id: string) => {
       const state = await this.#host.inspect(id, this.id);
-      if (state === "ended") holders.delete(id);
-      if (state === "active") active.push(id);
+      if (state === "active" || (state === "missing" && isReserved)) active.push(id);
+      else if (state !== "paused") holders.delete(id);
     };
     while (suspects.length > 0) await Promise.all(suspects.splice(0, batchSize).map(inspect));
     return active;
