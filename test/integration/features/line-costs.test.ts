@@ -2,7 +2,8 @@
 
 import { expect, test, vi } from "vitest";
 import { S3Saver } from "../../../adapters/s3/mod.ts";
-import { workflow } from "../../../src/mod.ts";
+import { type JobOptions, workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { encodeHead } from "../../../src/storage/waits/lines/line-documents.ts";
 import { MemoryBucket } from "../../support/s3-memory-bucket.ts";
 import { createDeployment } from "./job-apps.ts";
@@ -34,3 +35,28 @@ test("on S3, an idle app reads no finished key, and still repairs a line whose r
   await ports.advance(11_000);
   expect((await next.get()).status).toBe("succeeded");
 });
+
+test.each<Pick<JobOptions<number>, "debounceMs" | "whenBusy">>([{ debounceMs: 60_000 }, { whenBusy: "interrupt" }])(
+  "with %j, a submission costs as much in a large burst as in a small one, and one run remains",
+  async (options) => {
+    const { start, ports, openStore } = deploy();
+    const done: number[] = [];
+    const job = workflow({ name: "job", key: (size: number) => `${size}`, ...options }, (size: number, ctx) =>
+      ctx.task("work", () => sleep(ports.timers, 5_000, ctx.signal).then(() => void done.push(size))),
+    );
+    const store = openStore();
+    const calls = (["getRun", "updateRun", "getDocument", "listDocuments"] as const).map((name) =>
+      vi.spyOn(store, name),
+    );
+    const replicas = [await start({ job }, { store }), await start({ job })];
+    const costs: number[] = [];
+    for (const size of [20, 160]) {
+      for (const spy of calls) spy.mockClear();
+      await ports.settle(Promise.all(Array.from({ length: size }, (_, n) => replicas[n % 2]!.graphs.job.submit(size))));
+      await ports.advance(70_000);
+      costs.push(calls.reduce((sum, { mock }) => sum + mock.calls.length, 0) / size);
+    }
+    expect(costs[1]).toBeLessThan(1.5 * costs[0]!);
+    expect(done).toEqual([20, 160]);
+  },
+);
