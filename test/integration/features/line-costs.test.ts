@@ -60,3 +60,25 @@ test.each<Pick<JobOptions<number>, "debounceMs" | "whenBusy">>([{ debounceMs: 60
     expect(done).toEqual([20, 160]);
   },
 );
+
+test("keyed runs that wait for a slot write nothing, also after a restart, and get a reminder when they start", async () => {
+  const { start, ports, periodic, openStore } = deploy();
+  const job = workflow({ name: "job", key: (id: number) => `${id}` }, (_: number, ctx) =>
+    ctx.task("work", () => sleep(ports.timers, 100_000, ctx.signal)),
+  );
+  const store = openStore();
+  const put = vi.spyOn(store, "putDocument");
+  const countRemindedLines = async () => {
+    await ports.advance(15_000);
+    put.mockClear();
+    await ports.advance(15_000);
+    const reminders = put.mock.calls.filter(([{ key }]) => key.startsWith("linecheck/"));
+    return new Set(reminders.map(([{ value }]) => JSON.parse(new TextDecoder().decode(value)).line)).size;
+  };
+  const first = await start({ job }, { store, ports: periodic, slots: 1 });
+  await ports.settle(Promise.all(Array.from({ length: 20 }, (_, id) => first.graphs.job.submit(id))));
+  expect(await countRemindedLines()).toBe(1);
+  await ports.settle(first.close({ drainMs: 0 }));
+  await start({ job }, { store, ports: periodic, slots: 3 });
+  expect(await countRemindedLines()).toBe(3);
+});
