@@ -9,10 +9,10 @@ import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
 import { readRunStanding } from "../../storage/waits/chain/run-standing.ts";
-import { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { readHolders } from "../../storage/waits/lines/line-documents.ts";
 import type { Plan } from "../graph/execution-plan.ts";
-import { currentContextOrNone } from "../graph/nodes/node-context.ts";
+import { findCaller, listWaitingRuns } from "./awaiting-task.ts";
+import { lendPermit } from "./lend-permit.ts";
 import type { TaskContext } from "./task-context.ts";
 
 type NeededPermit = Pick<Place, "line" | "name" | "limit" | "isKey" | "ancestors" | "releasesAtWaits">;
@@ -32,7 +32,8 @@ export async function checkMayAwaitNewRun(saver: Saver, plan: Plan, run: NewRun)
 }
 
 /**
- * Throws `FailedPrecondition` if the caller and its ancestors hold the stored run's key, or all permits of its limit.
+ * Throws `FailedPrecondition` if the caller and its ancestors hold the stored run's key, or all permits of its limit. If they hold
+ * only some, they lend one to the run.
  *
  * @param plan Pass it if the caller keeps waiting while the run is paused. It also supplies the limit if the record has none yet.
  */
@@ -55,17 +56,7 @@ export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan)
     permits.push(...[(await findLimit(plan, run)) ?? []].flat());
   }
   for (const permit of permits) await checkPermit(caller, permit, submittedRunId(spec));
-}
-
-/**
- * Returns the calling task if it could cause a deadlock. A task that is over cannot, because its run no longer waits for it. Neither can a
- * task whose run is in another store, which has separate permits.
- */
-async function findCaller(saver: Saver, id: string): Promise<TaskContext | undefined> {
-  const caller = currentContextOrNone() as TaskContext | undefined;
-  if (!caller?.host || caller.isOver) return undefined;
-  const [store, own] = await Promise.all([saver.identity(id), caller.host.saver.identity(caller.threadId)]);
-  return store.id === own.id ? caller : undefined;
+  await lendPermit(saver, runId);
 }
 
 async function findLimit({ name, concurrency }: Plan, run: NewRun): Promise<NeededPermit | undefined> {
@@ -93,15 +84,4 @@ async function checkPermit(caller: TaskContext, permit: NeededPermit, awaitedId?
     ? `Cannot wait for a run of workflow "${permit.name}": this run or an ancestor holds its key, so it would start only after this run. Submit it without waiting for its result.`
     : `Cannot wait for a run under the concurrency limit "${permit.name}": this run and its ancestors hold all its permits, so it would never start. Call it with ctx.runChild, or submit it without waiting for its result.`;
   throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "permit-deadlock", name: permit.name } });
-}
-
-/** Returns the IDs of the caller's run and of the ancestors that wait for it. The parent of a detached child does not wait. */
-async function listWaitingRuns({ runId, host, ports }: TaskContext): Promise<string[]> {
-  const ids = [runId];
-  for (;;) {
-    const parent = (await host!.saver.getRun(ids.at(-1)!, { omitInput: true }))?.spec.parent;
-    const log = parent && (await ChildLog.read(host!.saver, parent, ports));
-    if (!log?.state.children.some((child) => !child.start.detached && log.idOf(child) === ids.at(-1))) return ids;
-    ids.push(parent!.runId);
-  }
 }

@@ -1,5 +1,6 @@
 import { expect, test } from "vitest";
 import { type JobOptions, workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { createDeployment } from "./job-apps.ts";
 
 interface Job {
@@ -96,3 +97,47 @@ test.each<[string, ...Parameters<typeof tryToWait>]>([
 ])("a task may call a workflow of its own limit or key if %s", async (_, ...args) => {
   expect(await tryToWait(...args)).toBe("allowed");
 });
+
+type Below = "invoke" | "stream" | "result" | "result behind a key" | "runs.wait";
+
+/** Runs three crawls under a limit of 2. Every run above the leaves waits for a further run of that limit. */
+async function crawl(how: Below, depth: number, concurrency: Exclude<JobOptions<number>["concurrency"], undefined>) {
+  const { ports, start, openStore } = createDeployment();
+  const busy = { now: 0, peak: 0 };
+  const work = async () => {
+    busy.peak = Math.max(busy.peak, ++busy.now);
+    await sleep(ports.timers, 1_000);
+    busy.now--;
+  };
+  async function awaitBelow(level: number, threadId: string): Promise<void> {
+    const { page, keyed } = app.graphs;
+    if (how === "invoke") await page.invoke(level, { threadId });
+    if (how === "stream") for await (const _ of page.stream(level, { threadId }));
+    if (how === "result") await (await page.submit(level)).result();
+    if (how === "runs.wait") await app.runs.wait((await page.submit(level)).id);
+    if (how === "result behind a key") await keyed.submit(0).then(async () => (await keyed.submit(0)).result());
+  }
+  const page = workflow({ name: "page", concurrency }, async (level: number, ctx) => {
+    await ctx.task("work", work);
+    if (level > 0) await ctx.task("below", () => awaitBelow(level - 1, `${ctx.threadId}-below`));
+    return "done";
+  });
+  const keyed = workflow({ name: "keyed", key: () => "k", concurrency }, (_: number, ctx) => ctx.task("work", work));
+  const app = await start({ page, keyed });
+  const roots = ["a", "b", "c"].map((threadId) => app.graphs.page.invoke(depth, { threadId }));
+  expect(await ports.settle(Promise.all(roots))).toEqual(["done", "done", "done"]);
+  expect(busy.peak).toBe(2);
+  await ports.advance(15_000);
+  for (const prefix of ["line/", "inline/", "linecheck/"])
+    expect(await openStore().listDocuments({ prefix, limit: 1 })).toEqual([]);
+}
+
+test.each<Below>(["invoke", "stream", "result", "result behind a key", "runs.wait"])(
+  "the holders of all permits lend them to the runs that they await with %s",
+  (how) => crawl(how, 1, { name: "vendor", limit: 2 }),
+);
+
+test.each([{ limit: 2 }, { limit: 2, releaseWhileWaiting: true }, { limit: 2, key: () => "host" }])(
+  "a run with a lent permit of %j lends it on",
+  (concurrency) => crawl("invoke", 3, concurrency),
+);

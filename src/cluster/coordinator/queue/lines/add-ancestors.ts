@@ -7,15 +7,16 @@ import { readHolders } from "../../../../storage/waits/lines/line-documents.ts";
 
 /**
  * Adds to a child's place its ancestors in the same line, whose permits do not count against the child. The child also inherits their
- * limit if that is higher. Otherwise, after a deploy lowers the limit, parents could hold every permit and wait for ever.
+ * limit if that is higher. Otherwise, after a deploy lowers the limit, parents could hold every permit and wait for ever. A run
+ * that lends its permit counts as a parent.
  */
 export async function addAncestors(
   saver: Saver,
-  { parent, graph }: Pick<RunSpec, "parent" | "graph">,
+  { parent, graph }: Pick<RunSpec, "graph"> & { readonly parent?: { readonly runId: string } | undefined },
   place: Place,
 ): Promise<Place> {
   const reader = standingReader(saver);
-  const ancestors: string[] = [];
+  const ancestors = new Set(place.ancestors);
   let { limit } = place;
   for (let next = parent; next; ) {
     const first = await reader.getRun(next.runId);
@@ -24,9 +25,10 @@ export async function addAncestors(
     // A run that a release before 0.8 has paused holds its permit without a place. Only a shared limit can belong to another workflow.
     const mayHold =
       first && !records.some(limitPlaceOf) && (first.spec.graph.name === graph.name || place.name !== graph.name);
-    if (own || (mayHold && (await readHolders(saver, place.line)).includes(next.runId))) ancestors.push(next.runId);
+    if (own || (mayHold && (await readHolders(saver, place.line)).includes(next.runId)))
+      for (const id of [next.runId, ...(own?.ancestors ?? [])]) ancestors.add(id);
     limit = Math.max(limit, own?.limit ?? 0);
     next = first?.spec.parent;
   }
-  return ancestors.length > 0 ? { ...place, limit, ancestors } : place;
+  return ancestors.size > 0 ? { ...place, limit, ancestors: [...ancestors] } : place;
 }

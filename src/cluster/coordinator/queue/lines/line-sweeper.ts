@@ -35,6 +35,8 @@ export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
   resume(runId: string, line?: string): Promise<ResumeOutcome>;
   /** Resolves with false if only a process in another region may replace the run. */
   replace(runId: string, replaces: Replaces): Promise<boolean>;
+  /** Lets a waiting record use the permits of `lender` and its ancestors. Resolves with false as `replace` does. */
+  lend(runId: string, lender: string): Promise<boolean>;
   /** Whether this process has a workflow with a key or a limit. */
   readonly declaresLines: () => boolean;
   /** False while this process should leave the store's reminders to others. */
@@ -134,7 +136,7 @@ export class LineSweeper {
       return false;
     }
     if ("line" in reminder) await this.#inspect(store, reminder.line, reminder.holders ?? "all");
-    else if (!(await this.#actOnRun(reminder.runId, reminder.replaces))) return false;
+    else if (!(await this.#actOnRun(reminder))) return false;
     await deleteLineDocument(store, document.key);
     return true;
   }
@@ -151,7 +153,8 @@ export class LineSweeper {
     return !(await Promise.all(runIds.map((runId) => scope.includesRun(runId)))).includes(true);
   }
 
-  async #actOnRun(runId: string, replaces: Replaces | undefined): Promise<boolean> {
+  async #actOnRun({ runId, replaces, lender }: Extract<Reminder, { runId: string }>): Promise<boolean> {
+    if (lender !== undefined) return await this.#options.lend(runId, lender);
     return replaces ? await this.#options.replace(runId, replaces) : (await this.#options.resume(runId)) !== "excluded";
   }
 
