@@ -18,7 +18,6 @@ import {
 } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
-import { isReleaseMarker } from "../../../src/storage/checkpoint/format/release-marker.ts";
 import { buildUnversioned, buildVersion1, buildVersion3, migrate } from "../../fixtures/threads/graphs.ts";
 import { errorWith, mentioning } from "../../support/error-matchers.ts";
 import { raiseToReleasedFormat } from "../../support/migrate.ts";
@@ -58,9 +57,7 @@ const drafted = ["drafted", "research of x", "research of y", "laid out", "pictu
 /** Returns a thread's head and all its checkpoints. */
 async function dump(threadId: string): Promise<unknown> {
   const all = await saver.list({ threadId, limit: 1_000 });
-  // A run stores its release marker before its step, even if that step fails.
-  const stored = all.map((each) => ({ ...each, writes: each.writes.filter((write) => !isReleaseMarker(write)) }));
-  return [await saver.head(threadId), stored];
+  return [await saver.head(threadId), all];
 }
 
 describe("migrating threads from version 1 through 2 to 3", () => {
