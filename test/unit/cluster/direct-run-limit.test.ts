@@ -33,7 +33,7 @@ test.each(["own", keyThreadId("steps", "k", undefined, "")])(
     const cluster = new TestCluster(workflow({ name: "steps", key: () => "k" }, body).plan);
     const { worker } = await cluster.addWorker("w");
     const frames = worker.endpoint.execute({ ...newRun("r"), threadId }, new AbortController().signal);
-    await expect(cluster.settle(Array.fromAsync(frames))).rejects.toEqual(
+    await expect(cluster.settle(frames[Symbol.asyncIterator]().next())).rejects.toEqual(
       errorWith("InvalidArgument", { reason: "has-key" }),
     );
     expect(body).not.toHaveBeenCalled();
