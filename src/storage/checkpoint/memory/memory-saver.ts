@@ -75,6 +75,7 @@ import {
   sortedWrites,
   tombstoneThread,
 } from "./memory-thread.ts";
+import { MemoryWaits } from "./memory-waits.ts";
 import { MemoryStore, matchesRunQuery, recordOf } from "./shared-memory-store-state.ts";
 
 /** Options for `MemorySaver`. */
@@ -111,10 +112,13 @@ export class MemorySaver implements Saver {
   readonly #unfenced: boolean;
   readonly #skipsResidency: boolean;
   readonly releases: Releases;
+  /** @internal */
+  readonly waits: MemoryWaits;
 
   constructor(options: MemorySaverOptions = {}) {
     this.#store = options.store ?? new MemoryStore();
     this.releases = this.#store.releases;
+    this.waits = new MemoryWaits(this.#store, (...ids) => this.#checkIds(...ids));
     this.#zone = options.zone ?? "";
     this.#region = options.region ?? "";
     this.#unfenced = options.unsafeWithoutFence ?? false;
@@ -291,7 +295,9 @@ export class MemorySaver implements Saver {
       thread.touchedMs = Math.max(thread.touchedMs, checkpoint.atMs ?? 0);
     }
     if (commit.writes) for (const write of commit.writes) putWrite(thread, write);
-    if (finish && run) this.#store.finish(run, finish.status, finish.outcome);
+    for (const consumed of commit.consumed ?? []) thread.mailbox?.consume(consumed);
+    if (finish && run) this.#store.finish(run, finish);
+    this.waits.dueTimes.announce(run?.state.pause?.dueMs);
     return ok;
   }
 
@@ -338,7 +344,7 @@ export class MemorySaver implements Saver {
     if (!thread) return;
     if (thread.activeRun === withRunId && !thread.waiting?.length) thread.activeRun = null;
     checkIdle(threadId, thread.activeRun);
-    for (const [runId, run] of this.#store.runs) if (run.spec.threadId === threadId) this.#store.runs.delete(runId);
+    for (const run of this.#store.runs.values()) if (run.spec.threadId === threadId) this.#store.deleteRun(run);
     tombstoneThread(thread);
   }
 
@@ -377,7 +383,7 @@ export class MemorySaver implements Saver {
     const { thread } = run;
     checkIdle(run.spec.threadId, thread.activeRun);
     applyPrunePlan(thread, planRunRemoval(historyOf(thread), thread.head.checkpointId, runId));
-    this.#store.runs.delete(runId);
+    this.#store.deleteRun(run);
   }
 
   async touch(threadId: string, atMs: number): Promise<void> {

@@ -5,6 +5,7 @@ import { compareWrites } from "../code-point-order.ts";
 import { collectChannelData, fromSeqRanges, type SeqRanges, toSeqRanges } from "../deltas/channel-commit-references.ts";
 import { type HistoryRow, type PrunePlan, stripCheckpoint } from "../prune-plan.ts";
 import type { Checkpoint, Fence, NewCheckpoint, StoredCheckpoint, TaskWrites, ThreadHead } from "../saver.ts";
+import type { MemoryMailbox } from "./memory-mailbox.ts";
 
 /** One stored commit. */
 export interface MemoryCommit {
@@ -37,6 +38,8 @@ export interface MemoryThread {
   newest: Map<string, number> | undefined;
   /** Pending writes by checkpoint, then by task and kind. Allocated lazily. */
   writes: Map<string, Map<string, TaskWrites>> | undefined;
+  /** Allocated with the first message. */
+  mailbox: MemoryMailbox | undefined;
 }
 
 export function newThread(): MemoryThread {
@@ -53,6 +56,7 @@ export function newThread(): MemoryThread {
     newestRoot: 0,
     newest: undefined,
     writes: undefined,
+    mailbox: undefined,
   };
 }
 
@@ -62,6 +66,7 @@ export function tombstoneThread(thread: MemoryThread): void {
   thread.newestRoot = 0;
   thread.newest = undefined;
   thread.writes = undefined;
+  thread.mailbox = undefined;
   thread.head = noHead;
   thread.nonce = "";
   thread.epoch += 1;

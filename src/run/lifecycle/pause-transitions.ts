@@ -1,0 +1,62 @@
+/** The changes of a run's state around a pause, as pure functions (P36 to P38). A store applies each in one atomic step. */
+
+import { isEnding, type RunRecord, type RunState, type StoredPause } from "../run-record.ts";
+import type { Pause } from "../store/wait-store-interface.ts";
+
+/**
+ * Returns what the record keeps of a pause. A message or a cancellation that has arrived during the attempt could not make the run due,
+ * because it was not paused yet, so the pause is due at once.
+ */
+export function toStoredPause(
+  { seen, holdsThread: _, ...pause }: Pause,
+  state: RunState,
+  messageCount: number,
+): StoredPause {
+  const hasMissedMessage = pause.topics.length > 0 && messageCount > seen;
+  return hasMissedMessage || state.cancelRequested ? { ...pause, dueMs: 0 } : pause;
+}
+
+/** Returns the state after a message with this topic, or undefined if the message changes nothing. */
+export function receiveMessage(state: RunState, topic: string): RunState | undefined {
+  const { pause, revision } = state;
+  if (!pause?.topics.includes(topic) || pause.dueMs === 0) return undefined;
+  return { ...state, revision: revision + 1, pause: { ...pause, dueMs: 0 } };
+}
+
+/** Returns the state after `WaitStore.makeDue`, or undefined if the run is neither paused nor can be reopened. */
+export function dueState({ spec, state }: Pick<RunRecord, "spec" | "state">, cancel: boolean): RunState | undefined {
+  const { pause, status } = state;
+  const revision = state.revision + 1;
+  if (pause)
+    return { ...state, revision, cancelRequested: state.cancelRequested || cancel, pause: { ...pause, dueMs: 0 } };
+  if (cancel || !isEnding(status) || status === "succeeded") return undefined;
+  // The reopened run has no `claimableAs`, because it must take its permits again before its claim.
+  const reopened = { dueMs: 0, topics: [], scope: typeof spec.preview === "string" ? spec.preview : "" };
+  return { ...state, status: "interrupted", revision, cancelRequested: false, pause: reopened };
+}
+
+/** Returns the state of a paused run's next attempt, before its claim. */
+export function wokenState({ pause: _, ...state }: RunState, coordinator: string, atMs: number): RunState {
+  const attempt = state.attempt + 1;
+  const revision = state.revision + 1;
+  return {
+    ...state,
+    status: "queued",
+    revision,
+    attempt,
+    poison: 0,
+    coordinator,
+    outcome: null,
+    woken: { attempt, atMs },
+  };
+}
+
+/** Whether a wake-up may claim the run for a worker that serves these names. */
+export function isClaimable({ pause, cancelRequested }: RunState, names: readonly string[]): boolean {
+  return !cancelRequested && pause?.claimableAs !== undefined && names.includes(pause.claimableAs);
+}
+
+/** Whether a run can still take a message. */
+export function acceptsMessages({ status, pause }: RunState): boolean {
+  return status === "queued" || status === "running" || pause !== undefined;
+}
