@@ -32,7 +32,7 @@ export function dueState({ spec, state }: Pick<RunRecord, "spec" | "state">, can
   if (cancel || !isEnding(status) || status === "succeeded") return undefined;
   // The reopened run has no `claimableAs`, because it must take its permits again before its claim.
   const reopened = { dueMs: 0, topics: [], scope: typeof spec.preview === "string" ? spec.preview : "" };
-  return { ...state, status: "interrupted", revision, cancelRequested: false, pause: reopened };
+  return { ...state, status: "interrupted", revision, cancelRequested: false, outcome: null, pause: reopened };
 }
 
 /** Returns the state of a paused run's next attempt, before its claim. */

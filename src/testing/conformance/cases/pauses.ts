@@ -290,6 +290,8 @@ const reopen: ConformanceCase = {
       const ended = await requireRun(saver, runId);
       equal(await waits.makeDue(ended, { cancel: true }), false, "cancellation of an ended run");
       equal([await waits.makeDue(ended), await waits.makeDue(ended)], [true, false], "two retries");
+      const reopened = (await requireRun(saver, runId)).state;
+      equal([reopened.status, reopened.outcome], ["interrupted", null], "status and outcome of the reopened run");
       equal(await wakeRuns(saver), [runId], "woken runs");
       const claim = await saver.claim(claimRequest(await requireRun(saver, runId)));
       const { state, ticket } = claim.record;
