@@ -45,7 +45,7 @@ export function createBulkAccess(path: string, read: Transact, write: Transact):
     },
     clear: (keptKey) =>
       write((session) => {
-        for (const table of ["threads", "runs", "specs", "checkpoints", "remains", "writes"])
+        for (const table of ["threads", "runs", "specs", "checkpoints", "remains", "writes", "mailboxes", "messages"])
           session.sql(`DELETE FROM agentmatic_${table}`).run();
         session.sql("DELETE FROM agentmatic_documents WHERE key <> ?").run(keptKey);
       }),

@@ -15,6 +15,7 @@ import {
   syncThreadRow,
   touchThread,
 } from "../sql/statements.ts";
+import { deleteMailbox, deleteMessages } from "../sql/waits.ts";
 import { findThread } from "./thread-row.ts";
 
 /** Leaves the thread's row as a tombstone with a higher epoch (P2). */
@@ -29,6 +30,8 @@ export function deleteThread(session: SqliteSession, threadId: string, withRunId
   session.sql(deleteCheckpoints).run(thread.id);
   session.sql(deleteAllRetainedValues).run(thread.id);
   session.sql(deleteTaskWrites).run(thread.id);
+  session.sql(deleteMessages).run(thread.id);
+  session.sql(deleteMailbox).run(thread.id);
   session.sql(leaveTombstone).run(thread.id);
 }
 

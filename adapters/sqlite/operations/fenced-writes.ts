@@ -20,6 +20,7 @@ import {
 } from "../sql/statements.ts";
 import { checkText, checkTime } from "../sql/validate-values.ts";
 import * as documents from "./documents.ts";
+import { consumeMessage } from "./mailbox.ts";
 import { finish } from "./runs.ts";
 import { cacheRowId, findThread, isFenceValid } from "./thread-row.ts";
 
@@ -72,6 +73,7 @@ export function writeCommit(session: SqliteSession, prepared: PreparedCommit, un
   if (checkpoint) storeCheckpoint(session, row, prepared, unfenced, skipsThreadUpdate ? commit.commitId : null);
   if (writes) for (const write of writes) insertWrite(session, row, write);
   for (const document of commit.newDocuments ?? []) documents.put(session, document);
+  for (const consumed of commit.consumed ?? []) consumeMessage(session, row, consumed);
   if (end) {
     finish(session, end);
     session.threadRowIds.delete(fence.threadId);

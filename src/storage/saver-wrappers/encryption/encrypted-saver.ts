@@ -174,7 +174,7 @@ export class Encryption implements ContentTransform {
     return { ...outcome, error: { code: error.code, message: encryptedErrorPrefix + toBase64(sealed) } };
   }
 
-  async readOutcome(runId: string, { status, outcome }: RunState, isEndSealed: boolean): Promise<RunOutcome | null> {
+  async readOutcome(runId: string, { status, outcome, pause }: RunState, isEndSealed: boolean): Promise<RunOutcome | null> {
     if (outcome?.error) {
       const location = errorLocation(runId, status, outcome);
       const { message } = outcome.error;
@@ -185,7 +185,9 @@ export class Encryption implements ContentTransform {
       return { ...outcome, error: decodeValue(await this.read(sealed, location)) as ErrorValue };
     }
     const { seal, ...fields }: StoredOutcome = outcome ?? { checkpointId: null };
-    if (isEndSealed && (outcome || isTerminal(status))) {
+    // A reopened run has no outcome, like a queued one.
+    const isReopened = status === "interrupted" && pause?.dueMs === 0;
+    if (isEndSealed && (outcome || (isTerminal(status) && !isReopened))) {
       const location = outcomeLocation(runId, status, fields.checkpointId);
       await this.read(decodeCiphertext(seal, location), location);
     }

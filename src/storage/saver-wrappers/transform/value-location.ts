@@ -61,6 +61,14 @@ export function documentLocation({ key, version }: Pick<StoredDocument, "key" | 
   return { names: ["document", key, version], title: `document ${key}` };
 }
 
+export function messageLocation(threadId: string, key: string): ValueLocation {
+  return { names: ["message", threadId, key], title: `message ${key} of thread ${threadId}` };
+}
+
+export function replyLocation(threadId: string, key: string): ValueLocation {
+  return { names: ["reply", threadId, key], title: `the reply to message ${key} of thread ${threadId}` };
+}
+
 export function inputLocation(spec: RunSpec): ValueLocation {
   return { names: ["input", ...specNames(spec)], title: `the input of run ${spec.runId}` };
 }

@@ -4,12 +4,15 @@ import { expect, test } from "vitest";
 import { createTables, recoveryIndex } from "../../../../adapters/sqlite/sql/migrations.ts";
 import { addPauseColumn, searchSchema } from "../../../../adapters/sqlite/sql/search.ts";
 import * as statements from "../../../../adapters/sqlite/sql/statements.ts";
+import * as waits from "../../../../adapters/sqlite/sql/waits.ts";
 import { isLong } from "../../../support/seed.ts";
 
+const { waitSchema, ...waitStatements } = waits;
 const runs = isLong ? 1_000_000 : 5_000;
 const noFilters = { thread: false, coordinator: false, notCoordinator: false, after: true, statuses: 2, live: false };
 const texts: [string, string][] = [
   ...Object.entries(statements).filter((entry): entry is [string, string] => typeof entry[1] === "string"),
+  ...Object.entries(waitStatements),
   ["a thread's runs", statements.selectRuns({ ...noFilters, thread: true })],
   ["a thread's unfinished runs", statements.selectRuns({ ...noFilters, thread: true, live: true })],
   ["unfinished runs", statements.selectRuns({ ...noFilters, live: true })],
@@ -35,7 +38,7 @@ function fill(database: DatabaseSync): void {
 
 test("every statement finds its rows by a key", { timeout: 600_000 }, () => {
   using database = new DatabaseSync(":memory:");
-  for (const text of [createTables, addPauseColumn, searchSchema, recoveryIndex]) database.exec(text);
+  for (const text of [createTables, addPauseColumn, searchSchema, recoveryIndex, waitSchema]) database.exec(text);
   const listScans = () =>
     texts.flatMap(([name, text]) =>
       database
