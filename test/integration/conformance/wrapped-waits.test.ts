@@ -26,7 +26,10 @@ test("messages and replies are stored encrypted, and bound to their thread and k
   for (const stored of [data, await store.waits.readReply("t", "b")])
     expect(new TextDecoder().decode(stored)).toMatch(/^(?!.*secret).{20}/s);
 
-  for (const [threadId, key] of [["other", "a"], ["t", "c"]] as const) {
+  for (const [threadId, key] of [
+    ["other", "a"],
+    ["t", "c"],
+  ] as const) {
     await store.waits.send(message(threadId, key, { data }));
     await expect(waitsOf(saver).readMail(threadId)).rejects.toEqual(errorWith("DataLoss"));
   }

@@ -174,7 +174,11 @@ export class Encryption implements ContentTransform {
     return { ...outcome, error: { code: error.code, message: encryptedErrorPrefix + toBase64(sealed) } };
   }
 
-  async readOutcome(runId: string, { status, outcome, pause }: RunState, isEndSealed: boolean): Promise<RunOutcome | null> {
+  async readOutcome(
+    runId: string,
+    { status, outcome, pause }: RunState,
+    isEndSealed: boolean,
+  ): Promise<RunOutcome | null> {
     if (outcome?.error) {
       const location = errorLocation(runId, status, outcome);
       const { message } = outcome.error;

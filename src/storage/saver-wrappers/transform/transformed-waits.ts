@@ -1,7 +1,7 @@
 /** Applies a `ContentTransform` to messages and replies. Keys and topics are hashes already, and pass through. */
 
 import type { RunRecord } from "../../../run/run-record.ts";
-import type { Taken, Mail } from "../../../run/store/thread-claim-types.ts";
+import type { Mail, Taken } from "../../../run/store/thread-claim-types.ts";
 import type { ConsumedMessage, WaitStore } from "../../../run/store/wait-store-interface.ts";
 import { checkMessage } from "../../checkpoint/check-message.ts";
 import type { ContentTransform } from "./content-transform-interface.ts";
@@ -62,6 +62,9 @@ export function encodeReplies(
 }
 
 async function decodeMail(transform: ContentTransform, threadId: string, { seen, messages }: Mail): Promise<Mail> {
-  const decoded = messages.map(async ({ key, data }) => ({ key, data: await transform.read(data, messageLocation(threadId, key)) }));
+  const decoded = messages.map(async ({ key, data }) => ({
+    key,
+    data: await transform.read(data, messageLocation(threadId, key)),
+  }));
   return { seen, messages: await Promise.all(decoded) };
 }
