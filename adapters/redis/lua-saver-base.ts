@@ -17,6 +17,7 @@ import type {
   RunQuery,
   RunReadOptions,
 } from "../../src/run/store/run-store-interface.ts";
+import type { WaitStore } from "../../src/run/store/wait-store-interface.ts";
 import type {
   CheckpointQuery,
   Claim,
@@ -56,6 +57,7 @@ import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
 import { deleteRun, prune } from "./operations/prune.ts";
 import { admit } from "./operations/run-admission.ts";
 import * as runs from "./operations/runs.ts";
+import { createWaits } from "./operations/waits.ts";
 import { type CommonSaverOptions, checkOptions } from "./options.ts";
 import { StoreContext } from "./store-context.ts";
 
@@ -65,6 +67,8 @@ const defaultTimeoutMs = 2_000;
 export class LuaSaverBase implements Saver {
   readonly kind = "redis";
   readonly shared = true;
+  /** @internal */
+  readonly waits: WaitStore;
   readonly #store: StoreContext;
   readonly #notifier: ThreadNotifier | undefined;
   /** Serializes each thread's commits, because each builds on the previous one and may be retried. */
@@ -80,6 +84,7 @@ export class LuaSaverBase implements Saver {
     const channel = client.transport.notificationChannel?.(`${prefix}:threads`);
     this.#notifier = channel && new ThreadNotifier(channel, ports);
     this.#store = new StoreContext({ client, prefix, zone, region, durability, unfenced, ports });
+    this.waits = createWaits(this.#store);
   }
 
   setup(): Promise<void> {

@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
+import { DueTimeListeners } from "../../src/storage/checkpoint/due-time-listeners.ts";
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { checkFormat, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
@@ -14,8 +15,9 @@ import type { ScriptCallOptions, ScriptClient } from "./connection/script-client
 import type { Reply } from "./connection/transport-interface.ts";
 import type { Durability } from "./durability-levels.ts";
 import { makeKeys, type RedisKeys } from "./keys.ts";
+import { addHints, correctHints } from "./lua/due-hints.ts";
 import { commitFinalSteps, commitSteps } from "./lua/fast-path-commits.ts";
-import { moveEntries, releaseTokens, reserve } from "./lua/indexes.ts";
+import { moveEntries, releaseTokens, relistPaused, reserve } from "./lua/indexes.ts";
 import { createIdentity, readIdentity, setMissingRegion, writeFormat } from "./lua/store-identity.ts";
 import { FastPathCommitter } from "./operations/fast-path-committer.ts";
 
@@ -56,6 +58,14 @@ export class StoreContext {
   readonly entryMoves: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
     this.onIndex(moveEntries, args, { weight }),
   );
+  readonly relistings: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
+    this.onIndex(relistPaused, args, { weight }),
+  );
+  readonly newHints: ScriptBatcher = new ScriptBatcher((args, _, weight) => this.onIndex(addHints, args, { weight }));
+  readonly hintCorrections: ScriptBatcher = new ScriptBatcher((args, _, weight) =>
+    this.onIndex(correctHints, args, { maxRetries: 1, weight }),
+  );
+  readonly dueTimes: DueTimeListeners = new DueTimeListeners();
   readonly stepCommitter: FastPathCommitter;
   readonly finalStepCommitter: FastPathCommitter;
   readonly oldRecords: OldRecordReporter;

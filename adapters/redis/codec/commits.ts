@@ -21,6 +21,7 @@ import type {
 } from "../../../src/storage/checkpoint/saver.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { decodeBytes, encodeBytes, unpackText } from "./bytes-as-text.ts";
+import { decodeMail } from "./mail.ts";
 
 /** The first line of a commit's meta, which scripts read by position (see `headerOf` in lua/fast-path-thread-tip.ts). */
 type CommitHeader = readonly [
@@ -161,10 +162,11 @@ export function toHead(commitId: Reply, seq: Reply, checkpointId: Reply, runId: 
   return { commitId: text(commitId), seq: Number(seq ?? 0), checkpointId: text(checkpointId), runId: text(runId) };
 }
 
-/** Decodes the epoch and thread head that a successful claim returns. */
+/** Decodes the epoch, thread head and any mail that a successful claim returns. */
 export function decodeClaim(threadId: string, nonce: string, reply: Reply): Taken {
-  const [epoch, commitId, seq, checkpointId, runId] = reply as readonly Reply[];
-  return { fence: { threadId, epoch: Number(epoch), nonce }, head: toHead(commitId!, seq!, checkpointId!, runId!) };
+  const [epoch, commitId, seq, checkpointId, runId, mail] = reply as readonly Reply[];
+  const head = toHead(commitId!, seq!, checkpointId!, runId!);
+  return { fence: { threadId, epoch: Number(epoch), nonce }, head, ...(mail && { mail: decodeMail(mail) }) };
 }
 
 function text(value: Reply): string | null {

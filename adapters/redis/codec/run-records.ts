@@ -1,6 +1,6 @@
 /** Encodes run records as strings. Fields that scripts use are separate list items; the rest is opaque JSON. */
 
-import type { RunRecord, RunSpec, RunState, RunStatus } from "../../../src/run/run-record.ts";
+import type { RunRecord, RunSpec, RunState, RunStatus, StoredPause } from "../../../src/run/run-record.ts";
 import { runSpecFromJson, runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import type { OldRecordReporter } from "../../host/old-record-reporter.ts";
 import type { Reply } from "../connection/transport-interface.ts";
@@ -28,9 +28,18 @@ export const stateField = {
   ticket: 12,
   forkCheckpoint: 13,
   token: 14,
+  // The remaining fields are absent until a run has paused, and "" if they have no value.
+  woken: 15,
+  pause: 16,
+  dueMs: 17,
+  /** Identifies the call that last woke the run or made it due, so that a repeat of that call can report its success. */
+  callId: 18,
 } as const;
 
-/** Encodes a state as a JSON list of strings, because Lua's JSON library would round numbers and alter empty lists. */
+/**
+ * Encodes a state as a JSON list of strings, because Lua's JSON library would round numbers and alter empty lists. It omits
+ * the pause, which only a commit or `makeDue` stores.
+ */
 export function encodeState(state: RunState, fromCheckpointId?: string): string {
   for (const field of ["owner", "coordinator", "base"] as const) checkText(field, state[field] ?? "");
   return JSON.stringify([
@@ -48,7 +57,14 @@ export function encodeState(state: RunState, fromCheckpointId?: string): string 
     "", // The ticket, set by the admission script.
     fromCheckpointId === undefined ? "" : `=${fromCheckpointId}`,
     "", // The index token, set by the admission script.
+    ...(state.woken ? [JSON.stringify(state.woken)] : []),
   ]);
+}
+
+/** Returns the `pause` and `dueMs` fields of a state. The due time is separate, because scripts change it. */
+export function encodePause({ dueMs, topics, scope, claimableAs }: StoredPause): readonly [string, string] {
+  for (const text of [scope, claimableAs ?? "", ...topics]) checkText("pause", text);
+  return [JSON.stringify({ topics, scope, claimableAs }), dueMs === undefined ? "" : String(dueMs)];
 }
 
 /** Compares two states, ignoring the lease counter. */
@@ -69,7 +85,7 @@ export function toRecord(reply: Reply, oldRecords?: OldRecordReporter): RunRecor
   };
 }
 
-/** Returns the token of the admission that created the record, or "" for older records. */
+/** Returns the token of the admission that created the record or of its latest wake-up, or "" for older records. */
 export function tokenOf(reply: Reply): string {
   const state = (reply as readonly string[])[1]!;
   return (JSON.parse(state) as readonly string[])[stateField.token - 1] ?? "";
@@ -78,6 +94,20 @@ export function tokenOf(reply: Reply): string {
 /** Whether the run was given to a line, and may therefore be missing from the index of live runs. */
 export function mayBeUnlisted(reply: Reply): boolean {
   return (reply as readonly string[])[5] === "1";
+}
+
+/** Decodes a state without its record, and therefore without its lease counter. */
+export function decodeState(stored: string): {
+  readonly state: RunState;
+  readonly ticket: string;
+  readonly token: string;
+} {
+  const fields = JSON.parse(stored) as readonly (string | null)[];
+  return {
+    state: toState(fields, 0),
+    ticket: fields[stateField.ticket - 1]!,
+    token: fields[stateField.token - 1] ?? "",
+  };
 }
 
 function toSpec(stored: string, oldRecords: OldRecordReporter | undefined): RunSpec {
@@ -90,6 +120,7 @@ function toSpec(stored: string, oldRecords: OldRecordReporter | undefined): RunS
 
 function toState(fields: readonly (string | null)[], lease: number): RunState {
   const [status, revision, attempt, poison, owner, coordinator, claimSeq, base, cancel, outcome, history] = fields;
+  const [woken, pause, dueMs] = fields.slice(stateField.woken - 1);
   return {
     status: status as RunStatus,
     revision: Number(revision),
@@ -103,5 +134,7 @@ function toState(fields: readonly (string | null)[], lease: number): RunState {
     cancelRequested: cancel === "1",
     outcome: outcome == null ? null : (JSON.parse(outcome) as RunState["outcome"]),
     history: JSON.parse(history!) as RunState["history"],
+    ...(woken && { woken: JSON.parse(woken) as NonNullable<RunState["woken"]> }),
+    ...(pause && { pause: { ...(JSON.parse(pause) as StoredPause), ...(dueMs && { dueMs: Number(dueMs) }) } }),
   };
 }

@@ -18,7 +18,7 @@ export type FastPathCommit = Commit & { readonly checkpoint: NewCheckpoint };
 /** Returns true for a root-graph checkpoint that the fast path can commit. Unless it ends the run, it may have one pending write. */
 export function isFastPathCommit(commit: Commit): commit is FastPathCommit {
   const { checkpoint, writes = [], finish } = commit;
-  if (checkpoint?.ns !== "") return false;
+  if (checkpoint?.ns !== "" || finish?.pause || commit.consumed?.length) return false;
   return finish ? writes.length === 0 && finish.runId === checkpoint.runId : writes.length <= 1;
 }
 

@@ -1,19 +1,23 @@
 /**
  * Scripts for the store-wide indexes of runs and threads, which share one hash tag. KEYS: runs, live, open, threads, touched,
- * inline, relisted.
+ * inline, relisted, due, hints.
  *
  * A run's index entry is written before its record, so every record has an entry; the record is the source of truth.
  * Each admission adds a token to `open`, stored as `<seconds>[!<mark>] <token> …`. The admission that created the
  * record keeps its token until the run ends, and the others until they return. An entry with tokens may be about to get
- * a record, so it can be evicted only after adding a barrier against those admissions.
+ * a record, so it can be evicted only after adding a barrier against those admissions. A wake-up adds a token too,
+ * which replaces the one in the record, so that a late release of the earlier token cannot remove the run from `live`.
  */
 import { numberHelpers } from "./helpers.ts";
 
 /** An admission pending for longer than this is assumed to have crashed, and its entry may be evicted. */
 export const maxPendingSeconds = 3_600;
 
-const indexPrelude = `${numberHelpers}
-local RUNS, LIVE, PENDING, THREADS, TOUCHED, IN_LINE, RELISTED = unpack(KEYS)
+/** Starts the token of a wake-up. */
+export const wakeTokenPrefix = "~";
+
+export const indexPrelude: string = `${numberHelpers}
+local RUNS, LIVE, PENDING, THREADS, TOUCHED, IN_LINE, RELISTED, DUE, HINTS = unpack(KEYS)
 local function memberOf(run, thread) return run .. '\\0' .. thread end
 local function removeUnfinished(members)
   redis.call('ZREM', LIVE, unpack(members))
@@ -38,6 +42,18 @@ end
 local function isExpired(pending)
   local since = tonumber(string.match(pending, '^%d+'))
   return not since or tonumber(redis.call('TIME')[1]) - since >= ${maxPendingSeconds}
+end
+`;
+
+/** Defines `removeHint`, which deletes a run's hint (see due-hints.ts) and returns what it was. Requires `indexPrelude`. */
+export const removeHintHelper = `
+local function placeOf(hint, member) return string.match(hint, '^%Z*%z%d+') .. '\\0' .. member end
+local function removeHint(member)
+  local hint = redis.call('HGET', HINTS, member)
+  if not hint then return end
+  redis.call('HDEL', HINTS, member)
+  redis.call('ZREM', DUE, placeOf(hint, member))
+  return hint
 end
 `;
 
@@ -111,13 +127,14 @@ return marked
 `;
 
 /** Deletes the entries that are still marked and returns their count. ARGV: thread, then run-mark pairs. */
-export const evict: string = `${indexPrelude}
+export const evict: string = `${indexPrelude}${removeHintHelper}
 local count = 0
 for i = 2, #ARGV, 2 do
   local run = ARGV[i]
   if string.match(redis.call('HGET', PENDING, run) or '', '^%d*(%S*)') == ARGV[i + 1] then
     redis.call('HDEL', PENDING, run)
     removeUnfinished({memberOf(run, ARGV[1])})
+    removeHint(memberOf(run, ARGV[1]))
     count = count + redis.call('ZREM', RUNS, memberOf(run, ARGV[1]))
   end
 end
@@ -126,7 +143,7 @@ return count
 
 /**
  * Releases admission tokens. An entry stays live while other admissions of its run are pending. ARGV, per admission:
- * run, thread, token ("" releases all, for records without one), "over" if the run has ended or "". Returns 1 per
+ * run, thread, token ("" releases all admissions, for records without one), "over" if the run has ended or "". Returns 1 per
  * admission, or 0 if others are pending.
  */
 export const releaseTokens: string = `${indexPrelude}
@@ -135,7 +152,7 @@ local replies, members = {}, {}
 for i = 1, #ARGV, 4 do
   local run, thread, token, hasEnded = unpack(ARGV, i, i + 3)
   local pending = withoutToken(pendingByRun[run] or '', token)
-  local hasOthers = token ~= '' and string.find(pending, ' ') and not isExpired(pending)
+  local hasOthers = string.find(pending, token == '' and ' ${wakeTokenPrefix}' or ' ', 1, true) and not isExpired(pending)
   pendingByRun[run] = hasOthers and pending or string.match(pending, '^%d*!%S*')
   if not hasOthers and hasEnded ~= '' then members[#members + 1] = memberOf(run, thread) end
   replies[#replies + 1] = hasOthers and 0 or 1
@@ -166,6 +183,23 @@ for i = 1, #ARGV, 4 do
     elseif token ~= '' and string.find(redis.call('HGET', PENDING, run) or '', ' ' .. token, 1, true) then
       if redis.call('ZREM', LIVE, member) == 1 then redis.call('ZADD', IN_LINE, '0', member) end
     end
+  end
+  replies[#replies + 1] = 1
+end
+return replies
+`;
+
+/** Lists runs as live before their wake-ups. ARGV, per run: run, thread, the wake-up's token, the token in the record. */
+export const relistPaused: string = `${indexPrelude}
+local now, replies = redis.call('TIME')[1], {}
+for i = 1, #ARGV, 4 do
+  local run, thread, token, replaced = unpack(ARGV, i, i + 3)
+  local member = memberOf(run, thread)
+  if redis.call('ZSCORE', RUNS, member) then
+    local rest = string.match(redis.call('HGET', PENDING, run) or '', '^%d*(.*)')
+    redis.call('HSET', PENDING, run, now .. withoutToken(withoutToken(rest, replaced), token) .. ' ' .. token)
+    redis.call('ZADD', LIVE, '0', member)
+    redis.call('ZREM', IN_LINE, member)
   end
   replies[#replies + 1] = 1
 end

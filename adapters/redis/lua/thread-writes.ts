@@ -6,9 +6,10 @@ import { stateField as field } from "../codec/run-records.ts";
 import { addBarriersHelper, hitsBarrierHelper } from "./admission-barriers.ts";
 import { spanHelpers } from "./fast-path-thread-tip.ts";
 import { headPrelude, recordHelpers, releaseHelper, threadPrelude } from "./helpers.ts";
+import { claimMailHelper, consumeHelper } from "./messages.ts";
 
 /** Defines `applyClaim`, which moves a run's state to "running" at the given head, as the other savers do (P1, P8). */
-const claimPrelude = `${threadPrelude}
+const claimPrelude = `${threadPrelude}${claimMailHelper}
 local function applyClaim(runState, owner, seq, checkpoint)
   runState[${field.status}] = 'running'
   runState[${field.revision}] = int(tonumber(runState[${field.revision}]) + 1)
@@ -21,10 +22,23 @@ local function applyClaim(runState, owner, seq, checkpoint)
 end
 `;
 
+/** Defines `takeThread`, which stores a new fence and the claimed state, and `claimReply`. */
+export const takeThreadPrelude: string = `${claimPrelude}
+local function takeThread(head, run, runState, owner, nonce, proposed)
+  head.epoch, head.nonce = int(math.max((tonumber(head.epoch) or 0) + 1, proposed)), nonce
+  redis.call('HSET', HEAD, 'epoch', head.epoch, 'nonce', nonce)
+  if head.unlisted then writeHead(head) end
+  applyClaim(runState, owner, head.seq, head.checkpoint)
+  redis.call('HSET', DATA, 'state:' .. run, encodeList(runState), 'tip', tipOf(head.epoch, nonce, run, head.seq, head.commit))
+  redis.call('HINCRBY', DATA, 'lease:' .. run, 1)
+end
+local function claimReply(head) return {head.epoch, head.commit, head.seq, head.checkpoint, head.run, claimMail()} end
+`;
+
 /**
  * Creates a run record. ARGV: the barrier count known before the index entry was written, run, "reject" or "enqueue",
  * spec, state, admission time, index token, and optionally an owner and nonce to claim the run. Returns a status
- * ("recreated" if a deleted thread was recreated), the existing or new record, and the epoch and head if the claim
+ * ("recreated" if a deleted thread was recreated), the existing or new record, and the epoch, head and mail if the claim
  * succeeded.
  */
 export const admit: string = `
@@ -37,7 +51,7 @@ if active then
   commit, seq, checkpoint, headRun = head.commit, head.seq, head.checkpoint, head.run
 end
 if tickets and redis.call('HEXISTS', DATA, 'state:' .. run) == 1 then
-  return {'exists', record(run), active == run and holder == nonce and {epoch, commit, seq, checkpoint, headRun}}
+  return {'exists', record(run), active == run and holder == nonce and {epoch, commit, seq, checkpoint, headRun, claimMail()}}
 end
 if bars and hitsBarrier(run, tonumber(bars) - tonumber(knownBarriers)) then return {'barred', bars} end
 if active and whenBusy == 'reject' then return {'busy', active} end
@@ -58,7 +72,7 @@ redis.call('HSET', DATA, unpack(data))
 redis.call('HSET', HEAD, unpack(headFields))
 redis.call('ZADD', ORDER, '0', 'q' .. padded(ticket) .. '\\0' .. run, '0', 'r' .. run)
 local verdict = tickets and not touched and 'recreated' or 'created'
-return {verdict, {ticket, active and '0' or '1', seq or '0'}, claims and {epoch, commit, seq, checkpoint, headRun}}
+return {verdict, {ticket, active and '0' or '1', seq or '0'}, claims and {epoch, commit, seq, checkpoint, headRun, claimMail()}}
 `;
 
 /**
@@ -106,22 +120,15 @@ return {'ok', record(run)}
 `;
 
 /** Claims the thread for its active run. ARGV: run, attempt, nonce, proposed epoch, owner. */
-export const claim: string = `${claimPrelude}
+export const claim: string = `${takeThreadPrelude}
 local run, attempt, nonce, proposed, owner = unpack(ARGV)
 local head = readHead()
 local runState = stateOf(run)
 if not runState or head.active ~= run then return {'inactive'} end
 if isTerminal(runState[${field.status}]) then return {'ended', runState[${field.status}]} end
 if runState[${field.attempt}] ~= attempt then return {'attempt', runState[${field.attempt}]} end
-if head.nonce ~= nonce then
-  head.epoch, head.nonce = int(math.max((tonumber(head.epoch) or 0) + 1, tonumber(proposed))), nonce
-  redis.call('HSET', HEAD, 'epoch', head.epoch, 'nonce', nonce)
-  if head.unlisted then writeHead(head) end
-  applyClaim(runState, owner, head.seq, head.checkpoint)
-  redis.call('HSET', DATA, 'state:' .. run, encodeList(runState), 'tip', tipOf(head.epoch, nonce, run, head.seq, head.commit))
-  redis.call('HINCRBY', DATA, 'lease:' .. run, 1)
-end
-return {'ok', record(run), {head.epoch, head.commit, head.seq, head.checkpoint, head.run}}
+if head.nonce ~= nonce then takeThread(head, run, runState, owner, nonce, tonumber(proposed)) end
+return {'ok', record(run), claimReply(head)}
 `;
 
 /** Renews a lease and returns the run's cancellation flag. ARGV: epoch, nonce, run. */
@@ -167,9 +174,22 @@ end
 `;
 
 /**
+ * Adds a pause to `runState`, as `toStoredPause` does. `pause` lists the state's two fields, the count of messages that the
+ * attempt has seen ("" if it awaits none) and "1" to hold the thread. A run that is due earlier than its hint says is not paused.
+ */
+const applyPause = `
+  local stored, dueMs, seen = unpack(pause)
+  local hasMissed = seen ~= '' and (tonumber(redis.call('HGET', DATA, 'sent')) or 0) > tonumber(seen)
+  if dueMs ~= '0' and (hasMissed or runState[${field.cancelRequested}] == '1') then return 'due' end
+  runState[${field.woken}] = runState[${field.woken}] or ''
+  runState[${field.pause}], runState[${field.dueMs}] = stored, dueMs
+`;
+
+/**
  * Builds the general commit script, for commits that the fast path does not handle. ARGV: epoch, nonce, expected head,
  * commit ID, seq; then lookup field, meta, values, ns, checkpoint, run and time (all "" without a checkpoint). A commit
- * that ends a run or has task writes adds run, status, outcome and the writes' name-value pairs.
+ * that does more adds run, status, outcome and pause (each "" if it has none), the number of consumed messages, their
+ * key-reply pairs, and the task writes' name-value pairs.
  *
  * Defining a Lua function costs time on every call, so some are defined only in the branch that uses them.
  */
@@ -183,8 +203,10 @@ if not head.tickets then return 'fenced' end
 if head.commit == id and head.seq == seq and (head.epoch or '0') == epoch then return 'ok' end
 ${isFenced ? fenceCheck : ""}
 if ends and head.active ~= run then return 'inactive' end
+local runState, pause = ends and decodeList(head.state), ends and ARGV[16] ~= '' and decodeList(ARGV[16])
+if pause then ${applyPause} end
 ${isFenced ? "" : overwriteExisting}
-local data, runState = {false, false, 'm:' .. seq, meta, name, seq, 'v:' .. seq, values}, ends and decodeList(head.state)
+local data = {false, false, 'm:' .. seq, meta, name, seq, 'v:' .. seq, values}
 if ends then
   runState[${field.status}] = ARGV[14]
   runState[${field.revision}] = int(runState[${field.revision}] + 1)
@@ -201,16 +223,24 @@ end
 head.commit, head.seq, head.touched = id, seq, maxOf(head.touched, at)
 if isRoot then head.checkpoint, head.run, head.unlisted = checkpoint, checkpointRun, head.unlisted or tonumber(seq)
 elseif meta ~= '' then redis.call('ZADD', ORDER, '0', spanName(ns, checkpointRun, tonumber(seq), 0)) end
-if ARGV[16] then
-  ${recordHelpers}
-  for i = 16, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
+if ARGV[18] then
+  ${recordHelpers}${consumeHelper}
+  local firstWrite = 18 + 2 * ARGV[17]
+  for i = 18, firstWrite - 1, 2 do consume(ARGV[i], ARGV[i + 1]) end
+  for i = firstWrite, #ARGV, 2 do putWrite(ARGV[i], ARGV[i + 1]) end
 end
 if not ends then
   writeHead(head)
   return 'ok'
 end
-${releaseHelper}
-release(head, run, runState[${field.ticket}])
+if pause and pause[4] == '1' then
+  head.nonce = ''
+  writeHead(head)
+  redis.call('HDEL', DATA, 'tip')
+else
+  ${releaseHelper}
+  release(head, run, runState[${field.ticket}])
+end
 return {'ended', runState[${field.token}] or ''}
 `;
 }

@@ -1,17 +1,20 @@
 /** Writes checkpoints and pending writes under a fence. */
 
 import { invalid } from "../../../src/errors.ts";
+import type { Pause } from "../../../src/run/store/wait-store-interface.ts";
 import { validateDeltas } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import type { Commit, TaskWrites, TaskWritesRequest, WriteResult } from "../../../src/storage/checkpoint/saver.ts";
 import { checkSizes } from "../../../src/storage/checkpoint/size-limits.ts";
 import { commitConflict, fencedOutResult, finishOfInactiveRun } from "../../../src/storage/checkpoint/store-errors.ts";
-import { packText } from "../codec/bytes-as-text.ts";
+import { encodeBytes, packText } from "../codec/bytes-as-text.ts";
 import { checkpointKey, encodeMeta, encodeMetaWithValues, encodeWrite, writeName } from "../codec/commits.ts";
+import { encodePause } from "../codec/run-records.ts";
 import { checkText } from "../codec/validate-values.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import { type FastPathCommit, isFastPathCommit, tipsOf } from "../lua/fast-path-thread-tip.ts";
 import * as scripts from "../lua/thread-writes.ts";
 import type { StoreContext } from "../store-context.ts";
+import { addHint } from "./due-hints.ts";
 import { ok, toFailedWrite } from "./fast-path-committer.ts";
 import { releaseTokenInBackground } from "./runs.ts";
 
@@ -46,12 +49,18 @@ export interface EncodedCommit {
   readonly name: string;
   readonly meta: string;
   readonly values: string;
-  /** Script arguments for the run's outcome and the task writes. */
-  readonly extraArgs: readonly string[];
+  /** The run, status and outcome, if the commit ends or pauses the run. */
+  readonly end: readonly string[] | undefined;
+  /** The key-reply pairs of the consumed messages. */
+  readonly consumed: readonly string[];
+  /** The name-value pairs of the task writes. */
+  readonly writes: readonly string[];
 }
 
 /** Commits through the fast path if possible, otherwise through the general script. Never rejects. */
 export function commit(store: StoreContext, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
+  if (entry.finish?.pause)
+    return commitPause(store, entry, encoded, entry.finish.runId, entry.finish.pause).catch(toFailedWrite);
   if (store.unfenced || !isFastPathCommit(entry)) return commitGeneral(store, entry, encoded);
   const fallback = () => commitGeneral(store, entry, encoded);
   const { threadId } = entry.fence;
@@ -69,8 +78,7 @@ export function commit(store: StoreContext, entry: Commit, encoded: EncodedCommi
 function stepArguments(entry: FastPathCommit, encoded: EncodedCommit): readonly string[] {
   const [before, after] = tipsOf(entry);
   const fields = fieldsOf(entry, encoded);
-  // The pending writes follow the three arguments for the run's outcome.
-  const [writeName = "", write = ""] = encoded.extraArgs.slice(3);
+  const [writeName = "", write = ""] = encoded.writes;
   return [before, after, String(entry.checkpoint.atMs ?? 0), writeName, write, String(fields.length), ...fields];
 }
 
@@ -78,7 +86,7 @@ function finalStepArguments(entry: FastPathCommit, encoded: EncodedCommit): read
   const { commitId, seq, checkpoint } = entry;
   const fields = fieldsOf(entry, encoded);
   const args = [tipsOf(entry)[0], commitId, String(seq), String(checkpoint.atMs ?? 0), checkpoint.checkpointId];
-  return args.concat(encoded.extraArgs, String(fields.length), fields);
+  return args.concat(encoded.end!, String(fields.length), fields);
 }
 
 /**
@@ -93,14 +101,53 @@ function fieldsOf({ seq, checkpoint }: FastPathCommit, { name, meta, values }: E
 }
 
 function commitGeneral(store: StoreContext, entry: Commit, encoded: EncodedCommit): Promise<WriteResult> {
-  const script = store.unfenced ? scripts.commitUnfenced : scripts.commit;
-  return store
-    .onThread(script, entry.fence.threadId, generalArguments(entry, encoded), unordered)
-    .then((verdict) => toWriteResult(store, entry, verdict), toFailedWrite);
+  return runGeneralScript(store, entry, encoded, "").then(
+    (verdict) => toWriteResult(store, entry, verdict),
+    toFailedWrite,
+  );
 }
 
-function generalArguments(entry: Commit, { name, meta, values, extraArgs }: EncodedCommit): readonly string[] {
+/** Writes the hint of the pause's due time, and then the commit. A run that turns out to be due at once needs an earlier hint. */
+async function commitPause(
+  store: StoreContext,
+  entry: Commit,
+  encoded: EncodedCommit,
+  runId: string,
+  pause: Pause,
+): Promise<WriteResult> {
+  const { threadId, epoch } = entry.fence;
+  const { dueMs, scope, topics, seen, holdsThread } = pause;
+  const pauseArg = JSON.stringify([
+    ...encodePause(pause),
+    topics.length > 0 ? String(seen) : "",
+    holdsThread ? "1" : "",
+  ]);
+  if (dueMs !== undefined) await addHint(store, { runId, threadId, scope, dueMs, epoch });
+  const verdict = await runGeneralScript(store, entry, encoded, pauseArg);
+  if (verdict === "due") return commitPause(store, entry, encoded, runId, { ...pause, dueMs: 0 });
+  const result = toWriteResult(store, entry, verdict);
+  // "ok" means that an earlier call stored the commit, and that call may have found the run due at once.
+  if (result.ok) store.dueTimes.announce(verdict === "ok" ? 0 : dueMs);
+  return result;
+}
+
+function runGeneralScript(
+  store: StoreContext,
+  entry: Commit,
+  encoded: EncodedCommit,
+  pauseArg: string,
+): Promise<Reply> {
+  const script = store.unfenced ? scripts.commitUnfenced : scripts.commit;
+  return store.onThread(script, entry.fence.threadId, generalArguments(entry, encoded, pauseArg), unordered);
+}
+
+function generalArguments(entry: Commit, encoded: EncodedCommit, pauseArg: string): readonly string[] {
   const { fence, expectedHead, commitId, seq, checkpoint } = entry;
+  const { name, meta, values, end, consumed, writes } = encoded;
+  const hasMore = end || consumed.length > 0 || writes.length > 0;
+  const extraArgs = hasMore
+    ? (end ?? ["", "", ""]).concat(pauseArg, String(consumed.length / 2), consumed, writes)
+    : [];
   const args = [String(fence.epoch), fence.nonce, expectedHead ?? "", commitId, String(seq), name, meta, values];
   if (!checkpoint) return args.concat(["", "", "", ""], extraArgs);
   const { ns, checkpointId, runId, atMs = 0 } = checkpoint;
@@ -122,14 +169,15 @@ function toWriteResult(store: StoreContext, entry: Commit, verdict: Reply): Writ
  * @throws `InvalidArgument` for a field that cannot be stored, or `StateNotSerializable` if the commit is too large.
  */
 export function encodeCommit(entry: Commit, mayInline: boolean): EncodedCommit {
-  const { fence, commitId, seq, checkpoint, writes, finish } = entry;
+  const { fence, commitId, seq, checkpoint, finish } = entry;
   if (commitId === "") throw invalid("commitId", "must not be empty");
   checkText("commitId", commitId);
   const error = checkSizes(entry) ?? (checkpoint && validateDeltas(checkpoint, seq));
   if (error) throw error;
-  const end = finish ? [finish.runId, finish.status, JSON.stringify(finish.outcome)] : ["", "", ""];
-  const extraArgs = finish || writes?.length ? [...end, ...writeArguments(writes ?? [])] : [];
-  if (!checkpoint) return { name: "", meta: "", values: "", extraArgs };
+  const end = finish && [finish.runId, finish.status, JSON.stringify(finish.outcome)];
+  const consumed = entry.consumed?.flatMap(({ key, reply }) => [key, reply ? encodeBytes(reply) : ""]) ?? [];
+  const writes = entry.writes ? writeArguments(entry.writes) : [];
+  if (!checkpoint) return { name: "", meta: "", values: "", end, consumed, writes };
   checkText("checkpoint.ns", checkpoint.ns);
   checkText("checkpoint.checkpointId", checkpoint.checkpointId);
   checkText("checkpoint.parentId", checkpoint.parentId ?? "");
@@ -138,9 +186,9 @@ export function encodeCommit(entry: Commit, mayInline: boolean): EncodedCommit {
   const isEmpty = Object.keys(values).length === 0 && Object.keys(changes).length === 0;
   const packed = isEmpty ? "" : packText(values, changes);
   const name = `n:${checkpointKey(checkpoint)}`;
-  if (!mayInline) return { name, meta: encodeMeta(checkpoint, fence.epoch), values: packed, extraArgs };
+  if (!mayInline) return { name, meta: encodeMeta(checkpoint, fence.epoch), values: packed, end, consumed, writes };
   const { meta, values: separateValues } = encodeMetaWithValues(checkpoint, fence.epoch, packed);
-  return { name, meta, values: separateValues, extraArgs };
+  return { name, meta, values: separateValues, end, consumed, writes };
 }
 
 function writeArguments(writes: readonly TaskWrites[]): string[] {

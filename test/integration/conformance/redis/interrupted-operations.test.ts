@@ -24,7 +24,7 @@ import {
 import { RestProxy } from "../../../support/redis-rest.ts";
 import { RedisFixture } from "./fixture.ts";
 
-const indexNames = ["runs", "live", "open", "threads", "touched", "inline", "relisted"];
+const indexNames = ["runs", "live", "open", "threads", "touched", "inline", "relisted", "due", "hints"];
 const indexKeys = (fixture: RedisFixture) => indexNames.map((name) => `${fixture.prefix}:{index}:${name}`);
 
 /** Simulates a process that crashes between reserving the index entry and writing the run. */

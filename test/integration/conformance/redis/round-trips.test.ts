@@ -16,6 +16,15 @@ import {
   requireRun,
   taskWrites,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import {
+  admitAndPause,
+  consume,
+  message,
+  nowMs,
+  pauseRun,
+  wakeRequest,
+  wakeRuns,
+} from "../../../../src/testing/conformance/wait-fixtures.ts";
 import { RestProxy } from "../../../support/redis-rest.ts";
 import { RedisFixture, RedisProxy } from "./fixture.ts";
 
@@ -60,6 +69,7 @@ test.each(Object.entries(transports))(
         const claimer = { owner: "worker", nonce: freshId("nonce") };
         const { claim } = await saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "enqueue", claimer });
         expect(claim?.fence.nonce).toBe(claimer.nonce);
+        expect(claim?.mail).toEqual({ seen: 0, messages: [] });
       }),
       commit: await countRoundTrips(() => commitStep(saver, held)),
       "commit with writes": await countRoundTrips(() => commitStep(saver, held, { writes: [taskWrites(held, "t")] })),
@@ -101,6 +111,33 @@ test.each(Object.entries(transports))(
     ).toBe(1);
   },
 );
+
+test("P36 to P39: messages and wake-ups take their expected number of round trips", async () => {
+  await using fixture = await RedisFixture.open();
+  await using metered = await transports.REST!(fixture);
+  const { saver } = metered;
+  const other = await fixture.saver();
+  const countRoundTrips = async (work: () => Promise<unknown>) => {
+    const before = metered.count();
+    await work();
+    return metered.count() - before;
+  };
+  const measure = async () => {
+    const held = await admitAndClaim(other);
+    const send = (key: string) => saver.waits.send(message(held.threadId, key));
+    const idlePoll = await countRoundTrips(() => saver.waits.wake(wakeRequest()));
+    const plainMessage = await countRoundTrips(() => send("a"));
+    const consumingCommit = await countRoundTrips(() => consume(saver, held, [{ key: "a" }]));
+    await pauseRun(other, held, { topics: ["paid"], seen: 1 });
+    const wakingMessage = await countRoundTrips(() => send("b"));
+    await Promise.all(Array.from({ length: 19 }, () => admitAndPause(other, { dueMs: nowMs })));
+    const wakeUp = await countRoundTrips(async () => expect(await wakeRuns(saver)).toHaveLength(20));
+    return { idlePoll, plainMessage, consumingCommit, wakingMessage, wakeUp };
+  };
+  // The first pass loads the scripts.
+  await measure();
+  expect(await measure()).toEqual({ idlePoll: 1, plainMessage: 1, consumingCommit: 1, wakingMessage: 3, wakeUp: 5 });
+});
 
 test("P21: pipelines the commits of 100 threads over TCP", async () => {
   await using fixture = await RedisFixture.open();
