@@ -77,7 +77,7 @@ export function createBulkAccess(store: StoreContext): BulkAccess {
     },
     async clear(keptKey) {
       await run(
-        `TRUNCATE ${["threads", "runs", "specs", "checkpoints", "writes"].map((table) => `${schema}.${table}`)}`,
+        `TRUNCATE ${["threads", "runs", "specs", "checkpoints", "writes", "messages"].map((table) => `${schema}.${table}`)}`,
       );
       await run(`DELETE FROM ${schema}.documents WHERE key <> $1`, keptKey);
     },
@@ -122,6 +122,7 @@ function toThreadRow(row: StoreRows["threads"]): object {
     active_run: row.activeRun,
     waiting,
     tickets,
+    message_count: 0,
     ...use,
   };
 }

@@ -90,7 +90,7 @@ class Deletion {
     for (let tries = 0; tries < maxRaceRetries; ) {
       const [row = []] = await client.run(statements.deleteThread, parameters, { onLost: this.#onLost });
       const { verdict = "gone", activeRun, epoch, seq, tickets } = nameRow(deleteThreadFields, row);
-      const seen = { epoch: Number(epoch), seq: Number(seq), tickets: Number(tickets) };
+      const seen = { epoch: Number(epoch), seq: Number(seq), tickets: Number(tickets), isHeld: activeRun !== null };
       if (verdict === "again") {
         tries += 1;
         continue;

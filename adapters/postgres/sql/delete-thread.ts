@@ -15,11 +15,13 @@ export const largeDeletionTimeoutMs: number = 10 * 60 * 1000;
 /** The SQLSTATE (object_in_use) with which a large deletion rolls back if the thread is in use. */
 export const threadInUseSqlState = "55006";
 
-/** The counters that must stay unchanged for a large deletion to succeed. */
+/** The state of the head that must stay unchanged for a large deletion to succeed. */
 export interface ThreadCounters {
   readonly epoch: number;
   readonly seq: number;
   readonly tickets: number;
+  /** A wake-up can give the thread an active run without changing a counter. */
+  readonly isHeld: boolean;
 }
 
 export interface DeletionStatements {
@@ -76,7 +78,7 @@ export function deleteSpecsSql(schema: string): string {
 
 /** The thread's row remains as a tombstone with a higher epoch, so that old fences stay invalid. */
 const setTombstone = `epoch = h.epoch + 1, holder_nonce = '', commit_id = NULL, seq = 0, checkpoint_id = NULL, run_id = NULL,
-  active_run = NULL, first_run = NULL, touched_hour = NULL`;
+  active_run = NULL, first_run = NULL, touched_hour = NULL, message_count = 0`;
 
 /**
  * Deletes thread $1 if it was last used before $2 (or $2 is null). $3 is an unfinished run that may be deleted with it.
@@ -94,14 +96,14 @@ function deleteThread(schema: string): string {
           SELECT ${bytes} AS bytes FROM ${source} LIMIT ${largeThreadRows + 1}) x)`;
   const input = `(SELECT octet_length(s.input) FROM ${schema}.specs s WHERE s.run_id = t.run_id)`;
   return `WITH seen AS MATERIALIZED (
-      SELECT h.epoch, h.seq, h.tickets FROM ${schema}.threads h WHERE h.thread_id = $1
+      SELECT h.epoch, h.seq, h.tickets, h.message_count FROM ${schema}.threads h WHERE h.thread_id = $1
     ), locked AS MATERIALIZED (
       SELECT h.* FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
     ), verdicts AS MATERIALIZED (
       -- Equal counters prove that the thread did not change between the snapshot and the lock.
       SELECT l.thread_id, l.active_run, l.epoch, l.seq, l.tickets, CASE
         WHEN l.active_run IS NOT NULL AND (l.active_run IS DISTINCT FROM $3::text OR l.waiting > 0) THEN 'busy'
-        WHEN (s.epoch, s.seq, s.tickets) IS DISTINCT FROM (l.epoch, l.seq, l.tickets) THEN 'again'
+        WHEN (s.epoch, s.seq, s.tickets, s.message_count) IS DISTINCT FROM (l.epoch, l.seq, l.tickets, l.message_count) THEN 'again'
         WHEN l.touched_hour IS NULL AND $2::bigint IS NOT NULL THEN 'gone'
         WHEN l.touched_at_ms >= $2::bigint THEN 'used'
         WHEN NOT ${notBeingDeleted(schema)} THEN 'deleting'
@@ -111,7 +113,8 @@ function deleteThread(schema: string): string {
       FROM locked l LEFT JOIN seen s ON true
     ), emptied AS (
       UPDATE ${schema}.threads h SET ${setTombstone} FROM verdicts j WHERE j.verdict = 'ok' AND h.thread_id = j.thread_id
-    ), deleted_checkpoints AS (${rows("checkpoints")}), deleted_writes AS (${rows("writes")}), deleted_runs AS (
+    ), deleted_checkpoints AS (${rows("checkpoints")}), deleted_writes AS (${rows("writes")}),
+    deleted_messages AS (${rows("messages")}), deleted_runs AS (
       DELETE FROM ${schema}.runs d WHERE d.run_id = ANY (ARRAY(
         SELECT t.run_id FROM ${runs} WHERE (SELECT j.verdict = 'ok' FROM verdicts j)))
       RETURNING d.run_id
@@ -131,10 +134,11 @@ export const deleteThreadFields = ["verdict", "activeRun", "epoch", "seq", "tick
 function deleteLarge(
   schema: string,
   threadId: string,
-  { epoch, seq, tickets }: ThreadCounters,
+  { epoch, seq, tickets, isHeld }: ThreadCounters,
   beforeMs: number | null,
 ): string {
   const unchanged = `h.thread_id = id AND (h.epoch, h.seq, h.tickets) = (${epoch}, ${seq}, ${tickets})
+    AND (h.active_run IS NOT NULL) = ${isHeld}
     ${beforeMs === null ? "" : `AND h.touched_at_ms < ${beforeMs}`}`;
   const abortIfNotFound = `IF NOT FOUND THEN RAISE 'the thread is in use, and is not deleted' USING ERRCODE = '${threadInUseSqlState}'; END IF;`;
   const checkUnchanged = `PERFORM FROM ${schema}.threads h WHERE ${unchanged}; ${abortIfNotFound}`;
@@ -145,7 +149,6 @@ SET LOCAL jit = off;
 DO $deletion$
 DECLARE
   id text := convert_from(decode('${Buffer.from(threadId).toString("hex")}', 'hex'), 'UTF8');
-  held boolean := (SELECT h.active_run IS NOT NULL FROM ${schema}.threads h WHERE h.thread_id = id);
   part record;
 BEGIN
   PERFORM WHERE pg_try_advisory_xact_lock(${lockOf(schema, anyThread)}) AND pg_try_advisory_xact_lock(${lockOf(schema, "id")});
@@ -164,7 +167,9 @@ BEGIN
   UPDATE ${schema}.threads h SET ${setTombstone} WHERE ${unchanged};
   ${abortIfNotFound}
   -- The run being deleted may have added pending writes, which do not change the head.
-  IF held THEN DELETE FROM ${schema}.writes d WHERE d.thread_id = id; END IF;
+  IF ${isHeld} THEN DELETE FROM ${schema}.writes d WHERE d.thread_id = id; END IF;
+  -- A thread has few messages, and none can arrive now that its head is locked.
+  DELETE FROM ${schema}.messages d WHERE d.thread_id = id;
 END
 $deletion$`;
 }

@@ -6,6 +6,9 @@ export const bytesPerTimeout: number = 1024 * 1024;
 /** Reads leave a larger input out of its run's record. See `LargeInputs`. */
 export const maxInlineInputBytes: number = 128 * 1024;
 
+/** A claim returns a thread's messages only up to this total size. */
+export const maxInlineMailBytes: number = 8 * 1024;
+
 export interface ResultSize {
   /** An expression for the size of one row. */
   readonly rowBytes: string;
@@ -20,5 +23,7 @@ export const checkpointSize: ResultSize = {
 };
 
 export const runSize: ResultSize = { rowBytes: "length(spec) + coalesce(length(input), 0)", runId: "$1::text" };
+
+export const mailSize: ResultSize = { rowBytes: "length(key) + length(data)", runId: "NULL::text" };
 
 export const runListSize: ResultSize = { ...runSize, runId: "NULL::text" };

@@ -6,12 +6,16 @@ import { type DocumentStatements, documentStatements } from "./documents.ts";
 import { type CommitShape, claim, commit, putWrites, renew } from "./fenced-writes.ts";
 import { listCommitsSql } from "./list-commits.ts";
 import { type MemberStatements, memberStatements } from "./member-heartbeats.ts";
+import { type MessageStatements, messageStatements } from "./messages.ts";
 import { type PruneStatements, pruneStatements } from "./prune.ts";
 import { type RunStatements, runStatements } from "./runs.ts";
+import { type WakeStatements, wakeStatements } from "./wake.ts";
 
 export interface Statements
   extends CheckpointStatements,
     RunStatements,
+    WakeStatements,
+    MessageStatements,
     MemberStatements,
     DocumentStatements,
     PruneStatements,
@@ -36,6 +40,8 @@ export function statements(name: string, unfenced: boolean): Statements {
       current_setting('bytea_output'), current_setting('array_nulls') FROM ${schema}.meta`,
     setRegion: `UPDATE ${schema}.meta SET region = $1::text WHERE region = ''`,
     ...runStatements(schema),
+    ...wakeStatements(schema),
+    ...messageStatements(schema),
     ...memberStatements(schema),
     ...documentStatements(schema),
     claim: claim(schema),
@@ -70,8 +76,9 @@ const forms: readonly CommitShape["form"][] = ["one", "many", "diagnostic"];
 function memoizeByShape(make: (shape: CommitShape) => string): (shape: CommitShape) => string {
   const texts: string[] = [];
   return (shape) => {
-    const { form, isRoot, writes, ends, documents } = shape;
-    const at = (isRoot ? 1 : 0) + (writes ? 2 : 0) + (ends ? 4 : 0) + (documents ? 8 : 0) + forms.indexOf(form) * 16;
+    const { form, isRoot, writes, ends, documents, pauses, consumes } = shape;
+    const flags = [isRoot, writes, ends, documents, pauses, consumes];
+    const at = flags.reduce((number, flag) => number * 2 + Number(flag), forms.indexOf(form));
     texts[at] ??= make(shape);
     return texts[at];
   };

@@ -15,6 +15,7 @@ import {
   nextCommit,
   requireRun,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { message, readMessages } from "../../../../src/testing/conformance/wait-fixtures.ts";
 import { dumpStore, seedFormat3 } from "../../../fixtures/sqlite/sample-data.ts";
 import { canonical } from "../../../simulation/model/canonical-result.ts";
 import { errorWith } from "../../../support/error-matchers.ts";
@@ -116,6 +117,42 @@ test("a role that does not own the tables changes nothing, and is told why", asy
   await expect(saver.setup()).rejects.toThrow(olderFormat);
   await sql.unsafe(`DROP OWNED BY ${role}; DROP ROLE ${role}`);
 });
+
+test("the migration rewrites no table", async () => {
+  const { url, sql } = await restoreReleasedFormat();
+  const listFiles = () =>
+    sql`SELECT relname, relfilenode FROM pg_class WHERE relnamespace = 'agentmatic'::regnamespace AND relkind = 'r'`;
+  const before = await listFiles();
+  await using saver = new PostgresSaver({ url });
+  await migrate(saver);
+  expect(await listFiles()).toEqual(expect.arrayContaining([...before]));
+});
+
+test.each(["owns", "was granted"])(
+  "a role that %s the tables can use the one that another role's migration adds",
+  async (how) => {
+    const { url, sql } = await restoreReleasedFormat();
+    const role = `worker_${new URL(url).pathname.replace(/\W/g, "")}`;
+    await sql.unsafe(`CREATE ROLE ${role} LOGIN PASSWORD 'worker'; GRANT USAGE ON SCHEMA agentmatic TO ${role}`);
+    for (const { tablename } of await sql`SELECT tablename FROM pg_tables WHERE schemaname = 'agentmatic'`) {
+      const table = `agentmatic.${tablename}`;
+      await sql.unsafe(
+        how === "owns"
+          ? `ALTER TABLE ${table} OWNER TO ${role}`
+          : `GRANT SELECT, INSERT, UPDATE, DELETE ON ${table} TO ${role}`,
+      );
+    }
+    await using admin = new PostgresSaver({ url });
+    await migrate(admin);
+    await using saver = new PostgresSaver({
+      url: Object.assign(new URL(url), { username: role, password: "worker" }).href,
+    });
+    await saver.waits.send(message("new", "a"));
+    expect(await readMessages(saver, "new")).toEqual(["a"]);
+    await saver.deleteThread("new");
+    await sql.unsafe(`DROP OWNED BY ${role}; DROP ROLE ${role}`);
+  },
+);
 
 test("a format that no release wrote is not migrated", async () => {
   const { url, sql } = await restoreReleasedFormat();

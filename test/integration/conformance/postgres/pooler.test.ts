@@ -11,6 +11,7 @@ import { type PgBouncer, startPgBouncer } from "../../../support/pgbouncer.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { sampled } from "../../../support/seed.ts";
 import { contextAt } from "../postgres.ts";
+import { testWaits } from "../wait-suite.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 
 const caseTimeoutMs = 120_000;
@@ -36,6 +37,8 @@ test.each(
   },
   caseTimeoutMs,
 );
+
+testWaits("a saver behind PgBouncer", { create: async () => contextAt(pooler.url, { pooler: true }) });
 
 test("a pooler flag in the URL omits the startup settings that the pooler rejects", async () => {
   const sql = postgres(direct, { max: 1, onnotice: () => {} });

@@ -25,6 +25,8 @@ const batches = new Set([
   "putWrites",
   "putWritesAndDocuments",
   "renew",
+  "sendMessages",
+  "wake",
   "writeDocuments",
   "writeIndexedDocuments",
 ]);
@@ -41,7 +43,19 @@ test("statements planned on empty tables use an index condition on every table t
     const shapes = forms.flatMap((form) =>
       either.flatMap((isRoot) =>
         either.flatMap((writes) =>
-          either.flatMap((ends) => either.map((documents) => ({ form, isRoot, writes, ends, documents }))),
+          either.flatMap((ends) =>
+            either.flatMap((documents) =>
+              either.map((waits) => ({
+                form,
+                isRoot,
+                writes,
+                ends,
+                documents,
+                pauses: ends && waits,
+                consumes: waits,
+              })),
+            ),
+          ),
         ),
       ),
     );
