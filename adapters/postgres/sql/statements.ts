@@ -23,6 +23,8 @@ export interface Statements
   readonly identity: string;
   readonly setRegion: string;
   readonly claim: string;
+  /** Also returns small mail. Its subqueries add a tenth to the execution time even if they do not run, so first attempts use `claim`. */
+  readonly claimWithMail: string;
   readonly renew: string;
   readonly unlocked: string;
   readonly putWrites: string;
@@ -44,7 +46,8 @@ export function statements(name: string, unfenced: boolean): Statements {
     ...messageStatements(schema),
     ...memberStatements(schema),
     ...documentStatements(schema),
-    claim: claim(schema),
+    claim: claim(schema, false),
+    claimWithMail: claim(schema, true),
     renew: renew(schema),
     unlocked: `SELECT h.thread_id FROM unnest($1::text[]) AS e (thread_id) CROSS JOIN LATERAL (
       SELECT t.thread_id FROM ${schema}.threads t WHERE t.thread_id = e.thread_id FOR UPDATE SKIP LOCKED) h`,

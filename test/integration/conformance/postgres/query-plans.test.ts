@@ -21,6 +21,7 @@ const small = new Set(["meta", "members"]);
 const batches = new Set([
   "admit",
   "claim",
+  "claimWithMail",
   "commit",
   "putWrites",
   "putWritesAndDocuments",

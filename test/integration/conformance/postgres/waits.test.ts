@@ -19,6 +19,7 @@ import {
   newSpec,
   nextCommit,
   requireRun,
+  takeOverRun,
   taskWrites,
   toHeldClaim,
 } from "../../../../src/testing/conformance/fixtures.ts";
@@ -120,10 +121,10 @@ describe("on Postgres", () => {
     },
   );
 
-  test("P19: a claim leaves out large mail, and a wake-up claims only as much input as fits its timeout", async () => {
+  test("P19: a later attempt's claim returns only small mail, and a wake-up claims only as much input as fits its timeout", async () => {
     const { claim } = await saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", claimer });
     expect(claim?.mail).toEqual(noMail);
-    const { threadId, runId } = await admitAndClaim(saver);
+    const { threadId, runId } = await takeOverRun(saver, await admitAndClaim(saver));
     const claimMail = async () => (await saver.claim(claimRequest(await requireRun(saver, runId)))).mail;
     await saver.waits.send(message(threadId, "a"));
     expect(await claimMail()).toEqual(await saver.waits.readMail(threadId));
@@ -206,7 +207,7 @@ describe("on Postgres", () => {
   test.each(["consumes", "sends"])(
     "P38: a claim behind a statement that %s a message returns no stale mail",
     async (what) => {
-      const held = await admitAndClaim(saver);
+      const held = await takeOverRun(saver, await admitAndClaim(saver));
       await saver.waits.send(message(held.threadId, "a"));
       const request = claimRequest(await requireRun(saver, held.runId));
       const change = () =>
