@@ -3,6 +3,8 @@
  * and proxies cannot interpret any part of them as a path.
  */
 
+import { hash } from "../../src/util/string-hash.ts";
+
 const encoder = new TextEncoder();
 const hex = "0123456789abcdef";
 
@@ -10,6 +12,7 @@ const hex = "0123456789abcdef";
 const liveMark = "!";
 const afterLiveMark = '"';
 const epochDigits = 16;
+const dueTimeDigits = 16;
 /** File-backed servers (MinIO, SeaweedFS) allow 255 bytes per path segment, and a marker's token must fit too. */
 const maxSegmentLength = 200;
 /**
@@ -17,6 +20,16 @@ const maxSegmentLength = 200;
  * sorts after its markers.
  */
 const segmentSeparator = ")/";
+
+/** What the key of a due marker says. */
+export interface DueMarkerKey {
+  readonly dueMs: number;
+  /** The key of the run object. */
+  readonly runKey: string;
+  readonly token: string;
+  /** The thread's `dueEpoch` when the marker was written. */
+  readonly epoch: number;
+}
 
 export class S3Keys {
   readonly #prefix: string;
@@ -55,9 +68,9 @@ export class S3Keys {
     return `${this.#prefix}live/`;
   }
 
-  /** A marker that is written when the run leaves a line also names the revision of its record. */
+  /** A marker that is written when the run wakes or leaves a line also names the revision of its record. */
   liveRun(runId: string, token: string, revision?: number): string {
-    return `${this.live}${this.#toPath(runId)}${liveMark}${token}${revision ? liveMark + revision : ""}`;
+    return this.live + this.#markerName(runId, token, revision);
   }
 
   /** The prefix of the markers of unfinished runs that have entered a line. */
@@ -65,8 +78,26 @@ export class S3Keys {
     return `${this.#prefix}inline/`;
   }
 
-  runInLine(runId: string, token: string): string {
-    return `${this.inLine}${this.#toPath(runId)}${liveMark}${token}`;
+  /** After a wake-up, the marker also names the revision of the woken record. */
+  runInLine(runId: string, token: string, revision?: number): string {
+    return this.inLine + this.#markerName(runId, token, revision);
+  }
+
+  /** The prefix of the markers of a scope's paused runs, which sort by due time. A preview's name can be too long for a key. */
+  due(scope: string): string {
+    return `${this.#prefix}due/${scope === "" ? "main" : encodeId(hash(scope))}/`;
+  }
+
+  dueRun(scope: string, dueMs: number, runId: string, token: string, epoch: number): string {
+    const time = String(Math.min(Math.max(0, Math.ceil(dueMs)), Number.MAX_SAFE_INTEGER)).padStart(dueTimeDigits, "0");
+    return `${this.due(scope)}${time}/${this.#markerName(runId, token, epoch)}`;
+  }
+
+  /** `prefix` is that of the marker's scope. */
+  parseDueMarker(prefix: string, key: string): DueMarkerKey {
+    const time = key.slice(prefix.length, prefix.length + dueTimeDigits);
+    const { key: runKey, token, revision: epoch } = this.parseMarker(`${prefix}${time}/`, key);
+    return { dueMs: Number(time), runKey, token, epoch };
   }
 
   /** Returns a cursor that sorts after this run's markers under `prefix` and before those of the next run. */
@@ -83,13 +114,21 @@ export class S3Keys {
     return { key: this.runs + id, token, revision: Number(revision) };
   }
 
-  /** Returns the prefix of a thread's history pages and large payloads. */
+  /** Returns the prefix of a thread's history pages, large payloads and pages of messages. */
   thread(threadId: string): string {
     return `${this.#prefix}data/${this.#toPath(threadId)}/`;
   }
 
   data(threadId: string, epoch: number, token: string): string {
-    return `${this.thread(threadId)}${String(epoch).padStart(epochDigits, "0")}-${token}`;
+    return this.thread(threadId) + objectName(epoch, token);
+  }
+
+  mailPages(threadId: string): string {
+    return `${this.thread(threadId)}mail/`;
+  }
+
+  mailPage(threadId: string, epoch: number, token: string): string {
+    return this.mailPages(threadId) + objectName(epoch, token);
   }
 
   /** Returns the prefix of a thread's pending-delete manifests. */
@@ -115,6 +154,10 @@ export class S3Keys {
     return this.documentsUnder(key.slice(0, name)) + this.#toPath(key.slice(name));
   }
 
+  #markerName(runId: string, token: string, version: number | undefined): string {
+    return `${this.#toPath(runId)}${liveMark}${token}${version ? liveMark + version : ""}`;
+  }
+
   /** Encodes an ID and splits it at fixed offsets, which preserves sort order. */
   #toPath(id: string): string {
     const text = encodeId(id);
@@ -123,6 +166,10 @@ export class S3Keys {
       path += segmentSeparator + text.slice(at, at + maxSegmentLength);
     return path;
   }
+}
+
+function objectName(epoch: number, token: string): string {
+  return `${String(epoch).padStart(epochDigits, "0")}-${token}`;
 }
 
 /** The epoch under which an object of a thread was written. */

@@ -1,12 +1,12 @@
 /** Stores one object per run, holding its immutable spec and eventually its final state. */
 
 import { AgentmaticError } from "../../src/errors.ts";
-import type { RunSpec, RunState } from "../../src/run/run-record.ts";
+import type { RunSpec } from "../../src/run/run-record.ts";
 import { runSpecFromJson, runSpecToJson } from "../../src/storage/checkpoint/codec/run-spec-json.ts";
 import type { OldRecordReporter } from "../host/old-record-reporter.ts";
 import type { BucketClient } from "./connection/bucket-client.ts";
 import { createObjectCache, type ObjectCache } from "./create-object-cache.ts";
-import type { EndEntry } from "./format/log-entries.ts";
+import type { EndEntry, HeadRun } from "./format/log-entries.ts";
 import { corruptObjectError, pack, unpack } from "./format/object-format.ts";
 import type { S3Keys } from "./keys.ts";
 
@@ -16,8 +16,8 @@ export interface RunObject {
   readonly token: string;
   /** The thread's generation when the run was admitted. */
   readonly life: number;
-  /** The final state, copied here before it leaves the head. */
-  readonly end?: { readonly state: RunState; readonly ticket: number };
+  /** The state of a run that has ended or paused, copied here before it leaves the head. A state in the head supersedes it. */
+  readonly end?: Pick<HeadRun, "state" | "ticket" | "dueMarker">;
   /** Marks a tombstone. The object is overwritten instead of deleted, because only writes can be conditional. */
   readonly gone?: boolean;
   /** Set in a migrated store, where it shows that no earlier release has admitted the run. */
@@ -123,9 +123,11 @@ export class RunObjectStore {
     let found = this.cached(run.runId);
     for (let tries = 0; tries < maxWriteAttempts; tries++) {
       if (found?.token !== run.token) found = await this.read(run.runId);
-      if (!found || found.token !== run.token || found.gone || found.end) return;
+      if (!found || found.token !== run.token || found.gone) return;
+      const { state, ticket, dueMarker } = run;
+      if (found.end && found.end.state.revision >= state.revision) return;
       const { etag: _, ...object } = found;
-      if (await this.write({ ...object, end: { state: run.state, ticket: run.ticket } }, found)) return;
+      if (await this.write({ ...object, end: { state, ticket, dueMarker } }, found)) return;
       found = await this.read(run.runId);
     }
     throw contentionError(run.runId);

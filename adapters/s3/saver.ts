@@ -16,6 +16,7 @@ import {
   maxRunsPerQuery,
   type RunQuery,
 } from "../../src/run/store/run-store-interface.ts";
+import type { WaitStore } from "../../src/run/store/wait-store-interface.ts";
 import { checkPrune } from "../../src/storage/checkpoint/prune-plan.ts";
 import {
   type CheckpointQuery,
@@ -62,6 +63,7 @@ import { admit } from "./operations/run-admission.ts";
 import { claim, getRun, updateRun } from "./operations/runs.ts";
 import { checkOptions, type S3SaverOptions } from "./options.ts";
 import { StoreContext } from "./store-context.ts";
+import { S3Waits } from "./waits.ts";
 
 type ExtraOptions = Omit<S3SaverOptions, "bucket" | "prefix" | "endpoint" | "client">;
 
@@ -83,6 +85,8 @@ export class S3Saver implements Saver {
   readonly shared = true;
   /** Limits the deltas read per channel. Small deltas share an S3 object, but each large one costs a request. */
   readonly piecesPerRead = 512;
+  /** @internal */
+  readonly waits: WaitStore;
   readonly #store: StoreContext;
   readonly #members: MemberHeartbeats;
   readonly #documents: S3Documents;
@@ -112,6 +116,7 @@ export class S3Saver implements Saver {
     });
     this.#members = new MemberHeartbeats(this.#store);
     this.#documents = new S3Documents(this.#store);
+    this.waits = new S3Waits(this.#store);
   }
 
   /**

@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../src/errors.ts";
 import type { Ids, Ports } from "../../src/ports.ts";
 import { checkId, checkZone } from "../../src/run/ids.ts";
+import { DueTimeListeners } from "../../src/storage/checkpoint/due-time-listeners.ts";
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
 import { checkFormat, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
@@ -13,6 +14,7 @@ import { corruptObjectError } from "./format/object-format.ts";
 import { HeadStore } from "./head/head-store.ts";
 import { HistoryReader } from "./history/history-reader.ts";
 import type { S3Keys } from "./keys.ts";
+import { MailPages } from "./mail/mail-pages.ts";
 import { RunObjectStore } from "./run-object-store.ts";
 
 /** The format of releases 0.1 to 0.8, whose keys are the same. */
@@ -49,6 +51,8 @@ export class StoreContext {
   readonly heads: HeadStore;
   readonly runObjects: RunObjectStore;
   readonly reader: HistoryReader;
+  readonly mailPages: MailPages;
+  readonly dueTimes: DueTimeListeners = new DueTimeListeners();
   readonly unfenced: boolean;
   readonly ports: Ports;
   readonly oldRecords: OldRecordReporter;
@@ -69,6 +73,7 @@ export class StoreContext {
     this.oldRecords = new OldRecordReporter(ports.logger);
     this.runObjects = new RunObjectStore(client, keys, this.oldRecords);
     this.reader = new HistoryReader(client);
+    this.mailPages = new MailPages(client);
     this.heads = new HeadStore({ client, keys, ports, settleRuns: (ends) => this.runObjects.saveFinalStates(ends) });
   }
 

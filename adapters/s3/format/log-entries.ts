@@ -16,6 +16,10 @@ export interface HeadRun {
   readonly state: RunState;
   /** Absent until the run enters a line. Then null while it waits there, and otherwise the revision in its live marker's key. */
   readonly liveMarker?: number | null | undefined;
+  /** The revision that the latest wake-up stored. It makes the keys of the run's markers differ from those before its pause. */
+  readonly wokenRevision?: number | undefined;
+  /** While the run has a due time, the epoch in its due marker's key. */
+  readonly dueMarker?: number | undefined;
 }
 
 /** Points to an object in the history tree: a page of entries or a node of further references. */
@@ -58,7 +62,7 @@ export interface WriteEntry {
   readonly data: Payload;
 }
 
-/** Records that a run has ended. */
+/** Records that a run has ended, or has paused and released its thread. A later entry or a place in the queue supersedes it. */
 export interface EndEntry {
   readonly kind: "end";
   readonly pos: number;

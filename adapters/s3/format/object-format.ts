@@ -6,7 +6,7 @@
  */
 import { AgentmaticError } from "../../../src/errors.ts";
 
-export type ObjectKind = "head" | "page" | "node" | "run" | "data" | "document";
+export type ObjectKind = "head" | "page" | "node" | "run" | "data" | "document" | "mail";
 
 export interface Content {
   readonly json: unknown;
@@ -20,6 +20,7 @@ const letters: Readonly<Record<ObjectKind, string>> = {
   run: "R",
   data: "D",
   document: "O",
+  mail: "M",
 };
 const format = 1;
 const headerBytes = 8;

@@ -1,5 +1,5 @@
 /**
- * Defines and encodes a thread's head object: its claim, run queue and newest history. The field names are part of the
+ * Defines and encodes a thread's head object: its claim, run queue, messages and newest history. The field names are part of the
  * stored format.
  */
 
@@ -14,6 +14,7 @@ import {
   type LogEntry,
   type TreeRef,
 } from "./log-entries.ts";
+import { decodeMailbox, encodeMailbox, type Mailbox, type MailboxJson } from "./mailbox.ts";
 import { corruptObjectError, pack, unpack } from "./object-format.ts";
 
 export interface ThreadHeadObject {
@@ -27,13 +28,17 @@ export interface ThreadHeadObject {
   /** The number of the commit that wrote `head.checkpointId`. */
   readonly rootSeq: number;
   readonly activeRun: string | null;
-  /** The unfinished runs, in queue order. */
+  /** The unfinished runs, in queue order. The first may be paused, if its pause holds the thread. */
   readonly runs: readonly HeadRun[];
   readonly nextTicket: number;
   readonly touchedMs: number;
   readonly deleted: boolean;
   /** The run most recently deleted or rolled back, whose run object may not be a tombstone yet. */
   readonly deletedRun?: DeletedRun;
+  /** Counts the due markers that have been used or revoked (see due-markers.ts). Absent before the first, and kept by a deletion. */
+  readonly dueEpoch?: number;
+  /** Absent before the first message. */
+  readonly mailbox?: Mailbox | undefined;
   /** True if task writes may precede their checkpoint in the log, so readers must also search older pages. */
   readonly loose: boolean;
   readonly nextPos: number;
@@ -78,12 +83,13 @@ export function newThread(threadId: string): ThreadHeadObject {
   };
 }
 
-export function packThread({ tail, tree, ...rest }: ThreadHeadObject): Uint8Array {
+export function packThread({ tail, tree, mailbox, ...rest }: ThreadHeadObject): Uint8Array {
   const blobs: Uint8Array[] = [];
   const json = {
     ...rest,
     tail: tail.map((entry) => encodeEntry(entry, blobs)),
     tree: tree.map((refs) => refs.map(encodeRef)),
+    mailbox: mailbox && encodeMailbox(mailbox, blobs),
   };
   return pack("head", json, blobs);
 }
@@ -91,7 +97,8 @@ export function packThread({ tail, tree, ...rest }: ThreadHeadObject): Uint8Arra
 /** Decodes a head. Throws `DataLoss` if it belongs to a different thread. */
 export function unpackThread(body: Uint8Array, key: string, threadId?: string): ThreadHeadObject {
   const { json, blobs } = unpack("head", body, key);
-  const { tail, tree, ...rest } = json as Omit<ThreadHeadObject, "tail" | "tree"> & {
+  const { tail, tree, mailbox, ...rest } = json as Omit<ThreadHeadObject, "tail" | "tree" | "mailbox"> & {
+    mailbox?: MailboxJson;
     tail: readonly unknown[];
     tree: readonly (readonly unknown[])[];
   };
@@ -101,5 +108,6 @@ export function unpackThread(body: Uint8Array, key: string, threadId?: string): 
     ...rest,
     tail: tail.map((entry) => decodeEntry(entry, blobs)),
     tree: tree.map((refs) => refs.map(decodeRef)),
+    ...(mailbox && { mailbox: decodeMailbox(mailbox, blobs) }),
   };
 }

@@ -10,6 +10,7 @@ import { trackContent } from "../../../src/util/content-caches.ts";
 import type { BucketClient, FetchedObject } from "../connection/bucket-client.ts";
 import type { EndEntry } from "../format/log-entries.ts";
 import { maxStamps, packThread, type ThreadHeadObject, unpackThread } from "../format/thread-head-object.ts";
+import { MissingObjectError } from "../history/history-reader.ts";
 import { isFull, spill } from "../history/paged-log.ts";
 import type { S3Keys } from "../keys.ts";
 
@@ -18,6 +19,12 @@ import type { S3Keys } from "../keys.ts";
  * operation.
  */
 export type HeadChange<T> = (thread: ThreadHeadObject | undefined) => HeadChangeResult<T>;
+
+/**
+ * A change that first reads or writes other objects. The thread's later changes wait for it, so it must not await one. Its result is
+ * stored only if the head has not changed since before those requests.
+ */
+export type AsyncHeadChange<T> = (thread: ThreadHeadObject | undefined) => Promise<HeadChangeResult<T>>;
 
 export interface HeadChangeResult<T> {
   /** The new head, or the same object if nothing needs writing. */
@@ -40,7 +47,7 @@ interface Version {
 }
 
 interface PendingChange {
-  readonly change: HeadChange<unknown>;
+  readonly change: HeadChange<unknown> | AsyncHeadChange<unknown>;
   readonly resolve: (result: unknown) => void;
   readonly reject: (error: unknown) => void;
 }
@@ -92,7 +99,7 @@ export class HeadStore {
     return version.thread;
   }
 
-  change<T>(threadId: string, change: HeadChange<T>): Promise<T> {
+  change<T>(threadId: string, change: HeadChange<T> | AsyncHeadChange<T>): Promise<T> {
     const state = this.#queueFor(threadId);
     if (state.queue.length >= maxQueuedChanges) {
       const text = `Thread ${threadId} already has ${maxQueuedChanges} queued writes. Retry later or reduce concurrency.`;
@@ -137,20 +144,19 @@ export class HeadStore {
       const before: Version = state.cached;
       const landed = before.thread?.stamps.find((stamp) => issued.has(stamp));
       if (landed !== undefined) return issued.get(landed)!;
-      const { thread, outcomes } = applyChanges(before.thread, batch);
+      const { thread, outcomes } = await applyChanges(before.thread, batch);
       if (thread === before.thread) {
-        if (fresh) return outcomes;
-        // These results came from the cached head, so confirm that it is current.
+        if (fresh && !outcomes.some(lacksObject)) return outcomes;
+        // These results came from the cached head, or from one whose pages have been replaced, so confirm that it is current.
         state.cached = await this.#load(threadId, before);
+        if (state.cached.etag === before.etag) return outcomes;
         fresh = true;
         continue;
       }
       const stamp = this.#options.ports.ids.next();
       issued.set(stamp, outcomes);
-      const next = await this.#spillIfFull({
-        ...thread!,
-        stamps: [stamp, ...(before.thread?.stamps ?? [])].slice(0, maxStamps),
-      });
+      const stamps = [stamp, ...(before.thread?.stamps ?? [])].slice(0, maxStamps);
+      const next = await this.#spillIfFull({ ...thread!, stamps }, before.thread?.nextPos ?? 1);
       const key = this.#options.keys.head(threadId);
       const condition = before.etag === undefined ? "absent" : { match: before.etag };
       const put = await this.#options.client.putIf(key, packThread(next), condition);
@@ -174,15 +180,21 @@ export class HeadStore {
     );
   }
 
-  async #spillIfFull(thread: ThreadHeadObject): Promise<ThreadHeadObject> {
+  /**
+   * `firstNewPos` is the first log position that is not stored yet. An end entry from there on stays in the tail, because its run
+   * object would keep the state even if the write of the head then failed.
+   */
+  async #spillIfFull(thread: ThreadHeadObject, firstNewPos: number): Promise<ThreadHeadObject> {
     if (!isFull(thread)) return thread;
+    const newEnd = thread.tail.findIndex(({ kind, pos }) => kind === "end" && pos >= firstNewPos);
+    const tail = newEnd < 0 ? thread.tail : thread.tail.slice(0, newEnd);
     const { client, keys, ports, settleRuns } = this.#options;
-    const spilled = spill(thread, () => keys.data(thread.threadId, thread.epoch, ports.ids.next()));
+    const spilled = spill({ ...thread, tail }, () => keys.data(thread.threadId, thread.epoch, ports.ids.next()));
     await Promise.all([
-      settleRuns(thread.tail.filter((entry) => entry.kind === "end")),
+      settleRuns(tail.filter((entry) => entry.kind === "end")),
       ...spilled.objects.map(({ key, body }) => client.put(key, body)),
     ]);
-    return spilled.thread;
+    return { ...spilled.thread, tail: thread.tail.slice(tail.length) };
   }
 
   async #load(threadId: string, known: Version | undefined): Promise<Version> {
@@ -222,20 +234,25 @@ export class HeadStore {
   }
 }
 
-function applyChanges(
+function lacksObject(outcome: Outcome): boolean {
+  return "error" in outcome && outcome.error instanceof MissingObjectError;
+}
+
+async function applyChanges(
   thread: ThreadHeadObject | undefined,
   batch: readonly PendingChange[],
-): { thread: ThreadHeadObject | undefined; outcomes: Outcome[] } {
+): Promise<{ thread: ThreadHeadObject | undefined; outcomes: Outcome[] }> {
   let current = thread;
-  const outcomes = batch.map(({ change }): Outcome => {
+  const outcomes: Outcome[] = [];
+  for (const { change } of batch) {
     try {
-      const changed = change(current);
+      const changed = await change(current);
       // Clear the stamps so that a later `replaceHead` in this batch detects the change.
       if (changed.thread !== current) current = changed.thread && { ...changed.thread, stamps: [] };
-      return { result: changed.result };
+      outcomes.push({ result: changed.result });
     } catch (error) {
-      return { error };
+      outcomes.push({ error });
     }
-  });
+  }
   return { thread: current, outcomes };
 }

@@ -14,6 +14,7 @@ import { mayContain } from "../format/bloom-filter.ts";
 import {
   type CommitEntry,
   checkpointKey,
+  type HeadRun,
   type LogEntry,
   namespaceKey,
   type Payload,
@@ -22,6 +23,7 @@ import {
   unpackPage,
   type WriteEntry,
 } from "../format/log-entries.ts";
+import { mailPageKeys } from "../format/mailbox.ts";
 import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { unpackCommit, unpackData } from "./payloads.ts";
 
@@ -91,7 +93,7 @@ export class HistoryReader {
 
   /** Returns the keys of all objects reachable from the thread's head. */
   async referencedKeys(thread: ThreadHeadObject): Promise<Set<string>> {
-    const keys = new Set<string>();
+    const keys = new Set(mailPageKeys(thread.mailbox));
     for (let level = 0; level < thread.tree.length; level++) {
       for (const ref of thread.tree[level]!) await this.#collectKeysUnder(ref, level, keys);
     }
@@ -99,6 +101,16 @@ export class HistoryReader {
       for (const entry of part) if (entry.kind !== "end" && typeof entry.data === "string") keys.add(entry.data);
     }
     return keys;
+  }
+
+  /** Returns the latest state of each of the thread's runs. */
+  async runs(thread: ThreadHeadObject): Promise<HeadRun[]> {
+    const byToken = new Map(thread.runs.map((run) => [run.token, run]));
+    for await (const part of this.scan(thread)) {
+      for (const entry of part.toReversed())
+        if (entry.kind === "end" && !byToken.has(entry.run.token)) byToken.set(entry.run.token, entry.run);
+    }
+    return [...byToken.values()];
   }
 
   /** Finds the latest commit that wrote this checkpoint. */

@@ -29,12 +29,10 @@ export function deleteThread(
     const thread = await store.heads.read(threadId);
     if (!thread || unless?.(thread)) return false;
     if (thread.runs.some(({ runId }) => runId !== withRunId)) checkIdle(threadId, thread.activeRun);
-    const live = thread.runs.map(({ runId, token }) => ({ runId, token }));
-    const runs = thread.deletedRun ? [thread.deletedRun, ...live] : [...live];
-    for await (const part of store.reader.scan(thread)) {
-      for (const entry of part) if (entry.kind === "end") runs.push({ runId: entry.run.runId, token: entry.run.token });
-    }
-    const markers = thread.runs.flatMap((run) => markersOf(store, run.runId, run));
+    const stored = await store.reader.runs(thread);
+    const runs = stored.map(({ runId, token }) => ({ runId, token }));
+    if (thread.deletedRun) runs.push(thread.deletedRun);
+    const markers = stored.flatMap((run) => markersOf(store, run.runId, run));
     const epoch = thread.epoch + 1;
     const emptied: Partial<ThreadHeadObject> = {
       activeRun: null,
@@ -45,6 +43,7 @@ export function deleteThread(
       tail: [],
       tree: [],
       loose: false,
+      mailbox: undefined,
     };
     const tombstone: ThreadHeadObject = { ...thread, ...emptied, epoch, life: thread.life + 1, deleted: true };
     await withPendingDeletes(store, thread, { runs, keys: markers }, () =>

@@ -5,7 +5,6 @@ import { isInLine, skipsLines } from "../../../src/run/store/in-line.ts";
 import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import { compareCodePoints, pageOf } from "../../../src/storage/checkpoint/code-point-order.ts";
 import type { ListedObject } from "../connection/bucket-client.ts";
-import type { HeadRun } from "../format/log-entries.ts";
 import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { findRunView, toRunView } from "../head/head-changes.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
@@ -42,10 +41,11 @@ async function markedRuns(store: StoreContext, prefix: string, query: RunQuery):
     heads.set(threadId, reading);
     const thread = await reading;
     const view = thread?.life === runObject.life ? findRunView(thread, runId, token) : undefined;
-    const hasEnded = view ? isTerminal(view.state.status) : (await runObjects.readAt(key))?.end !== undefined;
-    // Delete the marker only if the run is known to have ended. An unknown run may be in the middle of admission.
+    const state = view?.state ?? (await runObjects.readAt(key))?.end?.state;
+    const hasEnded = state !== undefined && isTerminal(state.status);
     const isUnlisted = prefix === keys.live && view?.liveMarker === null && isInLine(view.state);
-    if (hasEnded || (isUnlisted && revision <= view.state.revision))
+    // An unknown run may be in the middle of admission, and a marker of a later revision belongs to a write in progress.
+    if (state && (hasEnded || isUnlisted) && revision <= state.revision)
       store.runInBackground(() => store.client.delete([mark]));
     return view && !hasEnded && !isUnlisted ? toRecord(copySpec(runObject.spec), view) : undefined;
   };
@@ -87,13 +87,8 @@ async function runsOfThread(store: StoreContext, threadId: string, query: RunQue
   const candidates = await retryIfRewritten(threadId, async () => {
     const thread = await store.heads.read(threadId);
     if (!thread) return [];
-    const runs: HeadRun[] = [...thread.runs];
     const withEnded = query.statuses?.some((status) => terminalStatuses.has(status)) ?? true;
-    if (withEnded) {
-      for await (const part of store.reader.scan(thread)) {
-        for (const entry of part) if (entry.kind === "end") runs.push(entry.run);
-      }
-    }
+    const runs = withEnded ? await store.reader.runs(thread) : thread.runs;
     return runs.map((run) => ({ runId: run.runId, view: toRunView(thread, run) }));
   });
   const wanted = candidates

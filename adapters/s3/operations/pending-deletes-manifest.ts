@@ -13,8 +13,8 @@ import { deleteUnderPrefix } from "./scan-prefix.ts";
 export interface PendingDeletes {
   readonly runs: readonly Pick<DeletedRun, "runId" | "token">[];
   /**
-   * The objects referenced before the removal, to be deleted once unreferenced. For a thread deletion, its live-run
-   * markers.
+   * The objects referenced before the removal, to be deleted once unreferenced. For a thread deletion, the markers
+   * of its runs.
    */
   readonly keys: readonly string[];
   /** The key prefix of the objects that the removal writes, which are orphaned if it fails. */

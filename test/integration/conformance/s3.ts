@@ -24,7 +24,7 @@ function sharedBucket(): Promise<TestBucket> {
   return bucket;
 }
 
-export function contextOn({ options }: TestBucket): HarnessContext {
+export function contextOn({ options }: Pick<TestBucket, "options">): HarnessContext {
   const folder = `case-${randomBytes(6).toString("hex")}`;
   const clients: S3Saver[] = [];
   // setup() takes about 25 requests, so it runs once per store.

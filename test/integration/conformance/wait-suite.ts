@@ -8,9 +8,10 @@ import type { Harness } from "./harness.ts";
 
 const cases = [...pauseCases, ...messageCases].map((testCase) => [displayTitle(testCase), testCase] as const);
 
-export function testWaits(name: string, harness: Pick<Harness, "create">): void {
+/** `sample` selects cases by their titles, for a slow server. */
+export function testWaits(name: string, harness: Pick<Harness, "create">, sample: RegExp = /./): void {
   describe(`the waits of ${name}`, () => {
-    test.each(cases)("%s", async (_, testCase) => {
+    test.each(cases.filter(([title]) => sample.test(title)))("%s", async (_, testCase) => {
       await using stack = new AsyncDisposableStack();
       const context = await harness.create();
       stack.defer(() => context.dispose());
