@@ -1,9 +1,9 @@
 /** The released versions, whose sources come from this repository's history. */
+import { AsyncLocalStorage } from "node:async_hooks";
 import { execFileSync, spawnSync } from "node:child_process";
-import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync, symlinkSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { withInstallLock } from "../../scripts/install-lock.ts";
-import { npmCommand } from "../../scripts/locked.ts";
 import { root } from "./imports.ts";
 
 const commits = {
@@ -31,27 +31,19 @@ const releasesFolder = join(root, ".agentmatic", "releases");
 /** Returns the folder of a release's unmodified sources, which all tests share. */
 export function checkoutRelease(release: Release): string {
   const folder = join(releasesFolder, release);
+  completeAppRegistry();
   withInstallLock(`release-${release}`, () => {
     if (!existsSync(folder)) renameSync(extractRelease(release), folder);
   });
   return folder;
 }
 
-/** Returns the folder of a release's npm package, which its own scripts have built and packed. It lacks only the console. */
-export function unpackRelease(release: Release): string {
-  const folder = join(releasesFolder, `${release}-package`);
-  withInstallLock(`release-${release}-package`, () => {
-    if (existsSync(folder)) return;
-    const cwd = extractRelease(release);
-    symlinkSync(join(root, "node_modules"), join(cwd, "node_modules"));
-    execFileSync(process.execPath, ["scripts/build.ts"], { cwd, stdio: "pipe" });
-    const [npm, ...args] = npmCommand();
-    execFileSync(npm, [...args, "pack", "--ignore-scripts", "--silent"], { cwd });
-    execFileSync("tar", ["-xzf", `agentmatic-${release}.tgz`], { cwd });
-    renameSync(join(cwd, "package"), folder);
-    rmSync(cwd, { recursive: true });
-  });
-  return folder;
+/** All copies of the package in a process share one registry of apps, from which releases up to 0.8 take a function. */
+function completeAppRegistry(): void {
+  const globals = globalThis as Record<symbol, { outsideRequest?: unknown; [field: string]: unknown } | undefined>;
+  const key = Symbol.for("agentmatic.apps");
+  globals[key] ??= { apps: new Map(), evaluations: 0 };
+  globals[key].outsideRequest ??= AsyncLocalStorage.snapshot();
 }
 
 /** Extracts a release into a new folder, so that an interrupted extraction leaves no partial checkout. */
