@@ -3,6 +3,7 @@
 import { expect, test, vi } from "vitest";
 import { AgentmaticError, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { erase } from "../../../src/storage/savers.ts";
 import { createDeployment } from "./job-apps.ts";
 
 const key = () => "k";
@@ -51,7 +52,7 @@ async function deployJoining() {
     await ports.advance(100);
     return runs[0]!;
   };
-  return { a, ports, store, started, joinAtOnce };
+  return { a, ports, store, started, joinAtOnce, restart: () => start({ job, child }) };
 }
 
 test.each(["succeeded", "cancelled"])("callers that join while a %s run holds the key start one run", async (how) => {
@@ -84,3 +85,17 @@ test.each(["stored", "refused"])(
     expect(started).toEqual(["succeeded", fate === "stored" ? "slow" : "late"]);
   },
 );
+
+test("a line forgets a joining run that is erased while it waits", async () => {
+  const { a, ports, store, joinAtOnce, restart } = await deployJoining();
+  await joinAtOnce("succeeded");
+  await ports.settle(a.graphs.job.submit("next", { runId: "ada-export", user: "ada" }));
+  const readHeads = async () =>
+    (await store.listDocuments({ prefix: "line/", limit: 10 })).map(({ value }) => new TextDecoder().decode(value));
+  expect(await readHeads()).toEqual([expect.stringContaining("ada-export")]);
+  await ports.settle(erase(store, { user: "ada" }, { cancel: true, ports }));
+  // In virtual time, only a replica that starts reads the reminders of others.
+  await restart();
+  await ports.advance(15_000);
+  expect(await readHeads()).toEqual([expect.not.stringContaining("ada-export")]);
+});

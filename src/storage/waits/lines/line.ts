@@ -48,7 +48,7 @@ export interface LineRequest {
   readonly confirms?: boolean;
   /** A holder that loses its permit without an inspection. */
   readonly released?: string;
-  /** Holders that may have ended. */
+  /** Holders that may have ended, or a successor that may have been deleted. */
   readonly suspects?: readonly string[] | "all";
   /** A run that loses its reservation, as the holder or the successor. */
   readonly unreserves?: string;
@@ -149,7 +149,7 @@ export class Line {
     const freed = head.holders.length - holders.size;
     let { limit, isKey } = head;
     let reservedUntilMs = freed > 0 ? undefined : head.reservedUntilMs;
-    let successor = requests.some(({ unreserves }) => unreserves === head.successor?.id) ? undefined : head.successor;
+    let successor = (await this.#keepsSuccessor(head, requests)) ? head.successor : undefined;
     let mustWrite = freed > 0 || successor !== head.successor;
     const hasRoom = (entry: LineEntry) =>
       holders.has(entry.id) ||
@@ -223,6 +223,14 @@ export class Line {
     if (known && requests.every(({ released }) => released && known.head.holders.includes(released))) return known;
     this.#known = await readHead(this.#host.saver, this.id, this.#known);
     return this.#known;
+  }
+
+  /** False if the successor was never stored, or has been deleted. */
+  async #keepsSuccessor({ successor }: LineHead, requests: readonly LineRequest[]): Promise<boolean> {
+    if (!successor || requests.some(({ unreserves }) => unreserves === successor.id)) return false;
+    const isSuspect = requests.some(({ suspects }) => suspects !== "all" && suspects?.includes(successor.id));
+    if (!isSuspect || successor.reservedUntilMs > this.#host.ports.clock.wallMs()) return true;
+    return (await this.#host.inspect(successor.id, this.id)) !== "missing";
   }
 
   /** Removes released and ended holders from `holders`, and returns the inspected ones that are still active. */
