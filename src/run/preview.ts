@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../errors.ts";
 import type { Logger } from "../ports.ts";
 import { findNetlifyContext, readEnvironmentVariable as read } from "../util/optional-runtime-apis.ts";
+import { hashJson } from "./request/metadata.ts";
 
 export interface Preview {
   /** The name stored on the preview's runs. It is usually the branch, which is the same in all its processes and after a push. */
@@ -27,6 +28,7 @@ export function findPreview(): Preview | undefined {
     recognize("HEROKU_PR_NUMBER", /./, "HEROKU_PR_NUMBER") ??
     // Railway marks the environment of a pull request only by its name, such as `shop-pr-7` or `pr-1a2b3c-7`.
     recognize("RAILWAY_ENVIRONMENT_NAME", /(^|-)pr-([\da-f]+-)?\d+$/, "RAILWAY_ENVIRONMENT_NAME") ??
+    recognize("DENO_TIMELINE", /^(git-branch|preview)\//, "DENO_TIMELINE") ??
     recognize("CONTEXT", netlifyPreviewContext, "BRANCH") ??
     recognizeNetlifyFunction()
   );
@@ -37,7 +39,7 @@ export function logPreview(logger: Logger): void {
   const preview = findPreview();
   if (!preview || loggedNames.has(preview.name)) return;
   loggedNames.add(preview.name);
-  const text = `This process is a preview, so it executes only its own runs, fires no schedules and expires nothing. ${override}`;
+  const text = `This process is a preview, so it executes only its own runs, has its own keys and limits, fires no schedules and expires nothing. ${override}`;
   logger.log("warn", text, { preview: preview.name, recognizedBy: preview.recognizedBy });
 }
 
@@ -47,6 +49,11 @@ export function checkMayMigrate(store: string): void {
   if (!preview) return;
   const text = `${store} has an older format, and a preview (recognized by ${preview.recognizedBy}) does not migrate a store that production may use. ${override}.`;
   throw new AgentmaticError("FailedPrecondition", text, { details: { reason: "older-format" } });
+}
+
+/** Hashes the name of a key or limit. A preview gets its own hash, so that it never waits for or replaces production's runs. */
+export function hashInPreview(name: string | string[], preview: string | undefined): string {
+  return hashJson(preview === undefined ? name : { preview, name }, 32);
 }
 
 function recognize(variable: string, pattern: RegExp, ...nameVariables: string[]): Preview | undefined {

@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../errors.ts";
 import { submittedRunId } from "../../run/chain-links.ts";
 import type { Owned } from "../../run/owner.ts";
+import { findPreview } from "../../run/preview.ts";
 import { limitLineId, limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, type Place } from "../../run/run-record.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
@@ -27,7 +28,7 @@ interface NewRun {
 /** Throws `FailedPrecondition` if the caller and its ancestors hold all permits of the limit that this run would have. */
 export async function checkMayAwaitNewRun(saver: Saver, plan: Plan, run: NewRun): Promise<void> {
   const caller = await findCaller(saver, run.threadId);
-  const permit = caller && (await findLimit(plan, run));
+  const permit = caller && (await findLimit(plan, run, findPreview()?.name));
   if (permit) await checkPermit(caller, permit);
 }
 
@@ -52,7 +53,7 @@ export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan)
     !limitPlaceOf(latest)
   ) {
     const run = { threadId: runId, input: decodeValue(first.spec.input), settings: decodeSettings(spec), owner: spec };
-    permits.push(...[(await findLimit(plan, run)) ?? []].flat());
+    permits.push(...[(await findLimit(plan, run, spec.originPreview)) ?? []].flat());
   }
   for (const permit of permits) await checkPermit(caller, permit, submittedRunId(spec));
 }
@@ -68,11 +69,15 @@ async function findCaller(saver: Saver, id: string): Promise<TaskContext | undef
   return store.id === own.id ? caller : undefined;
 }
 
-async function findLimit({ name, concurrency }: Plan, run: NewRun): Promise<NeededPermit | undefined> {
+async function findLimit(
+  { name, concurrency }: Plan,
+  run: NewRun,
+  originPreview: string | undefined,
+): Promise<NeededPermit | undefined> {
   // An error of the key function is ignored here, because the run reports it when it executes.
   const value = await (concurrency?.keyOfRun?.(run.input, run.settings, run.owner).catch(() => undefined) ?? "");
   if (!concurrency || value === undefined) return undefined;
-  const line = limitLineId(name, concurrency, value, run.threadId);
+  const line = limitLineId(name, concurrency, value, { runId: run.threadId, originPreview });
   return {
     line,
     name: concurrency.name ?? name,

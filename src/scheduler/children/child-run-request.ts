@@ -31,7 +31,7 @@ export async function buildChildRequest(
   failed: RunRecord | undefined,
 ): Promise<BoundRequest> {
   const { start } = child;
-  const { owner, correlationId, depth, queueKey, ...origin } = log.state.origins.get(start.origin)!;
+  const { owner, correlationId, depth, queueKey, originPreview, ...origin } = log.state.origins.get(start.origin)!;
   const extras = await readExtras(log, child);
   const { residency = origin.residency } = extras;
   // `startChild` skips this check. Its caller gets only the child's ID, and adopts the child's residency rule if it waits later.
@@ -56,6 +56,7 @@ export async function buildChildRequest(
     input: hasState ? encodeValue({ kind: "none" }) : await log.readEncoded(start.input),
     events: [],
     parent: { ...log.parent, depth, callKey: start.key },
+    originPreview,
     context: { ...owner, correlationId, ...(start.trace && { trace: start.trace }) },
     within: residency ? [residency] : [],
     ...(Object.keys(settings).length > 0 && { settings: encodeValue(settings, "context") }),
@@ -64,14 +65,14 @@ export async function buildChildRequest(
   };
 }
 
-/** Builds the run of a `ctx.submit`. Of its caller's options, it has only the residency rule and the trace. */
+/** Builds the run of a `ctx.submit`. Of its caller's options, it has only the residency rule, the preview and the trace. */
 export async function buildSubmissionRequest(
   log: ChildLog,
   child: Child,
   { name, version }: GraphRef,
 ): Promise<BoundRequest> {
   const { submissionId, origin, input, trace } = child.start;
-  const { correlationId, residency } = log.state.origins.get(origin)!;
+  const { correlationId, residency, originPreview } = log.state.origins.get(origin)!;
   const { submission, metadata } = await readExtras(log, child);
   const { owner, start, ...route } = submission!;
   const tenant = tenantOf(owner);
@@ -86,6 +87,7 @@ export async function buildSubmissionRequest(
     events: [],
     streams: ["custom"],
     submittedBy: log.parent.runId,
+    originPreview,
     context: { ...owner, correlationId, ...(trace && { trace }) },
     within: residency ? [residency] : [],
     ...(start && { settings: encodeValue({ start }) }),

@@ -194,7 +194,10 @@ test.each([
   [{ HEROKU_PR_NUMBER: "7" }, true],
   [{ HEROKU_BRANCH: "change" }, true],
   [{ RAILWAY_ENVIRONMENT_NAME: "shop-pr-7" }, true],
+  [{ DENO_TIMELINE: "git-branch/change" }, true],
+  [{ DENO_TIMELINE: "preview/4x7k2m" }, true],
   [{ AGENTMATIC_PREVIEW: "change" }, true],
+  [{ DENO_TIMELINE: "production" }, false],
   [{ RAILWAY_ENVIRONMENT_NAME: "production" }, false],
   [{ VERCEL_ENV: "production" }, false],
   [{ VERCEL_ENV: "preview", AGENTMATIC_BACKGROUND: "true" }, false],
@@ -315,6 +318,89 @@ test("a preview starts its own runs that wait in lines, and leaves production's 
   await start({ graphs });
   await clock.advance(2 * minuteMs);
   expect(sent.slice(2)).toEqual(["app to ada", "app to amy"]);
+});
+
+test.each([
+  { key: () => "acme" },
+  { key: () => "acme", whenBusy: "interrupt" },
+  { key: () => "acme", whenBusy: "reject" },
+  { key: () => "acme", whenBusy: "join" },
+  { key: () => "acme", debounceMs: 5_000 },
+  { concurrency: 1 },
+  { concurrency: { name: "vendor", limit: 1, maxWaiting: 1, key: () => "acme" } },
+])("production and each preview have their own keys and limits: %j", async (options) => {
+  const { clock, sent, notify, start, submit } = createSite();
+  const deploy = (name: string) => {
+    stubPreview({ AGENTMATIC_PREVIEW: name === "production" ? "" : name });
+    return start({ graphs: { notify: notify(name, options) } });
+  };
+  for (const name of ["production", "one", "two"]) {
+    const app = await deploy(name);
+    await submit(app, name);
+    await clock.advance(1_000);
+    await app.stop();
+  }
+  for (const name of ["two", "one", "production"]) {
+    const app = await deploy(name);
+    await clock.advance(minuteMs / 2);
+    await app.stop();
+    expect(sent.splice(0)).toEqual([`${name} to ${name}`]);
+  }
+});
+
+test("cancelling by key reaches only the runs of the same deployment", async () => {
+  const { clock, start, submit } = createSite();
+  const graphs = {
+    notify: workflow({ name: "notify", key: () => "acme" }, (_: string, ctx) => ctx.waitForSignal("go")),
+  };
+  const production = await start({ graphs });
+  await submit(production, "ada");
+  stubPreview({ AGENTMATIC_PREVIEW: "change" });
+  const preview = await start({ graphs });
+  await submit(preview, "tess");
+  await submit(preview, "tom");
+  expect(await clock.settle(preview.graphs.notify.cancel({ key: "acme" }))).toEqual(["tess", "tom"]);
+  vi.unstubAllEnvs();
+  expect(await clock.settle(production.graphs.notify.cancel({ key: "acme" }))).toEqual(["ada"]);
+});
+
+test("a preview's run that production wakes keeps the preview's lines, as do its children and submissions", async () => {
+  const { clock, start } = createSite();
+  const done: string[] = [];
+  const concurrency = { name: "vendor", limit: 1, key: () => "acme" };
+  const sync = workflow({ name: "sync", key: () => "acme", whenBusy: "interrupt", concurrency }, (who: string, ctx) =>
+    who === "production" ? ctx.waitForSignal("never") : ctx.task("sync", () => done.push(who)),
+  );
+  const child = workflow({ name: "child", concurrency }, (_: 0, ctx) => ctx.task("ask", () => done.push("child")));
+  const parent = workflow({ name: "parent", concurrency }, async (_: 0, ctx) => {
+    await ctx.sleep(10_000);
+    await ctx.runChild(child, 0);
+    await ctx.submit(sync, "submission");
+  });
+  const graphs = { sync, child, parent };
+  stubPreview({ AGENTMATIC_PREVIEW: "change" });
+  const preview = await start({ graphs });
+  await clock.settle(preview.graphs.parent.submit(0));
+  await clock.advance(1_000);
+  await preview.stop();
+  vi.unstubAllEnvs();
+  const production = await start({ graphs });
+  const run = await clock.settle(production.graphs.sync.submit("production"));
+  await clock.advance(minuteMs);
+  expect(done).toEqual(["child", "submission"]);
+  expect(await clock.settle(run.get())).toMatchObject({ status: "interrupted" });
+});
+
+test("a preview does not use up production's rate limit", async () => {
+  const { clock, store, start } = createSite();
+  const sharedLimit = { name: "vendor", requests: { perMinute: 1 } };
+  const graphs = {
+    ask: workflow("ask", (_: 0, ctx) => ctx.task("ask", async () => void (await ctx.limit(sharedLimit)))),
+  };
+  stubPreview({ AGENTMATIC_PREVIEW: "change" });
+  await clock.settle((await start({ graphs })).graphs.ask.invoke(0, { threadId: "t" }));
+  expect(await store.listDocuments({ prefix: "limit/", limit: 10 })).toHaveLength(1);
+  expect(await store.getDocument("limit/vendor")).toBeUndefined();
 });
 
 test("a run that an app starts for another's graph belongs to that one", async () => {

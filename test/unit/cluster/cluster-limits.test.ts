@@ -1,6 +1,6 @@
 /** Tests `queue.scope: "cluster"` with three coordinators in virtual time. Never regenerate the fixture. */
 import { readFileSync } from "node:fs";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { CoordinatorCore } from "../../../src/cluster/coordinator/coordinator-core.ts";
 import { ClusterLimits } from "../../../src/cluster/coordinator/queue/cluster-scope/cluster-limits.ts";
 import type { KeyLimits, QueueOptions } from "../../../src/cluster/coordinator/queue/limits.ts";
@@ -64,6 +64,18 @@ test.each([
   expect(seen.peak).toBe(peak);
   await cluster.advance(500);
   expect(await quotas()).toEqual([]);
+});
+
+test("a preview's run does not wait for the permits that production's runs hold", async () => {
+  const { cluster, seen } = await createCluster(10_000);
+  await cluster.settle(addReplica(cluster, { concurrency: 1 }).start("production"));
+  await cluster.advance(1_000);
+  vi.stubEnv("AGENTMATIC_PREVIEW", "change");
+  onTestFinished(() => void vi.unstubAllEnvs());
+  const preview = addReplica(cluster, { concurrency: 1 });
+  for (const runId of ["first", "second"]) await cluster.settle(preview.start(runId));
+  await cluster.advance(3_000);
+  expect([...seen.starts.keys()]).toEqual(["production", "first"]);
 });
 
 const replayed = givenSeed();

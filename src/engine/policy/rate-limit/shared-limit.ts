@@ -8,7 +8,8 @@ import { AgentmaticError } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
 import { isClosedStoreError } from "../../../run/errors/closed-store-error.ts";
 import { infrastructureCodes } from "../../../run/errors/transient-store-errors.ts";
-import { writeDocument } from "../../../run/store/collections.ts";
+import { findPreview, hashInPreview } from "../../../run/preview.ts";
+import { type DocumentKey, writeDocument } from "../../../run/store/collections.ts";
 import { type DocumentStore, readDocument, type StoredDocument } from "../../../run/store/document-store-interface.ts";
 import { type BackoffPolicy, backoffDelayMs, withJitter } from "../../../util/backoff.ts";
 import { type LimitPolicy, limitKey } from "./limit-policy.ts";
@@ -59,6 +60,7 @@ const encoder = new TextEncoder();
 
 export class SharedLimit {
   readonly #policy: LimitPolicy;
+  readonly #key: DocumentKey;
   readonly #documents: Documents;
   readonly #ports: LimitPorts;
   readonly #buckets: ReadonlyMap<Kind, TokenBucketEstimate>;
@@ -82,6 +84,8 @@ export class SharedLimit {
 
   constructor(policy: LimitPolicy, documents: Documents, ports: LimitPorts) {
     this.#policy = policy;
+    const preview = findPreview()?.name;
+    this.#key = limitKey(preview ? hashInPreview(policy.name, preview) : policy.name);
     this.#documents = documents;
     this.#ports = ports;
     const buckets = new Map<Kind, TokenBucketEstimate>();
@@ -177,7 +181,7 @@ export class SharedLimit {
   }
 
   async #refresh(): Promise<void> {
-    const found = await this.#documents.getDocument(limitKey(this.#policy.name));
+    const found = await this.#documents.getDocument(this.#key);
     const nowMs = this.#ports.clock.monotonicMs();
     const stored = readStored(found);
     for (const [kind, bucket] of this.#buckets) bucket.observe(stored[kind], nowMs);
@@ -206,7 +210,7 @@ export class SharedLimit {
     for (const [kind, bucket] of this.#buckets) stored[kind] = bucket.planWithdrawal(this.#charge(kind, calls), nowMs);
     const tokens = this.#costOf("tokens");
     const paid = this.#charge("tokens", calls) - calls * tokens;
-    const put = { key: limitKey(this.#policy.name), version: ids.next(), expected: this.#version ?? null };
+    const put = { key: this.#key, version: ids.next(), expected: this.#version ?? null };
     await writeDocument(this.#documents, { ...put, value: encoder.encode(JSON.stringify({ format, ...stored })) });
     const doneMs = clock.monotonicMs();
     this.#version = put.version;

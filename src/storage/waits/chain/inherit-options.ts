@@ -16,7 +16,8 @@ import type { ChainLink, LinkKind, RunSpec } from "../../../run/run-record.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { inheritContext, omitIdentity, omitStepLimit } from "./inherit-context.ts";
 
-type Options = RunOptions & Pick<SpecFields, "context" | "settings" | "streams" | "cleanup" | "app" | "parent">;
+type Options = RunOptions &
+  Pick<SpecFields, "context" | "settings" | "streams" | "cleanup" | "app" | "originPreview" | "parent">;
 
 /** Returns the options of the run that continues `previous`. Those in `own` win, except for the owner. */
 export function inheritOptions(
@@ -36,6 +37,7 @@ export function inheritOptions(
     ...(previous.parent && { parent: previous.parent }),
     ...(previous.cleanup && { cleanup: true }),
     ...(previous.app !== undefined && { app: previous.app }),
+    ...(previous.originPreview !== undefined && { originPreview: previous.originPreview }),
     ...(metadata && { metadata }),
     ...(settings && { settings }),
     context: { correlationId: own.context?.correlationId || previous.correlationId, ...ownerOf(previous) },

@@ -122,7 +122,8 @@ export class PreviousReleaseBridge {
     if (!this.#unmixedGraphs.has(spec.graph.name)) await this.#readMode(spec);
   }
 
-  async #readMode({ graph, threadId }: SpecSummary): Promise<EarlierReleases> {
+  async #readMode({ graph, threadId, originPreview }: SpecSummary): Promise<EarlierReleases> {
+    if (originPreview) return "none";
     const mode = readEarlierReleases(await this.#options.readCatalog(graph.name, threadId));
     if (mode === "running") {
       this.#unmixedGraphs.delete(graph.name);
