@@ -82,6 +82,16 @@ test.each(Object.entries(entrances))(
   },
 );
 
+test("the operator lists one tenant's runs and threads over RPC and HTTP", async () => {
+  const { api, submit } = await serve();
+  await Promise.all([submit("acme", "a"), submit("globex", "b")]);
+  const { runs, send } = connectAs(api, "contextOf", "");
+  expect(await runs.list({ tenant: "globex" })).toMatchObject({ runs: [{ runId: "b" }] });
+  expect(await runs.threads({ tenant: "globex" })).toEqual(["b"]);
+  expect((await send("GET /runs?tenant=globex")).body).toMatchObject({ runs: [{ runId: "b" }] });
+  expect((await send("GET /threads?tenant=globex")).body).toEqual({ threads: ["b"] });
+});
+
 test("a request that names two tenants is refused", async () => {
   const { runs } = await serve();
   await expect(runs.putItem({ ...item, tenant: "acme", context: { tenant: "globex" } })).rejects.toThrow(

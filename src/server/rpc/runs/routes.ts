@@ -177,13 +177,14 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     get: unary(async (request, { runs }) => ({
       run: runToWire(await runs.get(request.runId, scopeFromWire(request))),
     })),
-    list: unary(async ({ statuses, threadId, graph, caller, user, after, limit }, { runs }) => {
+    list: unary(async ({ statuses, threadId, graph, caller, user, tenant, after, limit }, { runs }) => {
       const page = await runs.list({
         statuses: statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status)),
         ...optionalString("threadId", threadId),
         ...optionalString("graph", graph),
         ...optionalString("caller", caller),
         ...optionalString("user", user),
+        tenant,
         ...optionalString("after", after),
         ...optionalNumber("limit", limit),
       });
@@ -252,8 +253,10 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         ...(keepProgress && { keepProgress }),
       });
     }),
-    threads: unary(async ({ after, limit }, { runs }) => ({
-      threadIds: [...(await runs.threads({ ...optionalString("after", after), ...optionalNumber("limit", limit) }))],
+    threads: unary(async ({ tenant, after, limit }, { runs }) => ({
+      threadIds: [
+        ...(await runs.threads({ tenant, ...optionalString("after", after), ...optionalNumber("limit", limit) })),
+      ],
     })),
     putSchedule: unary(async ({ schedule }, { trace: _own, known, runs }) => {
       const { run, nextMs: _given, ...request } = scheduleFromWire("schedule", schedule);
