@@ -360,7 +360,14 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
     ],
   },
   "src/server/rpc": {
-    folders: ["src/server/rpc/gen", "src/cluster/peer (types)", "src/cluster/raft (types)", "src/run", ...base],
+    folders: [
+      "src/server/rpc/gen",
+      "src/cluster/peer (types)",
+      "src/cluster/raft (types)",
+      "src/storage/checkpoint",
+      "src/run",
+      ...base,
+    ],
     packages: ["@bufbuild/protobuf", "@connectrpc/connect"],
   },
   "src/server/rpc/gen": { packages: ["@bufbuild/protobuf"] },

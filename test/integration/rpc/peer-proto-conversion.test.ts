@@ -4,7 +4,7 @@ import type { PeerFrame } from "../../../src/cluster/peer/peer-protocol-types.ts
 import type { Entry, Message } from "../../../src/cluster/raft/types.ts";
 import { ExchangeRequestSchema, RaftMessageSchema } from "../../../src/server/rpc/gen/agentmatic/v1/raft_pb.ts";
 import { frameFromWire, frameToWire } from "../../../src/server/rpc/peer/proto-conversion.ts";
-import { invalidField } from "../../support/error-matchers.ts";
+import { errorWith, invalidField } from "../../support/error-matchers.ts";
 
 const sent = { from: 1, to: 2, term: 2 ** 40 };
 const committed = { commit: 6, commitTerm: 2 };
@@ -77,4 +77,9 @@ describe("peer frames", () => {
     const wrong = create(ExchangeRequestSchema, { frame: { case: "messages", value: { messages: [message] } } });
     expect(() => frameFromWire(wrong)).toThrow(invalidField("messages[0].entries[0]"));
   });
+});
+
+it("refuses the hello of a peer that names no store format", () => {
+  const hello = create(ExchangeRequestSchema, { frame: { case: "hello", value: { cluster: "a:1", memberId: 1n } } });
+  expect(() => frameFromWire(hello)).toThrow(errorWith("FailedPrecondition", { reason: "format-mismatch" }));
 });

@@ -1,4 +1,5 @@
 /** Interoperability with third-party clients: grpc-js, given only the proto files, and curl. */
+
 import { execFile } from "node:child_process";
 import { join } from "node:path";
 import { promisify } from "node:util";
@@ -9,6 +10,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type Listener, listen } from "../../../adapters/host/server/rpc-server.ts";
 import { silentLogger } from "../../../src/ports.ts";
 import { workerRoutes } from "../../../src/server/rpc/worker/routes.ts";
+import { storeFormat } from "../../../src/storage/checkpoint/store-format.ts";
 import { EchoEndpoint, type EchoInput, echoWorker, toJson } from "./echo-worker.ts";
 
 const proto = join(import.meta.dirname, "../../../proto");
@@ -91,7 +93,9 @@ describe("grpc-js with proto-loader", () => {
       stream.on("end", resolve);
       stream.on("error", reject);
     });
-    stream.write({ hello: { coordinator_id: "c", store: echoWorker.store, package_version: "0" } });
+    stream.write({
+      hello: { coordinator_id: "c", store: echoWorker.store, package_version: "0", store_format: storeFormat },
+    });
     stream.write({ heartbeat: { count: 7, active: 0, loop_delay_ms: 1 } });
     const run = { run_id: "r1", thread_id: "t1", attempt: 1, graph: { name: "echo", version: "1" } };
     stream.write({ dispatch: run });

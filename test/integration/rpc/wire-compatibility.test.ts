@@ -1,4 +1,4 @@
-/** Mixed-version clusters: this version against the previous release's protos and against simulated future ones. */
+/** This version refuses the processes of the previous release, and works with simulated future ones of the same store format. */
 
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
@@ -24,9 +24,14 @@ import { serveWorker } from "../../../adapters/node/mod.ts";
 import { Agent, CompiledGraph, MemorySaver } from "../../../src/mod.ts";
 import { graphRefOf } from "../../../src/run/versions/graph-version.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import { storeFormat } from "../../../src/storage/checkpoint/store-format.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import * as graphs from "../../fixtures/graphs.ts";
+import { errorWith } from "../../support/error-matchers.ts";
 import { previousRelease } from "../../support/releases.ts";
+import { expectWarnings } from "../../support/warnings.ts";
+
+expectWarnings("Cannot connect to worker");
 
 const releasedImage = join(import.meta.dirname, `../../fixtures/wire/${previousRelease}.binpb`);
 const cleanups: (() => unknown)[] = [];
@@ -44,6 +49,10 @@ function futureProtos(): FileDescriptorSet {
   for (const file of set.file.filter(({ name }) => name.startsWith("agentmatic/"))) {
     for (const message of file.messageType) {
       if (isMap(message)) continue;
+      if (message.name === "WorkerInfo" || message.name === "LinkHello")
+        message.field.push(
+          create(FieldDescriptorProtoSchema, { ...future, name: "store_format", number: 21, type: Type.UINT32 }),
+        );
       const frame = message.oneofDecl.findIndex(({ name }) => name === "frame");
       message.field.push(
         create(FieldDescriptorProtoSchema, { ...future, ...(frame < 0 ? {} : { oneofIndex: frame }) }),
@@ -73,6 +82,7 @@ function serviceOf(set: FileDescriptorSet): grpc.ServiceClientConstructor {
 
 const echo = { name: graphs.echo.plan.name, version: graphs.echo.plan.version };
 const future = { future: "unknown to this version" };
+const sameFormat = { store_format: storeFormat };
 
 type Frame = Record<string, unknown>;
 
@@ -96,7 +106,7 @@ async function dispatchRun(
   cleanups.push(() => client.close());
   const link = client.Link!() as unknown as grpc.ClientDuplexStream<Frame, Frame>;
   const store = { id: "another", kind: "memory", zone: "", region: "" };
-  link.write({ hello: { coordinator_id: "c", store, graphs: [echo], ...extraFields } });
+  link.write({ hello: { coordinator_id: "c", store, graphs: [echo], ...sameFormat, ...extraFields } });
   for (const frame of unknownFrames) link.write(frame);
   const inline = { kind: "RUN_KIND_INPUT", input: encodeValue({ text: "hi" }), max_steps: 5, ...extraFields };
   const identity = { run_id: "r", thread_id: "t", attempt: 1, graph: echo };
@@ -111,11 +121,14 @@ async function dispatchRun(
 }
 
 describe("this version's worker", () => {
-  it("serves a coordinator built from the previous release's protos", async () => {
-    const frames = await dispatchRun(serviceOf(latestProtos()), {}, [], ["EVENT_KIND_TASKS"]);
-    expect(frames[0]).toBe("welcome");
-    expect(frames).toEqual(expect.arrayContaining(["accepted", "events"]));
-    expect(frames).toContain("end");
+  it.each([
+    ["an earlier", latestProtos, {}],
+    ["a later", futureProtos, { store_format: storeFormat + 2 }],
+  ])("refuses a coordinator of %s store format", async (which, protos, fields) => {
+    await expect(dispatchRun(serviceOf(protos()), fields, [], [])).rejects.toMatchObject({
+      code: grpc.status.FAILED_PRECONDITION,
+      details: expect.stringContaining(`The coordinator runs ${which} release`),
+    });
   });
 
   it("advertises an agent under its version with the tools' fingerprint", async () => {
@@ -124,12 +137,14 @@ describe("this version's worker", () => {
     const server = await serveWorker({ listen: "127.0.0.1:0", graphs: [agent], store: new MemorySaver() });
     cleanups.push(() => server.close({ drainMs: 0 }));
     const address = formatAddress(server.address);
-    const client = new (serviceOf(latestProtos()))(address, grpc.credentials.createInsecure());
+    const client = new (serviceOf(futureProtos()))(address, grpc.credentials.createInsecure());
     cleanups.push(() => client.close());
     const worker = { graphs: [{ name: "agent", version: graphRefOf(agent.graph.plan).version }] };
     expect(await promisify(client.Describe!.bind(client))({})).toMatchObject({ worker });
     const link = client.Link!() as unknown as grpc.ClientDuplexStream<Frame, Frame>;
-    link.on("error", () => {}).write({ hello: { coordinator_id: "c", store: { id: "another", kind: "memory" } } });
+    link
+      .on("error", () => {})
+      .write({ hello: { coordinator_id: "c", store: { id: "another", kind: "memory" }, ...sameFormat } });
     expect(unbatch((await once(link, "data"))[0])[0]).toMatchObject({ welcome: worker });
     link.cancel();
 
@@ -152,16 +167,23 @@ describe("this version's worker", () => {
 });
 
 describe("this version's coordinator", () => {
-  it.each([
-    ["a released", latestProtos, {}],
-    ["a newer", futureProtos, future],
-  ])("executes runs on %s worker", async (_which, protos, extraFields) => {
+  it("executes runs on a newer worker", async () => {
+    expect(await invokeOnWorker(futureProtos, future)).toMatchObject({ shouted: "HI" });
+  });
+
+  it("gives no run to a worker of the previous release", async () => {
+    await expect(invokeOnWorker(latestProtos, {})).rejects.toEqual(
+      errorWith("FailedPrecondition", {}, "The worker runs an earlier release"),
+    );
+  });
+
+  async function invokeOnWorker(protos: () => FileDescriptorSet, extraFields: Frame) {
     const worker = {
       worker_id: "w",
       slots: 1,
       graphs: [echo],
       heartbeat_ms: 1_000,
-      package_version: previousRelease,
+      ...sameFormat,
       ...extraFields,
     };
     const store = { id: "another", kind: "memory", zone: "", region: "" };
@@ -192,6 +214,6 @@ describe("this version's coordinator", () => {
     const config = new ClusterConfig({ topology: "coordinator-worker", workers: [`127.0.0.1:${port}`] });
     cleanups.push(() => config.close());
     const graph = new CompiledGraph(graphs.echo.plan, { checkpointer: new MemorySaver(), cluster: config });
-    expect(await graph.invoke({ text: "hi" }, { threadId: "t" })).toMatchObject({ shouted: "HI" });
-  });
+    return await graph.invoke({ text: "hi" }, { threadId: "t" });
+  }
 });

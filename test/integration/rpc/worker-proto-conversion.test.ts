@@ -31,6 +31,7 @@ import {
   runFromWire,
   runToWire,
 } from "../../../src/server/rpc/worker/proto-conversion.ts";
+import { storeFormat } from "../../../src/storage/checkpoint/store-format.ts";
 
 const store = { id: "store-1", kind: "postgres", zone: "eu", region: "eu-west-1", shared: true };
 const graphs = [
@@ -219,9 +220,9 @@ describe("rejects an invalid message and names the field", () => {
     ["an unset event kind", /attach\.events\[0\]:/, () => request({ attach: { runId: "r", events: [0] } })],
     ["an unknown status", /end\.status.*42/, () => response({ end: { runId: "r", status: 42 } })],
     ["an unset status", /end\.status:/, () => response({ end: { runId: "r" } })],
-    ["a hello without a store", /hello\.store:/, () => request({ hello: { coordinatorId: "c" } })],
-    ["a hello without a coordinator ID", /hello\.coordinator_id/, () => request({ hello: { store: {} } })],
-    ["a welcome without a store", /welcome\.store/, () => response({ welcome: { workerId: "w" } })],
+    ["a hello without a store", /hello\.store:/, () => request({ hello: { coordinatorId: "c", storeFormat } })],
+    ["a hello without a coordinator ID", /hello\.coordinator_id/, () => request({ hello: { store: {}, storeFormat } })],
+    ["a welcome without a store", /welcome\.store/, () => response({ welcome: { storeFormat, workerId: "w" } })],
     ["a refusal without an error", /refusal\.error/, () => response({ refusal: { runId: "r" } })],
     [
       "a dispatch without a run ID",

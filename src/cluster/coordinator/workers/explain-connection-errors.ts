@@ -24,7 +24,7 @@ const rejectionHints: Partial<Record<ErrorCode, string>> = {
   ResidencyViolation: "Make the worker's region match its certificate or region token.",
 };
 const regionTokenHint = "Renew the worker's --region-token, and check the issuer in the attested option.";
-const outdatedWorkerHint = "Upgrade agentmatic on the worker, or stop it.";
+const formatHint = "Install the same release of agentmatic on the worker and in this process.";
 const certificateErrorCode = /CERT|UNABLE_TO_VERIFY/;
 const certificateHint = "Check the certificates and serverName in the cluster's tls option.";
 const unreachableHint =
@@ -32,7 +32,7 @@ const unreachableHint =
 
 export function classifyConnectionError(source: string, error: AgentmaticError): ConnectionProblem {
   if (error.details.field === "regionToken") return { source, error, isPermanent: true, hint: regionTokenHint };
-  if (error.details.reason === "outdated-worker") return { source, error, isPermanent: true, hint: outdatedWorkerHint };
+  if (error.details.reason === "format-mismatch") return { source, error, isPermanent: true, hint: formatHint };
   const isCertificateError = flattenCauses(serializeCause(error)).some(({ code = "" }) =>
     certificateErrorCode.test(code),
   );

@@ -1,4 +1,5 @@
 /** Converts peer frames and Raft messages to and from protobuf. `path` is the field path to report in errors. */
+
 import { create, type MessageInitShape } from "@bufbuild/protobuf";
 import type { PeerLoad, PeerMember } from "../../../cluster/peer/admin-api-types.ts";
 import type { Hello, PeerFrame } from "../../../cluster/peer/peer-protocol-types.ts";
@@ -12,6 +13,8 @@ import type {
   Snapshot,
 } from "../../../cluster/raft/types.ts";
 import { invalid } from "../../../errors.ts";
+import { storeFormat } from "../../../storage/checkpoint/store-format.ts";
+import { checkSameFormat } from "../conversion/check-same-format.ts";
 import { requireField, toSafeInteger } from "../conversion/common-proto-messages.ts";
 import * as wire from "../gen/agentmatic/v1/raft_pb.ts";
 
@@ -23,7 +26,7 @@ function frameInit(frame: PeerFrame): MessageInitShape<typeof wire.ExchangeReque
   switch (frame.type) {
     case "hello": {
       const { id, boot, ...hello } = frame.hello;
-      return { case: "hello", value: { ...hello, memberId: BigInt(id), boot: BigInt(boot) } };
+      return { case: "hello", value: { ...hello, memberId: BigInt(id), boot: BigInt(boot), storeFormat } };
     }
     case "messages":
       return {
@@ -41,6 +44,7 @@ function frameInit(frame: PeerFrame): MessageInitShape<typeof wire.ExchangeReque
 export function frameFromWire({ frame }: wire.ExchangeRequest): readonly PeerFrame[] {
   switch (frame.case) {
     case "hello":
+      checkSameFormat("peer", frame.value.storeFormat);
       return [{ type: "hello", hello: helloFromWire(frame.value) }];
     case "messages": {
       const messages = frame.value.messages.flatMap((message, at) => messageFromWire(`messages[${at}]`, message) ?? []);

@@ -1,4 +1,5 @@
 /** Implements `WorkerEndpoint` for a remote worker over a Connect transport. */
+
 import { createClient, type Transport } from "@connectrpc/connect";
 import { AgentmaticError } from "../../../errors.ts";
 import type {
@@ -9,6 +10,7 @@ import type {
   ToWorker,
   WorkerEndpoint,
 } from "../../../run/worker-protocol-types.ts";
+import { checkSameFormat } from "../conversion/check-same-format.ts";
 import { workerFromWire } from "../conversion/common-proto-messages.ts";
 import { fromConnectError } from "../conversion/errors.ts";
 import { type LinkResponse, WorkerService } from "../gen/agentmatic/v1/worker_pb.ts";
@@ -63,6 +65,7 @@ export function workerClient(
       const signals = signal ? [signal, closing.signal] : [closing.signal];
       try {
         const response = await client.describe({}, { signal: AbortSignal.any(signals) });
+        if (response.worker) checkSameFormat("worker", response.worker.storeFormat);
         return { worker: workerFromWire("worker", response.worker), draining: response.draining };
       } catch (thrown) {
         throw fromConnectError(
