@@ -14,7 +14,7 @@ import { createRunsApp } from "../../src/server/http/create-runs-app.ts";
 import { toErrorResponse } from "../../src/server/http/error-response.ts";
 import { withHttpGuard } from "../../src/server/http/http-guard.ts";
 import { createOperationsApp, type Health } from "../../src/server/http/routes/health-and-metrics-routes.ts";
-import { valueToJson } from "../../src/storage/checkpoint/codec/to-lossy-json.ts";
+import { outputToJson } from "../../src/server/runs-service/response-views.ts";
 import { identifyPrincipal } from "../host/auth/caller-authorization.ts";
 import { endCallsOnRevocation } from "../host/auth/end-calls-on-revocation.ts";
 import { logCallError } from "../host/logging/log-call-error.ts";
@@ -117,7 +117,7 @@ async function serveRpc(
   const { rpcFetch, runRoutes, workerRoutes } = await import("./rpc-routes.ts");
   const { options, scope } = env;
   const routes = path.startsWith("/agentmatic.v1.WorkerService/")
-    ? workerRoutes(scope.endpoint, { toJson: valueToJson, onError: errorLogger(options, "worker") })
+    ? workerRoutes(scope.endpoint, { toJson: outputToJson, onError: errorLogger(options, "worker") })
     : runRoutes(runsForCaller(env, principal), serviceOptions(options));
   return await rpcFetch(routes, accessError)(raw);
 }

@@ -11,7 +11,7 @@ import type { WorkerEndpoint } from "../../src/run/worker-protocol-types.ts";
 import { warnAboutUnstartedSchedules } from "../../src/scheduler/schedules/workflow-schedules.ts";
 import { createOperationsApp, type Health } from "../../src/server/http/routes/health-and-metrics-routes.ts";
 import { workerRoutes } from "../../src/server/rpc/worker/routes.ts";
-import { valueToJson } from "../../src/storage/checkpoint/codec/to-lossy-json.ts";
+import { outputToJson } from "../../src/server/runs-service/response-views.ts";
 import { setUpStore } from "../../src/storage/checkpoint/custom-saver-format.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { packageVersion } from "../../src/util/package-version.ts";
@@ -245,7 +245,7 @@ class Server implements WorkerServer {
     this.#maintenance.sampler.worker = () => (this.#worker.hasStarted ? this.#worker.info : undefined);
     this.#maintenance.sampler.raft = () => peer?.raft;
     const routes = workerRoutes(this.endpoint, {
-      toJson: valueToJson,
+      toJson: outputToJson,
       onError: (thrown) => logCallError(logger, "worker", thrown),
       turn: yieldToIo,
     });

@@ -6,7 +6,7 @@ import { formatAddress } from "../../../adapters/host/network/address.ts";
 import { type ServeWorkerOptions, serveWorker, type WorkerServer } from "../../../adapters/node/mod.ts";
 import { openStore } from "../../../adapters/open-store/open-store-from-url.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
-import { START, StateGraph } from "../../../src/mod.ts";
+import { START, StateGraph, workflow } from "../../../src/mod.ts";
 import { type Logger, silentLogger } from "../../../src/ports.ts";
 import type { NewRun } from "../../../src/run/worker-protocol-types.ts";
 import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
@@ -280,4 +280,14 @@ describe("state as JSON", () => {
     const deep = (levels: number): unknown => (levels === 0 ? "bottom" : { a: deep(levels - 1) });
     expect(valueToJson(encodeValue(deep(500)))).toEqual(deep(500));
   });
+});
+
+it.each([["hello"], [{ total: 3 }], [null]])("Execute returns %j as the output of a workflow", async (value) => {
+  const { address } = await serve({ graphs: [workflow("greet", () => value)] });
+  const response = await fetch(`http://${formatAddress(address)}/agentmatic.v1.WorkerService/Execute`, {
+    method: "POST",
+    headers: { "content-type": "application/json" },
+    body: JSON.stringify({ newRun: { graph: "greet", input: {} } }),
+  });
+  expect((await response.json()).output).toEqual(value);
 });

@@ -26,7 +26,7 @@ import {
 } from "./proto-conversion.ts";
 
 export interface WorkerRoutesOptions {
-  /** Converts an encoded state value to JSON, for clients without the state codec. */
+  /** Converts a run's encoded final state to its output, for clients without the state codec. */
   toJson(bytes: Uint8Array): Json;
   /** Receives unexpected errors, which clients see only as "internal error". */
   onError?(error: unknown): void;
