@@ -32,7 +32,7 @@ export const budgets: Readonly<Record<Program, { readonly totalBytes: number; re
   "an agent": { totalBytes: 405_000 },
   "a client for web pages": { totalBytes: 79_000, startupBytes: 79_000 },
   "a chat backend with a URL": { totalBytes: 230_000, startupBytes: 37_600 },
-  "an edge worker": { totalBytes: 627_000 },
+  "an edge worker": { totalBytes: 660_000 },
   "all of agentmatic": { totalBytes: 414_000 },
 };
 

@@ -122,7 +122,7 @@ test("a filter reaches items below the first thousand, and a scan stops at 250,0
   await store.putItem({ namespace: ["n"], key: "far", value: { wanted: true }, embedding: [-1] });
   const copyNearItem = (from: number, to: number) =>
     client.run(
-      `INSERT INTO filtered.documents (key, document_version, value, embedding) SELECT key || n, version, value, embedding
+      `INSERT INTO filtered.documents (key, document_version, value, embedding) SELECT key || n, document_version, value, embedding
         FROM (SELECT * FROM filtered.documents WHERE embedding = '{1}' ORDER BY key LIMIT 1) d, generate_series(${from}, ${to}) n`,
       [],
     );
@@ -150,7 +150,7 @@ async function openStore(url: string, name: string, pooler = false) {
     client,
     insert(items: Items) {
       const rows = [...items].map(([key, vectors]) => `('${key}', '1', '', '${literal(vectors)}')`);
-      return client.run(`INSERT INTO ${name}.documents (key, version, value, embedding) VALUES ${rows}`, []);
+      return client.run(`INSERT INTO ${name}.documents (key, document_version, value, embedding) VALUES ${rows}`, []);
     },
     search: (options = {}) => new NearestSearch({ client, name, logger: systemPorts.logger, ...options }),
   };

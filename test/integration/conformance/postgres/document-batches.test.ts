@@ -93,7 +93,7 @@ test("a batch sets the search columns of the writes that have them, and keeps th
   await Promise.all(puts.map((put) => saver.putDocument(put)));
 
   const rows = await fixture.query(
-    "SELECT version, embedding::text FROM $.documents WHERE key LIKE 'timer/%' ORDER BY key",
+    "SELECT document_version AS version, embedding::text FROM $.documents WHERE key LIKE 'timer/%' ORDER BY key",
   );
   expect([...rows]).toEqual(["{1,2}", "{3,4}", null].map((embedding) => ({ version: "v2", embedding })));
 });
