@@ -16,8 +16,7 @@ import { PostgresFixture } from "./postgres/fixture.ts";
 const steps = 500;
 /** The limit on stored bytes per payload byte. */
 const maxRatio = 2;
-/** The limits on what each step's release marker takes, which keeps a process of release 0.7 away from the run. */
-const markerBytes = { postgres: 500, s3: 150 };
+const maxRatioWithIndexes = 2.1;
 
 /** Returns the total payload size and each commit's size, in bytes. */
 async function runConversation(saver: Saver): Promise<{ payload: number; perStep: readonly number[] }> {
@@ -77,7 +76,7 @@ test("SQLite stores at most twice the payload", async () => {
   }
 });
 
-test("Postgres stores at most twice the payload and its markers, including indexes", async () => {
+test("Postgres stores about twice the payload, including indexes", async () => {
   // Needs a dedicated server: another test's open transaction, in any database, would keep dead head rows alive.
   const server = await startPostgres();
   onTestFinished(server.stop);
@@ -91,14 +90,14 @@ test("Postgres stores at most twice the payload and its markers, including index
   };
   const before = await size();
   const { payload, perStep } = await runConversation(saver);
-  expect(((await size()) - before - steps * markerBytes.postgres) / payload).toBeLessThan(maxRatio);
+  expect(((await size()) - before) / payload).toBeLessThan(maxRatioWithIndexes);
   // The only document is the record of the graph's version, which does not grow with its threads.
   const documents = await fixture.admin`SELECT key FROM ${fixture.admin(fixture.schema)}.documents`;
   expect([...documents]).toEqual([{ key: expect.stringMatching(/^graph\//) }]);
   expectFlat(perStep);
 });
 
-test("S3 stores at most twice the payload and its markers, in few objects", async () => {
+test("S3 stores at most twice the payload, in few objects", async () => {
   const { bucket, options } = await createBucket();
   const { client } = options();
   await using saver = new S3Saver({ bucket, client });
@@ -106,7 +105,7 @@ test("S3 stores at most twice the payload and its markers, in few objects", asyn
   const { payload, perStep } = await runConversation(saver);
   const { Contents = [] } = await client.send(new ListObjectsV2Command({ Bucket: bucket }));
   const storedBytes = Contents.reduce((sum, { Size = 0 }) => sum + Size, 0);
-  expect((storedBytes - steps * markerBytes.s3) / payload).toBeLessThan(maxRatio);
+  expect(storedBytes / payload).toBeLessThan(maxRatio);
   expect(Contents.length).toBeLessThan(40);
   expectFlat(perStep);
 }, 120_000);
