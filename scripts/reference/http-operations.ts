@@ -46,7 +46,10 @@ export const queryParameters: Readonly<Record<string, { description: string; sch
     schema: { type: "boolean" },
   },
   status: { description: "Only runs with this status. Repeatable.", schema: list },
-  tenant: { description: "The tenant of the item or listing. That of a token or of `contextOf` overrides it.", schema: text },
+  tenant: {
+    description: "The tenant of the item or listing. That of a token or of `contextOf` overrides it.",
+    schema: text,
+  },
   thread: { description: "Only runs of this thread.", schema: text },
   user: { description: "Only runs of this user, or this user's private items.", schema: text },
   zone: { description: "The item's residency zone. Required with several zones.", schema: text },
