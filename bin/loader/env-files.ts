@@ -6,7 +6,7 @@ import { Option } from "commander";
 import { decodeText, readTextFile } from "../../adapters/host/config/read-text-file.ts";
 import { escapeControls } from "../../adapters/host/logging/escape-controls.ts";
 import { listEnvironmentNames } from "../../src/util/optional-runtime-apis.ts";
-import { type Assignment, checkForConflicts, turnsOffProtection } from "../settings/conflicting-settings.ts";
+import { type Assignment, checkForBlankOverrides, checkForConflicts } from "../settings/conflicting-settings.ts";
 import { describeUnknownName, listAssignments, parseEnvFile } from "../settings/parse-env-file.ts";
 import { findIntendedName } from "../settings/variable-names.ts";
 import { unloadBunEnvFiles } from "./bun-env-files.ts";
@@ -36,7 +36,7 @@ export function envFileOption(): Option {
 /**
  * Loads `./.env`, if there is one, and then `files`. A later file overrides an earlier one, and the real environment
  * overrides them all. Throws `InvalidArgument` if one of `files` cannot be read, if a file would lose a part of a setting,
- * or if two lines disagree on a protective setting.
+ * if two lines disagree on a protective setting, or if the real environment empties one.
  */
 export function loadEnvFiles(
   files: readonly string[] = [],
@@ -47,10 +47,11 @@ export function loadEnvFiles(
   const defaults = loadFile(".env", dotEnv ? readDotEnvText() : "");
   const extras = files.map(readEnvFile);
   loadedAssignments = { dotEnv: defaults.assignments, named: extras.flatMap((file) => file.assignments) };
-  checkForConflicts([...loadedAssignments.dotEnv, ...loadedAssignments.named]);
+  const assignments = [...loadedAssignments.dotEnv, ...loadedAssignments.named];
+  checkForConflicts(assignments);
+  checkForBlankOverrides(assignments, process.env);
   const named: Variables = Object.assign({}, ...extras.map((file) => file.variables));
   const loaded = { ...defaults.variables, ...named };
-  warnAboutBlankOverrides([...loadedAssignments.dotEnv, ...loadedAssignments.named]);
   // Only near misses count here, because Kubernetes adds variables that start with the name of each service.
   for (const name of listEnvironmentNames())
     if (!(name in loaded) && findIntendedName(name)) warn(describeUnknownName(name));
@@ -74,7 +75,7 @@ export function applyProjectEnv(source: string | Readonly<Variables>): void {
     ...project.assignments,
     ...loadedAssignments.named,
   ]);
-  warnAboutBlankOverrides(project.assignments);
+  checkForBlankOverrides(project.assignments, process.env);
   for (const [name, value] of Object.entries(project.variables)) {
     if (process.env[name] !== undefined && !dotEnvNames.delete(name)) continue;
     process.env[name] = value;
@@ -125,13 +126,6 @@ function loadInlineVariables(variables: Readonly<Variables>): LoadedFile {
   const location = 'the "env" of langgraph.json';
   const assignments = Object.entries(variables).map(([name, value]) => ({ name, value: String(value), location }));
   return { variables, assignments };
-}
-
-/** `NAME= command` turns a setting off on purpose, but Compose also passes an empty value for a variable that it lacks. */
-function warnAboutBlankOverrides(assignments: readonly Assignment[]): void {
-  for (const { name, value, location } of assignments)
-    if (turnsOffProtection(name, value, process.env[name] ?? value))
-      warn(`${location}: ${name} is turned off, because the environment overrides it with an empty value`);
 }
 
 /** A child process stays silent, because its parent has read the same files. */

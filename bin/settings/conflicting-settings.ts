@@ -1,4 +1,5 @@
 /** Keeps a line of an env file from silently replacing a setting that protects data. */
+import type { Env } from "../../adapters/host/config/environment.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 
 export interface Assignment {
@@ -30,7 +31,16 @@ export function checkForConflicts(assignments: readonly Assignment[]): void {
   }
 }
 
+/** Throws `InvalidArgument`. An empty variable is rarely meant, since Compose and CI systems pass one for each value that they lack. */
+export function checkForBlankOverrides(assignments: readonly Assignment[], env: Env): void {
+  for (const { name, value, location } of assignments) {
+    if (!turnsOffProtection(name, value, env[name] ?? value)) continue;
+    const message = `${location}: ${name} has a value here, but the environment overrides it with an empty one; unset that variable, or remove the setting from the file`;
+    throw new AgentmaticError("InvalidArgument", message, { details: { field: name } });
+  }
+}
+
 /** A blank value counts as unset. */
-export function turnsOffProtection(name: string, from: string, to: string): boolean {
+function turnsOffProtection(name: string, from: string, to: string): boolean {
   return (singleValued.test(name) || replaceable.test(name)) && from.trim() !== "" && to.trim() === "";
 }

@@ -82,10 +82,16 @@ it("builds no image from files that disagree", () => {
   expectRefusal(() => readPrivacySettings(folder, [join(folder, ".env"), join(folder, "own")]), "own, line 1");
 });
 
-it("lets the real environment override the files, and says so if that turns a protection off", () => {
-  const write = vi.spyOn(process.stderr, "write").mockReturnValue(true);
-  vi.stubEnv("AGENTMATIC_REGION", "eu-west-3").stubEnv("AGENTMATIC_RESIDENCY", "");
-  load({ ".env": "AGENTMATIC_REGION=eu-west-1\nAGENTMATIC_RESIDENCY=eu" });
-  expect(process.env).toMatchObject({ AGENTMATIC_REGION: "eu-west-3", AGENTMATIC_RESIDENCY: "" });
-  expect(write).toHaveBeenCalledExactlyOnceWith(expect.stringContaining(".env, line 2: AGENTMATIC_RESIDENCY"));
+it("lets the real environment replace a file's value, and empty an ordinary setting", () => {
+  vi.stubEnv("AGENTMATIC_REGION", "eu-west-3").stubEnv("AGENTMATIC_WORKERS", "").stubEnv("AGENTMATIC_TOKEN", "");
+  load({ ".env": "AGENTMATIC_REGION=eu-west-1\nAGENTMATIC_WORKERS=a:1\nAGENTMATIC_TOKEN=" });
+  expect(process.env).toMatchObject({ AGENTMATIC_REGION: "eu-west-3", AGENTMATIC_WORKERS: "" });
+});
+
+it.each([...singleValued, ...replaceable])("an empty variable of the real environment cannot turn off %s", (name) => {
+  vi.stubEnv(name, "");
+  expectRefusal(() => load({ ".env": `\n${name}=hunter2` }), name, ".env, line 2", "environment");
+  expectRefusal(() => load({ a: `${name}=hunter2` }, ["a"]), name, "a, line 1");
+  load({});
+  expectRefusal(() => applyProjectEnv({ [name]: "hunter2" }), name, "langgraph.json");
 });
