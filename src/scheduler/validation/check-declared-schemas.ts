@@ -4,12 +4,13 @@
  */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { isOverwrite } from "../../engine/graph/command.ts";
 import { checkSignalIsDeclared, checkSignalPayload } from "../../engine/graph/declared-schemas.ts";
 import { type Plan, START } from "../../engine/graph/execution-plan.ts";
 import { parseWithSchema } from "../../engine/graph/standard-schema.ts";
+import { isMessagesChannel, isRemoval } from "../../engine/graph/state/messages-channel.ts";
 import { inputToUpdates } from "../../engine/state/validate-updates.ts";
 import type { ScheduleRequest } from "../../run/api/runs-api.ts";
-import { isObject } from "../../run/request/field-validators.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
@@ -42,9 +43,13 @@ export async function checkScheduledInput(
   if (schema) await parseWithSchema(schema, input, "run.input");
 }
 
-/** Refuses empty text, and a value that is neither text nor an object. The worker checks an object's messages. */
+/** The reducer of an agent's conversation validates its messages. Removals are left to the worker, which has the thread. */
 function checkAgentInput(plan: Plan, input: unknown): void {
-  if (!isObject(input)) inputToUpdates(plan, input);
+  for (const [name, value] of inputToUpdates(plan, input)) {
+    const channel = plan.channels.get(name);
+    if (isMessagesChannel(channel) && !isOverwrite(value) && ![value].flat().some(isRemoval))
+      channel?.reduce?.([], value);
+  }
 }
 
 /**

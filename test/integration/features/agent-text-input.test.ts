@@ -3,6 +3,7 @@ import { ToolLoopAgent } from "ai";
 import { expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { Agent, createRetrievalAgent, createSupervisor, keywordRetriever } from "../../../src/mod.ts";
+import type { Json } from "../../../src/run/request/json-types.ts";
 import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
 import { scriptedModel } from "../../../src/testing/mod.ts";
 import { invalidField } from "../../support/error-matchers.ts";
@@ -60,4 +61,26 @@ test.each([[""], [7], [["Hello"]]])("the input %j is refused before a run exists
   const schedule = { scheduleId: "daily", cron: "0 0 1 1 *", run: { graph: "react", input } };
   await expect(app.runs.putSchedule(schedule)).rejects.toThrow(invalidField("input"));
   expect((await app.runs.list({})).runs).toEqual([]);
+});
+
+test.each([
+  [{ messages: [{ role: "customer", content: "Hello" }] }, "messages[0].role"],
+  [{ messages: [{ role: "user", text: "Hello" }] }, "messages[0].content"],
+  [{ prompt: "Hello" }, "input.prompt"],
+])("every kind of agent refuses the input %j before a run exists", async (input, field) => {
+  const { app } = await startApp();
+  await using _ = app;
+  for (const graph of Object.keys(app.graphs))
+    await expect(app.runs.submit({ graph, input }), graph).rejects.toThrow(invalidField(field));
+  expect((await app.runs.list({})).runs).toEqual([]);
+});
+
+test("an input may remove a message of its thread", async () => {
+  const { app, prompts } = await startApp();
+  await using _ = app;
+  const first = { id: "first", role: "user", content: "Forget this." };
+  const updates: Json[] = [[first], [{ __remove__: "first" }, { role: "user", content: "Hello" }]];
+  for (const messages of updates)
+    await app.runs.wait((await app.runs.submit({ graph: "react", threadId: "t", input: { messages } })).runId);
+  expect(prompts.map((prompt) => prompt.includes(first.content))).toEqual([true, false]);
 });
