@@ -72,5 +72,7 @@ test("a response may name what it describes, but adds no other option and no fil
   await runs.putItem({ ...item, value: { n: 1 } });
   await expect(runs.putItem({ ...item, ttl: 1 } as never)).rejects.toThrow(invalidField("ttl"));
   await expect(runs.getState({ threadId, user: "bob" } as never)).rejects.toThrow(invalidField("user"));
+  const again = { ...run, graph: "echo", runId: "again", input: "b" };
+  await expect(runs.submit(again)).rejects.toThrow(invalidField("user", "use context.user"));
   await expect(runs.searchRuns(run as never)).rejects.toThrow(invalidField("runId"));
 });
