@@ -10,6 +10,13 @@ import { removeQuotedValues } from "./remove-quoted-values.ts";
 /** Marks an object that stands for an instance in the state and events of a durable agent. */
 export const instanceTag = "agentmatic.instance";
 
+interface SafeErrorFields {
+  readonly name: unknown;
+  readonly message: string;
+  readonly code?: string | number;
+  readonly status?: number;
+}
+
 interface RunErrors {
   readonly error?: ErrorValue | undefined;
   readonly rejection?: ErrorValue | undefined;
@@ -46,7 +53,7 @@ export function withoutStacks<Run extends RunErrors>(run: Run): Run {
 }
 
 /** Returns the safe fields of an error that is part of a state, an output or an event, and undefined for any other object. */
-export function findSafeErrorFields(value: object): object | undefined {
+export function findSafeErrorFields(value: object): SafeErrorFields | undefined {
   const stored = value as { readonly [instanceTag]?: unknown; readonly error?: { readonly fields?: object } };
   const error =
     value instanceof Error ? value : stored[instanceTag] === "error" && { ...stored.error?.fields, ...stored.error };
@@ -58,6 +65,32 @@ export function findSafeErrorFields(value: object): object | undefined {
     ...((typeof code === "string" || typeof code === "number") && { code }),
     ...(typeof status === "number" && { status }),
   };
+}
+
+/** Keeps only the safe fields of each error inside a decoded state, output or event. Returns `value` itself if it has no error. */
+export function withSafeErrorValues(value: unknown): unknown {
+  if (typeof value !== "object" || value === null) return value;
+  const safe = findSafeErrorFields(value);
+  if (safe) {
+    const { name, message, ...fields } = safe;
+    if (value instanceof Error) return Object.assign(new Error(message), { name }, fields);
+    return { ...value, error: { class: "Error", name, message, fields }, fields: {} };
+  }
+  if (value instanceof Map || value instanceof Set) {
+    const items = [...value];
+    const replaced = withSafeErrorValues(items) as [unknown, unknown][];
+    if (replaced === items) return value;
+    return value instanceof Map ? new Map(replaced) : new Set(replaced);
+  }
+  if (ArrayBuffer.isView(value)) return value;
+  let copy: object | undefined;
+  for (const [key, item] of Object.entries(value)) {
+    const replaced = withSafeErrorValues(item);
+    if (Object.is(replaced, item)) continue;
+    copy ??= Array.isArray(value) ? [...value] : { ...value };
+    Reflect.set(copy, key, replaced);
+  }
+  return copy ?? value;
 }
 
 function toSafeCause({ name, message, code, status, stack, cause }: ErrorCause, withStacks: boolean): ErrorCause {

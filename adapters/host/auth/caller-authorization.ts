@@ -4,7 +4,7 @@ import type { Ids } from "../../../src/ports.ts";
 import type { RuledRuns, RunsApi } from "../../../src/run/api/runs-api.ts";
 import { readCallingRule } from "../../../src/run/auth/calling-run.ts";
 import type { Access, Action } from "../../../src/run/auth/grant.ts";
-import { authenticate, type Principal, restrictToPrincipal } from "../../../src/run/auth/principal.ts";
+import { authenticate, isBackend, type Principal, restrictToPrincipal } from "../../../src/run/auth/principal.ts";
 import type { FindStoredId } from "../../../src/run/auth/tenant-isolation.ts";
 import { rethrowAsServiceError } from "../../../src/run/errors/transient-store-errors.ts";
 import { filterRunsByRegion, type RuleLookup } from "../../../src/run/residency/cross-zone/filter-runs-by-region.ts";
@@ -19,6 +19,7 @@ import type { ResidencyRule } from "../../../src/run/run-record.ts";
 import type { Saver, StoreIdentity } from "../../../src/storage/checkpoint/saver.ts";
 import { storedIdFinder } from "../../../src/storage/search/find-stored-id.ts";
 import { isSameRegion } from "../../../src/util/region-names.ts";
+import { restrictEncodedErrors } from "./restrict-encoded-errors.ts";
 
 const maxRegionChars = 64;
 
@@ -106,7 +107,8 @@ export class RegionBoundary {
   restrictRuns(runs: RunsApi | RuledRuns, principal: Principal, ids: Ids): RunsApi {
     const residency = this.#ruleForWrites(principal);
     const filtered = this.#filterByRegion(runs, principal.resolvedRegion);
-    return restrictToPrincipal(filtered, { ...principal, residency }, ids, this.findStoredId);
+    const restricted = restrictToPrincipal(filtered, { ...principal, residency }, ids, this.findStoredId);
+    return isBackend(principal) ? restricted : restrictEncodedErrors(restricted);
   }
 
   #ruleForWrites({ residency, callingRule }: Principal): Principal["residency"] {

@@ -85,6 +85,11 @@ export function restrictToPrincipal(
   return onlyPermission ? restrictToPermission(restricted, onlyPermission) : restricted;
 }
 
+/** Credentials count as the backend's own if they have no tenant or user, and may start runs as well as read them. */
+export function isBackend({ tenant, user, onlyPermission }: Principal): boolean {
+  return tenant === undefined && user === undefined && onlyPermission === undefined;
+}
+
 export function unauthenticatedError(): AgentmaticError {
   return new AgentmaticError("Unauthenticated", "Authentication failed: the request has no valid credentials.");
 }

@@ -25,6 +25,7 @@ import { serveWorker } from "../../../adapters/node/mod.ts";
 import { connectGraph, workflow } from "../../../src/mod.ts";
 import type { Logger } from "../../../src/ports.ts";
 import { durable } from "../../../src/sdk/ai-sdk/mod.ts";
+import { decodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { scriptedModel, toolCall } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { freeAddresses } from "../../support/free-port.ts";
@@ -102,8 +103,14 @@ function defineGraphs() {
   return { graphs: { signUp, parent, direct, settle, agent }, cleanups };
 }
 
-const tokens = { backend: "backend-0123456789abcdef", reader: "reader-0123456789abcdef" };
-const access = tokenAccess(parseTokens(`backend ${tokens.backend} read,run\nreader ${tokens.reader} read`));
+const tokens = {
+  backend: "backend-0123456789abcdef",
+  reader: "reader-0123456789abcdef",
+  acme: "acme-0123456789abcdef",
+};
+const access = tokenAccess(
+  parseTokens(`backend ${tokens.backend} read,run\nreader ${tokens.reader} read\nacme ${tokens.acme} read,run acme`),
+);
 
 async function deploy(topology: "in-process" | "workers" | "peers") {
   const folder = mkdtempSync(join(tmpdir(), "error-readers-"));
@@ -232,6 +239,40 @@ test("a durable agent's events and state show readers only the safe fields of it
   const { runs } = await app.runs.list();
   const views = await readEverything(app.runs, runs[0]!.runId);
   expect(listLeaks({ ...views, spans: readSpans() })).toEqual([]);
+});
+
+test.each([
+  ["settle", ["join", "wait", "state", "history"]],
+  ["agent", ["join", "wait"]],
+] as const)("only the backend's token gets the errors of %s whole in the state codec", async (graph, withErrors) => {
+  const { app } = await deploy("in-process");
+  const [runId, threadId, context] = ["r", "t", { tenant: "acme" }];
+  await app.runs.submit({ graph, input: graph === "agent" ? "Go" : 0, runId, threadId, context });
+  await app.runs.wait(runId);
+  const { served } = findLifecycle(app)!.connection!;
+  const server = await serveRuns({ listen: "127.0.0.1:0", coordinator: served, access });
+  onTestFinished(() => server.close());
+  const address = `127.0.0.1:${server.address.port}`;
+  const readWith = async (token: string) => {
+    await using runs = connectRuns(address, { token });
+    const frames = await collect(runs.join(runId, { events: ["updates", "values"], encoded: true }));
+    const { values } = (await runs.wait(runId, { encoded: true })).encoded!;
+    const client = await connectGraph(graph, { url: `http://${address}`, token });
+    return {
+      join: frames
+        .map((frame) => (frame.type === "end" ? frame.encoded?.values : frame.encoded))
+        .map((bytes) => bytes && decodeValue(bytes)),
+      wait: values && decodeValue(values),
+      state: await client.getState({ threadId }),
+      history: await collect(client.getStateHistory({ threadId })),
+    };
+  };
+  expect(listLeaks(await readWith(tokens.backend))).toEqual(withErrors);
+  for (const token of [tokens.reader, tokens.acme]) {
+    const views = await readWith(token);
+    expect(listLeaks(views)).toEqual([]);
+    for (const name of withErrors) expect(inspect(views[name], { depth: null })).toContain("23502");
+  }
 });
 
 test("no protocol, command or webhook shows a reader the row", { timeout: 120_000 }, async () => {
