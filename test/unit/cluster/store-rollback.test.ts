@@ -1,9 +1,11 @@
 /** Failovers at chosen moments, in virtual time. `test/simulation/cluster` places them at random. */
 
 import { expect, test } from "vitest";
-import { entrypoint, MemorySaver } from "../../../src/mod.ts";
+import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
+import { entrypoint, MemorySaver, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { ThreadRuleStore } from "../../../src/run/residency/thread-rule-store.ts";
+import { readCatalog } from "../../../src/run/versions/graph-version-catalog.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
@@ -157,6 +159,46 @@ test("a webhook that is lost just before its run's admission is stored again", a
   await cluster.settle(runs.submit({ graph: "steps", runId: "r", webhook: "http://127.0.0.1/hook" }));
 
   expect(store.documents.has("webhook/r")).toBe(true);
+});
+
+/** Returns two versions of a workflow, and a cluster whose worker has just registered the first. */
+async function deployFirstVersion() {
+  const [first, second] = ["1", "2"].map((version) => workflow({ name: "task", version }, () => version).plan) as [
+    Plan,
+    Plan,
+  ];
+  const cluster = new TestCluster(first);
+  const rollBack = snapshotStore(cluster.world.store);
+  const { proc } = await cluster.addWorker("w0");
+  return { cluster, first, second, proc, rollBack };
+}
+
+test("a run moves to the next version although the registration of its own was lost", async () => {
+  const { cluster, second, proc, rollBack } = await deployFirstVersion();
+  rollBack();
+  await cluster.advance(3_000);
+  const accepting = cluster.addCoordinator();
+  await cluster.settle(accepting.coordinator.connect());
+  proc.kill();
+  await cluster.settle(accepting.coordinator.start(cluster.request()));
+  accepting.proc.kill();
+
+  await cluster.addWorker("w0", { graphs: [second] });
+  await cluster.settle(cluster.addCoordinator().coordinator.connect());
+
+  expect(await cluster.until(() => cluster.runState().status === "succeeded")).toBe(true);
+});
+
+test("a worker that finds its registration leaves a later worker's version the current one", async () => {
+  const { cluster, first, second } = await deployFirstVersion();
+  await cluster.addWorker("w1", { graphs: [second] });
+  const documents = [...cluster.world.store.documents.values()];
+
+  await cluster.advance(60_000);
+
+  expect([...cluster.world.store.documents.values()]).toEqual(documents);
+  const catalog = await readCatalog(cluster.world.open(), "task");
+  expect(catalog.map(({ version }) => version)).toEqual([first.version, second.version]);
 });
 
 test("a thread keeps its residency rule if that is lost just before a run's admission", async () => {
