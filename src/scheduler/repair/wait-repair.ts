@@ -10,12 +10,12 @@ import type { Ports } from "../../ports.ts";
 import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { storeOf, zoneStores } from "../../run/store/document-index.ts";
+import { FailoverDetector } from "../../storage/checkpoint/read/failover-detector.ts";
 import { mayRollBack } from "../../storage/checkpoint/read/may-roll-back.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { setSignalTimer } from "../../storage/waits/send-signal.ts";
 import { Poller } from "../../util/poller.ts";
 import type { TimerSchedulerOptions } from "../timers/timer-scheduler.ts";
-import { FailoverDetector } from "./failover-detector.ts";
 import { readScanPage, type ScanPosition, type Subject } from "./read-scan-page.ts";
 import { restoreChildTimer, restoreWakeUp } from "./restore-wake-up.ts";
 

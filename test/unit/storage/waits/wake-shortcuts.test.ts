@@ -4,7 +4,7 @@ import { expect, onTestFinished, test, vi } from "vitest";
 import { SqliteSaver } from "../../../../adapters/sqlite/mod.ts";
 import { MemorySaver, workflow } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
-import { FailoverDetector } from "../../../../src/scheduler/repair/failover-detector.ts";
+import { FailoverDetector } from "../../../../src/storage/checkpoint/read/failover-detector.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { encrypted, KeyRing } from "../../../../src/storage/savers.ts";
 import { sendSignal } from "../../../../src/storage/waits/send-signal.ts";

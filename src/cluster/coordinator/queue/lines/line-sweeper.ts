@@ -1,11 +1,13 @@
 /** Processes due reminders, which start delayed runs, time out waiting runs, and finish permit transfers that a crash interrupted. */
 
 import { AgentmaticError } from "../../../../errors.ts";
+import type { Ports } from "../../../../ports.ts";
 import { standaloneJobIntervalsMs } from "../../../../run/background-job.ts";
 import { writeDocument } from "../../../../run/store/collections.ts";
 import { zoneStores } from "../../../../run/store/document-index.ts";
 import { type DocumentStore, headPrefix, type StoredDocument } from "../../../../run/store/document-store-interface.ts";
 import { dueTimeOf } from "../../../../run/store/timer-documents.ts";
+import { mayRollBack } from "../../../../storage/checkpoint/read/may-roll-back.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
 import { Line, type LineHost, type ResumeOutcome } from "../../../../storage/waits/lines/line.ts";
 import {
@@ -25,6 +27,7 @@ import {
 } from "../../../../storage/waits/lines/line-documents.ts";
 import { Poller } from "../../../../util/poller.ts";
 import type { RunScope } from "../../recovery/run-scope.ts";
+import { LineRepair } from "./line-repair.ts";
 import type { OpenLines } from "./open-lines.ts";
 
 export interface LineSweeperOptions extends Omit<LineHost, "resume"> {
@@ -55,29 +58,51 @@ const maxForeignReminders = 100_000;
 export class LineSweeper {
   readonly #options: LineSweeperOptions;
   readonly #poller: Poller;
+  readonly #pollerPorts: Ports;
   readonly #scanAfter: Map<DocumentStore, string | undefined> = new Map();
   /** The keys of due reminders that this preview must skip. They are cached, because in a copied store no process deletes them. */
   readonly #foreign: Set<string> = new Set();
+  /** One for each store that can fail over. */
+  readonly #repairs: Poller[] = [];
+  /** When this process started or last acted on a reminder, in monotonic time. */
+  #lastWorkMs = 0;
   #nextScanMs = 0;
   /** When the next sweep is planned, in wall-clock time. Infinite during a sweep, whose reads may miss a new reminder. */
   #nextSweepMs = Number.POSITIVE_INFINITY;
   /** Until a line has been seen, the store is read less often. */
   #hasSeenLines = false;
+  #closed = false;
 
   constructor(options: LineSweeperOptions) {
     this.#options = options;
     const { timers } = options.ports;
     const after = (delayMs: number, run: () => void) => timers.after(delayMs, run, { keepAlive: false });
     const ports = { ...options.ports, timers: { ...timers, after } };
+    this.#pollerPorts = ports;
     this.#poller = new Poller({ ports, intervalMs: scanIntervalMs, subject: "lines", poll: () => this.#sweep() });
   }
 
   start(): void {
+    if (this.#closed) return;
+    this.#lastWorkMs = this.#options.ports.clock.monotonicMs();
     this.#poller.start();
+    for (const store of zoneStores(this.#options.saver).filter(mayRollBack)) this.#startRepair(store);
   }
 
-  close(): Promise<void> {
-    return this.#poller.close();
+  #startRepair(store: Saver): void {
+    const { scope, open, resume } = this.#options;
+    const ports = this.#pollerPorts;
+    const lastWorkMs = () => Math.max(this.#lastWorkMs, open.lastUsedMs);
+    const repair = new LineRepair({ store, clock: ports.clock, scope, lastWorkMs, resume });
+    const poll = () => repair.scanPage().then(() => undefined);
+    const poller = new Poller({ ports, intervalMs: scanIntervalMs, subject: "runs that a line has lost", poll });
+    this.#repairs.push(poller);
+    poller.start(scanIntervalMs);
+  }
+
+  async close(): Promise<void> {
+    this.#closed = true;
+    await Promise.all([this.#poller, ...this.#repairs].map((poller) => poller.close()));
   }
 
   /** Call this when the process begins to work on a line, or has stored a reminder for `dueMs`. */
@@ -137,6 +162,7 @@ export class LineSweeper {
     }
     if ("line" in reminder) await this.#inspect(store, reminder.line, reminder.holders ?? "all");
     else if (!(await this.#actOnRun(reminder))) return false;
+    this.#lastWorkMs = this.#options.ports.clock.monotonicMs();
     await deleteLineDocument(store, document.key);
     return true;
   }

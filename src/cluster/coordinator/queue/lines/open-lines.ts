@@ -22,6 +22,8 @@ export class OpenLines {
   readonly #host: LineHost;
   readonly #lines: Map<string, OpenLine> = new Map();
   #closed = false;
+  /** When a user last entered or left a line, in monotonic time. */
+  lastUsedMs = Number.NEGATIVE_INFINITY;
 
   constructor(host: LineHost) {
     this.#host = host;
@@ -44,6 +46,7 @@ export class OpenLines {
     const open = this.#lines.get(id) ?? { line: new Line(id, this.#host), users: new Set(), reminder: undefined };
     this.#lines.set(id, open);
     open.users.add(user);
+    this.lastUsedMs = this.#host.ports.clock.monotonicMs();
     open.cancelClosing?.();
     return this.#renew(open);
   }
@@ -52,6 +55,7 @@ export class OpenLines {
   leave(id: string, user: unknown, isUnfinished = false): void {
     const open = this.#lines.get(id);
     if (!open?.users.delete(user)) return;
+    this.lastUsedMs = this.#host.ports.clock.monotonicMs();
     if (isUnfinished) open.reminder = undefined;
     if (open.users.size > 0 || this.#closed) return;
     open.cancelClosing = this.#host.ports.timers.after(idleMs, () => void this.#forget(open), { keepAlive: false });

@@ -1,5 +1,5 @@
-import type { Clock } from "../../ports.ts";
-import type { Saver } from "../../storage/checkpoint/saver.ts";
+import type { Clock } from "../../../ports.ts";
+import type { Saver } from "../saver.ts";
 
 /** A write that relies on a lost one can be retried until this long after the failover. */
 const doubtMs = 600_000;
