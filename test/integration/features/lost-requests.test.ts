@@ -1,5 +1,5 @@
 /** Requests that cannot have their effect are refused, so that none is accepted and then lost. */
-import { describe, expect, it, onTestFinished, vi } from "vitest";
+import { describe, expect, it } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { serveWorker } from "../../../adapters/node/mod.ts";
@@ -116,13 +116,11 @@ describe("putSchedule", () => {
     expect(await runs.putSchedule(listed!)).toMatchObject(digest);
   });
 
-  it("warns about other unknown names, and about a graph that nothing serves", async () => {
-    const emitWarning = vi.spyOn(process, "emitWarning").mockImplementation(() => undefined);
-    onTestFinished(() => emitWarning.mockRestore());
+  it("refuses other unknown names, and warns about a graph that nothing serves", async () => {
     const { start, warnings } = createDeployment();
     const { runs } = await start({ order });
-    await runs.putSchedule({ ...digest, jitter: 5 } as typeof digest);
-    expect([emitWarning.mock.calls.map(([text]) => text), warnings]).toEqual([[expect.stringContaining("jitter")], []]);
+    await expect(runs.putSchedule({ ...digest, jitter: 5 } as typeof digest)).rejects.toEqual(invalidField("jitter"));
+    expect(warnings).toEqual([]);
     await runs.putSchedule({ ...digest, run: { graph: "oder" } });
     expect(warnings).toEqual([expect.stringContaining("No worker has served")]);
   });
