@@ -98,8 +98,10 @@ export class RemoteRunner implements Runner {
     runId: string,
     events: readonly EventKind[],
     _afterSeq?: number,
-    delivery: DeliveryOptions = {},
+    options: DeliveryOptions = {},
   ): Promise<RunHandle> {
+    // A feed also passes options that only a coordinator in this process takes.
+    const delivery = pickDelivery(options);
     return events.length > 0 ? this.#subscribe(runId, events, delivery) : this.#wait(runId, delivery);
   }
 
