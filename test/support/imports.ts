@@ -73,8 +73,11 @@ function strip(text: string): { withStrings: string; code: string } {
     token.lastIndex = last;
     if (piece === "`" && inTemplate) open.pop();
     else if (piece === "`") open.push("template");
-    else if (piece === "${" || piece === "{") open.push("brace");
-    else if (piece === "}") open.pop();
+    else if (piece === "${" || piece === "{") {
+      open.push("brace");
+      // Without it, `import { type A, b }` would read as an import of types only.
+      withStrings += "{";
+    } else if (piece === "}") open.pop();
     else if (/^["']/.test(piece)) {
       // A quote inside a string must not look like the specifier of an import.
       withStrings += piece[0] + piece.slice(1, -1).replace(/["']/g, " ") + piece[0];

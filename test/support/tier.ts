@@ -55,7 +55,12 @@ function needsTools(file: string): boolean {
   if (separateTierOf(file) || /^(test\/e2e|examples)\//.test(file)) return true;
   const reached = new Set([file]);
   for (const each of reached) for (const imported of listTestImports(each)) reached.add(imported);
-  return toolModules.some((module) => reached.has(module));
+  return toolModules.some((module) => reached.has(module)) || hasComputedImport(file);
+}
+
+/** Such a file may load any module, as those do that choose a store's harness by its name. */
+function hasComputedImport(file: string): boolean {
+  return /\bimport\(`/.test(readFileSync(join(root, file), "utf8"));
 }
 
 /** Returns the modules in test/ and scripts/ that a file loads. */

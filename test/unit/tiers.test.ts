@@ -25,6 +25,8 @@ test("the quick tier has the smoke tests, and no slow file", () => {
 
 test.each([
   ["Postgres", "test/integration/features/time-travel.test.ts"],
+  ["Redis beside a type", "test/integration/conformance/redis/cluster-failover.test.ts"],
+  ["a store by its name", "test/integration/data/calls-during-close.test.ts"],
   ["a package in tools/", "test/unit/engine/picture/mermaid.test.ts"],
 ])("a file whose helper asks for %s is in the integration tier without being listed", (_, file) => {
   expect(readSlowList()).not.toContain(file);
