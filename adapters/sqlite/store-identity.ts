@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../src/errors.ts";
 import type { StoreIdentity } from "../../src/storage/checkpoint/saver.ts";
-import { checkFormat, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
+import { checkFormat, olderFormatError, storeFormat } from "../../src/storage/checkpoint/store-format.ts";
 import { checkStoredRegion } from "../../src/storage/checkpoint/store-identity-region.ts";
 import type { SqliteSession } from "./connection/connection.ts";
 import { releasedFormat } from "./sql/migrations.ts";
@@ -19,7 +19,12 @@ export function readIdentity(session: SqliteSession, path: string, oldestFormat:
     throw new AgentmaticError("FailedPrecondition", `SQLite ${path}: is not set up; run setup() on the saver`, {
       details: { reason: "not-set-up" },
     });
-  parseFormat(path, meta.get("format"), oldestFormat);
+  const format = parseFormat(path, meta.get("format"));
+  if (format < oldestFormat) {
+    const { code, message, details } = olderFormatError(`SQLite ${path}`, format);
+    const text = `${message} Calling setup() on the saver also migrates a file that no other process has open.`;
+    throw new AgentmaticError(code, text, { details });
+  }
   return {
     id: meta.get("id") ?? "",
     zone: meta.get("zone") ?? "",
@@ -31,13 +36,13 @@ export function readIdentity(session: SqliteSession, path: string, oldestFormat:
 /** Returns undefined if the file is not set up. Throws `FailedPrecondition` for a format that this release cannot migrate. */
 export function readFormat(session: SqliteSession, path: string): number | undefined {
   const meta = readMeta(session);
-  return meta && parseFormat(path, meta.get("format"), releasedFormat);
+  return meta && parseFormat(path, meta.get("format"));
 }
 
 /** Throws `FailedPrecondition` if a newer version has migrated the file since it was opened. */
 export function checkStoredFormat(session: SqliteSession, path: string): void {
   const row = session.sql<{ value: string | null }>(selectFormatMismatch).get();
-  if (row) parseFormat(path, row.value ?? undefined, releasedFormat);
+  if (row) parseFormat(path, row.value ?? undefined);
 }
 
 /**
@@ -66,11 +71,11 @@ export function setMissingRegion(session: SqliteSession, path: string, region: s
   checkStoredRegion(`SQLite ${path}`, readIdentity(session, path).region, region);
 }
 
-function parseFormat(path: string, text: string | undefined, oldestFormat: number): number {
+function parseFormat(path: string, text: string | undefined): number {
   const stored = Number(text);
   if (!Number.isInteger(stored) || stored < 0)
     throw new AgentmaticError("DataLoss", `SQLite ${path}: the format number in agentmatic_meta is corrupt.`);
-  checkFormat(`SQLite ${path}`, stored, oldestFormat);
+  checkFormat(`SQLite ${path}`, stored, releasedFormat);
   return stored;
 }
 

@@ -2,6 +2,7 @@
 
 import { checkStoreReadable } from "../../adapters/host/check-store-readable.ts";
 import { collectPlans } from "../../adapters/host/config/exported-graphs.ts";
+import { markMigrateCommand } from "../../adapters/host/config/migration-switch.ts";
 import type { Runtime } from "../../adapters/host/create-runtime.ts";
 import { openWorkerStore } from "../../adapters/open-store/open-worker-store.ts";
 import { AgentmaticError } from "../../src/errors.ts";
@@ -28,6 +29,7 @@ const roundTripsPerRecord = 2;
 
 export async function runMigrateCommand(runtime: Runtime, flags: Flags, embedded?: EmbeddedGraphs): Promise<void> {
   const { env, ports } = runtime;
+  markMigrateCommand();
   const converts = flags.stopped || flags.dryRun;
   const graphs = converts ? await findGraphs(flags, env, runtime.folder(), embedded) : undefined;
   const saver = await openWorkerStore(runtime, await storeSetting(flags, env, runtime.folder()));
@@ -103,7 +105,9 @@ function createProgressPrinter(): NonNullable<MigrateStoreOptions["onProgress"]>
   };
 }
 
-async function printResult(store: Saver, { counts }: MigrationReport): Promise<void> {
+async function printResult(store: Saver, { format, counts }: MigrationReport): Promise<void> {
+  if (format === undefined)
+    print(`the ${store.kind} store was new, so nothing was converted. If you expected data, check --store`);
   for (const { subject, count } of counts) print(`${subject} converted: ${count}`);
   print(`${await describe(store)} has format ${storeFormat}`);
 }

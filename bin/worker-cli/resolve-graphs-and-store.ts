@@ -1,7 +1,7 @@
 /** Resolves the graphs and the store from flags, the environment and the configuration file. */
 
 import type { Env } from "../../adapters/host/config/environment.ts";
-import { collectPlans, type Graphs } from "../../adapters/host/config/exported-graphs.ts";
+import { collectPlans, exportsGraphs, type Graphs } from "../../adapters/host/config/exported-graphs.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { storeSetting } from "../project/configured-store.ts";
 import { findDefaultModule, loadGraphs, missingModuleError } from "../project/load-graphs.ts";
@@ -27,7 +27,7 @@ export async function resolveGraphsAndStore(
   return { graphs, store: await storeSetting(flags, env, folder) };
 }
 
-/** Loads the graphs, or returns undefined if nothing names a module. */
+/** Loads the graphs, or returns undefined if nothing names a module. For a migration, the module may export only a store. */
 export async function findGraphs(
   flags: Flags,
   env: Env,
@@ -39,6 +39,7 @@ export async function findGraphs(
   if (typeof source === "function") return await source();
   if (typeof source !== "string") return source;
   const graphs = await loadGraphs(source, folder);
+  if (flags.migrate && !exportsGraphs(graphs)) return undefined;
   collectPlans(graphs, `--graphs ${source}`);
   return graphs;
 }

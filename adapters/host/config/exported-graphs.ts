@@ -36,6 +36,10 @@ export function collectGraphs(graphs: Graphs, field: string): ExportedGraph[] {
   return [...byPlan.values()];
 }
 
+export function exportsGraphs(graphs: Graphs): boolean {
+  return [...candidates(graphs)].some((value) => graphOf(value) !== undefined);
+}
+
 function* candidates(graphs: Graphs): Generator<unknown> {
   for (const value of Object.values(graphs)) {
     yield value;

@@ -257,3 +257,64 @@ test.each([
     expect(await copy.listDocuments({ prefix: "due/", limit: 10 })).not.toEqual([]);
   },
 );
+
+describe("a project that exports only a store, and calls setup() when it is imported", () => {
+  function commandInProject(flags: readonly string[], env: Env) {
+    const config = `export * from ${JSON.stringify(join(import.meta.dirname, "self-setup-config.ts"))};`;
+    return run(process.execPath, [join(root, "bin/agentmatic-worker.ts"), "--migrate", ...flags], {
+      cwd: createProject({ "agentmatic.config.mjs": config }),
+      env: { ...env, AGENTMATIC_REGION: region, AGENTMATIC_STORE: undefined, STORE: env.AGENTMATIC_STORE },
+      timeoutMs,
+    });
+  }
+
+  test.each(kinds)("is migrated on %s, but only with --stopped", { timeout: 240_000 }, async (kind) => {
+    const store = await createStore(kind);
+    const old = open(store, await loadPublicApi(lastOldFormat));
+    await old.setup();
+    const { spec } = await admitRun(old);
+    await old.close();
+    const before = await store.dump();
+
+    expect(await commandInProject([], store.env)).toMatchObject({
+      code: 1,
+      output: expect.stringContaining("--migrate --stopped"),
+    });
+    expect(await commandInProject(["--dry-run"], store.env)).toMatchObject({ code: 0 });
+    expect(await store.dump()).toEqual(before);
+
+    expect(await commandInProject(["--stopped"], store.env)).toMatchObject({ code: 0 });
+    expect((await requireRun(open(store), spec.runId)).spec).toEqual(spec);
+  });
+
+  test("is migrated if the store has zones", { timeout: timeoutMs }, async () => {
+    const options = { path: join(createProject(), "eu.db"), zone: "eu", region };
+    const old = new (await loadPublicApi(lastOldFormat)).SqliteSaver(options);
+    await old.setup();
+    await old.close();
+
+    const env = { AGENTMATIC_STORE: `sqlite://${options.path}`, ZONE: "eu" };
+    expect(await commandInProject(["--stopped"], env)).toMatchObject({ code: 0 });
+
+    const saver = new api.SqliteSaver(options);
+    onTestFinished(() => saver.close());
+    expect(await saver.identity()).toMatchObject({ zone: "eu" });
+  });
+});
+
+test("the command says so if it has found no store to migrate", { timeout: timeoutMs }, async () => {
+  const { env } = await createStore("sqlite");
+  expect(await command(["--stopped"], env)).toMatchObject({ code: 0, output: expect.stringContaining("was new") });
+});
+
+test("a checkpointer that never calls setup() is told that the call migrates its SQLite file", async () => {
+  const store = await createStore("sqlite");
+  const old = open(store, await loadPublicApi(lastOldFormat));
+  await old.setup();
+  await old.close();
+
+  const saver = open(store);
+  await expect(saver.head("t")).rejects.toThrow(errorWith("FailedPrecondition", { reason: "older-format" }, "setup()"));
+  await saver.setup();
+  expect(await saver.head("t")).toBeUndefined();
+});
