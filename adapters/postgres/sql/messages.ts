@@ -143,7 +143,7 @@ export function consumeMessagesCtes(schema: string, at: number): string {
 }
 
 /**
- * Selects the `inlineMailFields` of a claim, whose locked head is `head`. The messages are null if they are large, or if the snapshot is
+ * Selects the `messageCount` and `messages` of a claim, whose locked head is `head`. The messages are null if they are large, or if the snapshot is
  * older than that head. It could then lack a message, or have one that the previous holder has just consumed.
  */
 export function selectInlineMail(schema: string, head: string): string {
@@ -155,10 +155,8 @@ export function selectInlineMail(schema: string, head: string): string {
         AND (SELECT coalesce(sum(length(g.key) + length(g.data)), 0) FROM ${unconsumed}) <= ${maxInlineMailBytes}) END`;
 }
 
-export const inlineMailFields = ["messageCount", "messages"] as const;
-
 /** A row without `messages` gives mail only if the thread has never had any. */
-export function toInlineMail(row: Partial<NamedRow<(typeof inlineMailFields)[number]>>): Pick<Taken, "mail"> {
+export function toInlineMail(row: Partial<NamedRow<"messageCount" | "messages">>): Pick<Taken, "mail"> {
   const seen = Number(row.messageCount);
   if (seen === 0) return { mail: noMail };
   if (typeof row.messages !== "string") return {};

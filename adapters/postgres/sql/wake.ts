@@ -1,5 +1,5 @@
 /** SQL that ends the pause of a run (P37). It makes the same changes as `pause-transitions.ts`. */
-import { inlineMailFields, selectInlineMail } from "./messages.ts";
+import { selectInlineMail } from "./messages.ts";
 import { bytesPerTimeout, maxInlineInputBytes, maxInlineMailBytes } from "./result-size.ts";
 import { recordColumns } from "./run-record-columns.ts";
 
@@ -57,7 +57,15 @@ function wake(schema: string): string {
 }
 
 /** The fields that follow the run record in the result of `wake`. */
-export const wakeFields = ["epoch", "commitId", "checkpointId", "headRunId", ...inlineMailFields, "nextDueMs"] as const;
+export const wakeFields = [
+  "epoch",
+  "commitId",
+  "checkpointId",
+  "headRunId",
+  "messageCount",
+  "messages",
+  "nextDueMs",
+] as const;
 
 /** An always-true condition that lowers the row estimate, so that the planner uses index lookups even on a new table. */
 const lowRowEstimate = "d.seq * 0 = 0";

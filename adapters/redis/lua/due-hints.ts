@@ -82,7 +82,7 @@ return replies
 `;
 
 /** Functions for the thread's side of a hint. Requires `threadPrelude`. */
-export const permitHelpers = `
+export const permitHelpers: string = `
 local function nextPermit() return (tonumber(redis.call('HGET', HEAD, 'revoked')) or 0) + 1 end
 local function revokePermit(permit)
   if tonumber(permit) >= nextPermit() then redis.call('HSET', HEAD, 'revoked', permit) end

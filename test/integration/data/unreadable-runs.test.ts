@@ -21,7 +21,7 @@ async function openStore(hasIndex = true): Promise<Saver> {
   const saver = new SqliteSaver({ path: join(createProject(), "store.db") });
   onTestFinished(() => saver.close());
   await saver.setup();
-  return hasIndex ? saver : Object.assign(saver, { searchIndex: undefined });
+  return hasIndex ? saver : Object.defineProperty(saver, "searchIndex", { value: undefined });
 }
 
 async function addRecord(saver: Saver, status: "interrupted" | "succeeded", spec: Partial<RunSpec>): Promise<void> {

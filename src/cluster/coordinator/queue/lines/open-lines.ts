@@ -23,7 +23,7 @@ export class OpenLines {
   readonly #lines: Map<string, OpenLine> = new Map();
   #closed = false;
   /** When a user last entered or left a line, in monotonic time. */
-  lastUsedMs = Number.NEGATIVE_INFINITY;
+  lastUsedMs: number = Number.NEGATIVE_INFINITY;
 
   constructor(host: LineHost) {
     this.#host = host;
