@@ -201,6 +201,20 @@ test("a worker that finds its registration leaves a later worker's version the c
   expect(catalog.map(({ version }) => version)).toEqual([first.version, second.version]);
 });
 
+test("a worker that restores its registration leaves a later worker's version the current one", async () => {
+  const { cluster, first, second, rollBack } = await deployFirstVersion();
+  rollBack();
+  await cluster.addWorker("w1", { graphs: [second] });
+
+  await cluster.advance(60_000);
+
+  const catalog = await readCatalog(cluster.world.open(), "task");
+  expect(catalog.map(({ version, current }) => [version, current])).toEqual([
+    [first.version, undefined],
+    [second.version, true],
+  ]);
+});
+
 test("a thread keeps its residency rule if that is lost just before a run's admission", async () => {
   const [ports, region] = [virtualPorts(), "eu-west-1"];
   const saver = new MemorySaver({ region });
