@@ -1,10 +1,10 @@
-import process from "node:process";
 import type { Logger } from "../../../src/ports.ts";
+import { emitWarning } from "../../../src/util/optional-runtime-apis.ts";
 
 /** Reports warnings and errors as process warnings, for problems that must be visible to an application without a logger. */
 export const processWarningLogger: Logger = {
   log(level, message, fields) {
     if (level !== "warn" && level !== "error") return;
-    process.emitWarning(fields ? `${message} ${JSON.stringify(fields)}` : message, "AgentmaticWarning");
+    emitWarning(fields ? `${message} ${JSON.stringify(fields)}` : message);
   },
 };
