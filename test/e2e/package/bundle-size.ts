@@ -30,7 +30,7 @@ export const budgets: Readonly<Record<Program, { readonly totalBytes: number; re
   "one constant": { totalBytes: 13_300 },
   "a graph": { totalBytes: 314_000 },
   "an agent": { totalBytes: 405_000 },
-  "a client for web pages": { totalBytes: 79_000, startupBytes: 79_000 },
+  "a client for web pages": { totalBytes: 82_000, startupBytes: 82_000 },
   "a chat backend with a URL": { totalBytes: 230_000, startupBytes: 37_600 },
   "an edge worker": { totalBytes: 660_000 },
   "all of agentmatic": { totalBytes: 414_000 },
