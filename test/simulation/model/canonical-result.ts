@@ -1,6 +1,7 @@
 /** Serializes saver results canonically, so that two savers can be compared by string equality. */
 
 import { AgentmaticError } from "../../../src/errors.ts";
+import type { Taken } from "../../../src/run/store/thread-claim-types.ts";
 import type { StoredCheckpoint, StoredCommit } from "../../../src/storage/checkpoint/saver.ts";
 
 /** Reduces an error to its code, because messages differ between stores. Rethrows unexpected errors. */
@@ -28,8 +29,10 @@ function toPlain(value: unknown): unknown {
   return Object.fromEntries(entries.sort(([a], [b]) => (a < b ? -1 : 1)).map(([key, part]) => [key, toPlain(part)]));
 }
 
-/** Normalizes a checkpoint so that an omitted field equals its default. */
+/** Normalizes a claim or a checkpoint so that an omitted field equals its default. */
 function withDefaults(value: object): object {
+  // A store may leave a thread's mail out of a claim, and these threads have never had any.
+  if ("fence" in value && (value as Partial<Taken>).mail?.seen === 0) return { ...value, mail: undefined };
   if (!("checkpointId" in value && "body" in value)) return value;
   const { atMs = 0, deltas, changes, ...rest } = value as StoredCommit["checkpoint"] & StoredCheckpoint["checkpoint"];
   return { ...rest, atMs, deltas: omitIfEmpty(deltas), changes: omitIfEmpty(changes) };
