@@ -25,7 +25,7 @@ const putFields = [
   "reembed",
   "context",
 ] as const;
-const itemPageFields = ["tenant", "user", "zone", "prefix", "limit", "offset"] as const;
+const itemPageFields = ["tenant", "user", "zone", "context", "prefix", "limit", "offset"] as const;
 
 export function addLongTermStoreRoutes(app: Hono<RunsEnv>): void {
   app.get("/store/items", async (c) => {
