@@ -1,5 +1,6 @@
 /** Some stores skip updating the thread's head for plain supersteps. These tests check that callers cannot observe it. */
 import { expect, test } from "vitest";
+import { noMail } from "../../../src/run/store/thread-claim-types.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
 import type { Commit, NewCheckpoint, Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { equal } from "../../../src/testing/assert.ts";
@@ -42,7 +43,9 @@ class SaverPair {
 
   async claim(runId: string, attempt: number): Promise<void> {
     const request = { threadId, runId, attempt, owner: "worker", nonce: `${runId}-${attempt}`.padEnd(22, ".") };
-    this.held = toHeldClaim(await this.compare("a claim", (saver) => saver.claim(request)), this.held?.versions);
+    // A store may leave the thread's mail out of a claim, and this thread has none.
+    const claim = async (saver: Saver) => ({ mail: noMail, ...(await saver.claim(request)) });
+    this.held = toHeldClaim(await this.compare("a claim", claim), this.held?.versions);
   }
 
   next(given: Partial<NewCheckpoint> = {}, more: Partial<Commit> = {}): Commit {

@@ -62,6 +62,7 @@ const pages = (name: "page_count" | "freelist_count") => Number(db.prepare(`PRAG
 
 test("reuses the pages that a prune frees, and VACUUM reclaims them", async () => {
   const saver = await openSaver();
+  const empty = pages("page_count");
   const { threadId } = await seedThread(saver, 50);
   const full = pages("page_count");
   const before = pages("freelist_count");
@@ -78,7 +79,7 @@ test("reuses the pages that a prune frees, and VACUUM reclaims them", async () =
   await seedThread(saver, 30);
   expect(pages("page_count") - full).toBeLessThan(5);
   db.exec("VACUUM");
-  expect(pages("page_count")).toBeLessThan(full * 0.7);
+  expect(pages("page_count") - empty).toBeLessThan((full - empty) * 0.63);
   expect((await saver.get(threadId, ""))?.checkpoint.values.kept).toEqual(bytes("kept"));
 });
 
