@@ -4,7 +4,7 @@ import { readFileTimes } from "../test/support/file-times.ts";
 import { isSmokeTest, readSlowList, selectTestFiles, slowListFile } from "../test/support/tier.ts";
 
 /** The total time of the quick tier's files. Three workers share it on two cores, which leaves time for the build within 90 s. */
-const quickBudgetMs = 180_000;
+const quickBudgetMs = 140_000;
 const header = "# These files need no tool, but take too long for `npm test`. Written by `node scripts/slow-tests.ts`.";
 
 /**
