@@ -3,7 +3,7 @@
  * connects from a second loopback address, which Linux provides.
  */
 
-import { type ClientHttp2Stream, connect as connectHttp2, constants } from "node:http2";
+import { type ClientHttp2Stream, connect as connectHttp2 } from "node:http2";
 import { Duplex } from "node:stream";
 import { connect as connectTls } from "node:tls";
 import { promisify } from "node:util";
@@ -197,13 +197,13 @@ describe("a worker on Node withstands", () => {
   });
 
   it("large messages that never end", async () => {
-    const resets: number[] = [];
+    const statuses: unknown[] = [];
     // The streams that fit into the quota stay open for a minute, so only a long run waits for their end.
     const ended = Promise.all(
-      Array.from({ length: 2 }, () => sendUnfinishedMessages(3, 5, (code) => resets.push(code))),
+      Array.from({ length: 2 }, () => sendUnfinishedMessages(3, 5, (status) => statuses.push(status))),
     );
-    await until(() => resets.includes(constants.NGHTTP2_ENHANCE_YOUR_CALM), {
-      what: "a reset stream",
+    await until(() => statuses.includes(429), {
+      what: "a refused message",
       timeoutMs: 100_000,
     });
     if (isLong) await ended;
@@ -279,6 +279,8 @@ function clientHello(): Promise<Buffer> {
 async function sendCalls(count: number, headers: Record<string, string>, send: (stream: ClientHttp2Stream) => void) {
   const session = connectHttp2(`http://${worker.address}`, {
     createConnection: () => attacker.connect().socket,
+    // With more unsent megabytes than this, the client resets a stream instead of reading its response.
+    maxSessionMemory: 100,
   });
   session.on("error", () => {});
   const all = Array.from({ length: count }, async () => {
@@ -300,11 +302,11 @@ async function sendCalls(count: number, headers: Record<string, string>, send: (
 function sendUnfinishedMessages(
   megabytes: number,
   count: number,
-  onClose: (resetCode: number) => void,
+  onResponse: (status: unknown) => void,
 ): Promise<number[]> {
   const chunk = new Uint8Array(megabyte);
   return sendCalls(count, { "content-type": "application/proto" }, (stream) => {
-    stream.once("close", () => onClose(stream.rstCode));
+    stream.once("response", (headers) => onResponse(headers[":status"]));
     for (let n = 0; n < megabytes; n++) stream.write(chunk);
   });
 }
