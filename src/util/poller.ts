@@ -16,7 +16,7 @@ export interface PollerOptions {
 const maxDelayMs = 2 ** 31 - 1;
 
 /**
- * Calls a function periodically and on demand, one call at a time, and never in the async context of whoever asked for a poll. A failed
+ * Calls a function periodically and on demand, one call at a time, and never in the async context of the code that asked for a poll. A failed
  * poll is logged and polling continues.
  */
 export class Poller {
