@@ -52,6 +52,8 @@ test.each([
 ])("a search for %s has %s among its first three results", async (query, guide) => {
   await page.goto(url);
   await page.waitForSelector(".VPSwitchAppearance[title^=Switch]");
+  // The search box would first show the results of the previous query, which it keeps in the session.
+  await page.evaluate("sessionStorage.clear()");
   await page.click(".DocSearch-Button");
   await page.fill("#localsearch-input", query);
   await page.waitForSelector(".VPLocalSearchBox a.result");
