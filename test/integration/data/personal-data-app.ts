@@ -117,8 +117,12 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
       await send("POST", "/runs", { graph: "notes", runId, threadId, context, ...fields });
       await send("GET", `/runs/${runId}/result`);
     };
+    // A parent whose child is slow pauses. The report of its end then replaces that of the pause, under the ID of its wake run.
     const isTried = async (runId: string) =>
-      Buffer.from((await saver.getDocument(`webhook/${tenant}/${runId}`))?.value ?? []).includes("503");
+      (await saver.listDocuments({ prefix: "webhook/", limit: 100 })).some(
+        ({ key, value }) =>
+          key.startsWith(`webhook/${tenant}/${runId}`) && Buffer.from(value).includes("returned HTTP 503"),
+      );
     await send("POST", "/threads", { threadId: `${tag}-http`, context, metadata: { title: unique("title") } });
     await run(`${tag}-1`, `${tag}-http`, {
       input: { text: unique("http"), delegates: true },
