@@ -8,7 +8,7 @@ import { anyone, logNames, type RunRecord } from "../../src/run/run-record.ts";
 import { storeTimerTask } from "../../src/run/store/timer-documents.ts";
 import { isDone } from "../../src/storage/checkpoint/commit-types.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
-import { needsCleanup } from "../../src/storage/waits/chain/needs-cleanup.ts";
+import { needsCleanup } from "../../src/storage/waits/thread-runs/needs-cleanup.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 
 /** The time for recording the cut-offs. Any run that is left after it gets an ordinary hand-off. */

@@ -1,16 +1,15 @@
 /** Detects a deadlock in which a run waits for another run that needs its key or permit. Outside a run, the checks do nothing. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import type { Owned } from "../../run/owner.ts";
 import { findPreview } from "../../run/preview.ts";
 import { limitLineId, limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, type Place } from "../../run/run-record.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
 import { readRunStanding } from "../../storage/waits/chain/run-standing.ts";
 import { readHolders } from "../../storage/waits/lines/line-documents.ts";
+import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 import type { Plan } from "../graph/execution-plan.ts";
 import { findCaller, listWaitingRuns } from "./awaiting-task.ts";
 import { lendPermit } from "./lend-permit.ts";
@@ -56,7 +55,7 @@ export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan)
     const run = { threadId: runId, input: decodeValue(first.spec.input), settings: decodeSettings(spec), owner: spec };
     permits.push(...[(await findLimit(plan, run, spec.originPreview)) ?? []].flat());
   }
-  for (const permit of permits) await checkPermit(caller, permit, submittedRunId(spec));
+  for (const permit of permits) await checkPermit(caller, permit, spec.runId);
   await lendPermit(saver, runId);
 }
 

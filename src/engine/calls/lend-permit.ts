@@ -5,7 +5,6 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import { limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, type RunRecord } from "../../run/run-record.ts";
 import { isInLine } from "../../run/store/in-line.ts";
@@ -53,7 +52,7 @@ async function lendIfBlocked(saver: Saver, awaited: RunRecord, caller: TaskConte
   const place = blocked && isInLine(blocked.state) && limitPlaceOf(blocked);
   if (!place) return;
   const holders = await readHolders(saver, place.line);
-  if (holders.includes(submittedRunId(blocked.spec))) return;
+  if (holders.includes(blocked.spec.runId)) return;
   const canLend = (id: string) => holders.includes(id) && !place.ancestors?.includes(id);
   if ((await listWaitingRuns(caller)).some(canLend)) await requestLoan(saver, blocked.spec, caller.runId);
 }

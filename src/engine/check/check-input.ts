@@ -6,7 +6,7 @@ import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { decodeBody } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { decodeChannelValues } from "../../storage/checkpoint/format/decode-channel-values.ts";
 import type { Checkpoint } from "../../storage/checkpoint/saver.ts";
-import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
+import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 import { type Plan, START } from "../graph/execution-plan.ts";
 import { isThenable, parseWithSchema } from "../graph/standard-schema.ts";
 import { readRunInput } from "../state/accepted-input.ts";

@@ -1,6 +1,6 @@
 /** Reads the model usage that the earlier attempts and runs of a chain have stored, which counts towards its budgets. */
 import type { Ports } from "../../ports.ts";
-import { submittedRunId, wakeSeriesId } from "../../run/chain-links.ts";
+import { wakeSeriesId } from "../../run/chain-links.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readUsage } from "../../storage/model-calls/read-usage.ts";
@@ -16,7 +16,7 @@ export async function readEarlierUsage(
   ports: Ports,
 ): Promise<EarlierUsage | undefined> {
   const { spec, state, ticket } = current;
-  const isContinued = submittedRunId(spec) !== spec.runId;
+  const isContinued = spec.runId !== spec.runId;
   if (!isContinued && state.attempt === 1) return undefined;
   const read = async () => {
     const earlier = isContinued ? (await readChain(saver, current)).filter((run) => run.ticket < ticket) : [];

@@ -3,7 +3,6 @@
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { maxLogLines } from "../../run/api/run-log-api.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import { decodeBody } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { buildLogWrite, readLogLines, type StoredLogLine } from "../../storage/checkpoint/format/stored-log-lines.ts";
 import { findLogCheckpoint, type LogCheckpoint } from "../../storage/checkpoint/read/find-log-checkpoint.ts";
@@ -94,7 +93,7 @@ export class RunLogRecorder {
   }
 
   get #runId(): string {
-    return submittedRunId(this.#options.claim.record.spec);
+    return this.#options.claim.record.spec.runId;
   }
 
   #schedule(): void {

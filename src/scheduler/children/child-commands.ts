@@ -9,8 +9,6 @@ import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.t
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
-import { inheritOptions } from "../../storage/waits/chain/inherit-options.ts";
 import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
@@ -20,8 +18,10 @@ import {
   mustPostponeFollowUp,
   postponedReason,
 } from "../../storage/waits/children/follow-up-postponement.ts";
+import { sendSignal } from "../../storage/waits/messages/send-signal.ts";
 import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
-import { sendSignal } from "../../storage/waits/send-signal.ts";
+import { readAnswer } from "../../storage/waits/resumes/approver-documents.ts";
+import { inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
 import { maxPendingBytes, maxPendingSignals } from "../../storage/waits/signal-inbox.ts";
 import { answerRunId, buildAnswerOptions } from "./child-run-request.ts";
 

@@ -12,12 +12,12 @@ import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
-import { inheritOptions } from "../../storage/waits/chain/inherit-options.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { computeChildLimits } from "../../storage/waits/children/child-limits.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import type { ChildExtras } from "../../storage/waits/children/child-log-entries.ts";
 import type { Child } from "../../storage/waits/children/child-log-state.ts";
+import { inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
 
 /** The run options that, by the table of run options, depend on both the parent and the call. The call's own are in `ChildExtras`. */
 type DerivedOptions = Record<ChildOptionName<"both" | "computed"> & keyof RunOptions, unknown>;

@@ -3,7 +3,6 @@
  * supervise one parent. Each acts on the events that it sees, and a stored timer covers those that a crash has lost.
  */
 
-import { submittedRunId } from "../../run/chain-links.ts";
 import { canRetry } from "../../run/classify-run-end.ts";
 import type { ParentRef } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
@@ -42,7 +41,7 @@ export class ChildSupervisor {
       if (next && next !== own && this.#blocked.delete(next)) void next.sync("log");
       own.onChildEnded(spec, end);
     }
-    if (mayAffectChildren(spec, end)) this.#supervise({ threadId, runId: submittedRunId(spec) });
+    if (mayAffectChildren(spec, end)) this.#supervise({ threadId, runId: spec.runId });
     for (const supervised of this.#threads.get(threadId)?.values() ?? []) void supervised.sync("parent");
   }
 

@@ -1,7 +1,6 @@
 /** Runs the passes for one parent, one at a time: it cascades the parent's end, reconciles its children and wakes it. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import { canRetry } from "../../run/classify-run-end.ts";
 import { isHaltingError } from "../../run/errors/halting-refusals.ts";
 import type { ParentRef } from "../../run/run-record.ts";
@@ -191,7 +190,7 @@ export class SupervisedParent {
   /** A halted parent keeps its children until it is cancelled, or new input replaces it. */
   async #isCurrentWork(): Promise<boolean> {
     const current = await readCurrentRun(this.#host.saver, this.#parent.threadId);
-    return !current || submittedRunId(current.spec) === this.#parent.runId;
+    return !current || current.spec.runId === this.#parent.runId;
   }
 
   /** A halted child has ended without its cleanup, which is due once its parent is cancelled or replaced. */

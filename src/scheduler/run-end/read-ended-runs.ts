@@ -2,7 +2,7 @@
 
 import type { AgentmaticError, ErrorValue } from "../../errors.ts";
 import type { UnhandledSignal } from "../../run/api/run-response-types.ts";
-import { linkKindOf, submittedRunId } from "../../run/chain-links.ts";
+import { linkKindOf } from "../../run/chain-links.ts";
 import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import { type Owner, ownerOf } from "../../run/owner.ts";
 import { hashJson } from "../../run/request/metadata.ts";
@@ -12,7 +12,7 @@ import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readUnreportedUsage, sinceLastEnding } from "../../storage/model-calls/unreported-usage.ts";
 import { mayChangeThread, readChain } from "../../storage/waits/chain/read-chain.ts";
 import { readRunStanding } from "../../storage/waits/chain/run-standing.ts";
-import { readUnhandledSignals } from "../../storage/waits/unhandled-signals.ts";
+import { readUnhandledSignals } from "../../storage/waits/messages/unhandled-signals.ts";
 
 /** The argument of `onRunEnd`. */
 export interface EndedRun {
@@ -75,7 +75,7 @@ async function describe(
   if (runs.length === 0) return undefined;
   return {
     reportId: hashJson([spec.runId, spec.createdAtMs], 24),
-    runId: submittedRunId(spec),
+    runId: spec.runId,
     threadId: spec.threadId,
     status,
     graph: currentGraph(run),

@@ -5,7 +5,6 @@
  */
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import { isStaffApproval } from "../../run/chat/approval-request.ts";
 import { reminderRunId } from "../../run/derive-run-id.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
@@ -14,8 +13,8 @@ import { type BackoffTask, storeNextTimer } from "../../run/store/backoff-timer.
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { pendingInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { decodeSettings, inheritOptions } from "../../storage/waits/chain/inherit-options.ts";
 import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
+import { decodeSettings, inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
 
 /** Acts on a turn's due timer, and stores the next one if the turn has not ended. */
 export async function fireStaffReminder(
@@ -39,7 +38,7 @@ async function remindStaffAfter(
   const { status } = current.state;
   if (!isTerminal(status)) return false;
   // A later turn has its own timer.
-  if (status === "succeeded" || submittedRunId(current.spec) !== submittedRunId(turn.spec)) return true;
+  if (status === "succeeded" || current.spec.runId !== turn.spec.runId) return true;
   if (status === "interrupted") {
     const head = await saver.get(threadId, "");
     return !head || pendingInterrupts(head).some(isStaffApproval);

@@ -6,8 +6,8 @@ import type { ParentRef, RunRecord } from "../../run/run-record.ts";
 import { DueTimePoller, type DueTimePollerOptions, type FireOutcome } from "../../run/store/due-time-poller.ts";
 import { decodeTimer, dueTimeOf, type ThreadTimer, type Timer, timerPrefix } from "../../run/store/timer-documents.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { setSignalTimer } from "../../storage/waits/messages/send-signal.ts";
 import type { SeenThread } from "../../storage/waits/read-wait-status.ts";
-import { setSignalTimer } from "../../storage/waits/send-signal.ts";
 
 export interface TimerSchedulerOptions extends Pick<DueTimePollerOptions, "createQueue"> {
   readonly saver: Saver;

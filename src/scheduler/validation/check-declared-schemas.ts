@@ -20,7 +20,7 @@ import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readLastAdmitted } from "../../storage/waits/chain/read-chain.ts";
-import type { OutgoingSignal } from "../../storage/waits/send-signal.ts";
+import type { OutgoingSignal } from "../../storage/waits/messages/send-signal.ts";
 
 /** Throws `InvalidArgument`. The run stores the raw input and parses it again, so that a transform applies once. */
 export async function checkDeclaredInput({ loadedPlans }: CoordinatorCore, request: BoundRequest): Promise<void> {

@@ -1,7 +1,7 @@
 /** Decides which runs of a chain are reported, so that the last webhook states the outcome of the work. */
 
 import type { Ports } from "../../ports.ts";
-import { isHeldRun, linkKindOf, submittedRunId } from "../../run/chain-links.ts";
+import { isHeldRun, linkKindOf } from "../../run/chain-links.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { type HeldWebhook, storeWebhook, type Webhook } from "../../run/store/webhook-documents.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
@@ -51,7 +51,7 @@ export class ChainWebhooks {
     const { spec, ticket } = paused;
     const ended = (await readThreadRuns(this.#saver, spec.threadId)).filter(({ state }) => isTerminal(state.status));
     const current = currentRunOf(ended);
-    if (!current || current.ticket <= ticket || submittedRunId(current.spec) === submittedRunId(spec)) return undefined;
+    if (!current || current.ticket <= ticket || current.spec.runId === spec.runId) return undefined;
     await storeWebhook(this.#saver, { runId: spec.runId, url: paused.spec.webhook, replaced: true }, this.#ports);
     return paused;
   }

@@ -1,4 +1,4 @@
-import { isHeldRun, submittedRunId } from "../../run/chain-links.ts";
+import { isHeldRun } from "../../run/chain-links.ts";
 import { isTerminal } from "../../run/run-record.ts";
 import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
 import type { OpenThread } from "../state-graph/compiled-graph.ts";
@@ -32,6 +32,6 @@ export class ChatRunCanceller {
     const { saver, waits } = this.#thread;
     // Retention may have deleted the chain's first run.
     const run = (await saver.getRun(runId)) ?? (await readCurrentRun(saver, this.#threadId));
-    if (run && submittedRunId(run.spec) === runId) await waits.chain.cancel(run);
+    if (run && run.spec.runId === runId) await waits.chain.cancel(run);
   }
 }

@@ -11,7 +11,6 @@ import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { FeedRegistry } from "../../storage/feed/feed-registry.ts";
-import { readAnswer } from "../../storage/waits/chain/approver-documents.ts";
 import type { RunChain } from "../../storage/waits/chain/run-chain.ts";
 import {
   isFailureReplaced,
@@ -21,7 +20,8 @@ import {
   readRunStanding,
   standingReader,
 } from "../../storage/waits/chain/run-standing.ts";
-import { readUnhandledSignals } from "../../storage/waits/unhandled-signals.ts";
+import { readUnhandledSignals } from "../../storage/waits/messages/unhandled-signals.ts";
+import { readAnswer } from "../../storage/waits/resumes/approver-documents.ts";
 import { withSafeErrors } from "../../util/safe-error.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
 

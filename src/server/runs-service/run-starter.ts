@@ -27,7 +27,7 @@ import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
-import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
+import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;

@@ -4,7 +4,6 @@
  */
 
 import type { Ids } from "../../ports.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import { isEnding, type RunRecord } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { isUnreadable, readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
@@ -39,7 +38,7 @@ export async function saveUnreportedUsage(saver: Saver, chain: readonly RunRecor
   const paused = sinceLastEnding(chain).filter(({ state }) => state.status === "interrupted");
   const [first, last] = [chain[0]!, paused.at(-1)];
   // Only deleting the first run deletes the document.
-  if (!last || first.spec.runId !== submittedRunId(first.spec)) return;
+  if (!last || first.spec.runId !== first.spec.runId) return;
   const key = keyOf(first);
   try {
     const stored = await saver.getDocument(key);
@@ -67,5 +66,5 @@ function decodeSubtotal(document: StoredDocument): Subtotal {
 }
 
 function keyOf({ spec }: RunRecord): `usage/${string}` {
-  return `usage/${submittedRunId(spec)}`;
+  return `usage/${spec.runId}`;
 }

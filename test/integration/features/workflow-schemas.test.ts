@@ -14,7 +14,7 @@ import {
   workflow,
 } from "../../../src/mod.ts";
 import { connectGraph, createRunStore, type RunStore, runHandler } from "../../../src/sdk/agent/remote/mod.ts";
-import { sendSignal } from "../../../src/storage/waits/send-signal.ts";
+import { sendSignal } from "../../../src/storage/waits/messages/send-signal.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 

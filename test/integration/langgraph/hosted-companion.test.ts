@@ -5,7 +5,7 @@ import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { loadAuditRecord } from "../../../src/run/residency/audit/audit-record-store.ts";
 import { MemorySaver } from "../../../src/storage/checkpoint/memory/memory-saver.ts";
-import { sendSignal } from "../../../src/storage/waits/send-signal.ts";
+import { sendSignal } from "../../../src/storage/waits/messages/send-signal.ts";
 import { State } from "./sample-graphs.ts";
 import { serveHosted } from "./serve-hosted.ts";
 

@@ -2,7 +2,7 @@
 import { expect, onTestFailed } from "vitest";
 import { isRejectedAnswer, submittedRunId } from "../../../src/run/chain-links.ts";
 import { isTerminal } from "../../../src/run/run-record.ts";
-import { readAnswer } from "../../../src/storage/waits/chain/approver-documents.ts";
+import { readAnswer } from "../../../src/storage/waits/resumes/approver-documents.ts";
 import { until } from "../../support/wait.ts";
 import { actingFor, context, Deployment, owner, region, staff, tenant } from "./deployment.ts";
 import { type Client, type Shown, toShown } from "./drivers/driver.ts";

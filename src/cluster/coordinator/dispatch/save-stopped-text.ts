@@ -19,8 +19,8 @@ import {
   toHostedStoppedMessage,
 } from "../../../storage/checkpoint/langgraph/hosted-text-recorder.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
-import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
-import { readCatalogEntry } from "../../../storage/waits/chain/needs-cleanup.ts";
+import { decodeSettings } from "../../../storage/waits/resumes/inherit-options.ts";
+import { readCatalogEntry } from "../../../storage/waits/thread-runs/needs-cleanup.ts";
 import type { TrackedRun } from "../tracking/tracked-run.ts";
 
 /** Claims the thread for the lost attempt, which fences out its worker. Returns the record after that claim. */

@@ -1,14 +1,13 @@
 /** A retry continues the children that failed the run or were cancelled with it, so their cleanup handlers count like its own. */
 
 import type { Ports } from "../../../ports.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { isHaltedRun } from "../../../run/errors/halting-refusals.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
-import { needsCleanup } from "../../../storage/waits/chain/needs-cleanup.ts";
 import { readLatestRun } from "../../../storage/waits/chain/read-chain.ts";
 import { ChildLog } from "../../../storage/waits/children/child-log.ts";
 import type { Child } from "../../../storage/waits/children/child-log-state.ts";
+import { needsCleanup } from "../../../storage/waits/thread-runs/needs-cleanup.ts";
 
 /** Returns a descendant that a retry of `parent` would continue after its cleanup handler. It reads no state, which a child's rule may forbid. */
 export async function findCleanedUpChild(
@@ -16,7 +15,7 @@ export async function findCleanedUpChild(
   ports: Ports,
   parent: RunRecord,
 ): Promise<RunRecord | undefined> {
-  const log = await ChildLog.open(saver, { threadId: parent.spec.threadId, runId: submittedRunId(parent.spec) }, ports);
+  const log = await ChildLog.open(saver, { threadId: parent.spec.threadId, runId: parent.spec.runId }, ports);
   // The children of a halted run keep working. Those of any other ended run are about to be cancelled.
   const isCancelling = !isHaltedRun(parent);
   for (const child of log.state.children.filter((child) => isStoppedWithParent(child, isCancelling))) {

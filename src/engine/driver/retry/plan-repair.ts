@@ -10,8 +10,8 @@ import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.t
 import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import type { RetryRequest } from "../../../storage/waits/chain/build-retry-request.ts";
-import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
 import { isFailureReplaced, readFirstRecord } from "../../../storage/waits/chain/run-standing.ts";
+import { decodeSettings } from "../../../storage/waits/resumes/inherit-options.ts";
 import { START } from "../../graph/execution-plan.ts";
 import type { RetryFromInput } from "../../records/requests/resume-values.ts";
 import { findFailedCall, selectCall } from "./find-failed-call.ts";

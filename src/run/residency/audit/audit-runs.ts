@@ -3,7 +3,7 @@
  */
 
 import { AgentmaticError } from "../../../errors.ts";
-import { baseRunId, groupIntoChains, submittedRunId } from "../../chain-links.ts";
+import { baseRunId, groupIntoChains } from "../../chain-links.ts";
 import { isPlaceholderRun } from "../../lifecycle/claim-only-runs.ts";
 import { isTerminal, pastAttempts, type RunRecord, type RunStatus } from "../../run-record.ts";
 import type { DocumentStore } from "../../store/document-store-interface.ts";
@@ -64,11 +64,11 @@ export async function auditRun(
   key?: Uint8Array,
 ): Promise<AuditFinding | undefined> {
   const named = await store.getRun(runId, { omitInput: true });
-  const firstId = named ? submittedRunId(named.spec) : deletedRunIdOf(runId);
+  const firstId = named ? named.spec.runId : deletedRunIdOf(runId);
   const recordIds = new Set([firstId, runId]);
   if (named) {
     const query = { threadId: named.spec.threadId, limit: maxRunsPerQuery, omitInput: true };
-    for await (const { spec } of eachRun(store, query)) if (submittedRunId(spec) === firstId) recordIds.add(spec.runId);
+    for await (const { spec } of eachRun(store, query)) if (spec.runId === firstId) recordIds.add(spec.runId);
   }
   // Retention deletes a run's earlier records, and keeps their audit records.
   for await (const id of eachAuditedId(store, `${firstId}~`)) if (deletedRunIdOf(id) === firstId) recordIds.add(id);
@@ -89,7 +89,7 @@ export async function* auditRuns(
   };
   for await (const { spec } of eachRun(store, { limit: pageSize, strict: true })) {
     if (!spec.residency || isPlaceholderRun(spec)) continue;
-    const runId = submittedRunId(spec);
+    const runId = spec.runId;
     add(runId, spec.runId);
     (spec.createdAtMs >= sinceMs ? recent : stored).add(runId);
   }

@@ -3,14 +3,13 @@
 import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { visibleOutput } from "../../../engine/state/select-graph-output.ts";
 import { AgentmaticError, type ErrorValue } from "../../../errors.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
 import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { loadProgress } from "../../../storage/checkpoint/format/stored-progress.ts";
 import { decodeOutput } from "../../../storage/checkpoint/read/load-run-result.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import type { RunStanding } from "../../../storage/waits/chain/run-standing.ts";
-import { readUnhandledSignals } from "../../../storage/waits/unhandled-signals.ts";
+import { readUnhandledSignals } from "../../../storage/waits/messages/unhandled-signals.ts";
 import { hasEnded, type RunInterrupt, type RunSnapshot } from "../../run-handle/submitted-run.ts";
 
 /** Also returns the stored report, with its position. Throws `NotFound` if the output has been pruned. */
@@ -23,7 +22,7 @@ export async function readRunSnapshot(
   const { spec, state } = latest;
   const checkpointId = state.outcome?.checkpointId ?? undefined;
   const stored = await saver.get(spec.threadId, "", checkpointId);
-  const report = stored && (await loadProgress(stored, submittedRunId(spec), (id) => saver.get(spec.threadId, "", id)));
+  const report = stored && (await loadProgress(stored, spec.runId, (id) => saver.get(spec.threadId, "", id)));
   const snapshot: RunSnapshot = {
     status,
     ...(report && { progress: report.value }),

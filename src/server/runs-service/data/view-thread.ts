@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { ThreadStatus, ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
-import { isRefused, isRejectedAnswer, submittedRunId } from "../../../run/chain-links.ts";
+import { isRefused, isRejectedAnswer } from "../../../run/chain-links.ts";
 import { isPlaceholderRun } from "../../../run/lifecycle/claim-only-runs.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { loadThreadRecord } from "../../../run/store/thread-record.ts";
@@ -31,7 +31,7 @@ export async function viewThread(
     metadata: record?.metadata ?? {},
     createdAtMs,
     updatedAtMs: Math.max(createdAtMs, record?.updatedAtMs ?? 0, lastRun?.spec.createdAtMs ?? 0),
-    ...(last && !isPlaceholderRun(last) ? { graph: last.graph.name, lastRunId: submittedRunId(last) } : {}),
+    ...(last && !isPlaceholderRun(last) ? { graph: last.graph.name, lastRunId: last.runId } : {}),
   };
 }
 

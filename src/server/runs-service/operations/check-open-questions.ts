@@ -3,7 +3,6 @@
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
 import type { ResumeValues } from "../../../engine/records/requests/resume-values.ts";
 import type { ResumeRequest } from "../../../run/api/runs-api.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { deriveRunId } from "../../../run/derive-run-id.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import { isTerminal } from "../../../run/run-record.ts";
@@ -75,5 +74,5 @@ async function deriveAnswerId(saver: Saver, threadId: string, interruptId: strin
   const earlier = runs.filter(
     ({ spec, state }) => isTerminal(state.status) && spec.chain?.questions?.includes(interruptId),
   );
-  return asking && deriveRunId(submittedRunId(asking.spec), `~answer-${hashJson([interruptId, earlier.length], 16)}`);
+  return asking && deriveRunId(asking.spec.runId, `~answer-${hashJson([interruptId, earlier.length], 16)}`);
 }

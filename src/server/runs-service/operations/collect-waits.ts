@@ -19,7 +19,7 @@ import { isWithinDiscarded, readDiscarded } from "../../../storage/checkpoint/fo
 import { type TimelineTail, timelineTailTicket } from "../../../storage/checkpoint/format/stored-timing-spans.ts";
 import { summarizeInterrupt } from "../../../storage/checkpoint/format/summarize-interrupt.ts";
 import type { Saver, StoredCommit } from "../../../storage/checkpoint/saver.ts";
-import { readAnswer } from "../../../storage/waits/chain/approver-documents.ts";
+import { readAnswer } from "../../../storage/waits/resumes/approver-documents.ts";
 
 /** A wait before its result is converted. */
 export type FoundWait = Omit<RunWaitView, "result"> & { readonly result?: unknown };

@@ -1,14 +1,13 @@
 /** Says where in its line a waiting run stands. */
 
 import type { RunWait } from "../../../run/api/runs-api.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import type { LineValues } from "../../../run/run-places.ts";
 import type { Place, RunRecord } from "../../../run/run-record.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { eachDocumentPage } from "../../../run/store/document-scans-and-updates.ts";
 import { type DocumentStore, maxDocumentsPerQuery } from "../../../run/store/document-store-interface.ts";
-import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
 import { decodeEntry, entryOf } from "../../../storage/waits/lines/line-documents.ts";
+import { decodeSettings } from "../../../storage/waits/resumes/inherit-options.ts";
 
 /** The highest place that is reported, because finding a place means listing the keys of all entries ahead. */
 const maxPlace = 10_000;
@@ -22,7 +21,7 @@ export async function describeLine(
 ): Promise<Required<Pick<RunWait, "line">>> {
   const kind = place.isKey ? "key" : "limit";
   const value = lineValueOf(first, place);
-  const isHolder = holders.includes(submittedRunId(spec));
+  const isHolder = holders.includes(spec.runId);
   const found = isHolder ? { place: 1 } : await findPlace(storeOf(store, place.line), entryOf(spec, place).key);
   const runAhead = found?.runAhead ?? (found && place.isKey && !isHolder ? holders[0] : undefined);
   const line = {

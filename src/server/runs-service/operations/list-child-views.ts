@@ -7,7 +7,6 @@ import {
   type ListChildrenRequest,
 } from "../../../run/api/child-runs-api.ts";
 import type { TimelineAttempt } from "../../../run/api/timeline-and-graph-api.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
@@ -40,7 +39,7 @@ export async function listChildViews(
   for (const status of statuses) checkOneOf("statuses", status, childOutcomes);
   if (after && !/^\d+$/.test(after)) throw invalid("after", "must be the `next` cursor of an earlier page");
   // Cursors omit this prefix, so that they need no translation for tenants.
-  const prefix = childIdPrefix({ threadId: parent.threadId, runId: submittedRunId(parent) });
+  const prefix = childIdPrefix({ threadId: parent.threadId, runId: parent.runId });
   const { counts, children, next } = await listChildren(
     saver,
     parent,

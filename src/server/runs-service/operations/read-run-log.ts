@@ -1,12 +1,11 @@
 import { describeUnhandledSignals } from "../../../run/api/describe-unhandled-signals.ts";
 import { type LogLine, maxLogChars, type RunLog } from "../../../run/api/run-log-api.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { readLogLines, type StoredLogLine } from "../../../storage/checkpoint/format/stored-log-lines.ts";
 import { findLogCheckpoint } from "../../../storage/checkpoint/read/find-log-checkpoint.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { readRunStanding, standingReader } from "../../../storage/waits/chain/run-standing.ts";
-import { readUnhandledSignals } from "../../../storage/waits/unhandled-signals.ts";
+import { readUnhandledSignals } from "../../../storage/waits/messages/unhandled-signals.ts";
 
 /** `records` are the run's, in order. The caller must have checked their residency rules and that of their thread. */
 export async function readRunLog(saver: Saver, records: readonly RunRecord[], after: number): Promise<RunLog> {
@@ -15,7 +14,7 @@ export async function readRunLog(saver: Saver, records: readonly RunRecord[], af
   const { status, latest } = await readRunStanding(standingReader(saver), last);
   const hasEnded = isTerminal(status) && status !== "interrupted" && latest.ticket === last.ticket;
   const stored = await findLogCheckpoint(saver, records);
-  const all = readLogLines(submittedRunId(last.spec), stored?.writes ?? []);
+  const all = readLogLines(last.spec.runId, stored?.writes ?? []);
   const cursor = all.at(-1)?.number ?? 0;
   // Pruning a waiting run's history starts its log again.
   const start = after > cursor ? 0 : after;

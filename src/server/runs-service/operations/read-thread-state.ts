@@ -5,7 +5,7 @@
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../../run/api/runs-api.ts";
-import { baseRunId, submittedRunId } from "../../../run/chain-links.ts";
+import { baseRunId } from "../../../run/chain-links.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
@@ -52,7 +52,7 @@ export async function withRunIds(saver: Saver, states: readonly ThreadState[]): 
       // A copied checkpoint can name a run of another zone.
       const isReadable = zoneOf(state.runId) === zoneOf(state.threadId);
       const writer = isReadable ? await findWriter(saver, state.runId) : undefined;
-      runIds.set(requestId, writer?.spec.threadId === state.threadId ? submittedRunId(writer.spec) : requestId);
+      runIds.set(requestId, writer?.spec.threadId === state.threadId ? writer.spec.runId : requestId);
     }
     const runId = runIds.get(requestId)!;
     named.push({ ...(runId !== requestId && { originalRunId: requestId }), ...state, runId });

@@ -25,7 +25,7 @@ import {
 } from "../../../storage/checkpoint/format/stored-timing-spans.ts";
 import { CommitReader, findStartSeq } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { NewCheckpoint, Saver } from "../../../storage/checkpoint/saver.ts";
-import { readAnswer } from "../../../storage/waits/chain/approver-documents.ts";
+import { readAnswer } from "../../../storage/waits/resumes/approver-documents.ts";
 import { listTimelineTasks, type RunRange } from "./read-tasks.ts";
 
 type Step = Omit<TimelineStep, "segment">;

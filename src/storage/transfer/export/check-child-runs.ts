@@ -1,6 +1,5 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { systemPorts } from "../../../ports.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { canRetry } from "../../../run/classify-run-end.ts";
 import { eachDocument, isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -23,7 +22,7 @@ export async function checkNoChildrenInStep(saver: Saver, threadId: string): Pro
 async function findParentInStep(saver: Saver, threadId: string): Promise<string | undefined> {
   const run = (await hasChildLog(saver, threadId)) && (await readCurrentRun(saver, threadId));
   if (!run || run.state.status === "succeeded" || canRetry(run.state.status)) return undefined;
-  const runId = submittedRunId(run.spec);
+  const runId = run.spec.runId;
   const head = await saver.get(threadId, "");
   if (pendingWaits(head).some(({ wait }) => wait.kind === "child")) return runId;
   const { state } = await ChildLog.read(saver, { threadId, runId }, systemPorts);

@@ -1,7 +1,6 @@
 /** A cancellation reaches children through their parent's log, one level at a time. */
 
 import { type Ports, sleep } from "../../../ports.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import type { ParentRef, RunRecord } from "../../../run/run-record.ts";
 import type { ZonedDocuments } from "../../../run/store/document-index.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -18,7 +17,7 @@ export async function awaitDescendants(saver: Saver, { spec, state }: RunRecord,
   if (state.status !== "cancelled" && !state.cancelRequested) return;
   const untilMs = ports.clock.monotonicMs() + maxWaitMs;
   const hasTime = () => ports.clock.monotonicMs() < untilMs;
-  const parent = { threadId: spec.threadId, runId: submittedRunId(spec) };
+  const parent = { threadId: spec.threadId, runId: spec.runId };
   await awaitChildren(saver, parent, ports, hasTime).catch(() => undefined);
 }
 

@@ -1,6 +1,5 @@
 import { type ErrorValue, invalid } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import type { RunRecord, RunSpec, RunStatus } from "../../../run/run-record.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readLatestRun } from "../chain/read-chain.ts";
@@ -43,7 +42,7 @@ export async function listChildren(
   { after, limit, statuses }: ChildrenQuery,
   ports: Ports,
 ): Promise<ListedChildren> {
-  const log = await ChildLog.open(saver, { threadId: parent.threadId, runId: submittedRunId(parent) }, ports);
+  const log = await ChildLog.open(saver, { threadId: parent.threadId, runId: parent.runId }, ports);
   const last = after === undefined ? -1 : log.find(after)?.index;
   if (last === undefined) throw invalid("after", "must be the ID of one of the run's children");
   const all = log.state.children.filter(({ start }) => !start.submissionId);

@@ -3,15 +3,14 @@
  * conversation. The run records are their only copy, and so they are encrypted and erased like any other input.
  */
 
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { isFollowUpRun } from "../../../run/child-ids.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { decodeSettings } from "../chain/inherit-options.ts";
 import { readThreadRuns } from "../chain/read-chain.ts";
+import { decodeSettings } from "../resumes/inherit-options.ts";
 
 /** Lists the thread's runs that were cancelled or timed out. */
 export async function listAbortedRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {
@@ -91,7 +90,7 @@ export async function selectKeptRuns(
 
 /** Returns the messages and removals that a chat has submitted, or undefined for any other run. */
 export function chatWritesOf(spec: RunSpec): readonly unknown[] | undefined {
-  return isFollowUpRun(submittedRunId(spec)) ? undefined : turnWritesOf(spec);
+  return isFollowUpRun(spec.runId) ? undefined : turnWritesOf(spec);
 }
 
 /** Also covers the follow-up of a background task, which takes kept messages although its own input is not kept. */

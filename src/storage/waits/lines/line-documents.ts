@@ -4,7 +4,6 @@
  */
 
 import type { Ids } from "../../../ports.ts";
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { zoned, zoneOf } from "../../../run/ids.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import { keyOf, type Place, type Priority, priorities } from "../../../run/run-record.ts";
@@ -123,7 +122,7 @@ export function sortablePosition(position: number): string {
 export function entryOf(spec: SpecSummary, { line, limit, position, ancestors, isKey }: Place): LineEntry {
   const group = isKey ? keyGroup : ancestors ? descendantClass + hashJson([...ancestors], 12) : queueGroup(spec);
   const key: DocumentKey = `${entriesOf(line)}${group}/${sortablePosition(position)}-${hashJson(spec.runId, 12)}`;
-  return { key, id: submittedRunId(spec), runId: spec.runId, limit, position, ...(ancestors && { ancestors }) };
+  return { key, id: spec.runId, runId: spec.runId, limit, position, ...(ancestors && { ancestors }) };
 }
 
 export function encodeEntry({ key, ...fields }: LineEntry): DocumentWrite {

@@ -2,7 +2,7 @@ import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { Annotation, Command, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { erase, exportPersonalData } from "../../../../src/storage/savers.ts";
-import { readAnswer } from "../../../../src/storage/waits/chain/approver-documents.ts";
+import { readAnswer } from "../../../../src/storage/waits/resumes/approver-documents.ts";
 import { collect } from "../../../support/collect.ts";
 
 const user = "sam-okafor";

@@ -7,7 +7,7 @@ import { systemPorts } from "../../../../src/ports.ts";
 import { FailoverDetector } from "../../../../src/storage/checkpoint/read/failover-detector.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { encrypted, KeyRing } from "../../../../src/storage/savers.ts";
-import { sendSignal } from "../../../../src/storage/waits/send-signal.ts";
+import { sendSignal } from "../../../../src/storage/waits/messages/send-signal.ts";
 import { SignalInbox } from "../../../../src/storage/waits/signal-inbox.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";

@@ -2,7 +2,6 @@
 
 import type { Clock } from "../../../../ports.ts";
 import type { RunWait } from "../../../../run/api/runs-api.ts";
-import { submittedRunId } from "../../../../run/chain-links.ts";
 import { placesOf, startMsOf } from "../../../../run/run-places.ts";
 import type { Place, RunRecord } from "../../../../run/run-record.ts";
 import type { DocumentStore } from "../../../../run/store/document-store-interface.ts";
@@ -27,6 +26,6 @@ export async function findBlockingPlace(
 ): Promise<{ readonly place: Place; readonly holders: readonly string[] }> {
   const [first, second] = placesOf(record);
   const holders = await readHolders(store, first!.line);
-  const hasKey = second !== undefined && !isDelayed && holders.includes(submittedRunId(record.spec));
+  const hasKey = second !== undefined && !isDelayed && holders.includes(record.spec.runId);
   return hasKey ? { place: second, holders: await readHolders(store, second.line) } : { place: first!, holders };
 }

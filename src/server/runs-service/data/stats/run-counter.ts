@@ -4,7 +4,6 @@
  */
 
 import type { RunStatsRequest } from "../../../../run/api/run-stats-api.ts";
-import { submittedRunId } from "../../../../run/chain-links.ts";
 import { isPlaceholderRun } from "../../../../run/lifecycle/claim-only-runs.ts";
 import { isEnding, type RunRecord, type RunStatus, runStatuses } from "../../../../run/run-record.ts";
 import { isInLine } from "../../../../run/store/in-line.ts";
@@ -70,7 +69,7 @@ export class RunCounter {
     this.unfinishedIds.push(...unfinishedIds);
     for (const group of groups) {
       const oldest = group.oldest && (await read(group.oldest.id));
-      this.tally.addGroup(oldest ? { ...group, oldest: { ...group.oldest, id: submittedRunId(oldest.spec) } } : group);
+      this.tally.addGroup(oldest ? { ...group, oldest: { ...group.oldest, id: oldest.spec.runId } } : group);
     }
     const reader = standingReader(this.#options.saver);
     await withRecords(failedIds, (record) => this.tally.addFailure(record));

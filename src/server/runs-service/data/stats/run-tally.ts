@@ -1,7 +1,6 @@
 /** Adds up runs, which arrive one by one or as groups that a store has counted. */
 
 import type { FailureGroup, WorkflowStats } from "../../../../run/api/run-stats-api.ts";
-import { submittedRunId } from "../../../../run/chain-links.ts";
 import { errorGroupOf, failureMessageOf } from "../../../../run/errors/error-group.ts";
 import { queuedSinceMs } from "../../../../run/run-places.ts";
 import { endTimeOf, isEnding, type RunRecord, type RunStatus } from "../../../../run/run-record.ts";
@@ -40,7 +39,7 @@ export class RunTally {
       count: 1,
       interval: Math.floor((endTimeOf(latest) - this.#period.sinceMs) / this.#period.intervalMs),
       durationsMs: durationMs === undefined ? [] : [durationMs],
-      oldest: state.status === "queued" ? { id: submittedRunId(spec), sinceMs: queuedSinceMs(latest) } : undefined,
+      oldest: state.status === "queued" ? { id: spec.runId, sinceMs: queuedSinceMs(latest) } : undefined,
     });
   }
 
@@ -53,7 +52,7 @@ export class RunTally {
     const example = {
       errorGroup,
       lastAtMs: atMs,
-      runId: submittedRunId(latest.spec),
+      runId: latest.spec.runId,
       code: error.code,
       message: failureMessageOf(error),
       ...(node !== undefined && { node: String(node) }),

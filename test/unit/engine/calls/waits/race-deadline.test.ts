@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { Command, entrypoint, MemorySaver, raceWaits } from "../../../../../src/mod.ts";
-import { sendSignal } from "../../../../../src/storage/waits/send-signal.ts";
+import { sendSignal } from "../../../../../src/storage/waits/messages/send-signal.ts";
 import { virtualPorts } from "../../../../../src/testing/mod.ts";
 import { inApp } from "../../../../support/in-app.ts";
 

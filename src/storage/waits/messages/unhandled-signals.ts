@@ -1,13 +1,12 @@
 /** Finds the signals that an ended run did not consume. They stay in the inbox, and every report of the run's end lists them. */
 
-import type { UnhandledSignal } from "../../run/api/run-response-types.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
-import type { RunRecord } from "../../run/run-record.ts";
-import { isUnreadable } from "../../run/store/document-scans-and-updates.ts";
-import type { Saver } from "../checkpoint/saver.ts";
-import { decodeInbox, inboxPrefix, signalsFor } from "./signal-inbox.ts";
-import { readWholeInbox } from "./signal-overflow.ts";
-import type { StoredSignal } from "./stored-inbox.ts";
+import type { UnhandledSignal } from "../../../run/api/run-response-types.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
+import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+import { decodeInbox, inboxPrefix, signalsFor } from "../signal-inbox.ts";
+import { readWholeInbox } from "../signal-overflow.ts";
+import type { StoredSignal } from "../stored-inbox.ts";
 
 const maxNames = 100;
 
@@ -20,7 +19,7 @@ export async function readUnhandledSignals(
   { spec }: RunRecord,
 ): Promise<{ readonly unhandledSignals?: readonly UnhandledSignal[] }> {
   const { threadId } = spec;
-  const runId = submittedRunId(spec);
+  const runId = spec.runId;
   let left = (await listSignals(saver, threadId, runId)).filter(({ isDelivered }) => !isDelivered);
   if (left.some((signal) => signal.runId === undefined) && !(await wroteLast(saver, threadId, runId)))
     left = left.filter((signal) => signal.runId === runId);
@@ -44,5 +43,5 @@ async function listSignals(saver: Saver, threadId: string, runId: string): Promi
 async function wroteLast(saver: Saver, threadId: string, runId: string): Promise<boolean> {
   const writerId = (await saver.head(threadId))?.runId;
   const writer = writerId ? await saver.getRun(writerId, { omitInput: true }) : undefined;
-  return !writer || submittedRunId(writer.spec) === runId;
+  return !writer || writer.spec.runId === runId;
 }

@@ -1,6 +1,5 @@
 /** Applies the table in `run/request/run-options.ts` to a run that continues another. */
 
-import { submittedRunId } from "../../../run/chain-links.ts";
 import { ownerOf } from "../../../run/owner.ts";
 import type { SpecFields } from "../../../run/request/build-run-spec.ts";
 import type { JsonObject } from "../../../run/request/json-types.ts";
@@ -41,7 +40,7 @@ export function inheritOptions(
     ...(metadata && { metadata }),
     ...(settings && { settings }),
     context: { correlationId: own.context?.correlationId || previous.correlationId, ...ownerOf(previous) },
-    chain: { id: submittedRunId(previous), startedAtMs, after: previous.runId, link, ...(answer && { answer }) },
+    chain: { id: previous.runId, startedAtMs, after: previous.runId, link, ...(answer && { answer }) },
   };
 }
 

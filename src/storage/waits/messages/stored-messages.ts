@@ -1,0 +1,92 @@
+/** The stored form of the messages to a thread: signals, and resumes such as answers (P38). */
+
+import type { ErrorValue } from "../../../errors.ts";
+import type { Owner } from "../../../run/owner.ts";
+import { hashJson } from "../../../run/request/metadata.ts";
+import type { RunNote, RunSpec } from "../../../run/run-record.ts";
+import type { Mail } from "../../../run/store/thread-claim-types.ts";
+import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+
+/** The owner is the sender, by whom erasure finds a signal to a thread that never started. */
+export interface StoredSignal extends Owner {
+  readonly type: "signal";
+  /** Unique among the thread's signals. The wait that takes the signal stores it, so that no later attempt delivers it again. */
+  readonly id: string;
+  readonly name: string;
+  readonly payload: unknown;
+  readonly sentAtMs: number;
+  /** The run that it is for, if it was sent through a handle. Any run of the thread may take other signals. */
+  readonly runId?: string;
+}
+
+/** A caller's request to continue a run: an answer, a `Command`, `invoke(null)`, or a retry with options. An attempt applies at most one. */
+export interface StoredResume extends Pick<RunSpec, "runId" | "input" | "trace"> {
+  readonly type: "resume";
+  /** The `runId` of the caller's request. The values that it delivers are stored under this ID. */
+  readonly id: string;
+  /** How to read `input`. A hosted LangGraph.js graph's resume can have the kind `input`. */
+  readonly kind: "resume" | "input";
+  readonly sentAtMs: number;
+  /** The thread's checkpoint when the resume was accepted. Absent for an answer that was sent ahead of its question. */
+  readonly checkpointId?: string;
+  /** The IDs of the interrupts that it answers. It is refused unless all of them are still open. */
+  readonly questions?: readonly string[];
+  /** Present if the resume changes the run's options. Once it is accepted, these replace all of them. */
+  readonly options?: ResumeOptions;
+  /** Present for an answer. Once it is accepted, this becomes the `answer` of the run's note. */
+  readonly answer?: RunNote["answer"];
+}
+
+/** The fields of a run's spec that a resume can replace. */
+export const resumeOptionNames = [
+  "key",
+  "priority",
+  "maxSteps",
+  "maxAttempts",
+  "deadlineMs",
+  "webhook",
+  "metadata",
+  "terms",
+  "settings",
+  "streams",
+  "correlationId",
+] as const;
+
+export type ResumeOptions = Pick<RunSpec, (typeof resumeOptionNames)[number]>;
+
+export type StoredMessage = StoredSignal | StoredResume;
+
+/** A message with the key under which the store has it. */
+export type Keyed<Message extends StoredMessage> = Message & { readonly key: string };
+
+/** Every pause awaits this topic, because a `Command` can continue any of them. */
+export const resumeTopic = "resume";
+
+/** A signal's name may be personal data, and a pause is not encrypted. A collision only causes a needless wake-up. */
+export function signalTopic(name: string): string {
+  return hashJson(name, 8);
+}
+
+export function encodeMessage(message: StoredMessage): Uint8Array {
+  return encodeValue(message, message.type === "signal" ? "payload" : "resume");
+}
+
+export function decodeMessages({ messages }: Mail): Keyed<StoredMessage>[] {
+  return messages.map(({ key, data }) => ({ ...(decodeValue(data) as StoredMessage), key }));
+}
+
+/** Encodes the reply to a resume that its run has refused. An accepted one gets no reply. */
+export function encodeRefusal(error: ErrorValue): Uint8Array {
+  return encodeValue(error, "error");
+}
+
+export function decodeRefusal(reply: Uint8Array): ErrorValue {
+  return decodeValue(reply) as ErrorValue;
+}
+
+/** Returns the spec with exactly these options. */
+export function withOptions(spec: RunSpec, options: ResumeOptions): RunSpec {
+  const kept: Partial<RunSpec> = { ...spec };
+  for (const name of resumeOptionNames) delete kept[name];
+  return { ...(kept as RunSpec), ...options };
+}

@@ -1,0 +1,67 @@
+/** Finds the run that stands for a thread's work. */
+
+import { AgentmaticError } from "../../../errors.ts";
+import { zoneOf } from "../../../run/ids.ts";
+import { isEnding, type RunRecord } from "../../../run/run-record.ts";
+import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
+import type { ThreadHead } from "../../../run/store/thread-claim-types.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+
+/** Returns the run that a resume of the thread would continue. */
+export async function readCurrentRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
+  const last = await readLastAdmitted(saver, threadId);
+  if (last && last.spec.kind !== "update" && (last.state.pause || hasSucceeded(last))) return last;
+  const runs = await readThreadRuns(saver, threadId);
+  return currentRunOf(runs, runs.some(endedWithoutCheckpoint) ? await saver.head(threadId) : undefined);
+}
+
+/**
+ * Returns the run that has begun and not ended, or else the newest that has changed the thread or is about to. Without `head`, it
+ * skips a run that ended between two attempts.
+ */
+export function currentRunOf(runs: readonly RunRecord[], head?: ThreadHead): RunRecord | undefined {
+  const ordered = runs.filter(({ spec }) => spec.kind !== "update").sort((a, b) => a.ticket - b.ticket);
+  const hasChanged = (run: RunRecord) =>
+    mayChangeThread(run) || (endedWithoutCheckpoint(run) && head?.runId === run.spec.runId);
+  return (
+    ordered.find(({ state }) => state.pause ?? (state.woken && !isEnding(state.status))) ?? ordered.findLast(hasChanged)
+  );
+}
+
+/** False for a run that ended before it started, and for input that was never applied. */
+export function mayChangeThread({ spec, state: { status, base, outcome, woken } }: RunRecord): boolean {
+  if (!isEnding(status)) return true;
+  if (status === "succeeded") return !outcome?.skipped;
+  if (base === undefined) return false;
+  if (status === "dead" || woken) return true;
+  return Boolean(outcome?.checkpointId) && (outcome?.checkpointId !== base || spec.kind === "resume");
+}
+
+function hasSucceeded(run: RunRecord): boolean {
+  return run.state.status === "succeeded" && mayChangeThread(run);
+}
+
+/** True for a run that was cancelled or failed after its worker had died. Its outcome does not say whether it committed anything. */
+function endedWithoutCheckpoint({ state: { status, base, outcome } }: RunRecord): boolean {
+  return (status === "failed" || status === "cancelled") && base !== undefined && !outcome?.checkpointId;
+}
+
+export async function readThreadRuns(saver: RunStore, threadId: string): Promise<RunRecord[]> {
+  const runs: RunRecord[] = [];
+  // An old record that cannot be decrypted must not block the thread.
+  for await (const run of eachRun(saver, { threadId, limit: maxRunsPerQuery, strict: false })) runs.push(run);
+  return runs;
+}
+
+/** Finds a thread's newest run through the search index, without reading all of its runs. Returns undefined if there is no index. */
+export async function readLastAdmitted(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
+  const { searchIndex } = saver.zones?.get(zoneOf(threadId)) ?? saver;
+  try {
+    const [thread] = (await searchIndex?.threads({ threadId, terms: [], limit: 1 })) ?? [];
+    return thread?.lastRunId === undefined ? undefined : await saver.getRun(thread.lastRunId);
+  } catch (thrown) {
+    // The index has not been built, or the record cannot be decrypted.
+    if (AgentmaticError.is(thrown, "FailedPrecondition", "DataLoss")) return undefined;
+    throw thrown;
+  }
+}

@@ -1,0 +1,30 @@
+/** Ends the pause of one particular run. Each function returns the stored record, or undefined if `run` is out of date. */
+
+import { dueState, wokenState } from "../../run/lifecycle/pause-transitions.ts";
+import type { RunRecord, RunSpec, RunState } from "../../run/run-record.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { announceThreadChange } from "./thread-watchers.ts";
+
+export interface WakeOptions {
+  /** Becomes the run's coordinator. Null if the caller executes the run itself. */
+  readonly coordinator: string | null;
+  readonly atMs: number;
+  /** The paused state to wake from, such as that of a reopened run. Default: the run's own. */
+  readonly from?: RunState | undefined;
+  readonly spec?: RunSpec | undefined;
+}
+
+/** Queues the run's next attempt, whether or not it is due. If another run holds its thread, it stays paused and becomes due. */
+export async function wakeRun(saver: Saver, run: RunRecord, options: WakeOptions): Promise<RunRecord | undefined> {
+  const { coordinator, atMs, spec } = options;
+  const paused = { ...(options.from ?? run.state), revision: run.state.revision };
+  const woken = await saver.waits.replaceRun(run, { state: wokenState(paused, coordinator, atMs), spec, active: true });
+  const stored = woken ?? (await saver.waits.replaceRun(run, { state: dueState(paused), spec }));
+  if (stored) announceThreadChange(saver, run.spec.threadId);
+  return stored;
+}
+
+/** Leaves the wake-up to any process that may execute the run. */
+export async function makeDue(saver: Saver, run: RunRecord): Promise<RunRecord | undefined> {
+  return run.state.pause?.dueMs === 0 ? run : await saver.waits.replaceRun(run, { state: dueState(run.state) });
+}
