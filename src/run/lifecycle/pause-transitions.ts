@@ -1,7 +1,8 @@
 /** The changes of a run's state around a pause, as pure functions (P36 to P38). A store applies each in one atomic step. */
 
-import { isEnding, type RunRecord, type RunState, type StoredPause } from "../run-record.ts";
+import { noteOf, type RunRecord, type RunSpec, type RunState, type StoredPause } from "../run-record.ts";
 import type { Pause } from "../store/wait-store-interface.ts";
+import { addNote } from "./state-transitions.ts";
 
 /**
  * Returns what the record keeps of a pause. A message or a cancellation that has arrived during the attempt could not make the run due,
@@ -23,20 +24,33 @@ export function receiveMessage(state: RunState, topic: string): RunState | undef
   return { ...state, revision: revision + 1, pause: { ...pause, dueMs: 0 } };
 }
 
-/** Returns the state after `WaitStore.makeDue`, or undefined if the run is neither paused nor can be reopened. */
-export function dueState({ spec, state }: Pick<RunRecord, "spec" | "state">, cancel: boolean): RunState | undefined {
-  const { pause, status } = state;
-  const revision = state.revision + 1;
-  if (pause)
-    return { ...state, revision, cancelRequested: state.cancelRequested || cancel, pause: { ...pause, dueMs: 0 } };
-  if (cancel || !isEnding(status) || status === "succeeded") return undefined;
-  // The reopened run has no `claimableAs`, because it must take its permits again before its claim.
-  const reopened = { dueMs: 0, topics: [], scope: typeof spec.preview === "string" ? spec.preview : "" };
-  return { ...state, status: "interrupted", revision, cancelRequested: false, outcome: null, pause: reopened };
+/** Returns the state of a paused run that is due at once. */
+export function dueState({ pause, ...state }: RunState): RunState {
+  return { ...state, revision: state.revision + 1, pause: { ...pause!, dueMs: 0 } };
+}
+
+/** Returns the state of a `failed`, `cancelled` or `dead` run that continues. It is paused and due, and has no outcome. */
+export function reopenedState(run: RunRecord, atMs: number, messageKey?: string): RunState {
+  const { spec, state, headSeq: seq } = run;
+  const count = (noteOf(state).reopened?.count ?? 0) + 1;
+  const reopened = { attempt: state.attempt + 1, atMs, seq, count, ...(messageKey !== undefined && { messageKey }) };
+  // It has no `claimableAs`, because it must take its permits again before its claim.
+  const pause = { dueMs: 0, topics: [], scope: scopeOf(spec) };
+  return { ...addNote(run, { reopened }, atMs), status: "interrupted", cancelRequested: false, outcome: null, pause };
+}
+
+/** Returns the `scope` of the run's pauses. */
+export function scopeOf({ preview }: Pick<RunSpec, "preview">): string {
+  return typeof preview === "string" ? preview : "";
+}
+
+/** Returns the `claimableAs` of a pause whose run executes this version of its graph. */
+export function claimableName({ name, version }: RunSpec["graph"]): string {
+  return `${version} ${name}`;
 }
 
 /** Returns the state of a paused run's next attempt, before its claim. */
-export function wokenState({ pause: _, ...state }: RunState, coordinator: string, atMs: number): RunState {
+export function wokenState({ pause: _, ...state }: RunState, coordinator: string | null, atMs: number): RunState {
   const attempt = state.attempt + 1;
   const revision = state.revision + 1;
   return {

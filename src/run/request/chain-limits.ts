@@ -1,4 +1,4 @@
-/** Limits that span all runs of a chain: the submitted run and its wake runs, answers and retries. */
+/** Limits that span a whole run, across its waits, answers and retries. */
 import { checkNames, invalid, type OptionNames } from "../../errors.ts";
 import type { RunSpec } from "../run-record.ts";
 import { checkCount, checkObject, isObject } from "./field-validators.ts";
@@ -39,8 +39,8 @@ export function checkRunBudget(field: string, budget: unknown): void {
   }
 }
 
-/** Returns when the run's chain times out, in Unix milliseconds. */
+/** Returns when the whole run times out, in Unix milliseconds. */
 export function chainExpiryMs(spec: RunSpec, settings: { readonly chainLimits?: ChainLimits }): number | undefined {
   const timeoutMs = settings.chainLimits?.timeoutMs;
-  return timeoutMs === undefined ? undefined : (spec.chain?.startedAtMs ?? spec.createdAtMs) + timeoutMs;
+  return timeoutMs === undefined ? undefined : spec.createdAtMs + timeoutMs;
 }

@@ -1,0 +1,23 @@
+import type { Ports } from "../../../ports.ts";
+import { end } from "../../../run/lifecycle/state-transitions.ts";
+import { replacedError } from "../../../run/run-places.ts";
+import { type RunRecord, withEndTime } from "../../../run/run-record.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
+import { announceThreadChange } from "../thread-watchers.ts";
+
+/**
+ * Cancels a paused run whose question new input is about to replace. Call it under the new run's claim, once its input has been
+ * validated and before it is committed.
+ */
+export async function endReplacedRun(saver: Saver, paused: RunRecord, { clock }: Ports): Promise<void> {
+  const { runId, threadId } = paused.spec;
+  for (
+    let run: RunRecord | undefined = paused;
+    run?.state.pause;
+    run = await saver.getRun(runId, { omitInput: true })
+  ) {
+    const outcome = { checkpointId: run.state.outcome?.checkpointId ?? null, error: replacedError };
+    const state = withEndTime(end(run, "cancelled", outcome), run.spec, clock.wallMs());
+    if (await saver.waits.replaceRun(run, { state })) return announceThreadChange(saver, threadId);
+  }
+}
