@@ -2,7 +2,6 @@
 
 import {
   acceptsMessages,
-  dueState,
   isClaimable,
   receiveMessage,
   wokenState,
@@ -14,6 +13,8 @@ import {
   maxRunsPerWake,
   maxThreadsPerMailQuery,
   type OutgoingMessage,
+  type RunChange,
+  type RunRevision,
   type Sent,
   type WaitStore,
   type WakeRequest,
@@ -27,7 +28,7 @@ import type { SqliteSession } from "../connection/connection.ts";
 import { checkIds, checkNonce, checkTime } from "../sql/validate-values.ts";
 import { activateRun, selectDueRuns, selectNextDueTime, selectThreadsWithMail, useThread } from "../sql/waits.ts";
 import * as mailbox from "./mailbox.ts";
-import { claim, findRun, writeState } from "./runs.ts";
+import { claim, findRun, replaceRun, withoutInput, writeState } from "./runs.ts";
 import { findThread } from "./thread-row.ts";
 
 type Transact = <T>(job: (session: SqliteSession) => T) => Promise<T>;
@@ -69,16 +70,11 @@ export class SqliteWaits implements WaitStore {
     return sent;
   }
 
-  async makeDue({ spec, state }: RunRecord, { cancel = false }: { readonly cancel?: boolean } = {}): Promise<boolean> {
-    await this.#checkIds(spec.runId);
-    const isDue = await this.#database.write((session) => {
-      const run = findRun(session, spec.runId);
-      const next = run?.record.state.revision === state.revision ? dueState(run.record, cancel) : undefined;
-      if (run && next) writeState(session, run.id, next);
-      return next !== undefined;
-    });
-    if (isDue) this.dueTimes.announce(0);
-    return isDue;
+  async replaceRun(run: RunRevision, change: RunChange): Promise<RunRecord | undefined> {
+    await this.#checkIds(run.spec.runId);
+    const stored = await this.#database.write((session) => replaceRun(session, run, change));
+    this.dueTimes.announce(stored?.state.pause?.dueMs);
+    return stored;
   }
 
   async readMail(threadId: string): Promise<Mail> {
@@ -138,7 +134,7 @@ function wakeRun(
   writeState(session, id, state);
   session.sql(activateRun).run(runId, thread);
   if (!claimer || !isClaimable(record.state, claimer.names))
-    return { record: { ...record, spec: { ...record.spec, input: new Uint8Array() }, state, active: true } };
+    return { record: { ...withoutInput(record), state, active: true } };
   const { record: claimed, ...taken } = claim(session, { ...claimer, threadId, runId, attempt: state.attempt });
   return { record: claimed, claim: taken };
 }

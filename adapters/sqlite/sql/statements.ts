@@ -139,6 +139,9 @@ export const insertRun: string = `
 export const insertSpec: string = `
   INSERT INTO agentmatic_specs (spec, input, id) VALUES (?, ?, ?)`;
 
+export const updateSpec: string = `
+  UPDATE agentmatic_specs SET spec = ?, input = ? WHERE id = ?`;
+
 export const selectState: string = `
   SELECT id, thread, state FROM agentmatic_runs WHERE run = ?`;
 

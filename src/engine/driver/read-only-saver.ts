@@ -1,6 +1,6 @@
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 
-const readMethods = /^(get|list|head$|namespaces$|identity$|readClock$)/;
+const readMethods = /^(get|list|read|head$|namespaces$|identity$)/;
 
 /**
  * Returns a view of the store whose other methods reject with what `onWrite` returns. Code outside a task can reach the store through
@@ -11,9 +11,14 @@ export function readOnlySaver(saver: Saver, onWrite: () => unknown): Saver {
     get(target, name) {
       if (name === "zones")
         return target.zones && new Map([...target.zones].map(([zone, each]) => [zone, readOnlySaver(each, onWrite)]));
-      const member: unknown = Reflect.get(target, name);
-      if (typeof member !== "function") return member;
-      return readMethods.test(String(name)) ? member.bind(target) : () => Promise.reject(onWrite());
+      if (name !== "waits") return readOnlyMember(target, name, onWrite);
+      return new Proxy(target.waits, { get: (waits, method) => readOnlyMember(waits, method, onWrite) });
     },
   });
+}
+
+function readOnlyMember(target: object, name: string | symbol, onWrite: () => unknown): unknown {
+  const member: unknown = Reflect.get(target, name);
+  if (typeof member !== "function") return member;
+  return readMethods.test(String(name)) ? member.bind(target) : () => Promise.reject(onWrite());
 }

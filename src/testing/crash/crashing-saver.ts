@@ -1,10 +1,8 @@
 /** Simulates a process crash at a chosen write to the store. */
 
 import { AgentmaticError } from "../../errors.ts";
-import type { DocumentPut } from "../../run/store/document-store-interface.ts";
-import { timerPrefix } from "../../run/store/timer-documents.ts";
+import type { OutgoingMessage, RunChange, WaitStore } from "../../run/store/wait-store-interface.ts";
 import type { Commit, Saver, TaskWrites, TaskWritesRequest } from "../../storage/checkpoint/saver.ts";
-import { inboxPrefix } from "../../storage/waits/signal-inbox.ts";
 
 export interface CrashPoint {
   readonly at: number;
@@ -40,20 +38,30 @@ export function createCrashingSaver(inner: Saver, hooks: CrashHooks): Saver {
       });
       return results;
     });
-  return new Proxy(inner, {
-    get(target, key) {
-      const value = Reflect.get(target, key, target) as unknown;
-      if (typeof value !== "function") return value;
-      return async (...args: unknown[]) => {
-        if (hasCrashed) throw crashError();
-        const call = () => value.apply(target, args) as Promise<unknown>;
-        if (key === "commit" || key === "putWrites") return await performBatch(args[0] as Write, call);
-        const document = key === "putDocument" ? (args[0] as DocumentPut).key : "";
-        const isWait = document.startsWith(timerPrefix) || document.startsWith(inboxPrefix);
-        return await (isWait ? perform(`document ${document}`, call) : call());
-      };
-    },
-  });
+  const intercept = <T extends object>(target: T): T =>
+    new Proxy(target, {
+      get(_target, key) {
+        const value = Reflect.get(target, key, target) as unknown;
+        if (key === "waits") return intercept(value as WaitStore);
+        if (typeof value !== "function") return value;
+        if (key === "listen") return value.bind(target);
+        return async (...args: unknown[]) => {
+          if (hasCrashed) throw crashError();
+          const call = () => value.apply(target, args) as Promise<unknown>;
+          if (key === "commit" || key === "putWrites") return await performBatch(args[0] as Write, call);
+          const what = describeWaitWrite(key, args);
+          return await (what ? perform(what, call) : call());
+        };
+      },
+    });
+  return intercept(inner);
+}
+
+/** Describes a call that stores a message or changes a pause. Returns undefined for any other call. */
+function describeWaitWrite(method: string | symbol, args: readonly unknown[]): string | undefined {
+  if (method === "send") return `message to thread ${(args[0] as OutgoingMessage).threadId}`;
+  if (method === "replaceRun") return `change of the run to ${(args[1] as RunChange).state.status}`;
+  return undefined;
 }
 
 function crashError(): AgentmaticError {

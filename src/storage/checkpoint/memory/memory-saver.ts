@@ -23,6 +23,7 @@ import {
   type RunQuery,
   type RunReadOptions,
 } from "../../../run/store/run-store-interface.ts";
+import type { WaitStore } from "../../../run/store/wait-store-interface.ts";
 import { compareCodePoints, pageOf } from "../code-point-order.ts";
 import { validateDeltas } from "../deltas/channel-commit-references.ts";
 import { checkPrune, planPrune, planRunRemoval } from "../prune-plan.ts";
@@ -112,13 +113,14 @@ export class MemorySaver implements Saver {
   readonly #unfenced: boolean;
   readonly #skipsResidency: boolean;
   readonly releases: Releases;
-  /** @internal */
-  readonly waits: MemoryWaits;
+  readonly waits: WaitStore;
+  readonly #waits: MemoryWaits;
 
   constructor(options: MemorySaverOptions = {}) {
     this.#store = options.store ?? new MemoryStore();
     this.releases = this.#store.releases;
-    this.waits = new MemoryWaits(this.#store, (...ids) => this.#checkIds(...ids));
+    this.#waits = new MemoryWaits(this.#store, (...ids) => this.#checkIds(...ids));
+    this.waits = this.#waits;
     this.#zone = options.zone ?? "";
     this.#region = options.region ?? "";
     this.#unfenced = options.unsafeWithoutFence ?? false;
@@ -297,7 +299,7 @@ export class MemorySaver implements Saver {
     if (commit.writes) for (const write of commit.writes) putWrite(thread, write);
     for (const consumed of commit.consumed ?? []) thread.mailbox?.consume(consumed);
     if (finish && run) this.#store.finish(run, finish);
-    this.waits.dueTimes.announce(run?.state.pause?.dueMs);
+    this.#waits.dueTimes.announce(run?.state.pause?.dueMs);
     return ok;
   }
 

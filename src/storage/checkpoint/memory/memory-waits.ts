@@ -1,19 +1,15 @@
 /** The reference implementation of `WaitStore`. Its operations are atomic because they complete without awaiting. */
 
-import {
-  acceptsMessages,
-  dueState,
-  isClaimable,
-  receiveMessage,
-  wokenState,
-} from "../../../run/lifecycle/pause-transitions.ts";
-import type { RunRecord, RunState } from "../../../run/run-record.ts";
+import { acceptsMessages, isClaimable, receiveMessage, wokenState } from "../../../run/lifecycle/pause-transitions.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
 import { type Mail, noMail } from "../../../run/store/thread-claim-types.ts";
 import {
   type MailQuery,
   maxRunsPerWake,
   maxThreadsPerMailQuery,
   type OutgoingMessage,
+  type RunChange,
+  type RunRevision,
   type Sent,
   type WaitStore,
   type WakeRequest,
@@ -77,21 +73,20 @@ export class MemoryWaits implements WaitStore {
 
     this.#store.useThread(threadId, message.atMs).mailbox = mailbox;
     mailbox.add(key, message.data);
-    if (run) this.#storeDue(run, receiveMessage(run.state, message.topic));
+    const due = run && receiveMessage(run.state, message.topic);
+    if (due) {
+      this.#store.setState(run, due);
+      this.dueTimes.announce(0);
+    }
     return { status, isDuplicate: false };
   }
 
-  async makeDue({ spec, state }: RunRecord, { cancel = false }: { readonly cancel?: boolean } = {}): Promise<boolean> {
+  async replaceRun({ spec, state }: RunRevision, change: RunChange): Promise<RunRecord | undefined> {
     this.#checkIds(spec.runId);
     const run = this.#store.runs.get(spec.runId);
-    return run?.state.revision === state.revision && this.#storeDue(run, dueState(run, cancel));
-  }
-
-  #storeDue(run: MemoryRun, next: RunState | undefined): boolean {
-    if (!next) return false;
-    this.#store.setState(run, next);
-    this.dueTimes.announce(0);
-    return true;
+    if (run?.state.revision !== state.revision || !this.#store.replaceRun(run, change)) return undefined;
+    this.dueTimes.announce(run.state.pause?.dueMs);
+    return recordOf(run, true);
   }
 
   async readMail(threadId: string): Promise<Mail> {

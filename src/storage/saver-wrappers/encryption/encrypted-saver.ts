@@ -97,7 +97,6 @@ export class Encryption implements ContentTransform {
       key: _key,
       metadata: _metadata,
       webhook: _webhook,
-      chain: _chain,
       parent,
       terms,
       trace,
@@ -136,7 +135,6 @@ export class Encryption implements ContentTransform {
       key,
       metadata,
       webhook,
-      chain,
       terms = "",
       tracestate,
       baggage,
@@ -144,7 +142,7 @@ export class Encryption implements ContentTransform {
       callKey,
       submissionHash,
       end,
-      ...owner
+      ...otherFields
     } = unpackPrivate(packed);
     const fullTrace = trace && { ...trace, ...(tracestate && { tracestate }), ...(baggage && { baggage }) };
     const spec = {
@@ -154,12 +152,12 @@ export class Encryption implements ContentTransform {
       ...(submissionHash && { submissionHash }),
       ...(deletionMarkers && { deletionMarkers }),
       ...(settings && { settings }),
-      ...ownerOf(owner),
+      // These are the owner, and any field of an older format, which its migration reads.
+      ...otherFields,
       ...(key === undefined ? {} : { key }),
       ...(metadata === undefined ? {} : { metadata, terms }),
       ...(terms && { terms }),
       ...(webhook === undefined ? {} : { webhook }),
-      ...(chain && { chain }),
       ...(stored.parent && callKey !== undefined && { parent: { ...stored.parent, callKey } }),
       ...(fullTrace && { trace: fullTrace }),
     };
@@ -265,7 +263,7 @@ function decodeCiphertext(base64: string | undefined, { title }: ValueLocation):
 }
 
 /** The confidential fields of a run spec, which are encrypted together and stored in its `settings`. */
-interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "submissionHash" | "webhook" | "chain"> {
+interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "submissionHash" | "webhook"> {
   /** The original, unkeyed hash. */
   readonly inputHash: string;
   readonly settings?: Uint8Array;
@@ -284,7 +282,7 @@ interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "submis
 }
 
 function packPrivate(spec: RunSpec): Uint8Array {
-  const { inputHash, settings, key, metadata, terms, webhook, chain, trace } = spec;
+  const { inputHash, settings, key, metadata, terms, webhook, trace } = spec;
   const texts = {
     inputHash,
     ...ownerOf(spec),
@@ -292,7 +290,6 @@ function packPrivate(spec: RunSpec): Uint8Array {
     metadata,
     terms,
     webhook,
-    chain,
     tracestate: trace?.tracestate,
     baggage: trace?.baggage,
     deletionMarkers: spec.deletionMarkers,

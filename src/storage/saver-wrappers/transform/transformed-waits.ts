@@ -29,7 +29,16 @@ export function transformedWaits(
       const data = await transform.write(message.data, messageLocation(message.threadId, message.key));
       return await inner.send({ ...message, data });
     },
-    makeDue: (run, options) => inner.makeDue(run, options),
+    async replaceRun({ spec: { runId, threadId }, state: { revision } }, { state, spec, active }) {
+      const [outcome, encodedSpec] = await Promise.all([
+        state.outcome && transform.writeOutcome(runId, state.status, state.outcome),
+        spec && transform.writeSpec(spec),
+      ]);
+      // The caller's record is plaintext, so the store gets only what identifies it.
+      const run = { spec: { runId, threadId }, state: { revision } };
+      const stored = await inner.replaceRun(run, { state: { ...state, outcome }, spec: encodedSpec, active });
+      return stored && (await transform.readRecord(stored, true));
+    },
     readMail: async (threadId) => await decodeMail(transform, threadId, await inner.readMail(threadId)),
     async readReply(threadId, key) {
       const reply = await inner.readReply(threadId, key);
