@@ -174,7 +174,7 @@ export class AgentmaticSaver extends BaseCheckpointSaver {
   ): Promise<RunnableConfig> {
     const { threadId, thread, ns, checkpointNs } = readLocation(config);
     const parentId: string | null = config.configurable?.checkpoint_id ?? null;
-    const origin = { runId: this.#holderOf(thread)?.runId };
+    const origin = { runId: this.#holderOf(thread)?.requestId };
     const prepared = await serializeCheckpoint(checkpoint, metadata, newVersions, this.serde, origin);
     const [writer, expected] = this.#resolveWriter(config, thread, ns, parentId, prepared.isCopy);
     await this.#dropWriterIfFenced(thread, writer, async () => {

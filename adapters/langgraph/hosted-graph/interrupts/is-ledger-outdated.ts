@@ -3,10 +3,10 @@
  * without the other (P32). A node's questions share one checkpoint and may share an ID, so only commit numbers tell them apart.
  */
 
-import { forkLabel, runLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
+import { forkLabel, invocationLabel } from "../../../../src/run/store/langgraph-write-labels.ts";
 import { readClaimHolder } from "../../../../src/storage/checkpoint/langgraph/abandoned-thread-claims.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
-import { readThreadRuns } from "../../../../src/storage/waits/chain/read-chain.ts";
+import { readThreadRuns } from "../../../../src/storage/waits/thread-runs/read-current-run.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import type { InterruptLedger } from "./interrupt-ledger.ts";
@@ -24,17 +24,17 @@ export async function isLedgerOutdated(
   if (!isBehind && (companionSeq <= asOf.seq + 1 || answers.length > 0)) return false;
   // A copy or an import renumbers its commits, and does not include the runs.
   if ((await saver.getRun(asOf.runId))?.spec.threadId !== threadId) return false;
-  return isBehind || (await hasWritesOfLostRun(saver, threadId, asOf.seq));
+  return isBehind || (await hasWritesOfLostInvocation(saver, threadId, asOf.seq));
 }
 
 /** Writes by the application's own checkpointer have no holder, and do not count. */
-async function hasWritesOfLostRun(saver: Saver, threadId: string, afterSeq: number): Promise<boolean> {
+async function hasWritesOfLostInvocation(saver: Saver, threadId: string, afterSeq: number): Promise<boolean> {
   for (const claim of await readThreadRuns(saver, toStoredThreadId(threadId))) {
     const holder = (claim.state.claimSeq ?? 0) >= afterSeq && readClaimHolder(claim);
     if (!holder) continue;
-    // A run that was submitted again under its ID has another label.
+    // A run that was woken again, or submitted again under its ID, has another label.
     const run = await saver.getRun(holder.runId);
-    const labels = run ? [runLabel(run.spec), forkLabel(runLabel(run.spec))] : [];
+    const labels = run ? [invocationLabel(run), forkLabel(invocationLabel(run))] : [];
     if (!labels.some((label) => belongsToInvocation(claim.spec.runId, label, threadId))) return true;
   }
   return false;

@@ -3,6 +3,7 @@ import type { BaseStore, InMemoryStore } from "@langchain/langgraph-checkpoint";
 import { isChildThread } from "../../../../src/run/child-ids.ts";
 import { checkOneOf } from "../../../../src/run/request/field-validators.ts";
 import { type AmbientRun, ambientRun } from "../../../../src/run/residency/ambient-run.ts";
+import type { RunRecord } from "../../../../src/run/run-record.ts";
 import type { LongTermStore } from "../../../../src/storage/long-term-store/long-term-store.ts";
 import { readEnvironmentVariable } from "../../../../src/util/optional-runtime-apis.ts";
 import { readProperty } from "../../../../src/util/read-property.ts";
@@ -34,10 +35,9 @@ export function defaultsUserId(): boolean {
 }
 
 /** Changes only the runs of the LangGraph API, which have an assistant, and their children, which inherit only the user. */
-export function withServerFields(
-  config: InvocationConfig,
-  { threadId, attempt }: { readonly threadId: string; readonly attempt: number },
-): InvocationConfig {
+export function withServerFields(config: InvocationConfig, { spec: { threadId }, state }: RunRecord): InvocationConfig {
+  // To the API's clients, each resume is a new run.
+  const attempt = state.attempt - (state.woken?.attempt ?? 1) + 1;
   const { assistant_id: assistantId, run_id: runId, langgraph_auth_user_id: userId } = config.configurable;
   const configurable = { ...(userId !== undefined && defaultsUserId() && { user_id: userId }), ...config.configurable };
   if (assistantId === undefined) return isChildThread(threadId) ? { ...config, configurable } : config;

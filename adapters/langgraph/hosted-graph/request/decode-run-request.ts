@@ -45,7 +45,7 @@ export async function decodeRunRequest(
   // The graph may have a channel of the same name, which plain input then refers to.
   const unwrap = (value: unknown) => (client || !(langgraphFeed in graph.channels) ? readFeed(value) : undefined);
   const given = run.input();
-  if (run.claim.record.spec.kind === "input") {
+  if (run.request.kind === "input") {
     return { input: unwrap(given) ?? { kind: "input", input: await toWire(given) }, answers: { kind: "none" } };
   }
   const { answers, update, goto } = parseResumeRequest(given);

@@ -75,14 +75,14 @@ export interface HostedSettings {
 const reservedKey = /^(__pregel_|(thread_id|thread_ts|checkpoint_id|checkpoint_ns)$)/;
 
 export async function decodeRunSettings(run: RuntimeContext): Promise<HostedSettings> {
-  const { runId, threadId, settings } = run.scope;
+  const { threadId, settings } = run.scope;
   if (settings.chainLimits?.maxSteps !== undefined || settings.chainLimits?.budget)
     throw invalid("chainLimits", "supports only timeoutMs for a LangGraph.js graph; remove maxSteps and budget");
   if (settings.start)
     throw invalid("startAt", "a LangGraph.js graph cannot be delayed; use a schedule with atMs instead");
   const read = await readHostedSettings(settings, run.claim.record.spec.maxSteps);
   const configurable = {
-    run_id: runId,
+    run_id: run.request.id,
     graph_id: run.plan.name,
     ...omitReservedKeys(read.config.configurable),
     thread_id: threadId,

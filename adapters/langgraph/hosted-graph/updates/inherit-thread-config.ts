@@ -10,8 +10,8 @@ import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { RunSpec } from "../../../../src/run/run-record.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
-import { currentRunOf, readThreadRuns } from "../../../../src/storage/waits/chain/read-chain.ts";
 import { decodeSettings } from "../../../../src/storage/waits/resumes/inherit-options.ts";
+import { currentRunOf, readThreadRuns } from "../../../../src/storage/waits/thread-runs/read-current-run.ts";
 import { type InvocationConfig, omitReservedKeys, readHostedSettings } from "../request/decode-run-settings.ts";
 import { readClientUpdate } from "./update-hosted-state.ts";
 

@@ -31,7 +31,7 @@ export interface HostedUpdate {
 
 /** Returns what `LangGraphGraph.updateState` sent, or undefined for any other run. */
 export async function readClientUpdate(run: RuntimeContext): Promise<HostedUpdate | undefined> {
-  if (run.claim.record.spec.kind !== "update" || hasPlainOptions(run)) return undefined;
+  if (run.request.kind !== "update" || hasPlainOptions(run)) return undefined;
   const request = parseStateUpdate(run.input());
   const wire = request.kind === "update" && isObject(request.values) && request.values[hostedUpdateKey];
   if (!wire) return undefined;
