@@ -31,7 +31,7 @@ const newRun = {
   graph: true, threadId: true, runId: true, version: true, context: true, settings: true, metadata: true, whenBusy: true, timeout: true,
   deadlineMs: true, maxSteps: true, maxAttempts: true, key: true, priority: true, webhook: true, ...delivery,
 } as const;
-const wait = { output: true, onDisconnect: true, encoded: true, records: internal } as const;
+const wait = { output: true, onDisconnect: true, encoded: true, until: internal } as const;
 // biome-ignore format: as above.
 const search = {
   graph: true, statuses: true, tenant: true, threadId: true, metadata: true, metadataText: true, sinceMs: true, untilMs: true,
@@ -60,7 +60,7 @@ export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   signal: optionsOf<SignalRequest>({
     threadId: true, runId: true, name: true, payload: true, encoded: true, idempotencyKey: true, context: true,
   }),
-  get: optionsOf<Runs.GetOptions>({ signal: true, records: internal }),
+  get: optionsOf<Runs.GetOptions>({ signal: true }),
   // One object of options may serve both `wait` and `join`.
   wait: optionsOf<Runs.JoinOptions>({ ...wait, events: internal, mergeTokens: internal, after: internal, awaited: internal }),
   join: optionsOf<Runs.JoinOptions>({ ...wait, ...delivery, after: true, awaited: true }),
@@ -90,7 +90,6 @@ export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   schedules: optionsOf<Runs.ScheduleHints>({ tenant: true, threadId: true, scheduleId: true, omitInput: true }),
   searchRuns: optionsOf<Data.SearchRunsRequest>({
     ...search, user: true, waitingFor: true, endedSinceMs: true, endedUntilMs: true, errorGroup: true, holdsLine: true, waitsInLine: true,
-    records: internal,
   }),
   getStats: optionsOf<RunStatsRequest>({ graph: true, tenant: true, sinceMs: true, untilMs: true, intervals: true, ...reader }),
   searchThreads: optionsOf<ThreadListingRequest>({ ...search, inbox: true, listing: internal, terms: internal }),

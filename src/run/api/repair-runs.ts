@@ -18,7 +18,7 @@ export interface RepairRequest extends RepairOptions {
    * The filters of `searchRuns`, such as `{ graph, errorGroup }`. `statuses` defaults to failed and dead runs, or with `cancel`
    * to unfinished ones. `excludeChildren` defaults to false; a child whose parent matches is left to that parent.
    */
-  readonly where: Omit<SearchRunsRequest, "after" | "limit" | "records"> & {
+  readonly where: Omit<SearchRunsRequest, "after" | "limit"> & {
     /** Only the runs whose error has one of these codes. */
     readonly errorCodes?: readonly ErrorCode[] | undefined;
   };

@@ -96,8 +96,6 @@ export interface SearchRunsRequest extends SearchRequest<RunStatus> {
   readonly holdsLine?: string | undefined;
   /** Only the runs that wait for a permit of this limit or key. They are listed by priority and queue key, and then oldest first. */
   readonly waitsInLine?: string | undefined;
-  /** @internal Finds records instead of runs, for the LangGraph API. */
-  readonly records?: "one" | undefined;
 }
 
 /** Filters and paging for a thread search. */

@@ -110,7 +110,7 @@ let reader: ConsolePage;
 let abroad: ConsolePage;
 
 async function execute(request: SubmitRequest, runs = acme): Promise<void> {
-  await runs.wait((await runs.submit(request)).runId, { records: "one" });
+  await runs.wait((await runs.submit(request)).runId, { until: "pause" });
 }
 
 beforeAll(async () => {

@@ -109,7 +109,7 @@ afterEach(() => expect([alice, bob].flatMap(({ errors }) => errors.splice(0))).t
 /** Starts a run on a thread with the same ID, and returns once it has paused. */
 async function pause(graph: string, runId: string): Promise<void> {
   await runs.submit({ graph, runId, input: { messages } });
-  await runs.wait(runId, { records: "one" });
+  await runs.wait(runId, { until: "pause" });
 }
 
 const readField = (ui: ConsolePage, selector: string) =>
@@ -176,7 +176,7 @@ it("says only that a signal is stored until the run waits for it", async () => {
 /** Returns the ID of the child, once its parent repeats its question. */
 async function pauseWithChild(child: string, runId: string): Promise<string> {
   await runs.submit({ graph: "manager", runId, input: { child } });
-  await runs.wait(runId, { records: "one" });
+  await runs.wait(runId, { until: "pause" });
   return (await dataApiOf(runs).listChildren({ runId })).children[0]!.runId;
 }
 

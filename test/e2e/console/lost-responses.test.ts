@@ -64,7 +64,7 @@ afterEach(async () => {
 
 async function pause(graph: string, runId: string, input: Json): Promise<void> {
   await app.runs.submit({ graph, runId, input, context: { user: "mia" } });
-  await app.runs.wait(runId, { records: "one" });
+  await app.runs.wait(runId, { until: "pause" });
 }
 
 /** Presses a button whose call reaches the server, while its response does not reach the page. */

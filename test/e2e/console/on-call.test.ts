@@ -59,7 +59,7 @@ async function execute(graph: string, count: number, job: Partial<Job> = {}): Pr
   const run = async () => {
     const n = ++serial;
     const request = { graph, input: { n, ...job }, metadata: { customer: String(10_000 + n) } };
-    await app.runs.wait((await app.runs.submit(request)).runId, { records: "one" });
+    await app.runs.wait((await app.runs.submit(request)).runId, { until: "pause" });
   };
   await Promise.all(Array.from({ length: count }, run));
 }

@@ -41,7 +41,7 @@ afterEach(() => expect(ui.errors.splice(0)).toEqual([]));
 
 async function pause(graph: string, runId: string, input: Json = null): Promise<void> {
   await app.runs.submit({ graph, runId, input, context: { user: "mia" } });
-  await app.runs.wait(runId, { records: "one" });
+  await app.runs.wait(runId, { until: "pause" });
 }
 
 const fact = (label: string) => `.notice dt:text-is('${label}') + dd`;

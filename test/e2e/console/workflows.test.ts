@@ -283,7 +283,7 @@ it("leads with a delay, a signal and a sleep, and ends each from the page", asyn
 });
 
 it("shows a paused retry's count, due time and last error, and ends it early", async () => {
-  await runs.wait((await runs.submit({ graph: "poll", runId: "poll", input: null })).runId, { records: "one" });
+  await runs.wait((await runs.submit({ graph: "poll", runId: "poll", input: null })).runId, { until: "pause" });
   await ui.open("runs?id=poll");
   await ui.see("attempt 1 of statement has failed", ".card:has(h2:has-text('Waiting to retry until'))");
   await ui.see("The bank is closed", row("statement"));

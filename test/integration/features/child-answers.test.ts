@@ -21,7 +21,7 @@ async function startAsking() {
   await app.start();
   const { runs } = app;
   await runs.submit({ graph: "top", runId: "top", input: null });
-  await runs.wait("top", { records: "one" });
+  await runs.wait("top", { until: "pause" });
   const findChild = async (runId: string) => (await runs.listChildren({ runId })).children[0]!.runId;
   const askerId = await findChild(await findChild("top"));
   const findId = async (threadId: string, question: string) =>

@@ -32,7 +32,7 @@ test("a sleeping run wakes on the next release, and passes its webhook on", asyn
   });
   runs.startBackgroundJobs();
   await cluster.settle(runs.submit({ graph: "shop", runId: "r", webhook: "http://127.0.0.1/hook" }));
-  await cluster.settle(runs.wait("r", { records: "one" }));
+  await cluster.settle(runs.wait("r", { until: "pause" }));
 
   old.proc.kill();
   await cluster.addWorker("w1", { graphs: [release("2")] });
@@ -52,7 +52,7 @@ test("a coordinator outside the region cancels a wait without reading its checkp
   const inside = new RunsService(cluster.addCoordinator({ region, saver: open() }).coordinator, {});
   inside.startBackgroundJobs();
   await cluster.settle(inside.submit({ graph: "shop", runId: "r", context: { residency: "eu" } }));
-  await cluster.settle(inside.wait("r", { records: "one" }));
+  await cluster.settle(inside.wait("r", { until: "pause" }));
 
   const saver = open();
   const get = vi.spyOn(saver, "get");

@@ -196,7 +196,7 @@ test("a failed report of a pause is not repeated after the outcome", async () =>
 
 test("input that interrupts a sleep cancels that work", async () => {
   const { runs, settle, follow, deliveredHooks } = await start(["sleep"]);
-  await settle(runs.wait("r", { records: "one" }));
+  await settle(runs.wait("r", { until: "pause" }));
   await settle(runs.submit({ graph: "script", threadId: "r", whenBusy: "interrupt", input: { steps: ["work"] } }));
   expect((await follow()).run.status).toBe("cancelled");
   expect((await deliveredHooks()).at(-1)).toBe("r cancelled");

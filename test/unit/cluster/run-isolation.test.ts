@@ -78,7 +78,7 @@ test.each([
   runs.startBackgroundJobs();
   const input = { messages: [{ role: "user", content: "pay" }] };
   await cluster.settle(
-    runs.submit({ graph: "orders", runId: "r", input }).then(() => runs.wait("r", { records: "one" })),
+    runs.submit({ graph: "orders", runId: "r", input }).then(() => runs.wait("r", { until: "pause" })),
   );
 
   old.proc.kill();

@@ -33,7 +33,7 @@ test("deletes only the finished threads of stateless runs", async () => {
     await cluster.settle(data.createThread({ threadId, metadata: { [temporaryKey]: true, owner: "mia" } }));
   for (const threadId of ["done", "sleeping"])
     await cluster.settle(
-      runs.submit({ graph: "g", threadId }).then(({ runId }) => runs.wait(runId, { records: "one" })),
+      runs.submit({ graph: "g", threadId }).then(({ runId }) => runs.wait(runId, { until: "pause" })),
     );
   const atMs = Math.ceil(ports.clock.wallMs()) + 2 * dayMs;
   await cluster.settle(runs.putSchedule({ scheduleId: "s", atMs, run: { graph: "g", threadId: "delayed" } }));

@@ -49,7 +49,7 @@ const followOptions: ReadonlySet<string> = new Set([
   "events",
   "onDisconnect",
   "awaited",
-  "records",
+  "until",
   "confinedTo",
 ]);
 

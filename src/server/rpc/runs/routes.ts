@@ -44,8 +44,8 @@ import {
   onDisconnectFromWire,
   resultToWire,
   runToWire,
-  scopeFromWire,
   stateToWire,
+  untilFromWire,
 } from "./run-conversion.ts";
 import { logToWire } from "./run-log-conversion.ts";
 import { tasksToWire } from "./run-tasks-conversion.ts";
@@ -87,7 +87,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
       encoded,
       onDisconnect: onDisconnectFromWire(onDisconnect),
       ...deliveryFromWire({ omitOutput }),
-      ...scopeFromWire(request),
+      ...untilFromWire(request),
     };
     const result = await runs.wait(runId, waitOptions, signal);
     return { result: resultToWire(result) };
@@ -106,7 +106,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
   const service: ServiceImpl<typeof RunService> = {
     ...threadHandlers(unary),
     ...longTermStoreHandlers(unary),
-    searchRuns: unary(async ({ excludeChildren, user, records, waitingFor, ...request }, { runs }) => {
+    searchRuns: unary(async ({ excludeChildren, user, waitingFor, ...request }, { runs }) => {
       const statuses = request.statuses.map((status, index) => statusFromWire(`statuses[${index}]`, status));
       const { endedSinceMs, endedUntilMs, errorGroup, holdsLine, waitsInLine } = request;
       const page = await runs.searchRuns({
@@ -116,7 +116,6 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         ...(excludeChildren && { excludeChildren }),
         ...(user !== undefined && { user }),
         ...(waitingFor.length > 0 && { waitingFor: waitingFor as WaitReason[] }),
-        ...(records && { records: "one" }),
       });
       return { runs: page.runs.map(runToWire), next: page.next ?? "" };
     }),
@@ -166,7 +165,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
           onDisconnect: onDisconnectFromWire(onDisconnect),
           encoded,
           ...deliveryFromWire(request),
-          ...scopeFromWire(request),
+          ...untilFromWire(request),
         };
         const frames = request.resultOnly
           ? resultFrame(runs, runId, joinOptions, signal)
@@ -175,7 +174,7 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
         for await (const frame of withHeartbeats(frames, undefined, timers)) yield frame ? frameToWire(frame) : {};
       }, mapError),
     get: unary(async (request, { runs }) => ({
-      run: runToWire(await runs.get(request.runId, scopeFromWire(request))),
+      run: runToWire(await runs.get(request.runId)),
     })),
     list: unary(async ({ statuses, threadId, graph, caller, user, tenant, after, limit }, { runs }) => {
       const page = await runs.list({

@@ -60,6 +60,7 @@ export function runToWire(run: RunView): wire.Run {
     },
     rejection: run.rejection && errorToWire(run.rejection),
     after: run.after ?? "",
+    resumeKey: run.resumeKey ?? "",
     isAnswerPending: run.isAnswerPending ?? false,
     superseded: run.superseded ?? "",
     parentRunId: run.parentRunId ?? "",
@@ -101,6 +102,7 @@ export function runFromWire(path: string, message: wire.Run | undefined): RunVie
     ...(run.waiting ? { waiting: waitFromWire(run.waiting) } : {}),
     ...(run.rejection ? { rejection: errorFromWire(run.rejection) } : {}),
     ...optionalString("after", run.after),
+    ...optionalString("resumeKey", run.resumeKey),
     ...(run.isAnswerPending && { isAnswerPending: true }),
     ...(run.superseded === "replaced" ? { superseded: run.superseded } : {}),
     ...optionalString("parentRunId", run.parentRunId),
@@ -176,14 +178,9 @@ export function answerFromWire({ subject, caller, user, at }: wire.RunAnswer): R
   };
 }
 
-type WireScope = Pick<wire.GetRequest, "followOnlyWaits" | "oneRecord">;
-
-export function scopeToWire({ records }: Pick<WaitOptions, "records">): WireScope {
-  return { followOnlyWaits: records === "waits", oneRecord: records === "one" };
-}
-
-export function scopeFromWire({ followOnlyWaits, oneRecord }: WireScope): Pick<WaitOptions, "records"> | undefined {
-  return followOnlyWaits ? { records: "waits" } : oneRecord ? { records: "one" } : undefined;
+export function untilFromWire({ until }: Pick<wire.WaitRequest, "until">): Pick<WaitOptions, "until"> {
+  // The service validates it.
+  return until ? { until: until as FollowUntil } : {};
 }
 
 function waitFromWire({ reason, message, untilMs, signal, blockedBy, line, inputJson }: wire.RunWait): RunWait {

@@ -96,7 +96,7 @@ test("P32: after an asynchronous failover, a parent, a sleep and a finished run 
   await outputOf("relay");
   for (const graph of ["nap", "work"]) await runs.submit({ graph, runId: graph });
   const result = runs.wait("work");
-  await runs.wait("nap", { records: "one" });
+  await runs.wait("nap", { until: "pause" });
   await until(async () => (await runs.get("work")).status === "running", { what: "the claim" });
   const [written] = await primarySql`SELECT pg_current_wal_lsn() AS lsn`;
   const holds = async (query: postgres.PendingQuery<postgres.Row[]>) => (await query.catch(() => [])).length > 0;
