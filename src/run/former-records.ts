@@ -1,18 +1,18 @@
-/** A release before 0.9 stored each part of a run as a record of its own. What those parts wrote still names their IDs and tickets. */
+/** Before release 0.9, each part of a run had an ID of its own. The checkpoints of a migrated run still name those IDs. */
 
-import { noteOf, type RunRecord, type RunSpec, type RunState } from "./run-record.ts";
+import { noteOf, type RunSpec, type RunState } from "./run-record.ts";
 
 interface NotedRun {
   readonly spec: Pick<RunSpec, "runId">;
   readonly state: Pick<RunState, "history">;
 }
 
-/** Whether a checkpoint or wait with this run ID belongs to the run. */
-export function isRunId({ spec, state }: NotedRun, runId: string | undefined): boolean {
-  return runId === spec.runId || (noteOf(state).formerRecords?.some((former) => former.runId === runId) ?? false);
+/** Returns every ID under which the run may have written, oldest first. */
+export function writerIdsOf({ spec, state }: NotedRun): string[] {
+  return [spec.runId, ...(noteOf(state).formerRecords ?? []).map(({ runId }) => runId)];
 }
 
-/** Returns the run's own ID and ticket, followed by its former ones in order. */
-export function recordsOf(run: NotedRun & Pick<RunRecord, "ticket">): { runId: string; ticket: number }[] {
-  return [{ runId: run.spec.runId, ticket: run.ticket }, ...(noteOf(run.state).formerRecords ?? [])];
+/** Whether the `runId` of a checkpoint or a thread's head stands for this run. */
+export function isWriter({ spec, state }: NotedRun, writerId: string | null | undefined): boolean {
+  return spec.runId === writerId || noteOf(state).formerRecords?.some(({ runId }) => runId === writerId) === true;
 }

@@ -18,8 +18,7 @@ import {
   replaceDocument,
 } from "../../storage/retention/collections/declared-documents.ts";
 import { ThreadHistory } from "../../storage/retention/deletion/thread-history.ts";
-import { readThreadRuns } from "../../storage/waits/chain/read-chain.ts";
-import { readActiveWaits } from "../../storage/waits/read-wait-status.ts";
+import { readThreadRuns } from "../../storage/waits/thread-runs/read-current-run.ts";
 
 /** Applies a thread's TTL unless a run, a wait, a delayed run or a webhook still needs it. */
 export async function expireIfUnused(coordinator: CoordinatorCore, data: DataApi, threadId: string): Promise<void> {
@@ -51,12 +50,10 @@ async function pruneOnce({ saver, ports }: CoordinatorCore, threadId: string): P
 
 async function isFinished(saver: Saver, thread: ThreadView, beforeMs: number): Promise<boolean> {
   const { threadId, status, updatedAtMs } = thread;
-  const head = await saver.head(threadId);
   const current = await saver.get(threadId, "");
   if (status === "busy" || Math.max(updatedAtMs, current?.checkpoint.atMs ?? 0) > beforeMs) return false;
-  const last = (await readThreadRuns(saver, threadId)).sort((a, b) => a.ticket - b.ticket).at(-1);
-  if (last && (await saver.getDocument(`webhook/${last.spec.runId}`))) return false;
-  if ((await readActiveWaits(saver, threadId, current)).length > 0) return false;
-  // A wake run may have ended those waits and begun another since the checkpoint was read.
-  return (await saver.head(threadId))?.seq === head?.seq;
+  const runs = (await readThreadRuns(saver, threadId)).sort((a, b) => a.ticket - b.ticket);
+  if (runs.some(({ state, active }) => active || state.pause?.dueMs !== undefined)) return false;
+  const last = runs.at(-1);
+  return !last || (await saver.getDocument(`webhook/${last.spec.runId}`)) === undefined;
 }

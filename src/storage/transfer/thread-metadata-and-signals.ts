@@ -1,14 +1,19 @@
-/** Transfers the documents that belong to a thread: its metadata and its unconsumed signals. */
+/** Transfers what a thread has besides its history: its metadata and its unconsumed signals. */
 
 import { AgentmaticError } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import { deleteIfUnchanged, putIfAbsent } from "../../run/store/document-scans-and-updates.ts";
-import type { StoredDocument } from "../../run/store/document-store-interface.ts";
+import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
 import { decodeThreadRecord, inheritThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
-import { encodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { EncodedValues, Saver, ThreadHead } from "../checkpoint/saver.ts";
-import { decodeInbox, inboxPrefix, SignalInbox } from "../waits/signal-inbox.ts";
-import { readWholeInbox } from "../waits/signal-overflow.ts";
+import {
+  decodeSignalList,
+  encodeSignalList,
+  importSignals,
+  readSignals,
+  removeImportedSignals,
+  restoreSignal,
+  type SignalList,
+} from "./transfer-signals.ts";
 
 interface ImportTarget {
   readonly saver: Saver;
@@ -17,31 +22,28 @@ interface ImportTarget {
   readonly runId: string;
 }
 
-const kinds = [
-  { name: "record", prefix: threadRecordPrefix, decode: decodeThreadRecord },
-  { name: "inbox", prefix: inboxPrefix, decode: decodeInbox },
-] as const;
-
 const maxReadAttempts = 100;
 
 /**
- * Reads a thread's head with its documents. A signal that is consumed in between would be in both the state and the inbox, or
+ * Reads a thread's head with its metadata and signals. A signal that is consumed in between would be in both the state and the list, or
  * in neither, so the read is then repeated. Throws `Conflict` if that keeps happening.
  */
 export async function readHeadAndDocuments(
   saver: Saver,
   threadId: string,
 ): Promise<{ head: ThreadHead | undefined; documents: EncodedValues | undefined }> {
-  const signalIds = ({ inbox }: EncodedValues = {}) =>
-    decodeInbox(inbox && { key: inboxPrefix + threadId, version: "", value: inbox }).signals.map(({ id }) => id);
-  let documents = await readThreadDocuments(saver, threadId);
+  const read = async () => (await unlessCorrupt(() => readSignals(saver, threadId))) ?? [];
+  let signals = await read();
   for (let attempt = 0; attempt < maxReadAttempts; attempt++) {
     const head = await saver.head(threadId);
-    const later = await readThreadDocuments(saver, threadId);
-    const remaining = new Set(signalIds(later));
-    const hasNewDocument = kinds.some(({ name }) => later?.[name] && !documents?.[name]);
-    if (!hasNewDocument && signalIds(documents).every((id) => remaining.has(id))) return { head, documents };
-    documents = later;
+    const later = await read();
+    const remaining = new Set(later.map(({ id }) => id));
+    if (signals.every(({ id }) => remaining.has(id))) {
+      const record = await unlessCorrupt(() => readRecord(saver, threadId));
+      const documents = { ...(record && { record }), ...(later.length > 0 && { inbox: encodeSignalList(later) }) };
+      return { head, documents: Object.keys(documents).length > 0 ? documents : undefined };
+    }
+    signals = later;
   }
   throw new AgentmaticError(
     "Conflict",
@@ -49,59 +51,53 @@ export async function readHeadAndDocuments(
   );
 }
 
-/** Returns undefined if the thread has none. */
-async function readThreadDocuments(saver: Saver, threadId: string): Promise<EncodedValues | undefined> {
-  let documents: EncodedValues | undefined;
-  for (const { name, prefix, decode } of kinds) {
-    try {
-      const document = await saver.getDocument(prefix + threadId);
-      if (!document) continue;
-      decode(document);
-      const value = name === "inbox" ? await withoutPages(saver, threadId, document) : document.value;
-      documents = { ...documents, [name]: value };
-    } catch (thrown) {
-      // Skip a corrupt document, because copying is how a thread is rescued from a damaged store.
-      if (!AgentmaticError.is(thrown, "DataLoss")) throw thrown;
-    }
+async function readRecord(saver: Saver, threadId: string): Promise<Uint8Array | undefined> {
+  const document = await saver.getDocument(threadRecordPrefix + threadId);
+  if (document) decodeThreadRecord(document);
+  return document?.value;
+}
+
+/** Copying is how a thread is rescued from a damaged store. */
+async function unlessCorrupt<T>(read: () => Promise<T>): Promise<T | undefined> {
+  try {
+    return await read();
+  } catch (thrown) {
+    if (AgentmaticError.is(thrown, "DataLoss")) return undefined;
+    throw thrown;
   }
-  return documents;
 }
 
-/** An export has one document for all of a thread's signals. */
-async function withoutPages(saver: Saver, threadId: string, document: StoredDocument): Promise<Uint8Array> {
-  const inbox = decodeInbox(document);
-  return inbox.overflow ? encodeValue(await readWholeInbox(saver, threadId, inbox), "signal") : document.value;
-}
-
-/** The import's run ID is the version of the documents that it creates, so a retry or a rollback recognizes them. */
-export async function writeThreadDocuments(target: ImportTarget, { record, inbox }: EncodedValues = {}): Promise<void> {
+/** The import's run ID is the version of the record that it creates, so a retry or a rollback recognizes it. */
+export async function writeThreadDocuments(target: ImportTarget, imported: EncodedValues = {}): Promise<void> {
   const { saver, ports, threadId, runId: version } = target;
-  if (record) {
-    const source = decodeThreadRecord({ key: threadRecordPrefix + threadId, version, value: record });
+  if (imported.record) {
+    const source = decodeThreadRecord({ key: threadRecordPrefix + threadId, version, value: imported.record });
     await inheritThreadRecord(saver, threadId, source, { version, nowMs: ports.clock.wallMs() });
   }
-  if (inbox) {
-    const key = `${inboxPrefix}${threadId}` as const;
-    const { signals, ...fields } = decodeInbox({ key, version, value: inbox });
-    // The run that continues an imported thread has another ID.
-    const source = { ...fields, signals: signals.map(({ runId: _recipient, ...signal }) => signal) };
-    const document = { key, version, value: encodeValue(source, "signal") };
-    if (!(await putIfAbsent(saver, document))) await new SignalInbox(saver, threadId, ports).merge(source);
-  }
+  const signals = signalsOf(imported);
+  if (signals) await importSignals(saver, threadId, version, signals);
 }
 
-/**
- * Deletes the documents that a failed import created, unless another writer has also written them. Returns false if
- * imported data may therefore remain.
- */
-export async function rollBackThreadDocuments(
+/** Removes the signals of a failed import. Returns a function that restores the others after the partial thread has been deleted. */
+export async function rollBackSignals(
+  { saver, threadId }: ImportTarget,
+  imported: EncodedValues = {},
+): Promise<() => Promise<void>> {
+  // A corrupt list has failed the import before any signal was stored.
+  const others = await removeImportedSignals(saver, threadId, await unlessCorrupt(async () => signalsOf(imported)));
+  return async () => {
+    for (const signal of others) await restoreSignal(saver, threadId, signal);
+  };
+}
+
+/** Deletes the metadata that a failed import created. Returns false if it may remain, because another writer has written it too. */
+export async function rollBackThreadRecord(
   { saver, threadId, runId }: ImportTarget,
   imported: EncodedValues = {},
 ): Promise<boolean> {
-  let isClean = true;
-  for (const { name, prefix } of kinds) {
-    const isDeleted = await deleteIfUnchanged(saver, { key: prefix + threadId, version: runId });
-    if (!isDeleted && imported[name]) isClean = false;
-  }
-  return isClean;
+  return (await deleteIfUnchanged(saver, { key: threadRecordPrefix + threadId, version: runId })) || !imported.record;
+}
+
+function signalsOf({ inbox }: EncodedValues): SignalList | undefined {
+  return inbox && decodeSignalList(inbox, "inbox");
 }

@@ -22,7 +22,7 @@ import { decodeItemRecord, isPlaceholder } from "../../long-term-store/item-reco
 import { decodeChildDocument, logKeyPrefix } from "../../waits/children/child-documents.ts";
 import { ChildLog } from "../../waits/children/child-log.ts";
 import type { ChildExtras, Payload } from "../../waits/children/child-log-entries.ts";
-import type { StoredSignal } from "../../waits/stored-inbox.ts";
+import type { StoredMessage } from "../../waits/messages/stored-messages.ts";
 import type { ExportReader } from "./collection-policy.ts";
 
 export function exportRun({ spec, state }: RunRecord, reader: ExportReader): object {
@@ -113,11 +113,9 @@ export function exportWebhook(document: StoredDocument, reader: ExportReader): o
   return { ...pick(value, "runId", "createdAtMs", "tries"), url: reader.showUrl(readProperty(value, "url")) };
 }
 
-export function exportSignals(signals: readonly StoredSignal[]): object {
-  return signals.map((signal) => ({
-    ...pick(signal, "id", "name", "payload", "sentAtMs"),
-    ...ownerOf(signal),
-  }));
+export function exportMessage(message: StoredMessage): object {
+  if (message.type === "signal") return { ...pick(message, "id", "name", "payload", "sentAtMs"), ...ownerOf(message) };
+  return { ...pick(message, "id", "runId", "sentAtMs"), input: valueToJson(message.input) };
 }
 
 export function exportThreadRecord(document: StoredDocument): object {

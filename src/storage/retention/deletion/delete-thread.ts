@@ -33,7 +33,6 @@ import {
 } from "../../checkpoint/langgraph/companion-thread.ts";
 import { hasRunsOrState } from "../../checkpoint/read/has-runs-or-state.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { threadBusy } from "../../checkpoint/store-errors.ts";
 import { leaveLinesAround } from "../../waits/lines/leave-lines.ts";
 import type { OwnedPolicy } from "../collections/collection-policy.ts";
 import { isUnusedSince } from "../collections/collection-policy.ts";
@@ -47,6 +46,7 @@ import {
 } from "../collections/declared-documents.ts";
 import { markThreadUnscheduled, markTickDeleted } from "../schedule-ticks/unscheduled-threads.ts";
 import { deleteChildLogs, parentDeletedMessage } from "./child-logs.ts";
+import { endWaitingRuns, listWaitingRuns } from "./end-waiting-runs.ts";
 import { listRunIds } from "./list-run-ids.ts";
 
 /** Options for `deleteThread`. */
@@ -74,7 +74,7 @@ const concurrentRuns = 16;
  * Deletes a thread with its runs, checkpoints, metadata, signals, schedules, child runs and undelivered webhooks. Its residency rule and
  * audit records are kept. After an error, call it again.
  *
- * @throws `ThreadBusy` if the thread has an unfinished run.
+ * @throws `ThreadBusy` if a run of the thread is running or about to. A paused run is deleted, with the input that queues behind it.
  * @example
  * await deleteThread(saver, "t1");
  */
@@ -101,11 +101,13 @@ export class ThreadDeletion {
     // Listed before the check, so that a run admitted after it keeps its documents.
     const runIds: string[] = [];
     const withPlaces: RunRecord[] = [];
-    const visit = (run: RunRecord) => placesOf(run).length > 0 && withPlaces.push(run);
+    const visit = (run: RunRecord) => {
+      if (placesOf(run).length > 0) withPlaces.push(run);
+    };
     for await (const runId of listRunIds(saver, threadId, visit)) runIds.push(runId);
     const companion = await findCompanionToDelete(saver, threadId, this.#options.includesCompanion);
     const threadIds = companion === undefined ? [threadId] : [threadId, companion];
-    for (const id of threadIds) await this.#whenIdle(id, () => assertIdle(saver, id));
+    for (const id of threadIds) await this.#whenIdle(id, () => listWaitingRuns(saver, id));
 
     const marker = await this.#writeMarker(companion);
     await deleteThreadDocuments(saver, threadId, "before-thread");
@@ -114,7 +116,11 @@ export class ThreadDeletion {
       await Promise.all(runIds.slice(start, start + concurrentRuns).map((runId) => deleteRunDocuments(saver, runId)));
     await this.#attributeAuditRecords();
     await leaveLinesAround(saver, this.#ports, withPlaces, async () => {
-      for (const id of threadIds) await this.#whenIdle(id, () => saver.deleteThread(id));
+      for (const id of threadIds)
+        await this.#whenIdle(id, async () => {
+          await endWaitingRuns(saver, id, this.#ports);
+          await saver.deleteThread(id);
+        });
     });
     await deleteChildRuns(saver, { threadId }, this.#ports);
     await deleteThreadDocuments(saver, threadId, "after-thread");
@@ -122,11 +128,12 @@ export class ThreadDeletion {
     await deleteIfUnchanged(saver, marker);
   }
 
-  async #whenIdle(threadId: string, action: () => Promise<void>): Promise<void> {
+  async #whenIdle(threadId: string, action: () => Promise<unknown>): Promise<void> {
     const { stopRuns } = this.#options;
     for (let attempt = 0; ; attempt++) {
       try {
-        return await action();
+        await action();
+        return;
       } catch (thrown) {
         if (!AgentmaticError.is(thrown, "ThreadBusy") || !stopRuns || attempt === maxStopAttempts) throw thrown;
         await stopRuns(threadId);
@@ -266,15 +273,4 @@ async function removeAll(saver: Saver, find: () => Promise<readonly (StoredDocum
       if (document && !(await removeDocument(saver, document))) throw documentConflict(document.key);
     }
   });
-}
-
-async function assertIdle(saver: Saver, threadId: string): Promise<void> {
-  const [run] = await saver.listRuns({
-    threadId,
-    statuses: ["queued", "running"],
-    limit: 1,
-    strict: false,
-    omitInput: true,
-  });
-  if (run) throw threadBusy(threadId, run.spec.runId);
 }

@@ -9,7 +9,7 @@ import { readDocumentVersion, retryOnConflict } from "../../../run/store/documen
 import { activeRun } from "../../../run/store/run-store-interface.ts";
 import { storeTimerTask } from "../../../run/store/timer-documents.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { readThreadRuns } from "../../waits/chain/read-chain.ts";
+import { readThreadRuns } from "../../waits/thread-runs/read-current-run.ts";
 import { isLateTick } from "../schedule-ticks/unscheduled-threads.ts";
 import { deleteRunDocuments } from "./delete-thread.ts";
 

@@ -1,8 +1,10 @@
 /** Finds what the runs of a hosted LangGraph.js graph wrote to their companion thread. */
 
+import { isWriter } from "../../../run/former-records.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
 import { forkLabel, runLabel } from "../../../run/store/langgraph-write-labels.ts";
+import { readClaimHolder } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
 import { findCompanionThread } from "../../checkpoint/langgraph/companion-thread.ts";
 import { isEnvelope, unpackEnvelope } from "../../checkpoint/langgraph/multi-value-envelope.ts";
 import { parseSerialized } from "../../checkpoint/langgraph/plain-message-conversion.ts";
@@ -31,9 +33,12 @@ export async function hasDeltaChannel(saver: Saver, companion: string): Promise<
 }
 
 /** Selects the IDs of the claims that the attempts of one run made. */
-export function claimIdsOf(run: RunSpec, claims: readonly RunRecord[]): string[] {
-  const labels = [runLabel(run), forkLabel(runLabel(run))];
-  return claims.map(({ spec }) => spec.runId).filter((id) => labels.some((label) => id.includes(label)));
+export function claimIdsOf(run: RunRecord, claims: readonly RunRecord[]): string[] {
+  // The claims of early releases name no holder.
+  const labels = [runLabel(run.spec), forkLabel(runLabel(run.spec))];
+  const isOwn = (claim: RunRecord) =>
+    isWriter(run, readClaimHolder(claim)?.runId) || labels.some((label) => claim.spec.runId.includes(label));
+  return claims.filter(isOwn).map(({ spec }) => spec.runId);
 }
 
 function mayNeedAncestors({ checkpoint: { body, checkpointId } }: StoredCommit): boolean {

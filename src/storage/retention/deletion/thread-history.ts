@@ -1,8 +1,9 @@
 import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import { baseRunId, isHeldRun, linkKindOf } from "../../../run/chain-links.ts";
+import { writerIdsOf } from "../../../run/former-records.ts";
 import { zoned, zoneOf } from "../../../run/ids.ts";
 import { invokeGraph } from "../../../run/lifecycle/claim-only-runs.ts";
+import { findRollback } from "../../../run/lifecycle/multitask-strategies.ts";
 import { buildRunSpec } from "../../../run/request/build-run-spec.ts";
 import { AuditRecordStore } from "../../../run/residency/audit/audit-record-store.ts";
 import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
@@ -14,9 +15,9 @@ import { releaseAbandonedClaim } from "../../checkpoint/langgraph/abandoned-thre
 import { findCompanionThread } from "../../checkpoint/langgraph/companion-thread.ts";
 import { undoneCheckpointOf } from "../../checkpoint/read/undo-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { findChainRollback } from "../../waits/chain/find-chain-rollback.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { deleteHistoryDocuments, deleteRunDocuments } from "./delete-thread.ts";
+import { endWaitingRuns } from "./end-waiting-runs.ts";
 import { claimIdsOf, hasDeltaChannel, loadDeletableClaims } from "./hosted-graph-history.ts";
 
 /** Commits a copy of a checkpoint, provided that `ifCheckpointId` is still the current one. */
@@ -45,12 +46,12 @@ export class ThreadHistory {
     const runs = await loadThreadRuns(saver, this.#threadId);
     await saver.prune({ threadId: this.#threadId });
     if (companion) await saver.prune({ threadId: companion, ifHead });
-    await deleteHistoryDocuments(saver, this.#threadId, idsOf(runs));
+    await deleteHistoryDocuments(saver, this.#threadId, runs.flatMap(writerIdsOf));
     return true;
   }
 
   /**
-   * Deletes a run with its wake runs, retries and checkpoints, and the runs that it rolled back. If it was the last to
+   * Deletes a run with its checkpoints, and the runs that it rolled back. If it was the last to
    * execute, `restore` must first commit a copy of the checkpoint before it. The run's own record outlives every run
    * that has executed, so the call can be repeated after a crash.
    */
@@ -58,23 +59,21 @@ export class ThreadHistory {
     const saver = this.#saver;
     const runs = await loadThreadRuns(saver, this.#threadId);
     if (runs.some(({ state }) => !isTerminal(state.status))) throw busy("has an unfinished run");
-    const own = runs.filter(({ spec }) => spec.runId === runId || baseRunId(spec.runId) === runId);
-    const first = own.at(-1);
-    if (!first) return;
-    const latest = runs.find((run) => hasStarted(run) && !isUndo(run));
-    const isLatest = latest !== undefined && own.includes(latest);
-    if (isLatest) checkUndoable(first);
+    const own = runs.find(({ spec }) => spec.runId === runId);
+    if (!own) return;
+    const isLatest = own === runs.find((run) => hasStarted(run) && !isUndo(run));
+    if (isLatest) checkUndoable(own);
     // The updates that undid later runs hold copies of this run's state.
-    const copies = isLatest ? runs.filter((run) => run.ticket > first.ticket && isUndo(run)) : [];
-    const rolledBack = await findRolledBack(saver, first, runs);
+    const copies = isLatest ? runs.filter((run) => run.ticket > own.ticket && isUndo(run)) : [];
+    const rolledBack = await findRolledBack(saver, own, runs);
     // A later rollback leads to an earlier one, so the oldest goes first.
-    const deleted = [...copies, ...rolledBack.toReversed(), ...inDeletionOrder(own)];
-    if (!isLatest && own.some(hasStarted)) await this.#checkUnused(deleted, runs);
+    const deleted = [...copies, ...rolledBack.toReversed(), own];
+    if (!isLatest && hasStarted(own)) await this.#checkUnused(deleted, runs);
+    if (own.active) await endWaitingRuns(saver, this.#threadId, this.#ports);
     await this.#deleteDocuments(deleted);
-    if (isLatest) await this.#undo(first, [...copies, ...own, ...rolledBack], restore);
+    if (isLatest) await this.#undo(own, [...copies, own, ...rolledBack], restore);
     const claims = await loadDeletableClaims(saver, this.#threadId);
-    for (const { spec } of deleted)
-      for (const id of [...claimIdsOf(spec, claims), spec.runId]) await saver.deleteRun(id);
+    for (const run of deleted) for (const id of [...claimIdsOf(run, claims), run.spec.runId]) await saver.deleteRun(id);
   }
 
   /** Completes the deletion of a thread's first run after a crash. Resolves with false while the thread is busy. */
@@ -105,7 +104,7 @@ export class ThreadHistory {
       if (spec.residency) await new AuditRecordStore(this.#saver, this.#ports).attribute(spec);
       await deleteRunDocuments(this.#saver, spec.runId);
     }
-    await deleteHistoryDocuments(this.#saver, this.#threadId, idsOf(runs));
+    await deleteHistoryDocuments(this.#saver, this.#threadId, runs.flatMap(writerIdsOf));
   }
 
   /** `undone` has every run whose checkpoints must not become current again, with the oldest last. */
@@ -113,7 +112,7 @@ export class ThreadHistory {
     const saver = this.#saver;
     const companion = await findCompanionThread(saver, this.#threadId);
     const claims = companion ? await loadThreadRuns(saver, companion) : [];
-    const writers = undone.flatMap(({ spec }) => [spec.runId, ...claimIdsOf(spec, claims)]);
+    const writers = undone.flatMap((each) => [...writerIdsOf(each), ...claimIdsOf(each, claims)]);
     const previous = await findCheckpointOfOthers(saver, companion ?? this.#threadId, writers);
     const head = await saver.head(this.#threadId);
     await this.#checkLatest(undone);
@@ -174,15 +173,6 @@ export class ThreadHistory {
   }
 }
 
-/**
- * Takes a chain's runs, newest first. A wake run that ended before it started may be the only proof that a held run is over.
- * It goes last, because the repair would otherwise queue the held run again (P33).
- */
-function inDeletionOrder(chain: readonly RunRecord[]): readonly RunRecord[] {
-  const [newest, ...earlier] = chain;
-  return newest && !hasStarted(newest) && earlier.some(isHeldRun) ? [...earlier, newest] : chain;
-}
-
 /** A restored checkpoint has lost its interrupts, and the results of tasks and subgraph steps that finished before them. */
 function checkUndoable(run: RunRecord): void {
   if (!isContinuation(run)) return;
@@ -194,9 +184,9 @@ function checkUndoable(run: RunRecord): void {
 
 /** Throws `FailedPrecondition` if a rolled-back run continued another, with which it shares a checkpoint. */
 async function findRolledBack(saver: Saver, run: RunRecord, runs: readonly RunRecord[]): Promise<RunRecord[]> {
-  const rollback = hasStarted(run) ? await findChainRollback(saver, run) : undefined;
+  const rollback = hasStarted(run) ? await findRollback(saver, run) : undefined;
   const rolledBack = runs.filter(({ spec }) => rollback?.runIds.has(spec.runId));
-  if (!rolledBack.some((each) => linkKindOf(each.spec) || isContinuation(each))) return rolledBack;
+  if (!rolledBack.some((each) => each.state.woken || isContinuation(each))) return rolledBack;
   const text =
     "This run rolled back a resumed run, whose writes could return if it were deleted. Delete the thread instead.";
   throw new AgentmaticError("FailedPrecondition", text);
@@ -218,10 +208,6 @@ async function findCheckpointOfOthers(
     if (found || page.length < checkpointsPerPage) return found?.checkpoint.checkpointId;
     cursor = { before: page.at(-1)!.checkpoint.checkpointId };
   }
-}
-
-function idsOf(runs: readonly RunRecord[]): string[] {
-  return runs.map(({ spec }) => spec.runId);
 }
 
 function hasStarted({ state }: RunRecord): boolean {

@@ -22,7 +22,7 @@ import { eraseSweepPositions } from "../../../run/store/sweep-documents.ts";
 import { updateRunRecord } from "../../../run/store/update-run-record.ts";
 import { eraseCaches } from "../../checkpoint/erasure/erasable-caches.ts";
 import { withCompanionId } from "../../checkpoint/langgraph/companion-thread.ts";
-import { hasRunsOrState } from "../../checkpoint/read/has-runs-or-state.ts";
+import { hasMail, hasRunsOrState } from "../../checkpoint/read/has-runs-or-state.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { revokeAllReservations } from "../../long-term-store/item-reservations.ts";
 import { assertDecryptable } from "../../saver-wrappers/encryption/assert-decryptable.ts";
@@ -37,6 +37,7 @@ import {
 } from "../collections/declared-documents.ts";
 import { listUndecryptableDocuments } from "../collections/list-undecryptable-documents.ts";
 import { findThreadDocuments, finishThreadDeletions, ThreadDeletion } from "../deletion/delete-thread.ts";
+import { listWaitingRuns } from "../deletion/end-waiting-runs.ts";
 import { expireUnscheduledMarkers, markSubjectUnscheduled } from "../schedule-ticks/unscheduled-threads.ts";
 import { eraseFromQuotas } from "./erase-from-quotas.ts";
 import { findMentions } from "./find-mentions.ts";
@@ -59,7 +60,7 @@ export interface EraseOptions {
 export interface Erased {
   readonly threads: number;
   readonly runs: number;
-  /** Counts schedules, webhooks, timers, signal inboxes, thread records, store items, residency rules and audit records. */
+  /** Counts schedules, webhooks, timers, threads with signals, thread records, store items, residency rules and audit records. */
   readonly documents: number;
   /** Up to 100 remaining runs, threads and documents that may still concern the subject, for manual review. */
   readonly mentions: readonly string[];
@@ -97,6 +98,7 @@ class Erasure {
   readonly #documentKeys: Set<string> = new Set();
   /** The threads that erased documents named, which may be deleted already or never have started. */
   readonly #namedThreads: Set<string> = new Set();
+  #mailboxCount = 0;
 
   constructor(saver: Saver, subject: ErasureSubject, options: EraseOptions) {
     this.#saver = saver;
@@ -113,12 +115,15 @@ class Erasure {
     for await (const { key, value } of eachDocument(this.#saver, markerPrefix, { strict: false }))
       if (records.keys.includes(decoder.decode(value))) await records.addThread(documentName(key));
     await records.findThreads();
-    await (dryRun ? this.#eraseDocuments(this.#collections) : this.#eraseEverything());
+    if (dryRun) {
+      await this.#eraseMessages();
+      await this.#eraseDocuments(this.#collections);
+    } else await this.#eraseEverything();
     if (records.decodeError) throw records.decodeError;
     return {
       threads: records.threads.size,
       runs: records.runs.size,
-      documents: this.#documentKeys.size,
+      documents: this.#documentKeys.size + this.#mailboxCount,
       mentions: dryRun ? [] : await findMentions(this.#saver, records),
       ...(records.namesakeTenants.size > 0 && { foundInTenants: [...records.namesakeTenants].sort() }),
     };
@@ -142,6 +147,7 @@ class Erasure {
     const threadIds = [...records.threads].filter((threadId) => !records.threads.has(fromCompanionId(threadId) ?? ""));
     // Deleting a thread also deletes its descendants, so all of them are marked first.
     for (const threadId of threadIds) await this.#markThread(threadId);
+    await this.#eraseMessages();
     for (const threadId of threadIds) await this.#deleteThread(threadId);
     await revokeAllReservations(saver, ids);
     await this.#eraseDocuments(this.#collections);
@@ -175,6 +181,20 @@ class Erasure {
     const [saver, ports] = [this.#saver, this.#ports];
     const stopRuns = this.#options.cancel ? (id: string) => this.#cancelRuns(id) : undefined;
     await new ThreadDeletion(saver, threadId, { ports, includesCompanion: true, stopRuns }).run();
+  }
+
+  /** The messages to the subject's own threads go with those. */
+  async #eraseMessages(): Promise<void> {
+    const saver = this.#saver;
+    for await (const { threadId, messages, isWhole } of this.#records.mailboxes()) {
+      if (messages.length > 0) this.#mailboxCount++;
+      if (this.#options.dryRun || this.#records.threads.has(threadId)) continue;
+      this.#namedThreads.add(threadId);
+      for (const { key } of messages) await saver.waits.replaceMessage(threadId, key, null);
+      // The store would otherwise keep the ID of a thread that never started.
+      const isEmpty = isWhole || (await saver.waits.readMail(threadId)).messages.length === 0;
+      if (isEmpty && !(await hasRunsOrState(saver, threadId))) await saver.deleteThread(threadId);
+    }
   }
 
   async #eraseDocuments(collections: readonly OwnedCollection[]): Promise<void> {
@@ -212,6 +232,7 @@ class Erasure {
     const saver = this.#saver;
     const ids = withCompanionId(threadId);
     for (const id of ids) if (await hasRunsOrState(saver, id)) return;
+    if (await hasMail(saver, threadId)) return;
     if ((await findThreadDocuments(saver, threadId, ({ deletion }) => deletion !== "keep")).length > 0) return;
     for (const { owner, deletion, prefix } of this.#collections)
       if (owner === "thread" && deletion === "keep") for (const id of ids) await deleteByKey(saver, prefix + id);
@@ -239,8 +260,14 @@ class Erasure {
   }
 
   async #assertNoUnfinishedRuns(): Promise<void> {
-    for await (const { spec, state } of this.#records.allRuns({ statuses: unfinishedStatuses })) {
-      if (!this.#records.threads.has(spec.threadId)) continue;
+    const waiting = new Set<string>();
+    for await (const { spec, state, active } of this.#records.allRuns({ statuses: unfinishedStatuses })) {
+      if (!this.#records.threads.has(spec.threadId) || waiting.has(spec.runId)) continue;
+      // Input that queues behind a paused run is deleted like that run.
+      if (!active) {
+        for (const run of await listWaitingRuns(this.#saver, spec.threadId)) waiting.add(run.spec.runId);
+        continue;
+      }
       const text = `Cannot erase: run ${spec.runId} is ${state.status}. Wait for it to finish, or use the cancel option.`;
       throw new AgentmaticError("ThreadBusy", text);
     }

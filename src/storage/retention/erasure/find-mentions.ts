@@ -12,7 +12,8 @@ import { ownersOf } from "../../checkpoint/erasure/callers-for-erasure.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { ExportReader } from "../collections/collection-policy.ts";
 import { factsOf, ownedCollections } from "../collections/declared-documents.ts";
-import { exportRun, parseWireValue } from "../collections/exported-content.ts";
+import { exportMessage, exportRun, parseWireValue } from "../collections/exported-content.ts";
+import { eachMailbox } from "./each-mailbox.ts";
 import type { SubjectRecords } from "./subject-records.ts";
 
 const maxMentions = 100;
@@ -47,6 +48,12 @@ export async function findMentions(saver: Saver, records: SubjectRecords): Promi
   }
   for await (const threadId of records.allThreads())
     if (hasName([threadId])) await report(`thread ${threadId}`, threadId, []);
+  for await (const { threadId, messages } of eachMailbox(saver, true)) {
+    const contents = messages.map((message) => readOrText(() => exportMessage(message)));
+    const senders = messages.filter((message) => message.type === "signal");
+    if (messages.length > 0 && hasName([threadId, await Promise.all(contents)]))
+      await report(`signal/${threadId}`, threadId, senders);
+  }
   for (const { prefix, export: exported } of ownedCollections()) {
     for await (const document of eachDocument(saver, prefix)) {
       const name = documentName(document.key);

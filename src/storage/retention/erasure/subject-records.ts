@@ -21,6 +21,7 @@ import { findCompanionByName } from "../../checkpoint/langgraph/companion-thread
 import type { Saver } from "../../checkpoint/saver.ts";
 import { factsOf, type OwnedCollection } from "../collections/declared-documents.ts";
 import { listRunIds } from "../deletion/list-run-ids.ts";
+import { eachMailbox, type Mailbox } from "./each-mailbox.ts";
 
 export interface SubjectDocument {
   readonly document: StoredDocument;
@@ -114,6 +115,15 @@ export class SubjectRecords {
     for await (const document of eachDocument(this.#saver, collection.prefix, { strict: this.#strict })) {
       const found = this.select(collection, document);
       if (found) yield found;
+    }
+  }
+
+  /** Yields the messages to the subject's threads, and the subject's signals to any other. Call `findThreads` first. */
+  async *mailboxes(): AsyncGenerator<Mailbox & { readonly isWhole: boolean }, void> {
+    for await (const { threadId, messages: all } of eachMailbox(this.#saver, this.#strict)) {
+      const isWhole = this.#ownsThread(threadId);
+      const messages = isWhole ? all : all.filter((each) => each.type === "signal" && this.isSubject(each, threadId));
+      if (isWhole || messages.length > 0) yield { threadId, messages, isWhole };
     }
   }
 

@@ -10,7 +10,7 @@ import type { SweepProgress } from "../../../run/store/sweep-progress.ts";
 import { loadThreadRecord, threadRecordPrefix } from "../../../run/store/thread-record.ts";
 import { decodeTimer, timerPrefix } from "../../../run/store/timer-documents.ts";
 import { findCompanionByName } from "../../checkpoint/langgraph/companion-thread.ts";
-import { hasRunsOrState } from "../../checkpoint/read/has-runs-or-state.ts";
+import { hasMail, hasRunsOrState } from "../../checkpoint/read/has-runs-or-state.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { childPrefix } from "../../waits/children/child-documents.ts";
 import { eachParent } from "../../waits/children/each-parent.ts";
@@ -113,6 +113,6 @@ export async function isThreadInUse(
   { pendingThreads, beforeMs }: Omit<OrphanSweep, "nowMs">,
 ): Promise<boolean> {
   if (pendingThreads.has(threadId) || (await hasRunsOrState(saver, threadId))) return true;
-  if (await findCompanionByName(saver, threadId)) return true;
+  if ((await findCompanionByName(saver, threadId)) || (await hasMail(saver, threadId))) return true;
   return ((await loadThreadRecord(saver, threadId))?.updatedAtMs ?? Number.NEGATIVE_INFINITY) >= beforeMs;
 }

@@ -1,7 +1,8 @@
 import { AgentmaticError } from "../../../errors.ts";
-import { isTerminal } from "../../../run/run-record.ts";
+import { endTimeOf, isTerminal } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
+import { loadThreadRecord } from "../../../run/store/thread-record.ts";
 import { defaultReleaseAfterMs, releaseIdleClaims } from "../../checkpoint/langgraph/abandoned-thread-claims.ts";
 import {
   findThreadOfExpiredCompanion,
@@ -9,7 +10,8 @@ import {
   touchThread,
 } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { awaitsResume, awaitsTimer, loadThreadRuns } from "../deletion/cleanup-eligibility.ts";
+import { decodeMessages } from "../../waits/messages/stored-messages.ts";
+import { loadThreadRuns } from "../deletion/cleanup-eligibility.ts";
 import { deleteThread, deleteUnusedThreadDocuments, finishThreadDeletions } from "../deletion/delete-thread.ts";
 import { deleteOrphanedDocuments, findThreadsWithPendingWork } from "./expire-documents.ts";
 import { PeriodicSweep, type SweepOptions } from "./periodic-sweep.ts";
@@ -51,13 +53,12 @@ export class ThreadExpiry extends PeriodicSweep {
     // The scans that protect threads never continue from a stored position, because an outdated result could delete a paused one.
     await releaseIdleClaims(this.#saver, Math.min(beforeMs, nowMs - defaultReleaseAfterMs));
     await refreshCompanions(this.#saver, beforeMs, nowMs);
-    await this.#keepInterruptedThreads(beforeMs, nowMs);
     await this.#keepRecentlyAbortedThreads(beforeMs, nowMs);
     await this.#keepOtherGraphsThreads(beforeMs);
     const pendingThreads = await findThreadsWithPendingWork(this.#saver, nowMs);
     for (const threadId of pendingThreads) await touchThread(this.#saver, threadId, nowMs);
     await finishThreadDeletions(this.#saver, nowMs);
-    let deleted = 0;
+    let deleted = await this.#sweepPausedThreads(beforeMs, nowMs, pendingThreads);
     for (let batch = 0; batch < maxBatches; batch++) {
       const threadIds = await this.#saver.expire({ beforeMs, limit: batchSize });
       await Promise.all(threadIds.map((threadId) => deleteUnusedThreadDocuments(this.#saver, threadId, beforeMs)));
@@ -95,50 +96,59 @@ export class ThreadExpiry extends PeriodicSweep {
     if (![...this.otherGraphs.keys()].some((name) => this.extraMsOf(name, "threadTtlMs") > 0)) return;
     const kept = new Set<string>();
     for await (const { spec } of eachRun(this.#saver, { limit: maxRunsPerQuery, omitInput: true })) {
-      const { threadId, runId, createdAtMs } = spec;
+      const { threadId, createdAtMs } = spec;
       const ownBeforeMs = beforeMs - this.extraMsOf(spec.graph.name, "threadTtlMs");
       if (ownBeforeMs === beforeMs || createdAtMs >= beforeMs || kept.has(threadId)) continue;
-      if (createdAtMs < ownBeforeMs && (await this.#lastCheckpointMs(threadId, runId)) < ownBeforeMs) continue;
+      if (createdAtMs < ownBeforeMs && (await this.#lastCheckpointMs(threadId)) < ownBeforeMs) continue;
       kept.add(threadId);
       await touchThread(this.#saver, threadId, Math.ceil(beforeMs));
     }
   }
 
   /** An unreadable checkpoint counts as recent. */
-  async #lastCheckpointMs(threadId: string, runId: string): Promise<number> {
+  async #lastCheckpointMs(threadId: string): Promise<number> {
     try {
-      return (await this.#saver.list({ threadId, runId, limit: 1 }))[0]?.checkpoint.atMs ?? 0;
+      return (await this.#saver.list({ threadId, limit: 1 }))[0]?.checkpoint.atMs ?? 0;
     } catch (thrown) {
       if (isUnreadable(thrown)) return Number.POSITIVE_INFINITY;
       throw thrown;
     }
   }
 
-  async #keepInterruptedThreads(beforeMs: number, nowMs: number): Promise<void> {
-    const checked = new Set<string>();
-    for await (const { spec } of eachRun(this.#saver, {
-      statuses: ["interrupted"],
-      limit: maxRunsPerQuery,
-      omitInput: true,
-    })) {
-      const { threadId, createdAtMs } = spec;
-      if (createdAtMs >= beforeMs || checked.has(threadId)) continue;
-      checked.add(threadId);
-      if (!(await this.#mayAwaitResume(threadId, spec.graph.name))) continue;
-      await touchThread(this.#saver, threadId, nowMs);
+  /** The store does not expire a thread that a paused run holds, so this deletes those. Returns their number. */
+  async #sweepPausedThreads(beforeMs: number, nowMs: number, pendingThreads: ReadonlySet<string>): Promise<number> {
+    let deleted = 0;
+    const query = { statuses: ["interrupted"], limit: maxRunsPerQuery, omitInput: true } as const;
+    for await (const run of eachRun(this.#saver, query)) {
+      const { threadId, graph, createdAtMs } = run.spec;
+      if (createdAtMs >= beforeMs) continue;
+      const other = this.otherGraphs.get(graph.name);
+      const mayExpire = this.#expireInterrupted && (!other || other.expireInterrupted === true);
+      if (!mayExpire || run.state.pause?.dueMs !== undefined) await touchThread(this.#saver, threadId, nowMs);
+      else if (run.active && !pendingThreads.has(threadId))
+        deleted += await this.#expireHeldThread(threadId, beforeMs - this.extraMsOf(graph.name, "threadTtlMs"));
     }
+    return deleted;
   }
 
-  /** A thread that cannot be decoded or decrypted is treated as interrupted, and must not stop the sweep. */
-  async #mayAwaitResume(threadId: string, graphName: string): Promise<boolean> {
-    const other = this.otherGraphs.get(graphName);
-    const expireInterrupted = this.#expireInterrupted && (!other || other.expireInterrupted === true);
+  async #expireHeldThread(threadId: string, beforeMs: number): Promise<number> {
     try {
-      if (expireInterrupted) return await awaitsTimer(this.#saver, threadId);
-      return await awaitsResume(this.#saver, threadId, await loadThreadRuns(this.#saver, threadId));
+      if ((await readLastUseMs(this.#saver, threadId)) >= beforeMs) return 0;
+      await deleteThread(this.#saver, threadId, { ports: this.ports });
+      return 1;
     } catch (thrown) {
-      if (AgentmaticError.is(thrown, "DataLoss", "FailedPrecondition")) return !expireInterrupted;
-      throw thrown;
+      if (!isUnreadable(thrown) && !AgentmaticError.is(thrown, "ThreadBusy")) throw thrown;
+      return 0;
     }
   }
+}
+
+async function readLastUseMs(saver: Saver, threadId: string): Promise<number> {
+  const times = [
+    ...(await loadThreadRuns(saver, threadId)).map(endTimeOf),
+    ...decodeMessages(await saver.waits.readMail(threadId)).map(({ sentAtMs }) => sentAtMs),
+    (await saver.get(threadId, ""))?.checkpoint.atMs ?? 0,
+    (await loadThreadRecord(saver, threadId))?.updatedAtMs ?? 0,
+  ];
+  return times.reduce((latest, timeMs) => Math.max(latest, timeMs));
 }

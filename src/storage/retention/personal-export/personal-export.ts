@@ -17,7 +17,7 @@ import type { Saver } from "../../checkpoint/saver.ts";
 import { assertDecryptable } from "../../saver-wrappers/encryption/assert-decryptable.ts";
 import type { ExportReader } from "../collections/collection-policy.ts";
 import { ownedCollections } from "../collections/declared-documents.ts";
-import { exportRun } from "../collections/exported-content.ts";
+import { exportMessage, exportRun } from "../collections/exported-content.ts";
 import { SubjectRecords } from "../erasure/subject-records.ts";
 import { withoutRefresh } from "../expiry/ttl-refreshing-saver.ts";
 import { readableHistory } from "./readable-history.ts";
@@ -91,6 +91,7 @@ class PersonalExport {
     for (const threadId of threads) await this.#checkThread(threadId);
     for (const threadId of [...threads].sort())
       if (!threads.has(fromCompanionId(threadId) ?? "")) yield* this.#readThread(threadId);
+    yield* this.#readMessages();
     for (const collection of ownedCollections()) {
       if (collection.export === "omit") continue;
       for await (const { document: whole, parts } of this.#records.documents(collection)) {
@@ -107,6 +108,17 @@ class PersonalExport {
         const isShared = this.#includesOthers(owners, collection.owner === "history" ? threadId! : name);
         if (data !== undefined) yield toRecord(collection.export.type, threadId, isShared, data);
       }
+    }
+  }
+
+  async *#readMessages(): AsyncGenerator<PersonalRecord, void> {
+    for await (const { threadId, messages } of this.#records.mailboxes()) {
+      await this.#checkThread(threadId);
+      const signals = messages.filter((message) => message.type === "signal");
+      if (signals.length > 0)
+        yield toRecord("signals", threadId, this.#includesOthers(signals, threadId), signals.map(exportMessage));
+      for (const message of messages)
+        if (message.type === "resume") yield toRecord("resume", threadId, false, exportMessage(message));
     }
   }
 

@@ -3,10 +3,10 @@ import { systemPorts } from "../../../ports.ts";
 import { canRetry } from "../../../run/classify-run-end.ts";
 import { eachDocument, isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { readCurrentRun } from "../../waits/chain/read-chain.ts";
 import { threadKeyPrefix } from "../../waits/children/child-documents.ts";
 import { ChildLog } from "../../waits/children/child-log.ts";
 import { pendingWaits } from "../../waits/pending-waits.ts";
+import { readCurrentRun } from "../../waits/thread-runs/read-current-run.ts";
 
 /** Throws `FailedPrecondition` if the thread's unfinished step has children. They stay behind, so a copy would run them again. */
 export async function checkNoChildrenInStep(saver: Saver, threadId: string): Promise<void> {

@@ -18,7 +18,7 @@ export interface ExportHeader {
   readonly callers?: readonly string[];
   /** The same with users and tenants. Absent if `callers` says it all. */
   readonly owners?: readonly Owner[];
-  /** The stored bytes of the thread's `record`, which holds its metadata, and of its signal `inbox`. */
+  /** The stored bytes of the thread's `record`, which holds its metadata, and its `inbox`, which is a `SignalList`. */
   readonly documents?: EncodedValues;
 }
 

@@ -8,7 +8,7 @@ import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { liveRuns } from "../../../run/store/run-store-interface.ts";
 import { updateRunRecord } from "../../../run/store/update-run-record.ts";
 import type { EncodedValues, Saver } from "../../checkpoint/saver.ts";
-import { rollBackThreadDocuments } from "../thread-metadata-and-signals.ts";
+import { rollBackSignals, rollBackThreadRecord } from "../thread-metadata-and-signals.ts";
 import { rollBackTurnFiles } from "../transfer-turn-files.ts";
 
 export interface FailedImport {
@@ -35,10 +35,18 @@ export async function rollBackImport(failed: FailedImport, thrown: unknown): Pro
     if (!record || record.state.status === "succeeded") return;
     if (isResumable && !isTerminal(record.state.status) && AgentmaticError.is(error, ...resumableCodes)) return;
     const [first] = await saver.commits({ threadId, afterSeq: 0, limit: 1 });
-    if (first?.checkpoint.runId !== runId) await discardEmptyImport(failed, error);
-    else if (!(await takeOverImport(failed)) || !(await deletePartialThread(failed))) return;
+    if (first?.checkpoint.runId !== runId) {
+      // A thread with checkpoints is not the import's, and may have the same signals, as when it is copied onto itself.
+      if (!first) await rollBackSignals(failed, failed.documents);
+      await discardEmptyImport(failed, error);
+    } else {
+      if (!(await takeOverImport(failed))) return;
+      const restoreOtherSignals = await rollBackSignals(failed, failed.documents);
+      if (!(await deletePartialThread(failed))) return;
+      await restoreOtherSignals();
+    }
     await rollBackTurnFiles(failed, failed.documents);
-    if (!(await rollBackThreadDocuments(failed, failed.documents))) return;
+    if (!(await rollBackThreadRecord(failed, failed.documents))) return;
     // Remove the residency rule after the data, so that the data never exists without it.
     await new ThreadRuleStore(saver, ports.ids).rollBack(threadId, runId);
   } catch (failure) {
