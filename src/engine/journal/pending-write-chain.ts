@@ -13,7 +13,6 @@
  */
 
 import { AgentmaticError } from "../../errors.ts";
-import type { DocumentPut } from "../../run/store/document-store-interface.ts";
 import { isDone } from "../../storage/checkpoint/commit-types.ts";
 import type { Commit, TaskWrites, TaskWritesRequest } from "../../storage/checkpoint/saver.ts";
 import { maxRepeatedBytes, SavedWrites, splitIntoBatches, totalBytes } from "./saved-writes.ts";
@@ -49,7 +48,7 @@ export class PendingWriteChain {
     this.#send = send;
   }
 
-  async append(given: readonly TaskWrites[], replaceDocument?: DocumentPut): Promise<void> {
+  async append(given: readonly TaskWrites[]): Promise<void> {
     for (let earlier = this.#blockerOf(given); earlier; earlier = this.#blockerOf(given)) await earlier;
     const receipt = this.#unstoredReceipt?.();
     const writes = receipt ? [receipt, ...given] : given;
@@ -59,7 +58,7 @@ export class PendingWriteChain {
     const afterWrites = [...this.#latest];
     this.#saved.add(writes);
     const answers = added ? this.#saved.selectCurrent(this.#answers) : [];
-    const request = this.#sendOrRepair([...answers, ...writes], afterWrites, replaceDocument);
+    const request = this.#sendOrRepair([...answers, ...writes], afterWrites);
     const isExclusive =
       added &&
       (answers.length > 0 || afterWrites.length > maxSharedKeys || (receipt?.data.length ?? 0) > maxSharedReceiptBytes);
@@ -149,13 +148,9 @@ export class PendingWriteChain {
     return this.#repair ?? this.#exclusiveRequest ?? (mayOvertake ? this.#repeatingCommit : undefined);
   }
 
-  async #sendOrRepair(
-    writes: readonly TaskWrites[],
-    afterWrites: readonly WriteKey[],
-    replaceDocument?: DocumentPut,
-  ): Promise<void> {
+  async #sendOrRepair(writes: readonly TaskWrites[], afterWrites: readonly WriteKey[]): Promise<void> {
     try {
-      await this.#send({ writes, afterWrites, ...(replaceDocument && { replaceDocument }) });
+      await this.#send({ writes, afterWrites });
     } catch (thrown) {
       if (afterWrites.length === 0 || !AgentmaticError.is(thrown, "FencedOut")) throw thrown;
       // If the claim itself is lost, these requests fail in the same way.

@@ -1,9 +1,9 @@
 /**
- * A thread's own record of what it has done to its signal inbox and its child logs. Those are documents, which a failover can
- * take back without the thread (P32). They would then offer a signal again, or give a lost child's ID to the next child.
+ * A thread's own record of what it has done to its child logs. Those are documents, which a failover can take back without the
+ * thread (P32). They would then give a lost child's ID to the next child.
  *
  * A receipt is stored atomically with the work that relies on it, so it costs no request: as a pending write beside a result, and
- * then in the body of each root checkpoint. A signal needs no pending write, because its delivery names it.
+ * then in the body of each root checkpoint.
  *
  * A replay of unfinished work starts its lost children again, possibly in another order and so under each other's IDs. Anything that
  * is stored after `startChild` may hold the handle, so the next write of any kind records which call the handle stands for.
@@ -14,12 +14,9 @@ import { decodeValue, encodeValue } from "../../storage/checkpoint/codec/state-c
 import {
   type ChildCallCounts,
   receiptPrefix,
-  type SignalReceipts,
   type StoredReceipts,
 } from "../../storage/checkpoint/format/checkpoint-body.ts";
-import type { StoredResumeValue } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
-import { maxFrontSignals, receiptOf } from "../../storage/waits/signal-inbox.ts";
 
 interface ReceiptWrite {
   readonly childCalls?: ChildCallCounts;
@@ -27,10 +24,6 @@ interface ReceiptWrite {
 }
 
 export class ThreadReceipts {
-  /** The signals that this branch of the thread has consumed. */
-  consumed: SignalReceipts | undefined;
-  readonly #threadId: string;
-  #threadHash: string | undefined;
   /** The call that each handle stands for, as far as that is stored. */
   #handles: Map<string, string> | undefined;
   /** The other handles, by the root checkpoint of the step that received them. */
@@ -39,23 +32,13 @@ export class ThreadReceipts {
   /** The calls of this attempt, by the ID of each task and the namespace of each subgraph around them. */
   #callsByCaller: Map<string, ChildCallCounts> | undefined;
 
-  constructor(threadId: string) {
-    this.#threadId = threadId;
-  }
-
-  get threadHash(): string {
-    this.#threadHash ??= hashJson(this.#threadId, 12);
-    return this.#threadHash;
-  }
-
   /** What the next root checkpoint stores. */
   get current(): StoredReceipts | undefined {
-    return (this.consumed ?? this.#childCalls) && { consumed: this.consumed, childCalls: this.#childCalls };
+    return this.#childCalls && { childCalls: this.#childCalls };
   }
 
   /** Continues from a root checkpoint's receipts and pending writes. */
   load(stored: StoredReceipts | undefined, writes: readonly TaskWrites[]): void {
-    this.consumed = stored?.consumed && stored.consumed.thread === this.threadHash ? stored.consumed : undefined;
     this.#childCalls = stored?.childCalls;
     this.addStored(writes);
   }
@@ -71,18 +54,6 @@ export class ThreadReceipts {
         this.#handles.set(handle, call);
         this.#unstoredHandles?.get(checkpointId)?.delete(handle);
       }
-    }
-  }
-
-  /** Call this once the deliveries are stored. Other resume values are ignored. */
-  addDeliveries(values: readonly StoredResumeValue[]): void {
-    const own = values.filter(({ receipt }) => receipt && receipt.thread === this.threadHash);
-    for (const { receipt, signalId } of own.sort((a, b) => a.receipt!.count - b.receipt!.count)) {
-      const { count = 0, latest = [] } = this.consumed ?? {};
-      if (receipt!.count <= count) continue;
-      // After time travel, another branch has consumed the signals in between.
-      const earlier = receipt!.count === count + 1 ? latest : [];
-      this.consumed = { ...receipt!, latest: [...earlier, receiptOf(signalId!)].slice(-maxFrontSignals) };
     }
   }
 

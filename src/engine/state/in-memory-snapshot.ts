@@ -3,7 +3,6 @@
 import { AgentmaticError } from "../../errors.ts";
 import { runErrorValue } from "../../run/errors/run-error-value.ts";
 import type { CheckpointBody, SendTask } from "../../storage/checkpoint/format/checkpoint-body.ts";
-import { needsAnswer, type OpenInterrupt } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { RunFinish } from "../../storage/checkpoint/saver.ts";
 import { discardIfPromise } from "../../util/discard-if-promise.ts";
 import type { Plan } from "../graph/execution-plan.ts";
@@ -63,11 +62,9 @@ export function buildRunFinish(
   status: RunFinish["status"],
   { checkpointId }: Snapshot,
   error?: AgentmaticError,
-  interrupts: readonly OpenInterrupt[] = [],
 ): RunFinish {
   const outcome = { checkpointId: checkpointId || null, ...(error ? { error: runErrorValue(error) } : {}) };
-  const isUnattended = interrupts.length > 0 && !interrupts.some(needsAnswer);
-  return { runId, status, outcome: isUnattended ? { ...outcome, isUnattended } : outcome };
+  return { runId, status, outcome };
 }
 
 /** The ID depends only on the run and step, so that a worker which takes over writes the same ID (P10). */

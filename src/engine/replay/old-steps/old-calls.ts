@@ -245,7 +245,7 @@ export function checkOldChild(request: CallRequest, key: string, log: ChildLogSt
 }
 
 function unidentifiedCall(request: CallRequest, reason: string): AgentmaticError {
-  const { runId, submittedRunId = runId } = request.contextOwner.options.scope;
-  const text = `A release before 0.7 began this step, and its records do not show whether it has made ${describeCall(request)}: ${reason}. Nothing is lost. Cancel the run, or preview and restart the step with "agentmatic runs retry ${submittedRunId} --restart-step".`;
+  const { runId } = request.contextOwner.options.scope;
+  const text = `A release before 0.7 began this step, and its records do not show whether it has made ${describeCall(request)}: ${reason}. Nothing is lost. Cancel the run, or preview and restart the step with "agentmatic runs retry ${runId} --restart-step".`;
   return refusal("replay-mode-changed", text, { oldStep: true });
 }

@@ -76,18 +76,8 @@ export type ChildCallCounts = readonly (readonly [parentRunId: string, count: nu
 /** Begins the task ID of a pending write that holds a receipt instead of a result. */
 export const receiptPrefix = "__receipt__";
 
-export interface SignalReceipts {
-  /** A hash of the thread's ID. A copy of the thread has another inbox, to which the receipts do not apply. */
-  readonly thread: string;
-  /** The inbox's `consumedCount` once these signals have left it. */
-  readonly count: number;
-  /** Names the signals that were consumed last, oldest first and without gaps. See `receiptOf`. */
-  readonly latest: readonly string[];
-}
-
 /** See src/engine/journal/thread-receipts.ts. */
 export interface StoredReceipts {
-  readonly consumed?: SignalReceipts | undefined;
   readonly childCalls?: ChildCallCounts | undefined;
 }
 
@@ -121,6 +111,8 @@ export interface CheckpointBody {
   readonly taken: number;
   /** The number that earlier runs executed since the last input. Absent in the run that took it. Release 0.3 omits 0 too. */
   readonly takenBefore?: number | undefined;
+  /** The attempt with which the run had last been woken. `taken` counts from that wake-up. Absent before the first. */
+  readonly wakeUp?: number | undefined;
   readonly next: readonly string[];
   readonly sends: readonly SendTask[];
   readonly joins: Readonly<Record<string, readonly string[]>>;

@@ -6,6 +6,7 @@ import { hashJson } from "../../../run/request/metadata.ts";
 import type { RunNote, RunSpec } from "../../../run/run-record.ts";
 import type { Mail } from "../../../run/store/thread-claim-types.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import type { RunFinish } from "../../checkpoint/saver.ts";
 
 /** The owner is the sender, by whom erasure finds a signal to a thread that never started. */
 export interface StoredSignal extends Owner {
@@ -35,6 +36,8 @@ export interface StoredResume extends Pick<RunSpec, "runId" | "input" | "trace">
   readonly options?: ResumeOptions;
   /** Present for an answer. Once it is accepted, this becomes the `answer` of the run's note. */
   readonly answer?: RunNote["answer"];
+  /** Present if the resume reopens the run: how the run had ended. It ends so again if the resume is refused. */
+  readonly ending?: Pick<RunFinish, "status" | "outcome">;
 }
 
 /** The fields of a run's spec that a resume can replace. */

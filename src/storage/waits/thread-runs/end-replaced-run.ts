@@ -2,6 +2,7 @@ import type { Ports } from "../../../ports.ts";
 import { end } from "../../../run/lifecycle/state-transitions.ts";
 import { replacedError } from "../../../run/run-places.ts";
 import { type RunRecord, withEndTime } from "../../../run/run-record.ts";
+import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { announceThreadChange } from "../thread-watchers.ts";
 
@@ -20,4 +21,22 @@ export async function endReplacedRun(saver: Saver, paused: RunRecord, { clock }:
     const state = withEndTime(end(run, "cancelled", outcome), run.spec, clock.wallMs());
     if (await saver.waits.replaceRun(run, { state })) return announceThreadChange(saver, threadId);
   }
+}
+
+/** A thread has at most one paused run, because new input ends the one before it. The record has no input. */
+export async function readPausedRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
+  const query = {
+    threadId,
+    statuses: ["interrupted"],
+    omitInput: true,
+    strict: false,
+    limit: maxRunsPerQuery,
+  } as const;
+  for await (const run of eachRun(saver, query)) if (run.state.pause) return run;
+  return undefined;
+}
+
+/** Whether new input has replaced the run at its pause. */
+export function wasReplacedAtPause({ state: { status, outcome } }: RunRecord): boolean {
+  return status === "cancelled" && outcome?.error?.details?.reason === "replaced" && outcome.checkpointId !== null;
 }

@@ -9,8 +9,8 @@ import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { readThreadRuns } from "../chain/read-chain.ts";
 import { decodeSettings } from "../resumes/inherit-options.ts";
+import { readThreadRuns } from "./read-current-run.ts";
 
 /** Lists the thread's runs that were cancelled or timed out. */
 export async function listAbortedRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {
@@ -38,7 +38,7 @@ export async function readKeptRuns(
   const threadId = aborted[0]?.spec.threadId;
   if (threadId === undefined) return [];
   const current = await readCurrentTurn(saver, threadId, writerId);
-  const kept = await selectKeptRuns(saver, aborted, current?.ticket ?? 0);
+  const kept = selectKeptRuns(aborted, current?.ticket ?? 0);
   if (current || kept.length === 0) return kept;
   // `invoke` and `updateState` take no kept messages, so the last chat turn before them decides.
   const last = await findLastTurn(saver, await readThreadRuns(saver, threadId));
@@ -56,14 +56,13 @@ export async function readCurrentTurn(
 ): Promise<RunRecord | undefined> {
   const writer = writerId ? await saver.getRun(writerId) : undefined;
   // The checkpoints of a copied thread name the runs of the original.
-  const submission = writer?.spec.threadId === threadId ? await readSubmission(saver, writer) : undefined;
-  return submission && turnWritesOf(submission.spec) ? submission : undefined;
+  return writer?.spec.threadId === threadId && turnWritesOf(writer.spec) ? writer : undefined;
 }
 
-/** Returns the submission of the newest chat turn that has applied its input. */
+/** Returns the newest chat turn that has applied its input. */
 export async function findLastTurn(saver: Saver, runs: readonly RunRecord[]): Promise<RunRecord | undefined> {
   for (const run of runs.toSorted((a, b) => b.ticket - a.ticket))
-    if (turnWritesOf(run.spec) && (await hasCommitted(saver, run))) return await readSubmission(saver, run);
+    if (turnWritesOf(run.spec) && (await hasCommitted(saver, run))) return run;
   return undefined;
 }
 
@@ -74,18 +73,10 @@ async function hasCommitted(saver: Saver, { spec: { threadId, runId }, state }: 
 }
 
 /** Returns the submissions after `turnTicket` whose messages are kept, in order. */
-export async function selectKeptRuns(
-  saver: Saver,
-  aborted: readonly RunRecord[],
-  turnTicket: number,
-): Promise<RunRecord[]> {
-  const kept = new Map<number, RunRecord>();
-  for (const run of aborted.filter(({ ticket }) => ticket > turnTicket)) {
-    // The cancellation of a held run is a run of its own, without the input.
-    const submission = await readSubmission(saver, run);
-    if (submission.ticket > turnTicket && chatWritesOf(submission.spec)) kept.set(submission.ticket, submission);
-  }
-  return [...kept.values()].sort((a, b) => a.ticket - b.ticket);
+export function selectKeptRuns(aborted: readonly RunRecord[], turnTicket: number): RunRecord[] {
+  return aborted
+    .filter(({ ticket, spec }) => ticket > turnTicket && chatWritesOf(spec))
+    .sort((a, b) => a.ticket - b.ticket);
 }
 
 /** Returns the messages and removals that a chat has submitted, or undefined for any other run. */
@@ -98,8 +89,4 @@ function turnWritesOf(spec: RunSpec): readonly unknown[] | undefined {
   if (spec.kind !== "input" || !decodeSettings(spec).chat) return undefined;
   const input = decodeValue(spec.input);
   return isObject(input) && Array.isArray(input.messages) ? input.messages : undefined;
-}
-
-export async function readSubmission(saver: Saver, run: RunRecord): Promise<RunRecord> {
-  return (run.spec.chain && (await saver.getRun(run.spec.chain.id))) || run;
 }

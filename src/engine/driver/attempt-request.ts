@@ -1,0 +1,101 @@
+/** Decides what an attempt has to apply: the run's own input, a resume from its mailbox, or nothing. */
+
+import { errorValue } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { isRepeatedAttempt, noteOf, type RunNote, type RunRecord, type RunState } from "../../run/run-record.ts";
+import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { readPublishedDetails } from "../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
+import type { Claim, Saver } from "../../storage/checkpoint/saver.ts";
+import { encodeRefusal, type Keyed, type StoredResume } from "../../storage/waits/messages/stored-messages.ts";
+import { staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
+import { asInfrastructureCall } from "../journal/infrastructure-error.ts";
+import { retryStoreCall } from "../journal/store-retry.ts";
+import type { AttemptRequest } from "../scope/runtime-context.ts";
+import type { Mailbox } from "./waits/mailbox.ts";
+
+export interface Assignment {
+  readonly request: AttemptRequest;
+  readonly input: Uint8Array;
+  /** Present if the request's source is a message. */
+  readonly resume?: Keyed<StoredResume>;
+}
+
+const noAnswers = encodeValue({ answers: { kind: "none" } });
+
+/** Returns the assignment of a run that has never been woken. */
+export function assignSubmission({ record: { spec, state }, head }: Claim): Assignment {
+  const { runId: id, kind, input } = spec;
+  const atMs = state.woken?.atMs ?? spec.createdAtMs;
+  return { request: { id, kind, atMs, source: "submission", isApplied: head.runId === id }, input };
+}
+
+/** Returns the assignment of a run that has been woken. Throws `InfrastructureError`. */
+export async function assignAfterWakeUp(
+  saver: Saver,
+  claim: Claim,
+  mailbox: Mailbox,
+  ports: Ports,
+): Promise<Assignment> {
+  const { record, head } = claim;
+  const { spec, state } = record;
+  await mailbox.load();
+  refuseOutdatedResumes(mailbox, state);
+  const resume = state.cancelRequested ? undefined : selectResume(mailbox.resumes, claim);
+  const hasApplied = () => asInfrastructureCall(retryStoreCall(ports, () => hasAppliedInput(saver, record)));
+  if (isReopening(state) && head.runId !== spec.runId && !resume?.questions?.length && !(await hasApplied())) {
+    if (resume) mailbox.consume(resume.key);
+    return assignSubmission(claim);
+  }
+  if (!resume) {
+    const isApplied = isRepeatedAttempt(state) && head.runId === spec.runId;
+    const request = { id: spec.runId, kind: "resume", atMs: state.woken!.atMs, source: "wake-up", isApplied } as const;
+    return { request, input: noAnswers };
+  }
+  await mailbox.checkRuleIsCurrent();
+  mailbox.consume(resume.key);
+  const { id, kind, sentAtMs: atMs, input } = resume;
+  return { request: { id, kind, atMs, source: "message", isApplied: false }, input, resume };
+}
+
+/** Whether the run's latest wake-up has continued it after it had failed or was cancelled. */
+export function isReopening(state: RunState): boolean {
+  return state.woken !== undefined && noteOf(state).reopened?.attempt === state.woken.attempt;
+}
+
+/** Returns the latest answer or retry. `resume` is the one that this attempt applies, which the record does not show yet. */
+export function findLatestResume({ spec, state }: RunRecord, resume: StoredResume | undefined): RunNote["resumed"] {
+  if (resume) return { id: resume.id, attempt: state.woken!.attempt };
+  const { resumed, reopened } = noteOf(state);
+  if (!reopened || (resumed && resumed.attempt >= reopened.attempt)) return resumed;
+  return { id: `${spec.runId}~retry${reopened.count}`, attempt: reopened.attempt };
+}
+
+/** A reopened run ignores the resumes from before it ended, and those whose senders died before they could reopen it. */
+function refuseOutdatedResumes(mailbox: Mailbox, state: RunState): void {
+  const { reopened } = noteOf(state);
+  for (const { key, sentAtMs } of mailbox.resumes)
+    if (reopened && sentAtMs <= reopened.atMs && key !== reopened.messageKey && isReopening(state))
+      mailbox.consume(key, encodeRefusal(errorValue(staleAnswerError())));
+}
+
+/** After a hand-off the run may be past its pause. A resume for another checkpoint then stays until the next pause. */
+function selectResume(
+  [oldest]: readonly Keyed<StoredResume>[],
+  { record: { state }, head }: Claim,
+): Keyed<StoredResume> | undefined {
+  if (!oldest || !isRepeatedAttempt(state)) return oldest;
+  const isAtPause = oldest.checkpointId === head.checkpointId || head.runId !== oldest.runId;
+  return isAtPause || oldest.key === noteOf(state).reopened?.messageKey ? oldest : undefined;
+}
+
+async function hasAppliedInput(saver: Saver, { spec, state }: RunRecord): Promise<boolean> {
+  const { threadId, runId, kind, fromCheckpointId } = spec;
+  // A resume that is no fork delivers its values once, however often it is applied.
+  if (kind === "resume" && fromCheckpointId === undefined) return noteOf(state).resumed !== undefined;
+  for (const id of [runId, ...(noteOf(state).formerRecords ?? []).map((former) => former.runId)]) {
+    const [newest] = await saver.list({ threadId, runId: id, limit: 1 });
+    // An adopted LangGraph.js checkpoint is older than the run, and does not contain its input.
+    if (newest && !readPublishedDetails(newest.checkpoint)?.adopted) return true;
+  }
+  return false;
+}

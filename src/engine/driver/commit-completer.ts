@@ -1,0 +1,173 @@
+/**
+ * Does for the run's record and messages what a commit of the root graph requires, whichever runtime makes it. The first such commit
+ * accepts the attempt's request. Each one consumes the delivered messages, and a pausing one stores what ends the pause.
+ */
+
+import { errorValue } from "../../errors.ts";
+import { isAnswerRejection } from "../../run/classify-run-end.ts";
+import { addNote } from "../../run/lifecycle/state-transitions.ts";
+import { noteOf, type RunRecord, type RunSpec } from "../../run/run-record.ts";
+import { withWrites } from "../../storage/checkpoint/apply-commit-to-checkpoint.ts";
+import {
+  needsAnswer,
+  readPendingInterrupts,
+  type StoredInterrupt,
+} from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import type { Claim, Commit, RunFinish, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
+import { readChildWaitDueMs } from "../../storage/waits/children/child-wait-due.ts";
+import { encodeRefusal } from "../../storage/waits/messages/stored-messages.ts";
+import { hasResumableTask, pendingWaits } from "../../storage/waits/pending-waits.ts";
+import { cancelledError, staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
+import { endReplacedRun, readPausedRun } from "../../storage/waits/thread-runs/end-replaced-run.ts";
+import { asInfrastructureCall } from "../journal/infrastructure-error.ts";
+import type { CommitHooks } from "../journal/store-journal.ts";
+import { retryStoreCall } from "../journal/store-retry.ts";
+import type { Assignment } from "./attempt-request.ts";
+import { buildPause, type PausingRun } from "./waits/build-pause.ts";
+
+type Step = Pick<StoredCheckpoint, "writes">;
+
+export class CommitCompleter implements CommitHooks {
+  /** A runtime clears this if the thread's checkpoint shows that no run is paused there, which saves a read. */
+  mayReplacePause: boolean;
+  /** The attempt's final commit, as it was sent. */
+  finish: RunFinish | undefined;
+  readonly #run: PausingRun;
+  readonly #head: Claim["head"];
+  readonly #assignment: Assignment;
+  #isAccepted = false;
+  #pausedStep: Step = { writes: [] };
+
+  constructor(run: PausingRun, { head }: Claim, assignment: Assignment) {
+    const { source, kind, isApplied } = assignment.request;
+    this.#run = run;
+    this.#head = head;
+    this.#assignment = assignment;
+    this.mayReplacePause = source === "submission" && kind !== "update" && !isApplied && head.commitId !== null;
+  }
+
+  /** The interrupts at which the run has paused. */
+  get interrupts(): readonly StoredInterrupt[] {
+    return readPendingInterrupts(this.#pausedStep.writes);
+  }
+
+  /** Whether the run ends with this error only because its resume is refused. */
+  isRefusal(error: RunFinish["outcome"]["error"]): boolean {
+    return this.#assignment.resume !== undefined && !this.#isAccepted && isAnswerRejection(error);
+  }
+
+  complete(commit: Commit): Commit | Promise<Commit> {
+    if (commit.checkpoint?.ns !== "" && !commit.finish) return commit;
+    const { request } = this.#assignment;
+    const isPlain = request.source === "submission" && !this.mayReplacePause && commit.finish?.status !== "interrupted";
+    return isPlain && !this.#run.mailbox.isLoaded ? commit : this.#complete(commit);
+  }
+
+  onStored({ consumed }: Commit): void {
+    if (consumed) this.#run.mailbox.onRemoved(consumed);
+  }
+
+  async #complete(commit: Commit): Promise<Commit> {
+    const { mailbox } = this.#run;
+    let { finish } = commit;
+    if (finish && this.isRefusal(finish.outcome.error)) finish = await this.#refuse(commit, finish);
+    else {
+      await this.#accept(commit);
+      if (finish?.status === "interrupted") finish = await this.#pause(commit, finish);
+    }
+    if (finish && !finish.pause) this.#refuseOtherResumes(finish);
+    // A woken run that stops before it has loaded its thread still has its state there.
+    if (finish && !finish.outcome.checkpointId && this.#assignment.request.source !== "submission")
+      finish = { ...finish, outcome: { ...finish.outcome, checkpointId: this.#head.checkpointId } };
+    this.finish = finish;
+    const consumed = mailbox.unremoved;
+    return { ...commit, ...(finish && { finish }), ...(consumed.length > 0 && { consumed }) };
+  }
+
+  async #accept({ checkpoint, finish }: Commit): Promise<void> {
+    if (this.#isAccepted) return;
+    const { saver, ports, record } = this.#run;
+    const changesThread = checkpoint ?? (finish?.outcome.checkpointId && !finish.outcome.error);
+    if (this.mayReplacePause && changesThread) {
+      const paused = await this.#callStore(() => readPausedRun(saver, record.spec.threadId));
+      if (paused) await this.#callStore(() => endReplacedRun(saver, paused, ports));
+    }
+    if (this.#assignment.resume) await this.#callStore(() => this.#storeResume());
+    this.#isAccepted = true;
+    this.mayReplacePause = false;
+  }
+
+  /** Later attempts no longer find the message, so the record takes over its options and its sender. */
+  async #storeResume(): Promise<void> {
+    const { saver, ports, record } = this.#run;
+    const { id, answer, options } = this.#assignment.resume!;
+    const { attempt, woken } = record.state;
+    const note = { resumed: { id, attempt: woken!.attempt }, ...(answer && { answer }) };
+    const spec: RunSpec | undefined = options && record.spec;
+    // If another attempt has taken over, the commit that follows is fenced out.
+    for (let run: RunRecord | undefined = record; run?.state.attempt === attempt && run.state.status === "running"; ) {
+      if (await saver.waits.replaceRun(run, { state: addNote(run, note, ports.clock.wallMs()), spec })) return;
+      run = await saver.getRun(record.spec.runId);
+    }
+  }
+
+  /** Returns the run to its pause, or to the end from which the resume has reopened it. */
+  async #refuse(commit: Commit, finish: RunFinish): Promise<RunFinish> {
+    const { key, ending } = this.#assignment.resume!;
+    const { checkpointId, error } = finish.outcome;
+    this.#run.mailbox.consume(key, encodeRefusal(error!));
+    if (key === noteOf(this.#run.record.state).reopened?.messageKey) return { ...finish, ...ending };
+    const paused = await this.#pause(commit, {
+      ...finish,
+      status: "interrupted",
+      outcome: { checkpointId, error: error! },
+    });
+    // The refusal has cut off the other tasks, whose waits may have ended.
+    return hasResumableTask(this.#pausedStep) ? { ...paused, pause: { ...paused.pause!, dueMs: 0 } } : paused;
+  }
+
+  async #pause({ checkpoint, writes = [] }: Commit, finish: RunFinish): Promise<RunFinish> {
+    const { saver, record, mailbox } = this.#run;
+    if (record.spec.kind === "update") return finish;
+    // A step that pauses stores all of its interrupts again.
+    const isComplete = checkpoint ?? (!finish.outcome.error && writes.some(({ kind }) => kind === "interrupt"));
+    const stored = isComplete ? undefined : await this.#callStore(() => saver.get(record.spec.threadId, ""));
+    this.#pausedStep = stored ? withWrites(stored, writes) : { writes };
+    // A new thread rarely has a message. If it has one, the store finds that the count is out of date.
+    if (this.#head.commitId !== null) await mailbox.load();
+    const { interrupts } = this;
+    const isUnattended = interrupts.length > 0 && !interrupts.some(needsAnswer);
+    const outcome = isUnattended ? { ...finish.outcome, isUnattended } : finish.outcome;
+    return { ...finish, outcome, pause: await buildPause(this.#run, this.#pausedStep) };
+  }
+
+  #refuseOtherResumes({ runId, status }: RunFinish): void {
+    const { mailbox } = this.#run;
+    for (const { key } of mailbox.resumes)
+      mailbox.consume(
+        key,
+        encodeRefusal(errorValue(status === "cancelled" ? cancelledError(runId) : staleAnswerError())),
+      );
+  }
+
+  /** Call this after the final commit. A child that ended during that commit found no pause to make due. Never rejects. */
+  async recheckChildren(): Promise<void> {
+    const { saver, ports, record } = this.#run;
+    const { runId, threadId } = record.spec;
+    const pause = this.finish?.pause;
+    try {
+      const dueMs = Math.ceil(await readChildWaitDueMs(saver, threadId, pendingWaits(this.#pausedStep), ports));
+      if (!pause || dueMs >= (pause.dueMs ?? Number.POSITIVE_INFINITY)) return;
+      const run = await saver.getRun(runId, { omitInput: true });
+      if (!run?.state.pause || dueMs >= (run.state.pause.dueMs ?? Number.POSITIVE_INFINITY)) return;
+      const state = { ...run.state, revision: run.state.revision + 1, pause: { ...run.state.pause, dueMs } };
+      if (await saver.waits.replaceRun(run, { state })) this.finish = { ...this.finish!, pause: { ...pause, dueMs } };
+    } catch {
+      // The timer of the children's log repeats the check.
+    }
+  }
+
+  #callStore<T>(call: () => Promise<T>): Promise<T> {
+    return asInfrastructureCall(retryStoreCall(this.#run.ports, call));
+  }
+}

@@ -1,0 +1,58 @@
+/** Decides what ends a pause, and whether the paused run keeps its thread (P36). */
+
+import type { Ports } from "../../../ports.ts";
+import { claimableName, scopeOf } from "../../../run/lifecycle/pause-transitions.ts";
+import { placesOf } from "../../../run/run-places.ts";
+import { currentGraph, type ResidencyRule, type RunRecord } from "../../../run/run-record.ts";
+import type { Pause } from "../../../run/store/wait-store-interface.ts";
+import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
+import { readChildWaitDueMs } from "../../../storage/waits/children/child-wait-due.ts";
+import { resumeTopic, signalTopic } from "../../../storage/waits/messages/stored-messages.ts";
+import {
+  blocksInput,
+  earliestDueMs,
+  listAwaitedSignals,
+  pendingWaits,
+  selectEndedWaits,
+} from "../../../storage/waits/pending-waits.ts";
+import { mustWaitForStaff } from "../../../storage/waits/thread-runs/staff-requests.ts";
+import { asInfrastructureCall } from "../../journal/infrastructure-error.ts";
+import { retryStoreCall } from "../../journal/store-retry.ts";
+import type { Mailbox } from "./mailbox.ts";
+
+export interface PausingRun {
+  readonly saver: Saver;
+  readonly ports: Ports;
+  readonly record: RunRecord;
+  readonly mailbox: Mailbox;
+  readonly residency: ResidencyRule | undefined;
+}
+
+/** `step` has the pending writes of the checkpoint at which the run pauses. */
+export async function buildPause(run: PausingRun, step: Pick<StoredCheckpoint, "writes">): Promise<Pause> {
+  const { saver, ports, record, mailbox } = run;
+  const callStore = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(ports, call));
+  const waits = pendingWaits(step);
+  const hasMessage = mailbox.resumes.length > 0 || selectEndedWaits(waits, mailbox.signals, 0).length > 0;
+  const childrenDueMs = await callStore(() => readChildWaitDueMs(saver, record.spec.threadId, waits, ports));
+  const dueMs = hasMessage ? 0 : Math.ceil(Math.min(earliestDueMs(waits), childrenDueMs));
+  return {
+    ...(Number.isFinite(dueMs) && { dueMs: Math.max(0, dueMs) }),
+    topics: [resumeTopic, ...new Set(listAwaitedSignals(waits).map(signalTopic))],
+    scope: scopeOf(record.spec),
+    ...(isClaimable(run) && { claimableAs: claimableName(currentGraph(record)) }),
+    seen: mailbox.seen,
+    // A resume that has been accepted must not lose its question to input that is queued behind it.
+    holdsThread:
+      waits.some(blocksInput) ||
+      mailbox.resumes.length > 0 ||
+      (await callStore(() => mustWaitForStaff(saver, record, step))),
+  };
+}
+
+/** False if a coordinator has to check something between the run's wake-up and its claim. */
+function isClaimable({ record, residency }: PausingRun): boolean {
+  const { parent, deletionMarkers, preview, maxAttempts } = record.spec;
+  const needsCheck = residency ?? parent ?? deletionMarkers ?? preview ?? record.state.history.at(-1)?.needs;
+  return !needsCheck && placesOf(record).length === 0 && maxAttempts > 1;
+}
