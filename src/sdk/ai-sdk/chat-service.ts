@@ -123,17 +123,12 @@ export class ChatService {
   /** Makes the cancellations that the event calls for, and returns the action that follows them. */
   async #decide(thread: ChatThread, event: ChatEvent): Promise<Decision> {
     let state = await loadFor(thread, event);
-    let cancelledPauseId: string | undefined;
     for (let round = 0; round < maxDecisions; round++) {
-      // The pause may still look open: if this process is outside the thread's regions, a process inside them completes the cancellation.
-      if (state.pauseId && state.pauseId === cancelledPauseId) state = { ...state, pauseId: undefined };
       const action = decideChatAction(state, event, this.#options);
       if (action.kind === "reject") throw action.error;
-      if (action.kind === "cancel-runs") await thread.canceller.cancelRuns(action.runIds);
-      else if (action.kind === "cancel-pause") {
-        await thread.canceller.cancelPause(action.runId);
-        cancelledPauseId = action.runId;
-      } else return { state, action };
+      if (action.kind === "cancel-runs") await thread.cancelRuns(action.runIds);
+      else if (action.kind === "cancel-pause") await thread.cancelRuns([action.runId]);
+      else return { state, action };
       state = await thread.load();
     }
     throw keptChangingError();
@@ -157,7 +152,7 @@ export class ChatService {
       return this.#respond(thread, state, { ...client, runId: unfinishedRunId(state) });
     const conversation = { ...state, interrupts: state.questions };
     const run = await thread.starter.resume(action.answers, hasNestedApproval(conversation));
-    // A wake run may come first, and the new run does not stream its results.
+    // A wait may end first, and the answer's attempt does not stream those results.
     const isNewRun = !state.runId && !state.waits?.length;
     // A page that has not seen the later turns gets the outcome in the message that it has posted.
     const turn = splitChatTurns(state.messages).find(({ answerId }) => answerId === event.messageId);

@@ -1,12 +1,11 @@
 import { AgentmaticError } from "../../errors.ts";
 import { ownerOf } from "../../run/owner.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
-import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
+import { readCurrentRun } from "../../storage/waits/thread-runs/read-current-run.ts";
 import { checkThreadTenant } from "../../storage/waits/thread-tenant.ts";
 import type { CompiledGraph, OpenThread } from "../state-graph/compiled-graph.ts";
 import type { ChatConfig } from "./chat-agent.ts";
 import { ChatLoadMarker } from "./chat-load-marker.ts";
-import { ChatRunCanceller } from "./chat-run-canceller.ts";
 import { ChatRunFeed } from "./chat-run-feed.ts";
 import { ChatRunStarter } from "./chat-run-starter.ts";
 import { checkChatOwner } from "./check-chat-owner.ts";
@@ -21,7 +20,6 @@ export class ChatThread {
   readonly isStaff: boolean;
   readonly starter: ChatRunStarter;
   readonly feed: ChatRunFeed;
-  readonly canceller: ChatRunCanceller;
   readonly #graph: CompiledGraph;
   readonly #threadId: string;
   readonly #thread: OpenThread;
@@ -57,7 +55,6 @@ export class ChatThread {
     this.#reader = new ChatStateReader(graph, thread, threadId, { ...ownerOf(config), isStaff: this.isStaff });
     this.feed = new ChatRunFeed(graph, threadId, thread, settings);
     this.starter = new ChatRunStarter(config, thread.saver, this.#reader, this.feed);
-    this.canceller = new ChatRunCanceller(threadId, thread, this.feed);
   }
 
   load(): Promise<ChatState> {
@@ -82,7 +79,13 @@ export class ChatThread {
   /** Returns the thread's last run if it failed or was cancelled. */
   async findFailedRunId(): Promise<string | undefined> {
     const run = await readCurrentRun(this.#thread.saver, this.#threadId);
-    return run?.state.outcome?.error && run.spec.runId;
+    return run && !run.state.pause && run.state.outcome?.error ? run.spec.runId : undefined;
+  }
+
+  /** Cancels runs in the given order, whether they are queued, running or paused, and waits until they have ended. */
+  async cancelRuns(runIds: readonly string[]): Promise<void> {
+    for (const runId of runIds) await this.#thread.runner.cancel!(runId);
+    await this.feed.waitForRuns(runIds);
   }
 
   /** Makes the cluster's `close()` wait while a client awaits its next event. */

@@ -1,9 +1,11 @@
-/** Carries a chat's answer through a durable wait, so that the client sees one run. */
+/** Carries a chat's answer through a durable wait. */
 
-import type { RunRecord } from "../../run/run-record.ts";
+import { anyone, type RunRecord } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
-import type { FollowPolicy } from "../../storage/waits/chain/follow-policy.ts";
-import type { WaitStatus } from "../../storage/waits/read-wait-status.ts";
+import { awaitWakeUp, isDue } from "../../storage/waits/await-wake-up.ts";
+import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
+import { wasReplacedAtPause } from "../../storage/waits/thread-runs/end-replaced-run.ts";
+import { wakeRun } from "../../storage/waits/wake-run.ts";
 import type { OpenThread } from "../state-graph/compiled-graph.ts";
 
 export interface ChatWait {
@@ -12,35 +14,42 @@ export interface ChatWait {
   readonly maxWaitMs: number;
   /** Sleeps that end later than this are not waited for at all. */
   readonly horizonMs: number;
-  readonly wake: (waiting: RunRecord) => Promise<RunHandle>;
 }
 
-/** The run that continues the answer, or else why there is none. */
+/** The run once it has left its pause, or else why the answer does not continue. */
 export type AfterWait = Pick<RunHandle, "runId"> | "still-waiting" | "sleeps-longer" | "replaced";
 
 export async function followChatWait(
   thread: OpenThread,
-  { runId, maxWaitMs, horizonMs, wake }: ChatWait,
+  { runId, maxWaitMs, horizonMs }: ChatWait,
 ): Promise<AfterWait> {
-  const { waits, ports } = thread;
-  const limitMs = ports.clock.wallMs() + horizonMs;
+  const { saver, ports, cluster } = thread;
   const timeout = new AbortController();
-  const sleepsLonger = (status: WaitStatus) =>
-    status.kind === "waiting" && status.waits.every(({ wait }) => wait.kind === "sleep" && wait.untilMs! > limitMs);
-  const policy: FollowPolicy = {
-    answers: "await",
-    leaves: (_run, status) => timeout.signal.aborted || sleepsLonger(status),
-    signal: timeout.signal,
-  };
   const cancelTimer = ports.timers.after(maxWaitMs, () => timeout.abort());
   try {
-    return await waits.chain.follow<AfterWait>(runId, policy, async (outcome) => {
-      if (outcome.kind === "over") return "replaced";
-      if (outcome.kind === "continued") return outcome.next.spec;
-      if (outcome.kind === "due") return await wake(outcome.run);
-      return sleepsLonger(outcome.status) ? "sleeps-longer" : "still-waiting";
-    });
+    let run = await saver.getRun(runId, { omitInput: true });
+    if (run?.state.pause && (await sleepsBeyond(thread, run, ports.clock.wallMs() + horizonMs))) return "sleeps-longer";
+    // A run that is due while another holds its thread cannot be woken from here.
+    for (let mayWake = true; run?.state.pause; ) {
+      if (mayWake && isDue(run, ports)) {
+        const woken = await wakeRun(saver, run, { coordinator: cluster ? anyone : null, atMs: ports.clock.wallMs() });
+        mayWake = !woken?.state.pause || !cluster;
+        run = woken ?? (await saver.getRun(runId, { omitInput: true }));
+        if (!run?.state.pause) break;
+      }
+      if (timeout.signal.aborted) return "still-waiting";
+      const { attempt } = run.state;
+      run = await awaitWakeUp(saver, run, ports, { signal: timeout.signal, untilDue: mayWake });
+      if (run?.state.attempt !== attempt) break;
+    }
+    return !run || wasReplacedAtPause(run) ? "replaced" : { runId };
   } finally {
     cancelTimer();
   }
+}
+
+async function sleepsBeyond({ saver }: OpenThread, { spec, state }: RunRecord, limitMs: number): Promise<boolean> {
+  if ((state.pause?.dueMs ?? 0) <= limitMs) return false;
+  const waits = pendingWaits(await readWaitingHead(saver, spec.threadId));
+  return waits.length > 0 && waits.every(({ wait }) => wait.kind === "sleep");
 }

@@ -1,30 +1,34 @@
 /** Detects whether a chat has changed, without reading its checkpoint. */
 
 import type { RunRecord } from "../../../run/run-record.ts";
-import { eachRun, liveRuns, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
-import { readLastAdmitted } from "../../../storage/waits/chain/read-chain.ts";
-import { HeldRunQueue } from "../../../storage/waits/held/held-run-queue.ts";
+import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
+import { readLastAdmitted } from "../../../storage/waits/thread-runs/read-current-run.ts";
 import { hash } from "../../../util/string-hash.ts";
 import type { OpenThread } from "../../state-graph/compiled-graph.ts";
 
 /**
- * Returns a value that changes whenever the thread's history does, or undefined while a run is queued or running. A history
- * changes only through a commit, through a run, or when a held message is withdrawn.
+ * Returns a value that changes whenever the thread's history does, or undefined while a run is about to execute or is
+ * executing. A history changes only through a commit, or through the status of a run.
  */
 export async function readRevision(
-  { saver, ports }: OpenThread,
+  { saver }: OpenThread,
   threadId: string,
   isStaff: boolean,
 ): Promise<string | undefined> {
-  const [head, last, held] = await Promise.all([
-    saver.head(threadId),
-    readLastAdmitted(saver, threadId),
-    new HeldRunQueue(saver, threadId, ports.ids).list(),
-  ]);
+  const [head, last] = await Promise.all([saver.head(threadId), readLastAdmitted(saver, threadId)]);
   const runs = last ? [last] : await listUnsuccessfulRuns(saver, threadId);
-  // This is read last, so that every run above had ended before the conversation is read.
-  for await (const _run of liveRuns(saver, threadId)) return undefined;
-  return hash(JSON.stringify([head, runs.map(({ ticket, state }) => [ticket, state.status]), held, isStaff]));
+  // These are read last, so that every run above had ended before the conversation is read.
+  const query = {
+    threadId,
+    statuses: ["queued", "running", "interrupted"],
+    omitInput: true,
+    limit: maxRunsPerQuery,
+  } as const;
+  for await (const run of eachRun(saver, query)) {
+    if (run.active && !run.state.pause) return undefined;
+    runs.push(run);
+  }
+  return hash(JSON.stringify([head, runs.map(({ ticket, state }) => [ticket, state.status]), isStaff]));
 }
 
 /** Any other run ends with a commit, which changes the thread's head. */

@@ -1,7 +1,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { systemPorts } from "../../../ports.ts";
 import { isStaffRequest } from "../../../run/chat/approval-request.ts";
-import { endedAsHeld, isAnswerRejection } from "../../../run/classify-run-end.ts";
+import { isAnswerRejection } from "../../../run/classify-run-end.ts";
 import type { RunEvent } from "../../../run/events/run-event.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
 import { eventStreamHeaders, serverSentEvents } from "../../../server/http/server-sent-events.ts";
@@ -59,7 +59,7 @@ export const uiStreamHeaders: Readonly<Record<string, string>> = {
   "x-vercel-ai-ui-message-stream": "v1",
 };
 
-/** Streams one answer to one client: its stored messages, and then the feeds of the runs that continue it. */
+/** Streams one answer to one client: its stored messages, and then the feed of its run. */
 export class AssistantAnswerStream {
   readonly #thread: ChatThread;
   readonly #options: AnswerOptions;
@@ -125,7 +125,6 @@ export class AssistantAnswerStream {
     const encoder = this.#encoder;
     let end: RunEnd | undefined;
     let { runId } = this.#options;
-    let heldRunId: string | undefined;
     if (!this.#questionIds) {
       runId = await this.#waitForTurn();
       yield encoder.take() || heartbeat.text;
@@ -139,13 +138,6 @@ export class AssistantAnswerStream {
       );
       if (this.#isSuperseded) break;
       if (!ended) return;
-      if (endedAsHeld(ended)) {
-        // The same run a second time means that the message was stopped while it was held.
-        if (heldRunId === runId) end = { ...ended, status: "cancelled" };
-        [heldRunId, runId] = [runId, heldRunId === runId ? undefined : await this.#waitForTurn()];
-        yield encoder.take() || heartbeat.text;
-        continue;
-      }
       if (!end || !isAnswerRejection(ended.error)) end = ended;
       const waitMs = await this.#writeResult(end);
       if (waitMs === undefined) break;
@@ -232,7 +224,7 @@ export class AssistantAnswerStream {
     return unfinishedRunId(conversation) ?? (await this.#thread.findFailedRunId());
   }
 
-  /** Adds what a run has stored. Returns how long to wait for the next run, unless the answer has ended or needs this client. */
+  /** Adds what a run has stored. Returns how long to wait for its wake-up, unless the answer has ended or needs this client. */
   async #writeResult({ runId, status, attempt, checkpointId }: RunEnd): Promise<number | undefined> {
     // A run has no checkpoint if an earlier one has answered its message.
     const hasAllEvents = this.#options.isNewRun && runId === this.#options.runId && attempt === 1 && checkpointId;
@@ -248,7 +240,7 @@ export class AssistantAnswerStream {
     this.#awaitsStaff = waits.some(isStaffRequest);
     if (status === "succeeded" || interrupts.length > 0) return undefined;
     if (this.#awaitsStaff && this.#options.watches) return undefined;
-    // Without waits, either a wake run has already ended them or the run stopped at a breakpoint.
+    // Without waits, either a wake-up has already ended them or the run stopped at a breakpoint.
     return waits.length > 0 ? this.#options.maxWaitMs : 0;
   }
 }

@@ -2,7 +2,7 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import { zoneOf } from "../../../run/ids.ts";
-import { isEnding, type RunRecord } from "../../../run/run-record.ts";
+import { isEnding, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
 import type { ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -12,6 +12,12 @@ export async function readCurrentRun(saver: Saver, threadId: string): Promise<Ru
   const last = await readLastAdmitted(saver, threadId);
   if (last && last.spec.kind !== "update" && (last.state.pause || hasSucceeded(last))) return last;
   const runs = await readThreadRuns(saver, threadId);
+  return currentRunOf(runs, runs.some(endedWithoutCheckpoint) ? await saver.head(threadId) : undefined);
+}
+
+/** Like `readCurrentRun`, except that it ignores input which is queued, or has yet to pause or end. */
+export async function readPreviousRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
+  const runs = (await readThreadRuns(saver, threadId)).filter(({ state }) => isTerminal(state.status) || state.woken);
   return currentRunOf(runs, runs.some(endedWithoutCheckpoint) ? await saver.head(threadId) : undefined);
 }
 
