@@ -55,7 +55,7 @@ import { toFailedWrite } from "./operations/fast-path-committer.ts";
 import { commit, encodeCommit, putWrites } from "./operations/fenced-writes.ts";
 import { claim, renew } from "./operations/leases.ts";
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
-import { deleteRun, prune } from "./operations/prune.ts";
+import { deleteRecords, deleteRun, prune } from "./operations/prune.ts";
 import { admit } from "./operations/run-admission.ts";
 import * as runs from "./operations/runs.ts";
 import { createWaits } from "./operations/waits.ts";
@@ -247,6 +247,10 @@ export class LuaSaverBase implements Saver {
 
   deleteRun(runId: string): Promise<void> {
     return deleteRun(this.#store, runId);
+  }
+
+  deleteRecords(threadId: string, runIds: readonly string[]): Promise<void> {
+    return deleteRecords(this.#store, threadId, runIds);
   }
 
   touch(threadId: string, atMs: number): Promise<void> {

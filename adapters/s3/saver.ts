@@ -58,7 +58,7 @@ import { commit, putWrites } from "./operations/fenced-writes.ts";
 import { listRuns } from "./operations/list-runs.ts";
 import { threads } from "./operations/list-threads.ts";
 import { MemberHeartbeats } from "./operations/member-heartbeats.ts";
-import { deleteRun, prune } from "./operations/prune.ts";
+import { deleteRecords, deleteRun, prune } from "./operations/prune.ts";
 import { type Repaired, type RepairRequest, repair } from "./operations/repair-after-crash.ts";
 import { admit } from "./operations/run-admission.ts";
 import { claim, getRun, updateRun } from "./operations/runs.ts";
@@ -308,6 +308,10 @@ export class S3Saver implements Saver {
   async deleteRun(runId: string): Promise<void> {
     await this.#store.checkIds({ runId });
     await deleteRun(this.#store, runId);
+  }
+
+  deleteRecords(threadId: string, runIds: readonly string[]): Promise<void> {
+    return deleteRecords(this.#store, threadId, runIds);
   }
 
   async touch(threadId: string, atMs: number): Promise<void> {

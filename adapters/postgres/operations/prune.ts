@@ -19,7 +19,7 @@ import {
 import type { PruneRequest } from "../../../src/storage/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
-import { byteArray, intArray } from "../sql/array-literals.ts";
+import { byteArray, intArray, textArray } from "../sql/array-literals.ts";
 import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/prune.ts";
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";
 import type { StoreContext } from "../store-context.ts";
@@ -44,7 +44,7 @@ export async function prune(store: StoreContext, request: PruneRequest): Promise
   const onDeleted = (more: number) => {
     deleted += more;
   };
-  await withHeadSnapshot(store, threadId, async (snapshot) => {
+  await withHeadSnapshot(store, threadId, "allow-paused", async (snapshot) => {
     const rows = await loadCommitIndex(store, threadId);
     const plan = planPrune(rows, snapshot.checkpointId, request);
     return applyPrunePlan(store, threadId, snapshot, rows, plan, { onDeleted });
@@ -57,10 +57,11 @@ export async function deleteRun(store: StoreContext, runId: string): Promise<voi
   if (threadId === undefined) return;
   const isDeleted = async () => (await getRun(store, runId))?.spec.threadId !== threadId;
   try {
-    await withHeadSnapshot(store, threadId, async (snapshot) => {
-      if (await isDeleted()) return true;
+    await withHeadSnapshot(store, threadId, "idle", async (snapshot) => {
+      const run = await getRun(store, runId);
+      if (run?.spec.threadId !== threadId) return true;
       const rows = await loadCommitIndex(store, threadId);
-      return applyPrunePlan(store, threadId, snapshot, rows, planRunRemoval(rows, snapshot.checkpointId, runId), {
+      return applyPrunePlan(store, threadId, snapshot, rows, planRunRemoval(rows, snapshot.checkpointId, run), {
         runId,
       });
     });
@@ -68,6 +69,11 @@ export async function deleteRun(store: StoreContext, runId: string): Promise<voi
     // A busy thread does not matter if another caller has already deleted the run.
     if (!(AgentmaticError.is(error, "ThreadBusy") && (await isDeleted()))) throw error;
   }
+}
+
+export async function deleteRecords(store: StoreContext, threadId: string, runIds: readonly string[]): Promise<void> {
+  await store.checkIds({ threadId });
+  await store.client.run(store.statements.deleteRecords, [threadId, textArray(runIds)]);
 }
 
 /** The state of a thread's head when a prune was planned. It never recurs, because a reset increments the epoch. */
@@ -86,6 +92,7 @@ interface HeadSnapshot {
 async function withHeadSnapshot(
   store: StoreContext,
   threadId: string,
+  requires: "idle" | "allow-paused",
   work: (snapshot: HeadSnapshot) => Promise<boolean>,
 ): Promise<void> {
   const heads = new Set<string>();
@@ -94,7 +101,10 @@ async function withHeadSnapshot(
     const [row] = await store.client.run(store.statements.headSnapshot, [threadId]);
     if (!row) return;
     const { epoch, seq, tickets, touchedMs, checkpointId, activeRun, version } = nameRow(headSnapshotFields, row);
-    checkIdle(threadId, activeRun as string | null);
+    // A claim of the paused run raises the epoch, which invalidates the snapshot.
+    const mayBePaused = requires === "allow-paused" && typeof activeRun === "string";
+    if (!(mayBePaused && (await getRun(store, activeRun))?.state.pause))
+      checkIdle(threadId, activeRun as string | null);
     const snapshot: HeadSnapshot = {
       counters: [epoch, seq, tickets, touchedMs].map(String),
       version: String(version),
@@ -236,6 +246,7 @@ async function applyBatch(
     byteArray(steps.map(({ row }) => reduced.get(row.seq) ?? null)),
     snapshot.version,
     runId ?? null,
+    snapshot.activeRun,
   ];
   const deleted = await removeIfUnchanged(store, threadId, snapshot, parameters, () => {
     lost = true;

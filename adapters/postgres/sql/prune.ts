@@ -6,6 +6,7 @@ export interface PruneStatements {
   readonly index: string;
   readonly written: string;
   readonly remove: string;
+  readonly deleteRecords: string;
 }
 
 export function pruneStatements(schema: string): PruneStatements {
@@ -17,6 +18,10 @@ export function pruneStatements(schema: string): PruneStatements {
     written: `SELECT k.seq, k.written FROM unnest($2::bigint[]) u (seq) CROSS JOIN LATERAL (
       SELECT * FROM ${schema}.checkpoints WHERE thread_id = $1 AND seq = u.seq LIMIT 1) k`,
     remove: remove(schema),
+    deleteRecords: `WITH deleted_runs AS (
+        DELETE FROM ${schema}.runs d WHERE d.run_id = ANY ($2::text[]) AND d.thread_id || '' = $1
+          AND d.status NOT IN ('queued', 'running') AND d.pause_scope IS NULL RETURNING d.run_id
+      ) ${deleteSpecsSql(schema)}`,
   };
 }
 
@@ -34,14 +39,14 @@ export const writtenFields = ["seq", "blob"] as const;
 
 /**
  * Defines the CTE `verdicts`, which locks the head and compares it with the caller's snapshot ($2 to $5, and row version
- * $9).
+ * $9). $11 is a paused run that may hold the thread.
  */
 function checkSnapshotCte(schema: string): string {
   return `locked AS MATERIALIZED (
       SELECT h.*, h.xmin::text AS version FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
     ), verdicts AS MATERIALIZED (
       SELECT l.thread_id, l.active_run, CASE
-        WHEN l.active_run IS NOT NULL THEN 'busy'
+        WHEN l.active_run IS NOT NULL AND l.active_run IS DISTINCT FROM $11::text THEN 'busy'
         WHEN NOT ${notBeingDeleted(schema)} THEN 'deleting'
         WHEN (l.epoch, l.seq, l.tickets, l.touched_at_ms, l.version)
           IS DISTINCT FROM ($2::bigint, $3::bigint, $4::bigint, $5::bigint, $9::text) THEN 'again'

@@ -5,18 +5,30 @@
 import { addBarriersHelper } from "./admission-barriers.ts";
 import { readPrelude, threadPrelude } from "./helpers.ts";
 
+const deleteRecordHelper = `${addBarriersHelper}
+local function deleteRecord(id)
+  redis.call('HDEL', DATA, 'spec:' .. id, 'state:' .. id, 'lease:' .. id, 'inline:' .. id)
+  if redis.call('ZREM', ORDER, 'r' .. id) == 1 then addBarriers({id}) end
+end`;
+
+/** Deletes the record of a run that has ended. ARGV: its ID. */
+export const deleteRecord: string = `${readPrelude}${deleteRecordHelper}
+deleteRecord(ARGV[1])
+return 1
+`;
+
 /**
  * Hides commits, provided the thread is idle and unchanged since planning. ARGV: expected epoch, seq, tickets and last
- * prune ID; this prune's ID; a run whose record to delete or ""; commits.
+ * prune ID; this prune's ID; a paused run that may hold the thread or ""; a run whose record to delete or ""; commits.
  */
-export const hide: string = `${readPrelude}${addBarriersHelper}
+export const hide: string = `${readPrelude}${deleteRecordHelper}
 local head = redis.call('HMGET', HEAD, 'epoch', 'seq', 'tickets', 'pruned', 'active')
-if head[5] then return {'busy', head[5]} end
+if head[5] and head[5] ~= ARGV[6] then return {'busy', head[5]} end
 for i = 1, 3 do
   if (head[i] or '') ~= ARGV[i] then return {'changed'} end
 end
 if (head[4] or '') ~= ARGV[4] and head[4] ~= ARGV[5] then return {'changed'} end
-for i = 7, #ARGV do
+for i = 8, #ARGV do
   local meta = redis.call('HGET', DATA, 'm:' .. ARGV[i])
   if meta then
     local header = headerOf(meta)
@@ -27,10 +39,7 @@ for i = 7, #ARGV do
     if isLast then dropWrites(name) end
   end
 end
-if ARGV[6] ~= '' then
-  redis.call('HDEL', DATA, 'spec:' .. ARGV[6], 'state:' .. ARGV[6], 'lease:' .. ARGV[6], 'inline:' .. ARGV[6])
-  if redis.call('ZREM', ORDER, 'r' .. ARGV[6]) == 1 then addBarriers({ARGV[6]}) end
-end
+if ARGV[7] ~= '' then deleteRecord(ARGV[7]) end
 redis.call('HSET', HEAD, 'pruned', ARGV[5])
 return {'ok'}
 `;

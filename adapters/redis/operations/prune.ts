@@ -1,6 +1,7 @@
 /** Removes part of a thread's history: its old checkpoints, or one run. See lua/prune.ts for the stages. */
 
 import { AgentmaticError } from "../../../src/errors.ts";
+import { acceptsMessages } from "../../../src/run/lifecycle/pause-transitions.ts";
 import {
   checkPrune,
   type HistoryRow,
@@ -35,14 +36,24 @@ export async function deleteRun(store: StoreContext, runId: string): Promise<voi
   await store.checkIds({ runId });
   const run = await locateRun(store, runId);
   if (!run) return;
-  const { threadId, token } = run;
+  const { threadId, token, record } = run;
   try {
-    await removeCheckpoints(store, threadId, (rows, headId) => planRunRemoval(rows, headId, runId), runId);
+    await removeCheckpoints(store, threadId, (rows, headId) => planRunRemoval(rows, headId, record), runId);
   } catch (thrown) {
     // Ignore the error if another caller has already deleted the run.
     if (await readRecord(store, runId, threadId)) throw thrown;
   }
   await unindexRun(store, runId, threadId, token);
+}
+
+export async function deleteRecords(store: StoreContext, threadId: string, runIds: readonly string[]): Promise<void> {
+  await store.checkIds({ threadId });
+  for (const runId of runIds) {
+    const run = await readRecord(store, runId, threadId, { omitInput: true });
+    if (run && acceptsMessages(run.record.state)) continue;
+    if (run) await store.onThread(removals.deleteRecord, threadId, [runId]);
+    await unindexRun(store, runId, threadId, run?.token ?? "");
+  }
 }
 
 type Plan = (rows: readonly HistoryRow[], headId: string | null) => PrunePlan;
@@ -56,13 +67,15 @@ async function removeCheckpoints(store: StoreContext, threadId: string, plan: Pl
   for (let tries = 0; tries < maxAttempts; tries++) {
     const headFields = (await store.onThread(removals.readPlanInputs, threadId, [])) as readonly (string | null)[];
     const [active = null, headId = null] = headFields.slice(4);
-    checkIdle(threadId, active);
+    // A claim of the paused run raises the epoch, which invalidates the plan.
+    const holder = runId === "" && active !== null && (await readRecord(store, active, threadId, { omitInput: true }));
+    if (!(holder && holder.record.state.pause)) checkIdle(threadId, active);
     const rows: CommitRow[] = [];
     for await (const page of readCommitPages(store, threadId, 0, Number.POSITIVE_INFINITY, false))
       rows.push(...page.rows);
     const pruning = plan(rows.map(historyRow), headId);
     const pruneId = store.ports.ids.next();
-    const guard = [...headFields.slice(0, 4).map((field) => field ?? ""), pruneId];
+    const guard = [...headFields.slice(0, 4).map((field) => field ?? ""), pruneId, active ?? ""];
     const removed = new Set([...pruning.removed, ...pruning.valuesOnly.keys()]);
     const toHide = rows.filter(({ hollow, seq }) => !hollow && removed.has(seq)).map(({ seq }) => String(seq));
     const done = await hide(store, threadId, guard, toHide, runId);

@@ -7,6 +7,8 @@
  * 3. Delete the objects that the head no longer references.
  */
 
+import { acceptsMessages } from "../../../src/run/lifecycle/pause-transitions.ts";
+import type { RunRecord } from "../../../src/run/run-record.ts";
 import {
   type HistoryRow,
   type PrunePlan,
@@ -25,13 +27,16 @@ import { retryOnConflict } from "./retry-on-conflict.ts";
 import { rewritePrunedHistory } from "./rewrite-pruned-history.ts";
 import { findRun } from "./runs.ts";
 
-/** Returns the number of checkpoints removed. Throws if the thread has an active run. */
+const noCheckpoints: PrunePlan = { removed: [], valuesOnly: new Map(), checkpoints: 0 };
+
+/** Returns the number of checkpoints removed. Throws if the thread has an active run that is not paused. */
 export function prune(store: StoreContext, request: PruneRequest): Promise<number> {
   const { threadId } = request;
   return retryOnConflict(threadId, async () => {
     const thread = await store.heads.read(threadId);
     if (!thread) return 0;
-    checkIdle(threadId, thread.activeRun);
+    if (!(thread.activeRun && (await findRun(store, thread.activeRun))?.state.pause))
+      checkIdle(threadId, thread.activeRun);
     const rows = await readHistoryRows(store, thread);
     const plan = planPrune(rows, thread.head.checkpointId, request);
     if (changesAnything(plan, rows)) await rewritePrunedHistory(store, thread, plan);
@@ -42,11 +47,32 @@ export function prune(store: StoreContext, request: PruneRequest): Promise<numbe
 
 /** Deletes a run with its checkpoints. Throws if its thread has an active run. */
 export function deleteRun(store: StoreContext, runId: string): Promise<void> {
+  return removeRun(store, runId, async (thread, record) => {
+    checkIdle(thread.threadId, thread.activeRun);
+    return planRunRemoval(await readHistoryRows(store, thread), thread.head.checkpointId, record);
+  });
+}
+
+export async function deleteRecords(store: StoreContext, threadId: string, runIds: readonly string[]): Promise<void> {
+  for (const runId of runIds)
+    await removeRun(store, runId, async (thread, { state }) =>
+      thread.threadId === threadId && !acceptsMessages(state) ? noCheckpoints : undefined,
+    );
+}
+
+/** `plan` selects the checkpoints that go with the run, or returns undefined to keep the run. */
+function removeRun(
+  store: StoreContext,
+  runId: string,
+  plan: (thread: ThreadHeadObject, record: RunRecord) => Promise<PrunePlan | undefined>,
+): Promise<void> {
   return retryOnConflict(runId, async () => {
     const runObject = await store.runObjects.read(runId);
     if (!runObject) return;
-    const thread = await findThreadWithRun(store, runId, runObject);
-    if (thread) await removeFromHistory(store, thread, { runId, token: runObject.token });
+    const record = runObject.gone ? undefined : await findRun(store, runId);
+    const thread = record && (await findThreadWithRun(store, runObject));
+    const planned = thread && (await plan(thread, record));
+    if (planned) await removeFromHistory(store, thread, planned, { runId, token: runObject.token });
     // This also finishes an earlier deletion of the run that stopped after replacing the head.
     await processPendingDeletes(store, runObject.spec.threadId);
   });
@@ -55,10 +81,8 @@ export function deleteRun(store: StoreContext, runId: string): Promise<void> {
 /** Returns the head of the run's thread, or undefined if the run is no longer part of it. */
 async function findThreadWithRun(
   store: StoreContext,
-  runId: string,
-  { gone: isTombstone, life, spec, token }: LoadedRunObject,
+  { life, spec, token }: LoadedRunObject,
 ): Promise<ThreadHeadObject | undefined> {
-  if (isTombstone || !(await findRun(store, runId))) return undefined;
   const thread = await store.heads.read(spec.threadId);
   // A thread of another generation has been deleted since the run was admitted.
   return thread?.life === life && !isDeleted(thread, token) ? thread : undefined;
@@ -71,15 +95,14 @@ async function findThreadWithRun(
 async function removeFromHistory(
   store: StoreContext,
   thread: ThreadHeadObject,
+  plan: PrunePlan,
   run: Pick<DeletedRun, "runId" | "token">,
 ): Promise<void> {
   // Check that the run ID was not reused while the head was being read.
   const current = await store.runObjects.read(run.runId);
   if (current?.token !== run.token || current.gone) throw new StaleReadError();
-  checkIdle(thread.threadId, thread.activeRun);
   // A head records only one deletion, so the previous one needs its tombstone first.
   if (thread.deletedRun) await store.runObjects.writeTombstone(thread.deletedRun);
-  const plan = planRunRemoval(await readHistoryRows(store, thread), thread.head.checkpointId, run.runId);
   await rewritePrunedHistory(store, thread, plan, run);
 }
 

@@ -3,6 +3,7 @@
  * `agentmatic_remains`, so that checkpoint reads need not skip them.
  */
 
+import { acceptsMessages } from "../../../src/run/lifecycle/pause-transitions.ts";
 import { packChanged } from "../../../src/storage/checkpoint/codec/channel-values-blob.ts";
 import { readVersions } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import {
@@ -33,7 +34,7 @@ import { findThread, type ThreadRow } from "./thread-row.ts";
 export function prune(session: SqliteSession, { threadId, ...request }: PruneRequest): number {
   const thread = findThread(session, threadId);
   if (!thread) return 0;
-  checkIdle(threadId, thread.active);
+  if (!findRun(session, thread.active ?? "")?.record.state.pause) checkIdle(threadId, thread.active);
   const rows = historyOf(session, thread);
   return remove(session, thread, rows, planPrune(rows, thread.checkpoint_id, request));
 }
@@ -45,9 +46,20 @@ export function removeRun(session: SqliteSession, runId: string): void {
   const thread = findThread(session, threadId)!;
   checkIdle(threadId, thread.active);
   const rows = historyOf(session, thread);
-  remove(session, thread, rows, planRunRemoval(rows, thread.checkpoint_id, runId));
-  session.sql(deleteSpec).run(run.id);
-  session.sql(deleteRun).run(run.id);
+  remove(session, thread, rows, planRunRemoval(rows, thread.checkpoint_id, run.record));
+  deleteRecord(session, run.id);
+}
+
+export function deleteRecords(session: SqliteSession, threadId: string, runIds: readonly string[]): void {
+  for (const runId of runIds) {
+    const run = findRun(session, runId);
+    if (run?.record.spec.threadId === threadId && !acceptsMessages(run.record.state)) deleteRecord(session, run.id);
+  }
+}
+
+function deleteRecord(session: SqliteSession, id: number): void {
+  session.sql(deleteSpec).run(id);
+  session.sql(deleteRun).run(id);
 }
 
 function historyOf(session: SqliteSession, thread: ThreadRow): HistoryRow[] {

@@ -50,7 +50,7 @@ export const threadQueryMax = 1000;
 
 /**
  * History maintenance never disturbs a run. Pruning and run deletion throw `ThreadBusy` while the thread has an
- * unfinished run (P3), and leave its epoch and head unchanged (P2).
+ * active run (P3), and leave its epoch and head unchanged (P2). Only pruning is allowed while that run is paused.
  */
 export interface HistoryStore {
   /** Lists a thread's commits for export, oldest first. Commits without a checkpoint are omitted. */
@@ -63,12 +63,17 @@ export interface HistoryStore {
    */
   prune(request: PruneRequest): Promise<number>;
   /**
-   * Deletes a finished run's record and its checkpoints, except the thread's current ones. Does nothing for an unknown
-   * run.
+   * Deletes a finished run's record and its checkpoints, except the thread's current ones. Its checkpoints are those that name
+   * its ID, or one in the `formerRecords` of its first history entry. Does nothing for an unknown run.
    *
    * @throws `ThreadBusy` if the thread has an unfinished run.
    */
   deleteRun(runId: string): Promise<void>;
+  /**
+   * Deletes these records of the thread and nothing else, even while it has an active run. It ignores a record that is unknown,
+   * unfinished or has a `pause`. Only the migration of a store from before release 0.9 needs it, and no other process then uses the store.
+   */
+  readonly deleteRecords?: ((threadId: string, runIds: readonly string[]) => Promise<void>) | undefined;
   /**
    * Advances the thread's last-used time to `atMs`, ignoring earlier times. Admissions and commits do this
    * automatically.

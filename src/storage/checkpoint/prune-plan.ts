@@ -3,6 +3,8 @@
  * a pruned commit. That commit becomes "hollow": it loses its checkpoint but keeps the referenced values.
  */
 import { AgentmaticError, invalid } from "../../errors.ts";
+import { writerIdsOf } from "../../run/former-records.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import type { ChangedValues } from "./codec/channel-values-blob.ts";
 import type { EncodedValues, NewCheckpoint, PruneRequest } from "./saver.ts";
 
@@ -49,8 +51,9 @@ export function planPrune(
 }
 
 /** Plans the deletion of a run's checkpoints, except those that are current in their namespace. */
-export function planRunRemoval(rows: readonly HistoryRow[], headId: string | null, runId: string): PrunePlan {
-  return planRemoval(rows, headId, (row, newerInNs) => row.runId === runId && newerInNs > 0);
+export function planRunRemoval(rows: readonly HistoryRow[], headId: string | null, run: RunRecord): PrunePlan {
+  const writerIds = new Set(writerIdsOf(run));
+  return planRemoval(rows, headId, (row, newerInNs) => writerIds.has(row.runId) && newerInNs > 0);
 }
 
 type PrunePredicate = (row: HistoryRow, newerInNs: number) => boolean;

@@ -1,6 +1,7 @@
 /** The reference implementation of `Saver`. Its operations are atomic because they complete without awaiting. */
 
 import { checkId, checkZone } from "../../../run/ids.ts";
+import { acceptsMessages } from "../../../run/lifecycle/pause-transitions.ts";
 import { checkStoreRegion } from "../../../run/residency/enforcement-points.ts";
 import { isTerminal, type RunRecord, type RunState } from "../../../run/run-record.ts";
 import {
@@ -374,7 +375,7 @@ export class MemorySaver implements Saver {
     checkPrune(request);
     const thread = this.#store.threads.get(request.threadId);
     if (!thread) return 0;
-    checkIdle(request.threadId, thread.activeRun);
+    if (!this.#store.runs.get(thread.activeRun ?? "")?.state.pause) checkIdle(request.threadId, thread.activeRun);
     return applyPrunePlan(thread, planPrune(historyOf(thread), thread.head.checkpointId, request));
   }
 
@@ -384,8 +385,15 @@ export class MemorySaver implements Saver {
     if (!run) return;
     const { thread } = run;
     checkIdle(run.spec.threadId, thread.activeRun);
-    applyPrunePlan(thread, planRunRemoval(historyOf(thread), thread.head.checkpointId, runId));
+    applyPrunePlan(thread, planRunRemoval(historyOf(thread), thread.head.checkpointId, recordOf(run, true)));
     this.#store.deleteRun(run);
+  }
+
+  async deleteRecords(threadId: string, runIds: readonly string[]): Promise<void> {
+    for (const runId of runIds) {
+      const run = this.#store.runs.get(runId);
+      if (run?.spec.threadId === threadId && !acceptsMessages(run.state)) this.#store.deleteRun(run);
+    }
   }
 
   async touch(threadId: string, atMs: number): Promise<void> {

@@ -1,5 +1,6 @@
 /** Conformance cases for `HistoryStore`: pruning, reading commits, deleting runs and expiry (P2, P3). */
 
+import { addNote } from "../../../run/lifecycle/state-transitions.ts";
 import type { RunSpec } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { assertFailed, assertOk, check, equal, rejects } from "../../assert.ts";
@@ -24,6 +25,7 @@ import {
   text,
   toHeldClaim,
 } from "../fixtures.ts";
+import { pauseRun } from "../wait-fixtures.ts";
 
 interface Step extends StepOptions {
   readonly atMs?: number;
@@ -249,6 +251,51 @@ const deleteRunKeepsCurrentState: ConformanceCase = {
   },
 };
 
+const pausedThreadIsPruned: ConformanceCase = {
+  name: "prunes a thread that a paused run holds, but deletes none of its runs",
+  rules: ["P3", "P36"],
+  async run({ open }) {
+    const saver = await open();
+    const held = await seedHistory(saver);
+    const { threadId, runId } = held;
+    await pauseRun(saver, held, { holdsThread: true });
+    const current = await readChannels(saver, threadId);
+    await rejects(saver.deleteRun(runId), "ThreadBusy");
+    check((await saver.prune({ threadId })) > 0, "old checkpoints to be pruned");
+    equal(await readChannels(saver, threadId), current, "the current checkpoint");
+    const { active, state } = await requireRun(saver, runId);
+    equal([active, state.status], [true, "interrupted"], "the run");
+  },
+};
+
+const formerRecordsAreDeleted: ConformanceCase = {
+  name: "deleteRecords keeps the checkpoints of a record, and they go with the run that lists it",
+  rules: ["port"],
+  async run({ open }) {
+    const saver = await open();
+    if (!saver.deleteRecords) return;
+    const former = await seedHistory(saver);
+    const { threadId, versions } = former;
+    await finishWithoutCheckpoint(saver, former);
+    const run = toHeldClaim(await saver.claim(claimRequest(await admitRun(saver, { threadId }))), versions);
+    await writeStep(saver, run, { checkpointId: "c6", deltas: { list: [2, 3] } });
+    const before = await checkpointIds(saver, threadId);
+    await saver.deleteRecords(`${threadId}-other`, [former.runId]);
+    await requireRun(saver, former.runId);
+    for (let call = 0; call < 2; call++) await saver.deleteRecords(threadId, [former.runId, run.runId, "no-such-run"]);
+    const listed = await (await open()).listRuns({ threadId, limit: 10 });
+    equal(listed, [await requireRun(saver, run.runId)], "runs");
+    equal(await saver.getRun(former.runId), undefined, "the deleted record");
+    equal(await checkpointIds(saver, threadId), before, "checkpoints");
+    await finishWithoutCheckpoint(saver, run);
+    const ended = await requireRun(saver, run.runId);
+    const state = addNote(ended, { formerRecords: [{ runId: former.runId, ticket: 1 }] }, 0);
+    await saver.waits.replaceRun(ended, { state });
+    await saver.deleteRun(run.runId);
+    equal(await checkpointIds(saver, threadId), ["c6"], "checkpoints after the run's deletion");
+  },
+};
+
 async function runCheckpointIds(saver: Saver, threadId: string, runId: string, before?: string): Promise<string[]> {
   const query = { threadId, runId, limit: maxPageSize, ...(before === undefined ? {} : { before }) };
   return (await saver.list(query)).map(({ checkpoint }) => checkpoint.checkpointId);
@@ -407,6 +454,8 @@ export const historyCases: readonly ConformanceCase[] = [
   pruneChecksHead,
   busyThreadIsProtected,
   deleteRunKeepsCurrentState,
+  pausedThreadIsPruned,
+  formerRecordsAreDeleted,
   listsRawCommits,
   listsThreads,
   expiresByLastUse,
