@@ -53,8 +53,8 @@ export async function assignAfterWakeUp(
   }
   await mailbox.checkRuleIsCurrent();
   mailbox.consume(resume.key);
-  const { id, kind, sentAtMs: atMs, input } = resume;
-  return { request: { id, kind, atMs, source: "message", isApplied: false }, input, resume };
+  const { id, kind, sentAtMs: atMs, input, answer } = resume;
+  return { request: { id, kind, atMs, source: "message", isApplied: false, answer }, input, resume };
 }
 
 /** Whether the run's latest wake-up has continued it after it had failed or was cancelled. */

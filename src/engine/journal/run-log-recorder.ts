@@ -7,8 +7,6 @@ import { decodeBody } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { buildLogWrite, readLogLines, type StoredLogLine } from "../../storage/checkpoint/format/stored-log-lines.ts";
 import { findLogCheckpoint, type LogCheckpoint } from "../../storage/checkpoint/read/find-log-checkpoint.ts";
 import type { Claim, Commit, Saver, TaskWrites } from "../../storage/checkpoint/saver.ts";
-import { readChain } from "../../storage/waits/chain/read-chain.ts";
-import { standingReader } from "../../storage/waits/chain/run-standing.ts";
 import { splitIntoBatches } from "./saved-writes.ts";
 
 export type NewLogLine = Omit<StoredLogLine, "number">;
@@ -47,9 +45,9 @@ export class RunLogRecorder {
 
   constructor(options: RunLogRecorderOptions) {
     const { record, head } = options.claim;
-    const { kind, chain, runId } = record.spec;
+    const { spec, state } = record;
     this.#options = options;
-    this.#hasReadStoredLines = kind === "input" && !chain && head.runId !== runId;
+    this.#hasReadStoredLines = spec.kind === "input" && !state.woken && head.runId !== spec.runId;
   }
 
   /** Whether `attachTo` has anything to add or to wait for. */
@@ -68,7 +66,8 @@ export class RunLogRecorder {
 
   /** Call this with the root checkpoint that the attempt starts from. For a workflow it holds the log, which saves the search. */
   onLoaded(stored: LogCheckpoint): void {
-    if (stored.checkpoint.runId === this.#runId) this.#loaded ??= stored;
+    const { runId, parentId } = stored.checkpoint;
+    if (runId === this.#runId && parentId === this.#options.claim.record.state.base) this.#loaded ??= stored;
   }
 
   onCommitted(rootCheckpointId: string): void {
@@ -147,11 +146,10 @@ export class RunLogRecorder {
 
   async #readStoredLines(): Promise<void> {
     const { saver, claim } = this.#options;
-    const { record } = claim;
     const stored =
       this.#loaded && decodeBody(this.#loaded.checkpoint).source === "input"
         ? this.#loaded
-        : await findLogCheckpoint(saver, record.spec.chain ? await readChain(standingReader(saver), record) : [record]);
+        : await findLogCheckpoint(saver, claim.record);
     const lines = readLogLines(this.#runId, stored?.writes ?? []);
     this.#checkpointId = stored?.checkpoint.checkpointId;
     this.#count += lines.at(-1)?.number ?? 0;

@@ -3,12 +3,15 @@
 import type { Clock } from "../../ports.ts";
 import type { ModelCallSink, ObservedModelCall } from "../../run/api/model-call.ts";
 import type { TimelineAttempt, TimelineSpan, TimelineSpanKind } from "../../run/api/timeline-and-graph-api.ts";
-import type { RunRecord } from "../../run/run-record.ts";
+import { failureMessageOf } from "../../run/errors/error-group.ts";
+import type { RunNote, RunRecord } from "../../run/run-record.ts";
 import { genAi } from "../../run/telemetry/tracing/gen-ai-attributes.ts";
 import type { Attributes } from "../../run/telemetry/tracing/tracing-interface.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import {
   type AttemptUsage,
+  currentSegmentOf,
+  type StoredSegment,
   type StoredSpan,
   type StoredSpanDetails,
   type StoredTimeline,
@@ -17,7 +20,7 @@ import {
   type UsageWrite,
   usageTaskPrefix,
 } from "../../storage/checkpoint/format/stored-timing-spans.ts";
-import type { TaskWrites } from "../../storage/checkpoint/saver.ts";
+import type { RunFinish, TaskWrites } from "../../storage/checkpoint/saver.ts";
 import { raisedWaits } from "../../storage/waits/pending-waits.ts";
 import type { CallSpan } from "../graph/nodes/node-context.ts";
 
@@ -56,6 +59,8 @@ export class TimelineRecorder {
   readonly #modelCalls: ModelCallSink | undefined;
   /** Cleared once a commit has stored it. */
   #attempt: TimelineAttempt | undefined;
+  /** Absent until the run has woken, because its record describes the first segment. */
+  #segment: StoredSegment | undefined;
   #spans: TimelineSpan[] = [];
   /** The model calls in progress that would be captured, each with a function that returns its request. */
   readonly #openCalls: Map<EndSpan, ModelCallDetails["observe"]> = new Map();
@@ -69,6 +74,11 @@ export class TimelineRecorder {
     this.#clock = clock;
     this.#attempt = { ...attempt, startMs: clock.wallMs() };
     this.#usage = { attempt: attempt.attempt, calls: 0, inputTokens: 0, outputTokens: 0, cost: 0 };
+  }
+
+  /** Call this before the first commit. `answer` is the one that the attempt applies, which the record does not show yet. */
+  noteRun(run: RunRecord, answer: RunNote["answer"]): void {
+    if (run.state.woken) this.#segment = { ...currentSegmentOf(run), ...(answer && { answer }) };
   }
 
   /** Starts a span, which is recorded only if the returned function is called. */
@@ -187,23 +197,32 @@ export class TimelineRecorder {
     this.#spans = [];
     // A subgraph's commit may be overtaken by the writes of other tasks.
     if (usage && ns === "") this.#storedCalls = this.#usage.calls;
-    if (attempt) return { attempt, spans, ...usage };
+    if (attempt) return { attempt, ...(this.#segment && { segment: this.#segment }), spans, ...usage };
     return spans.length > 0 ? { spans, ...usage } : undefined;
   }
 
   /** Adds the remaining spans to the pending writes with which a run fails or is interrupted. */
-  appendTail(writes: readonly TaskWrites[], ticket: number, lastCheckpointId: string | null): readonly TaskWrites[] {
+  appendTail(writes: readonly TaskWrites[], run: RunRecord, { status, outcome }: RunFinish): readonly TaskWrites[] {
+    // A run that has refused an answer is still at its earlier pause.
+    if (status === "interrupted" && outcome.error) return writes;
     const thrown = "The run stopped before the model had answered.";
     for (const [end, request] of this.#openCalls)
       end("interrupted", 0, 0, { observe: () => ({ ...request(), thrown }) });
     this.#openCalls.clear();
     // Only model calls are worth a write that the run would not otherwise make.
     const hasModelCalls = this.#spans.some(({ kind }) => kind === "model");
-    const checkpointId = writes.find(({ ns }) => ns === "")?.checkpointId ?? (hasModelCalls && lastCheckpointId);
+    const checkpointId = writes.find(({ ns }) => ns === "")?.checkpointId ?? (hasModelCalls && outcome.checkpointId);
     if (!checkpointId || (!hasModelCalls && isPolling(writes))) return writes;
     const atMs = this.#clock.wallMs();
-    const tail: TimelineTail = { spans: [], ...this.drain(atMs), atMs };
-    const taskId = timelineTailTaskId(ticket);
+    const tail: TimelineTail = {
+      spans: [],
+      ...this.drain(atMs),
+      ...(this.#segment && { segment: this.#segment }),
+      atMs,
+      status,
+      ...(outcome.error && { failure: failureMessageOf(outcome.error) }),
+    };
+    const taskId = timelineTailTaskId(run);
     // Writes of kind `error` are looked up by task ID, so no other reader sees this one.
     return [...writes, { ns: "", checkpointId, taskId, path: taskId, kind: "error", data: encodeValue(tail) }];
   }

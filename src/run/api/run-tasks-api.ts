@@ -8,7 +8,6 @@ export const maxTasksPerPage = 200;
 
 /** Selects a page of a run's tasks. */
 export interface ListTasksRequest {
-  /** Any run of the chain. */
   readonly runId: string;
   /** The `next` cursor from the previous page. */
   readonly after?: string | undefined;

@@ -6,7 +6,7 @@ import type { GetLogRequest, RunLog } from "./run-log-api.ts";
 import type { RunStats, RunStatsRequest } from "./run-stats-api.ts";
 import type { ListTasksRequest, TasksPage, TimelineTask } from "./run-tasks-api.ts";
 
-/** @internal A timeline's cursor is a commit number, plus this for each ticket by which its record follows the run's first. */
+/** @internal A timeline's cursor is a commit number, plus this times the difference between its segment's number and the first's. */
 export const cursorsPerRecord: number = 2 ** 32;
 
 export interface TimelineRequest {

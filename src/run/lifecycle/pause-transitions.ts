@@ -1,6 +1,6 @@
 /** The changes of a run's state around a pause, as pure functions (P36 to P38). A store applies each in one atomic step. */
 
-import { noteOf, type RunRecord, type RunSpec, type RunState, type StoredPause } from "../run-record.ts";
+import { endTimeOf, noteOf, type RunRecord, type RunSpec, type RunState, type StoredPause } from "../run-record.ts";
 import type { Pause } from "../store/wait-store-interface.ts";
 import { addNote } from "./state-transitions.ts";
 
@@ -33,7 +33,15 @@ export function dueState({ pause, ...state }: RunState): RunState {
 export function reopenedState(run: RunRecord, atMs: number, messageKey?: string): RunState {
   const { spec, state, headSeq: seq } = run;
   const count = (noteOf(state).reopened?.count ?? 0) + 1;
-  const reopened = { attempt: state.attempt + 1, atMs, seq, count, ...(messageKey !== undefined && { messageKey }) };
+  const ended = { status: state.status, atMs: endTimeOf(run) };
+  const reopened = {
+    attempt: state.attempt + 1,
+    atMs,
+    seq,
+    count,
+    ended,
+    ...(messageKey !== undefined && { messageKey }),
+  };
   // It has no `claimableAs`, because it must take its permits again before its claim.
   const pause = { dueMs: 0, topics: [], scope: scopeOf(spec) };
   return { ...addNote(run, { reopened }, atMs), status: "interrupted", cancelRequested: false, outcome: null, pause };

@@ -1,7 +1,7 @@
 /** Says what a paused run waits for. */
 
 import type { RunWait } from "../../run/api/run-response-types.ts";
-import { isRunId } from "../../run/former-records.ts";
+import { isWriter } from "../../run/former-records.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { earliestWakeMs, pendingWaits, readWaitingHead, type WaitInterrupt } from "./pending-waits.ts";
@@ -15,7 +15,7 @@ export async function describePause(saver: Pick<Saver, "get">, run: RunSummary):
   // A reopened run stays paused while another run holds its thread.
   if (!outcome) return { reason: "thread", message: "Another run on the thread has not finished." };
   const waits = pendingWaits(await readWaitingHead(saver, run.spec.threadId)).filter(({ owner }) =>
-    isRunId(run, owner),
+    isWriter(run, owner),
   );
   if (waits.length > 0) return describeWaits(waits);
   // The run may have woken, and ended its waits, since its record was read.

@@ -23,7 +23,7 @@ test.each([sqlite, postgres, redis, s3])("$name loads no other tenant's run for 
     const page = await listRuns(
       saver,
       { tenant: "b", after: "b/", statuses },
-      { viewStanding: async (record) => runView(record) },
+      { viewRun: async (record) => runView(record) },
     );
     expect(page).toMatchObject({ runs: [{ runId: "b/1" }] });
   }

@@ -14,6 +14,7 @@ import { fromCompanionId, langgraphPrefix } from "../../../run/store/langgraph-t
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { runNotFound } from "../../../storage/checkpoint/store-errors.ts";
 import type { ItemAccess } from "../../../storage/long-term-store/item-visibility.ts";
+import { findRun } from "../find-run.ts";
 import type { DataOptions } from "./data-options.ts";
 
 export type Writer = Owner & Pick<ItemAccess, "residency">;
@@ -43,7 +44,7 @@ export async function requireReadableRun(
 ): Promise<RunRecord> {
   const { runId } = request;
   checkId("runId", runId);
-  const record = await options.saver.getRun(runId);
+  const record = await findRun(options.saver, runId);
   if (!record) throw runNotFound(runId);
   if (await mayReadRun(options, request, record)) return record;
   const text = `The residency rule of run ${runId} excludes the caller's region. Send the request from an allowed region.`;

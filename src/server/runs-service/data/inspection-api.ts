@@ -9,10 +9,8 @@ import type { ListTasksRequest, TasksPage } from "../../../run/api/run-tasks-api
 import type { InspectionApi, Timeline, TimelineRequest } from "../../../run/api/timeline-and-graph-api.ts";
 import { checkId } from "../../../run/ids.ts";
 import { checkBoolean, checkCount } from "../../../run/request/field-validators.ts";
-import type { RunRecord } from "../../../run/run-record.ts";
+import { noteOf } from "../../../run/run-record.ts";
 import { readModelCall } from "../../../storage/model-calls/read-model-call.ts";
-import { readChain, readLatestRun } from "../../../storage/waits/chain/read-chain.ts";
-import { readFirstRecord, standingReader } from "../../../storage/waits/chain/run-standing.ts";
 import { listChildViews } from "../operations/list-child-views.ts";
 import { listGraphs } from "../operations/list-graphs.ts";
 import { readRunLog } from "../operations/read-run-log.ts";
@@ -22,8 +20,6 @@ import { mayReadRun, requireReadableRun } from "./check-access.ts";
 import type { DataOptions } from "./data-options.ts";
 import { getStats } from "./stats/get-stats.ts";
 
-/** A workflow that loops has a segment for each round. */
-const maxSegments = 50;
 /** Below the idle timeouts of common proxies. */
 const maxFollowMs = 20_000;
 const followIntervalMs = 1_000;
@@ -46,37 +42,17 @@ async function getTimeline(options: DataOptions, request: TimelineRequest): Prom
   const { after = 0 } = request;
   if (!Number.isSafeInteger(after) || after < 0)
     throw invalid("after", `must be the cursor from an earlier timeline response, got ${after}`);
-  const all = await readRecords(options, request);
-  const isPartial = after === 0 && all.length > maxSegments;
-  const records = isPartial ? [all[0]!, ...all.slice(1 - maxSegments)] : all;
-  const timeline = await readTimeline(options.saver, records, after, options.ports.clock.wallMs());
-  return { ...timeline, ...(isPartial && { isPartial }) };
-}
-
-/** Returns the records of the requested run, in order. */
-async function readRecords(
-  options: DataOptions,
-  request: Pick<TimelineRequest, "runId" | "readerRegion">,
-): Promise<readonly RunRecord[]> {
-  const named = await requireReadableRun(options, request);
-  const reader = standingReader(options.saver);
-  const first = await readFirstRecord(reader, named);
-  const isOnly = (await readLatestRun(reader, first)).ticket === first.ticket;
-  const records = isOnly ? [first] : await readChain(reader, first);
-  // A thread's rule only narrows, so that of the latest record is the strictest.
-  const latestId = records.at(-1)!.spec.runId;
-  if (latestId !== named.spec.runId) await requireReadableRun(options, { ...request, runId: latestId });
-  return records;
+  return await readTimeline(
+    options.saver,
+    await requireReadableRun(options, request),
+    after,
+    options.ports.clock.wallMs(),
+  );
 }
 
 async function listTasks(options: DataOptions, request: ListTasksRequest): Promise<TasksPage> {
-  const { saver, ports } = options;
-  const given = await requireReadableRun(options, request);
-  const first = await readFirstRecord(saver, given);
-  const latest = await readLatestRun(saver, first);
-  for (const run of [first, latest])
-    if (run !== given) await requireReadableRun(options, { ...request, runId: run.spec.runId });
-  return await readTasks(saver, { first, latest, nowMs: ports.clock.wallMs() }, request);
+  const run = await requireReadableRun(options, request);
+  return await readTasks(options.saver, { run, nowMs: options.ports.clock.wallMs() }, request);
 }
 
 async function getLog(options: DataOptions, request: GetLogRequest, signal?: AbortSignal): Promise<RunLog> {
@@ -86,7 +62,7 @@ async function getLog(options: DataOptions, request: GetLogRequest, signal?: Abo
   const { clock, timers } = options.ports;
   const untilMs = clock.monotonicMs() + (follow ? maxFollowMs : 0);
   for (;;) {
-    const log = await readRunLog(options.saver, await readRecords(options, request), after);
+    const log = await readRunLog(options.saver, await requireReadableRun(options, request), after);
     if (log.cursor !== after || log.hasEnded || clock.monotonicMs() >= untilMs) return log;
     // A server that shuts down answers at once, and the client asks another.
     await sleep(timers, followIntervalMs, signal).catch(() => {});
@@ -96,16 +72,16 @@ async function getLog(options: DataOptions, request: GetLogRequest, signal?: Abo
 
 async function getModelCall(options: DataOptions, request: ModelCallRequest): Promise<ModelCall> {
   checkId("callId", request.callId);
-  const [first, ...later] = await readRecords(options, request);
-  // A call is stored under the record that made it.
-  for (const { spec } of later.toReversed()) {
+  const run = await requireReadableRun(options, request);
+  // A release before 0.9 stored a call under the record that made it.
+  for (const { runId } of noteOf(run.state).formerRecords?.toReversed() ?? []) {
     try {
-      return await readModelCall(options.saver, spec, request.callId);
+      return await readModelCall(options.saver, { threadId: run.spec.threadId, runId }, request.callId);
     } catch (thrown) {
       if (!AgentmaticError.is(thrown, "NotFound")) throw thrown;
     }
   }
-  return await readModelCall(options.saver, first!.spec, request.callId);
+  return await readModelCall(options.saver, run.spec, request.callId);
 }
 
 async function listChildren(options: DataOptions, request: ListChildrenRequest): Promise<ChildrenPage> {

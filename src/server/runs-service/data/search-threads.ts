@@ -21,10 +21,10 @@ import type { DataOptions } from "./data-options.ts";
 import { findThread } from "./find-thread.ts";
 import { stoppedStatuses, viewThread } from "./view-thread.ts";
 
-/** The index goes by a thread's last run, which may be a rejected answer, and cannot tell what a state update did. */
+/** The index goes by a thread's runs, and cannot tell what a state update did. */
 const indexedAs: Readonly<Record<ThreadStatus, readonly ThreadStatus[]>> = {
   idle: ["idle", ...stoppedStatuses],
-  interrupted: stoppedStatuses,
+  interrupted: ["interrupted"],
   error: ["error"],
   busy: ["busy"],
 };

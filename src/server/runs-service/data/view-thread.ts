@@ -2,14 +2,12 @@
 
 import { AgentmaticError } from "../../../errors.ts";
 import type { ThreadStatus, ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
-import { isRefused, isRejectedAnswer } from "../../../run/chain-links.ts";
 import { isPlaceholderRun } from "../../../run/lifecycle/claim-only-runs.ts";
-import type { RunRecord } from "../../../run/run-record.ts";
+import { type RunRecord, workingSinceMs } from "../../../run/run-record.ts";
 import { loadThreadRecord } from "../../../run/store/thread-record.ts";
 import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import type { ThreadHit } from "../../../storage/checkpoint/search-index-interface.ts";
-import { threadStatusAfter } from "../../../storage/search/scanning-index.ts";
-import { readCurrentRun } from "../../../storage/waits/chain/read-chain.ts";
+import { readCurrentRun } from "../../../storage/waits/thread-runs/read-current-run.ts";
 import type { DataOptions } from "./data-options.ts";
 import { readIntactRun } from "./read-intact-run.ts";
 
@@ -23,35 +21,23 @@ export async function viewThread(
     loadThreadRecord(options.saver, id),
     lastRunId === undefined ? undefined : readIntactRun(options, lastRunId, { omitInput: true }),
   ]);
-  const last =
-    (lastRun && isRefused(lastRun) ? await readCurrentRun(options.saver, id) : undefined)?.spec ?? lastRun?.spec;
+  // A refused state update or fork has a record, but has left the thread to the run before it.
+  const isRefused = lastRun?.spec.kind === "update" && lastRun.state.status === "failed";
+  const last = (isRefused ? await readCurrentRun(options.saver, id) : undefined)?.spec ?? lastRun?.spec;
   return {
     threadId: id,
     status: lastRun ? await correctStatus(options, indexed, lastRun) : indexed,
     metadata: record?.metadata ?? {},
     createdAtMs,
-    updatedAtMs: Math.max(createdAtMs, record?.updatedAtMs ?? 0, lastRun?.spec.createdAtMs ?? 0),
+    updatedAtMs: Math.max(createdAtMs, record?.updatedAtMs ?? 0, lastRun ? workingSinceMs(lastRun) : 0),
     ...(last && !isPlaceholderRun(last) ? { graph: last.graph.name, lastRunId: last.runId } : {}),
   };
 }
 
-/** The index derives a status from run records alone, which is wrong in two cases. */
-async function correctStatus(options: DataOptions, indexed: ThreadStatus, lastRun: RunRecord): Promise<ThreadStatus> {
-  const { threadId, kind } = lastRun.spec;
-  let status = indexed;
-  // A rejected answer is a failed run, but its thread is still paused.
-  if (status === "error" && mayEndWithRejectedAnswer(lastRun)) {
-    const current = await readCurrentRun(options.saver, threadId);
-    if (current) status = threadStatusAfter(current.state.status);
-  }
-  // A state update can leave a paused or failed thread with nothing to run.
-  if (kind === "update" && stoppedStatuses.includes(status) && (await isComplete(options, threadId))) return "idle";
-  return status;
-}
-
-/** The index skips state updates and withdrawn runs, so the rejected answer may be the run before them. */
-function mayEndWithRejectedAnswer(lastRun: RunRecord): boolean {
-  return isRejectedAnswer(lastRun) || lastRun.spec.kind === "update" || lastRun.state.status === "cancelled";
+/** The index goes by run records alone, but a state update can leave a paused or failed thread with nothing to run. */
+async function correctStatus(options: DataOptions, indexed: ThreadStatus, { spec }: RunRecord): Promise<ThreadStatus> {
+  const mayBeComplete = spec.kind === "update" && stoppedStatuses.includes(indexed);
+  return mayBeComplete && (await isComplete(options, spec.threadId)) ? "idle" : indexed;
 }
 
 async function isComplete({ saver }: DataOptions, threadId: string): Promise<boolean> {

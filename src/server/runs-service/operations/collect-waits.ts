@@ -1,13 +1,12 @@
 /**
- * Lists the sleeps, signal waits and questions of one checkpoint. A wait stores no times of its own, so it is given those of the
- * pause that it ended: from the last run that stopped at the checkpoint, to the admission of the run that continued it.
+ * Lists the sleeps, signal waits and questions of one checkpoint. A wait is given the times of the pause that it ended: from the
+ * run's last stop at the checkpoint, to the wake-up that continued it.
  */
 
 import { discardOffset } from "../../../engine/calls/waits/wait-for-signal.ts";
 import type { RunWaitView } from "../../../run/api/run-tasks-api.ts";
-import { isResumedByCaller } from "../../../run/chain-links.ts";
-import type { RunRecord } from "../../../run/run-record.ts";
-import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { recordsOf } from "../../../run/former-records.ts";
+import { endTimeOf, type RunRecord, workingSinceMs } from "../../../run/run-record.ts";
 import {
   type OpenInterrupt,
   openInterrupts,
@@ -16,7 +15,11 @@ import {
   type StoredResumeValue,
 } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { isWithinDiscarded, readDiscarded } from "../../../storage/checkpoint/format/discarded-calls.ts";
-import { type TimelineTail, timelineTailTicket } from "../../../storage/checkpoint/format/stored-timing-spans.ts";
+import {
+  readTails,
+  type StoredSegment,
+  segmentNumberOf,
+} from "../../../storage/checkpoint/format/stored-timing-spans.ts";
 import { summarizeInterrupt } from "../../../storage/checkpoint/format/summarize-interrupt.ts";
 import type { Saver, StoredCommit } from "../../../storage/checkpoint/saver.ts";
 import { readAnswer } from "../../../storage/waits/resumes/approver-documents.ts";
@@ -25,8 +28,7 @@ import { readAnswer } from "../../../storage/waits/resumes/approver-documents.ts
 export type FoundWait = Omit<RunWaitView, "result"> & { readonly result?: unknown };
 
 interface WaitRange {
-  readonly first: RunRecord;
-  readonly latest: RunRecord;
+  readonly run: RunRecord;
   readonly nowMs: number;
   /** The thread's current checkpoint. */
   readonly headId: string | null;
@@ -35,32 +37,26 @@ interface WaitRange {
 export async function collectWaits(
   saver: Saver,
   { checkpoint, writes }: StoredCommit,
-  { first, latest, nowMs, headId }: WaitRange,
+  { run, nowMs, headId }: WaitRange,
 ): Promise<FoundWait[]> {
-  const isOfEarlierChain = first.spec.kind === "input" && checkpoint.checkpointId === first.state.base;
+  const isOfEarlierRun = run.spec.kind === "input" && checkpoint.checkpointId === run.state.base;
   // The root graph also stores the interrupts and answers of its subgraphs.
-  if (checkpoint.ns !== "" || isOfEarlierChain) return [];
-  const pauses = writes
-    .flatMap(({ taskId, data }) => {
-      const ticket = timelineTailTicket(taskId);
-      return ticket === undefined ? [] : { ticket, data };
-    })
-    .sort((a, b) => a.ticket - b.ticket);
-  const pausedAtMs = (beforeTicket: number) => {
-    const pause = pauses.findLast(({ ticket }) => ticket < beforeTicket);
-    return pause ? (decodeValue(pause.data) as TimelineTail).atMs : (checkpoint.atMs ?? latest.spec.createdAtMs);
-  };
+  if (checkpoint.ns !== "" || isOfEarlierRun) return [];
+  const pauses = readTails(run, writes);
+  const pausedAtMs = (beforeSegment: number) =>
+    pauses.findLast(({ number }) => number < beforeSegment)?.atMs ?? checkpoint.atMs ?? workingSinceMs(run);
   const answers = writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
   const raisedIds = new Set([...answers, ...openInterrupts(writes)].map(({ id }) => id));
   const toEnded = async (answer: StoredResumeValue): Promise<FoundWait> => {
-    // Retention may have deleted the run. The wait then has no length.
-    const run = await saver.getRun(answer.runId, { omitInput: true });
-    const endMs = run?.spec.createdAtMs ?? (isTimeout(answer) ? answer.wait?.untilMs : undefined) ?? pausedAtMs(0);
-    const startMs = run ? Math.min(endMs, pausedAtMs(run.ticket)) : endMs;
+    // The wait has no length if another run has ended it.
+    const segment = findSegment(run, answer);
+    const endMs =
+      segment?.startMs ?? answer.atMs ?? (isTimeout(answer) ? answer.wait?.untilMs : undefined) ?? pausedAtMs(0);
+    const startMs = segment ? Math.min(endMs, pausedAtMs(segment.number)) : endMs;
     const isDiscarded = isWithinDiscarded(readDiscarded(writes), answer.id);
     const isInvalid = raisedIds.has(answer.id.replace(/\d+$/, (index) => String(Number(index) + discardOffset)));
-    // A timer or a signal can end other waits in the run of an answer.
-    const sender = run && isResumedByCaller(run.spec) && !answer.wait && (await readAnswer(saver, run.spec));
+    // A timer or a signal can end other waits in the wake-up for an answer.
+    const sender = !answer.wait && segment?.answer && (await readAnswer(saver, run, segment.answer));
     return {
       ...describeEnded(answer),
       startMs,
@@ -70,20 +66,32 @@ export async function collectWaits(
       ...(isDiscarded && { discarded: true }),
     };
   };
-  const isWaiting = latest.state.status === "interrupted" && checkpoint.checkpointId === headId;
+  const isWaiting = run.state.status === "interrupted" && checkpoint.checkpointId === headId;
+  // A cleanup handler runs after the wake-up that has stopped the waits.
+  const stoppedAtMs =
+    pauses.at(-1)?.status === "interrupted" && pauses.at(-1)!.number === segmentNumberOf(run, run.state.woken)
+      ? endTimeOf(run)
+      : workingSinceMs(run);
   const toOpen = (interrupt: OpenInterrupt): FoundWait => {
     const startMs = pausedAtMs(Number.POSITIVE_INFINITY);
-    const durationMs = Math.max(0, (isWaiting ? nowMs : latest.spec.createdAtMs) - startMs);
+    const durationMs = Math.max(0, (isWaiting ? nowMs : stoppedAtMs) - startMs);
     const status = isWaiting ? "waiting" : "stopped";
     const { id: interruptId, wait } = interrupt;
     return { ...summarizeInterrupt(interrupt), interruptId, status, untilMs: wait?.untilMs, startMs, durationMs };
   };
-  const { outcome, base } = latest.state;
+  const { outcome, base } = run.state;
   const hasStoppedHere = outcome && (outcome.checkpointId ?? base ?? headId) === checkpoint.checkpointId;
   const open = hasStoppedHere ? pendingInterrupts({ writes }).map(toOpen) : [];
   const waits = [...(await Promise.all(answers.map(toEnded))), ...open];
   // Children and the retries of tasks are listed with their own times.
   return waits.filter(({ kind }) => kind !== "child" && kind !== "retry");
+}
+
+/** Returns the segment that delivered a resume value. */
+function findSegment(run: RunRecord, { runId, woken, answer }: StoredResumeValue): StoredSegment | undefined {
+  if (woken) return { number: segmentNumberOf(run, woken), startMs: woken.atMs, answer };
+  const record = recordsOf(run).find((former) => former.runId === runId);
+  return record && { number: record.ticket, startMs: record.atMs, answer: record.answer };
 }
 
 function describeEnded(answer: StoredResumeValue): Omit<FoundWait, "startMs" | "durationMs"> {

@@ -15,12 +15,12 @@ const maxPlace = 10_000;
 /** The caller must have checked that this process may read the run. */
 export async function describeLine(
   store: DocumentStore,
-  first: RunRecord,
-  { spec }: RunRecord,
+  run: RunRecord,
   { place, holders }: { readonly place: Place; readonly holders: readonly string[] },
 ): Promise<Required<Pick<RunWait, "line">>> {
+  const { spec } = run;
   const kind = place.isKey ? "key" : "limit";
-  const value = lineValueOf(first, place);
+  const value = lineValueOf(run, place);
   const isHolder = holders.includes(spec.runId);
   const found = isHolder ? { place: 1 } : await findPlace(storeOf(store, place.line), entryOf(spec, place).key);
   const runAhead = found?.runAhead ?? (found && place.isKey && !isHolder ? holders[0] : undefined);
@@ -36,7 +36,7 @@ export async function describeLine(
   return { line };
 }
 
-/** Returns what the key function returned for a run's first record. A later round may have moved the run to the line of another key. */
+/** Returns what the key function returned at the run's submission. A later round may have moved the run to the line of another key. */
 export function lineValueOf({ spec }: RunRecord, place: Place): string | undefined {
   if (!spec.places?.some(({ line }) => line === place.line)) return undefined;
   return (decodeSettings(spec) as LineValues).lineValues?.[place.isKey ? "key" : "limit"];

@@ -6,7 +6,7 @@ import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { needsAnswer, pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { childIdPrefix } from "../../../storage/waits/children/child-documents.ts";
-import { readActiveWaits } from "../../../storage/waits/read-wait-status.ts";
+import { pendingWaits } from "../../../storage/waits/pending-waits.ts";
 
 /** Serves one search, during which it reads each parent once. */
 export class InboxFilter {
@@ -46,7 +46,7 @@ export class InboxFilter {
   async #readRelayedChildren(threadId: string): Promise<ReadonlySet<string>> {
     const head = (await this.#isInterrupted(threadId)) && (await this.#saver.get(threadId, ""));
     if (!head || !pendingInterrupts(head).some(({ id }) => isChildQuestion(id))) return new Set();
-    const awaited = (await readActiveWaits(this.#saver, threadId, head)).flatMap(({ wait }) => wait.children ?? []);
+    const awaited = pendingWaits(head).flatMap(({ wait }) => wait.children ?? []);
     return new Set(
       awaited.flatMap(({ parentRunId, indexes }) => {
         const prefix = childIdPrefix({ threadId, runId: parentRunId });

@@ -9,25 +9,24 @@ import {
   type TasksPage,
   type TimelineTask,
 } from "../../../run/api/run-tasks-api.ts";
+import { isWriter, lastTicketOf, recordsOf } from "../../../run/former-records.ts";
 import { checkBoolean, checkCount } from "../../../run/request/field-validators.ts";
 import type { Json } from "../../../run/request/json-types.ts";
-import type { RunRecord } from "../../../run/run-record.ts";
-import { isTerminal } from "../../../run/run-record.ts";
-import { noHead, type ThreadHead } from "../../../run/store/thread-claim-types.ts";
+import { isEnding, type RunRecord } from "../../../run/run-record.ts";
+import { noHead } from "../../../run/store/thread-claim-types.ts";
 import { toReaderJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/format/decode-channel-values.ts";
 import { logKeyOf } from "../../../storage/checkpoint/format/stored-log-lines.ts";
 import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/format/stored-task-reports.ts";
-import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
+import { CommitReader, findEndSeq, isAfterRun } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { NewCheckpoint, Saver, StoredCommit, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { collectWaits, type FoundWait } from "./collect-waits.ts";
 import { countAttempts, listTaskAttempts } from "./list-task-attempts.ts";
 import { createDiscardedSubgraphTest, markRetriedTasks } from "./mark-retried-tasks.ts";
 
-/** The first and latest runs of a chain. */
-export interface RunRange {
-  readonly first: RunRecord;
-  readonly latest: RunRecord;
+/** A run, and the time at which it is shown. */
+export interface RunSnapshot {
+  readonly run: RunRecord;
   readonly nowMs: number;
 }
 
@@ -53,58 +52,65 @@ type Collect = (commit: StoredCommit) => Promise<Entry[]>;
 const defaultLimit = 50;
 const maxValueChars = 16_384;
 
-/** The caller must have checked the residency rules of the runs and their thread. */
-export async function readTasks(saver: Saver, range: RunRange, request: ListTasksRequest): Promise<TasksPage> {
+/** The caller must have checked the residency rules of the run and its thread. */
+export async function readTasks(saver: Saver, snapshot: RunSnapshot, request: ListTasksRequest): Promise<TasksPage> {
   const { after, limit = defaultLimit, waits = false, latest = false, search } = request;
   checkCount("limit", limit, 1, maxTasksPerPage);
   checkBoolean("waits", waits);
   checkBoolean("latest", latest);
   if (search !== undefined && typeof search !== "string") throw invalid("search", "must be a string");
   const cursor = after ? parseCursor(after) : undefined;
-  const start = await findStart(saver, range.first);
+  const start = await findStart(saver, snapshot.run);
   if (!start) return { tasks: [], running: [] };
-  const { threadId } = range.first.spec;
+  const { threadId } = snapshot.run.spec;
   const head = (await saver.head(threadId)) ?? noHead;
   // The first commit has the input and the step of the first round. It can be large, so it is read only once.
   let first: StoredCommit | undefined;
   const isDiscarded = createDiscardedSubgraphTest(saver, threadId);
   const discardedSubgraphs = new Set<string>();
   const collect: Collect = async (commit) => {
-    if (commit.seq === start.afterSeq + 1 && isCommitOf(range.first, commit)) first = commit;
+    if (commit.seq === start.afterSeq + 1 && isCommitOf(snapshot.run, commit)) first = commit;
     const { ns } = commit.checkpoint;
-    let tasks = collectTasks(ns, commit.writes, range);
-    if (range.latest.ticket > range.first.ticket && (await isDiscarded(ns))) {
+    let tasks = collectTasks(ns, commit.writes, snapshot);
+    if (snapshot.run.state.woken && (await isDiscarded(ns))) {
       discardedSubgraphs.add(ns.split("|")[0]!);
       tasks = tasks.map((task) => ({ ...task, discarded: true }));
     }
     // A retry can start only in the current round, where this selector would mean another task.
     const isEarlierRound =
-      range.latest.state.status !== "succeeded" && commit.checkpoint.checkpointId !== head.checkpointId;
+      snapshot.run.state.status !== "succeeded" && commit.checkpoint.checkpointId !== head.checkpointId;
     if (isEarlierRound) tasks = tasks.map(({ from: _from, ...task }) => task);
     if (search) return tasks.filter((task) => matches(task, search));
     return waits
-      ? interleave(tasks, await collectWaits(saver, commit, { ...range, headId: head.checkpointId }))
+      ? interleave(tasks, await collectWaits(saver, commit, { ...snapshot, headId: head.checkpointId }))
       : tasks;
   };
   const { entries, next } = latest
-    ? await readBackward(saver, range, cursor ?? (await findEnd(saver, range, head)), start, limit, collect)
-    : await readForward(saver, range, cursor ?? start, limit, collect);
-  first ??= await findFirstCommit(saver, range.first, start);
+    ? await readBackward(
+        saver,
+        snapshot,
+        cursor ?? { afterSeq: await findEndSeq(saver, snapshot.run), offset: 0 },
+        start,
+        limit,
+        collect,
+      )
+    : await readForward(saver, snapshot, cursor ?? start, limit, collect);
+  first ??= await findFirstCommit(saver, snapshot.run, start);
   const input = after || !first ? undefined : await readInput(saver, threadId, first);
   const views = entries.map(([entry, commit]) => toView({ ...entry, ...describeRound(commit, first) }));
   return {
     ...(input !== undefined && { input }),
     tasks: views.filter((view) => "name" in view),
-    running: next && !latest && !search ? await readRunning(saver, range, next, limit, collect) : [],
+    running: next && !latest && !search ? await readRunning(saver, snapshot, next, limit, collect) : [],
     ...(waits && { waits: views.filter((view) => "kind" in view) }),
     ...(discardedSubgraphs.size > 0 && { discardedSubgraphs: [...discardedSubgraphs] }),
     ...(next && { next: `${next.afterSeq}.${next.offset}` }),
   };
 }
 
-/** Returns the tasks that the given runs have executed from one checkpoint, without their content. */
-export function listTimelineTasks(ns: string, writes: readonly TaskWrites[], range: RunRange): TimelineTask[] {
-  return collectTasks(ns, writes, range).map(
+/** Returns the tasks that the run has executed from one checkpoint, without their content. */
+export function listTimelineTasks(ns: string, writes: readonly TaskWrites[], snapshot: RunSnapshot): TimelineTask[] {
+  return collectTasks(ns, writes, snapshot).map(
     ({
       id: _id,
       logKey: _logKey,
@@ -120,15 +126,15 @@ export function listTimelineTasks(ns: string, writes: readonly TaskWrites[], ran
 
 async function readForward(
   saver: Saver,
-  range: RunRange,
+  snapshot: RunSnapshot,
   from: Position,
   limit: number,
   collect: Collect,
 ): Promise<Page> {
-  const reader = new CommitReader(saver, range.first.spec.threadId, from.afterSeq);
+  const reader = new CommitReader(saver, snapshot.run.spec.threadId, from.afterSeq);
   const entries: [Entry, StoredCommit][] = [];
   for await (const commit of reader.read()) {
-    if (isAfterRange(commit, range)) break;
+    if (isAfterRun(commit, snapshot.run)) break;
     const offset = commit.seq === from.afterSeq + 1 ? from.offset : 0;
     const found = (await collect(commit)).slice(offset);
     const room = limit - entries.length;
@@ -140,16 +146,16 @@ async function readForward(
 
 async function readBackward(
   saver: Saver,
-  range: RunRange,
+  snapshot: RunSnapshot,
   from: Position,
   start: Position,
   limit: number,
   collect: Collect,
 ): Promise<Page> {
-  const reader = new CommitReader(saver, range.first.spec.threadId, from.afterSeq + Math.sign(from.offset));
+  const reader = new CommitReader(saver, snapshot.run.spec.threadId, from.afterSeq + Math.sign(from.offset));
   const entries: [Entry, StoredCommit][] = [];
   for await (const commit of reader.readBackward(start.afterSeq)) {
-    if (isAfterRange(commit, range)) continue;
+    if (isAfterRun(commit, snapshot.run)) continue;
     const found = (await collect(commit)).slice(0, commit.seq > from.afterSeq ? from.offset : undefined);
     const offset = Math.max(0, found.length - (limit - entries.length));
     entries.unshift(...found.slice(offset).map((entry): [Entry, StoredCommit] => [entry, commit]));
@@ -181,28 +187,16 @@ function describeRound({ checkpoint }: StoredCommit, first: StoredCommit | undef
   return round > 1 ? { round } : {};
 }
 
-function isCommitOf({ spec }: RunRecord, { checkpoint, hollow }: StoredCommit): boolean {
-  return !hollow && checkpoint.runId === spec.runId;
+function isCommitOf(run: RunRecord, { checkpoint, hollow }: StoredCommit): boolean {
+  return !hollow && isWriter(run, checkpoint.runId);
 }
 
 async function findFirstCommit(saver: Saver, run: RunRecord, start: Position): Promise<StoredCommit | undefined> {
   for await (const commit of new CommitReader(saver, run.spec.threadId, start.afterSeq).read()) {
     if (isCommitOf(run, commit)) return commit;
-    if (isAfterRange(commit, { latest: run })) break;
+    if (isAfterRun(commit, run)) break;
   }
   return undefined;
-}
-
-/** Returns the place after the range's last commit. */
-async function findEnd(saver: Saver, range: RunRange, head: ThreadHead): Promise<Position> {
-  const { spec, state } = range.latest;
-  const lastId = state.outcome?.checkpointId;
-  const last = lastId && lastId !== head.checkpointId && (await saver.get(spec.threadId, "", lastId));
-  if (!last) return { afterSeq: head.seq, offset: 0 };
-  // The commits of subgraphs can follow the last one of the root graph.
-  const reader = new CommitReader(saver, spec.threadId, last.checkpoint.seq);
-  for await (const commit of reader.read()) if (isAfterRange(commit, range)) break;
-  return { afterSeq: reader.cursor, offset: 0 };
 }
 
 function parseCursor(cursor: string): Position {
@@ -217,11 +211,6 @@ async function findStart(saver: Saver, { spec, state }: RunRecord): Promise<Posi
   if (spec.kind === "input" && state.attempt === 1) return { afterSeq: state.claimSeq ?? 0, offset: 0 };
   const base = state.base ? await saver.get(spec.threadId, "", state.base) : undefined;
   return { afterSeq: base ? base.checkpoint.seq - 1 : 0, offset: 0 };
-}
-
-function isAfterRange({ seq, checkpoint, hollow }: StoredCommit, { latest }: Pick<RunRange, "latest">): boolean {
-  const { claimSeq } = latest.state;
-  return !hollow && checkpoint.runId !== latest.spec.runId && claimSeq !== null && seq > claimSeq;
 }
 
 /** A workflow keeps its input in the `START` channel. */
@@ -240,12 +229,12 @@ async function readInput(saver: Saver, threadId: string, { checkpoint }: StoredC
 /** Only the current superstep and its subgraphs can have running tasks. */
 async function readRunning(
   saver: Saver,
-  range: RunRange,
+  snapshot: RunSnapshot,
   from: Position,
   limit: number,
   collect: Collect,
 ): Promise<RunTaskView[]> {
-  const { spec, state } = range.latest;
+  const { spec, state } = snapshot.run;
   const current = state.status === "running" ? await saver.get(spec.threadId, "") : undefined;
   if (!current) return [];
   const running: FoundTask[] = [];
@@ -259,10 +248,11 @@ async function readRunning(
 }
 
 /** Tasks are ordered by their first execution, so that a retry moves none to another page. */
-function collectTasks(ns: string, writes: readonly TaskWrites[], range: RunRange): FoundTask[] {
+function collectTasks(ns: string, writes: readonly TaskWrites[], snapshot: RunSnapshot): FoundTask[] {
+  const tickets = new Set(recordsOf(snapshot.run).map(({ ticket }) => ticket));
   const reported = writes
     .flatMap((write) => readReportedTask(write) ?? [])
-    .filter(({ report: { ticket } }) => ticket >= range.first.ticket && ticket <= range.latest.ticket)
+    .filter(({ report: { ticket } }) => tickets.has(ticket))
     .sort((a, b) => compareExecutions(a, b) || progressOf(a) - progressOf(b));
   const executions = reported.filter((task, index) => {
     const following = reported[index + 1];
@@ -273,7 +263,7 @@ function collectTasks(ns: string, writes: readonly TaskWrites[], range: RunRange
     byTask.set(execution.taskId, [...(byTask.get(execution.taskId) ?? []), execution]);
   const marksOf = markRetriedTasks(ns, writes, executions);
   return [...byTask].map(([taskId, own]) => ({
-    ...mergeExecutions(own, range),
+    ...mergeExecutions(own, snapshot),
     logKey: logKeyOf(taskId),
     ...(ns && { ns }),
     ...marksOf(taskId),
@@ -291,12 +281,11 @@ function progressOf({ status, report }: ReportedTask): number {
   return Number.MAX_SAFE_INTEGER - Number(status !== "succeeded");
 }
 
-function mergeExecutions(executions: readonly ReportedTask[], { latest, nowMs }: RunRange): FoundTask {
+function mergeExecutions(executions: readonly ReportedTask[], { run, nowMs }: RunSnapshot): FoundTask {
   const statusOf = ({ status, report: { ticket, attempt, retryAtMs } }: ReportedTask) => {
     // A stored delay outlasts its worker, but not its run.
-    if (retryAtMs !== undefined)
-      return isTerminal(latest.state.status) && latest.state.status !== "interrupted" ? "stopped" : status;
-    const isLive = latest.state.status === "running" && ticket === latest.ticket && attempt === latest.state.attempt;
+    if (retryAtMs !== undefined) return isEnding(run.state.status) ? "stopped" : status;
+    const isLive = run.state.status === "running" && ticket === lastTicketOf(run) && attempt === run.state.attempt;
     return status === "running" && !isLive ? "stopped" : status;
   };
   const shown = executions.find(({ status }) => status === "succeeded") ?? executions.at(-1)!;

@@ -57,7 +57,7 @@ async function readIndex(
   range: IdRange,
   scope: TenantScope & { readonly skipsPrefixedIds: boolean },
 ): Promise<RunRecord[]> {
-  const query = { ...scope, statuses, threadId, graph, terms: [], firstRecords: true, limit };
+  const query = { ...scope, statuses, threadId, graph, terms: [], limit };
   const found: RunRecord[] = [];
   for (let { after } = range; found.length < limit; ) {
     const hits = await store.searchIndex!.runs({ ...query, afterId: after });

@@ -5,8 +5,9 @@
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
 import type { HistoryRequest, StateRequest, ThreadState } from "../../../run/api/runs-api.ts";
-import { baseRunId } from "../../../run/chain-links.ts";
+import { isWriter, requestIdOf } from "../../../run/former-records.ts";
 import { zoneOf } from "../../../run/ids.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
@@ -18,7 +19,8 @@ import {
 } from "../../../storage/checkpoint/langgraph/companion-thread.ts";
 import { encodeNamespace } from "../../../storage/checkpoint/langgraph/namespace-encoding.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
-import { withOpenQuestions } from "../../../storage/waits/chain/answer-binding.ts";
+import { withOpenQuestions } from "../../../storage/waits/resumes/open-questions.ts";
+import { readThreadRuns } from "../../../storage/waits/thread-runs/read-current-run.ts";
 import {
   addOriginalDetails,
   addWrapperState,
@@ -42,19 +44,21 @@ export async function readThreadState(store: Store, request: StateRequest): Prom
     : state;
 }
 
-/** A checkpoint names the record that wrote it. This names its run, and keeps the ID of an answer for the LangGraph API. */
+/** A checkpoint of a release before 0.9 may name a former record. This names its run, and keeps a resume's ID for the LangGraph API. */
 export async function withRunIds(saver: Saver, states: readonly ThreadState[]): Promise<ThreadState[]> {
   const runIds = new Map([["", ""]]);
+  let threadRuns: readonly RunRecord[] | undefined;
+  const findRunId = async ({ runId, threadId }: ThreadState, requestId: string) => {
+    // A copied checkpoint can name a run of another zone.
+    if (zoneOf(runId) !== zoneOf(threadId) || (await findWriter(saver, requestId))) return requestId;
+    threadRuns ??= await readThreadRuns(saver, threadId);
+    return threadRuns.find((run) => isWriter(run, runId))?.spec.runId ?? requestId;
+  };
   const named: ThreadState[] = [];
   for (const state of states) {
-    const requestId = baseRunId(state.runId);
-    if (!runIds.has(requestId)) {
-      // A copied checkpoint can name a run of another zone.
-      const isReadable = zoneOf(state.runId) === zoneOf(state.threadId);
-      const writer = isReadable ? await findWriter(saver, state.runId) : undefined;
-      runIds.set(requestId, writer?.spec.threadId === state.threadId ? writer.spec.runId : requestId);
-    }
-    const runId = runIds.get(requestId)!;
+    const requestId = requestIdOf(state.runId);
+    const runId = runIds.get(requestId) ?? (await findRunId(state, requestId));
+    runIds.set(requestId, runId);
     named.push({ ...(runId !== requestId && { originalRunId: requestId }), ...state, runId });
   }
   return named;

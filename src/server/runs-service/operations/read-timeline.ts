@@ -14,117 +14,135 @@ import { failureMessageOf } from "../../../run/errors/error-group.ts";
 import { verifyAuditRecord } from "../../../run/residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../../run/residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../../run/residency/audit/signing-key.ts";
-import { isTerminal, pastAttempts, type RunRecord } from "../../../run/run-record.ts";
-import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
+import { isEnding, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { decodeBody, sendTargets } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import {
+  currentSegmentOf,
+  readTails,
   type StoredSpan,
   type StoredTimeline,
-  type TimelineTail,
-  timelineTailTaskId,
 } from "../../../storage/checkpoint/format/stored-timing-spans.ts";
-import { CommitReader, findStartSeq } from "../../../storage/checkpoint/read/commit-reader.ts";
+import { findStartSeq } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { NewCheckpoint, Saver } from "../../../storage/checkpoint/saver.ts";
 import { readAnswer } from "../../../storage/waits/resumes/approver-documents.ts";
-import { listTimelineTasks, type RunRange } from "./read-tasks.ts";
+import { listHandoffs } from "../response-views.ts";
+import { listTimelineTasks } from "./read-tasks.ts";
+import { type CommitWithWrites, type Entry, type FoundSegment, SegmentReader } from "./segment-reader.ts";
 
 type Step = Omit<TimelineStep, "segment">;
 
 const maxTasks = 500;
+/** A workflow that loops has a segment for each round. */
+const maxSegments = 50;
 
-/**
- * `records` are the run's, in order. The caller must have checked their residency rules and that of their thread.
- */
-export async function readTimeline(
-  saver: Saver,
-  records: readonly RunRecord[],
-  after: number,
-  nowMs: number,
-): Promise<Timeline> {
-  const latest = records.at(-1)!;
-  const page = { segments: [] as TimelineSegment[], steps: [] as TimelineStep[], tasks: [] as TimelineTask[] };
-  let cursor = after;
-  let progress: Timeline["progress"] = "ended";
-  for (const record of records) {
-    const start = (record.ticket - records[0]!.ticket) * cursorsPerRecord;
-    if (cursor >= start + cursorsPerRecord) continue;
-    const afterSeq = cursor > start ? cursor - start : await findStartSeq(saver, record);
-    const own = await readSteps(
-      saver,
-      record,
-      afterSeq,
-      after === 0 ? { first: record, latest: record, nowMs } : undefined,
-    );
-    const hasEnded = !own.isFull && isTerminal(record.state.status);
-    const steps = hasEnded ? [...own.steps, ...(await readTail(saver, record))] : own.steps;
-    page.segments.push(await toSegment(saver, record));
-    page.steps = page.steps.concat(steps.map((step) => ({ ...step, segment: record.ticket })));
-    page.tasks = page.tasks.concat(own.tasks).slice(0, maxTasks);
-    cursor = start + (hasEnded ? cursorsPerRecord : own.cursor);
-    if (hasEnded) continue;
-    progress = own.isFull ? "more" : "live";
-    break;
+/** The caller must have checked the residency rules of the run and its thread. */
+export async function readTimeline(saver: Saver, run: RunRecord, after: number, nowMs: number): Promise<Timeline> {
+  const { state, ticket } = run;
+  const reader = new SegmentReader(saver, run, await findStartSeq(saver, run));
+  const afterSeq = Math.max(reader.position.afterSeq, after % cursorsPerRecord);
+  const from = { afterSeq, number: ticket + Math.floor(after / cursorsPerRecord) };
+  let recent = after === 0 && state.attempt > maxSegments ? await reader.findLast(maxSegments - 1) : undefined;
+  const steps: TimelineStep[] = [];
+  const tasks = new TaskCollector(run, nowMs, after === 0 ? maxTasks : 0);
+  if (state.base !== undefined) {
+    for await (const entry of reader.read(from, tasks.add)) {
+      if (recent && entry.number > ticket) break;
+      steps.push(toStep(entry));
+    }
+    if (reader.isFull) recent = undefined;
+    if (recent) for await (const entry of reader.read(recent, tasks.add)) steps.push(toStep(entry));
   }
-  const { tasks, ...lists } = page;
-  const endedAtMs = progress === "ended" ? latest.state.outcome?.atMs : undefined;
-  const residency = await readResidencyReport(saver, latest);
-  return { ...lists, ...(tasks.length > 0 && { tasks }), cursor, progress, endedAtMs, residency };
-}
-
-async function toSegment(saver: Saver, { spec, state, ticket }: RunRecord): Promise<TimelineSegment> {
-  const { atMs, error } = state.outcome ?? {};
+  const { position, isFull, segments } = reader;
+  const firstNumber = segments.findLast(({ number }) => number <= from.number)!.number;
+  const isCovered = (number: number) =>
+    (number === firstNumber || number >= (recent ?? from).number) && (!isFull || number <= position.number);
+  const covered = segments.flatMap((segment, index) =>
+    isCovered(segment.number) ? toSegment(saver, run, segment, segments[index + 1]) : [],
+  );
+  const progress = isFull ? "more" : isTerminal(state.status) ? "ended" : "live";
   return {
-    number: ticket,
-    status: state.status,
-    startMs: spec.createdAtMs,
-    endedAtMs: atMs,
-    failure: error && failureMessageOf(error),
-    workerId: state.owner || undefined,
-    history: pastAttempts(state),
-    // The timeline must stay readable when an approver's document is not.
-    answer: await readAnswer(saver, spec).catch(() => undefined),
+    segments: [...(await Promise.all(covered)), ...(isFull ? [] : describeCancelledPause(run, segments.at(-1)!))],
+    steps,
+    ...(recent && { isPartial: true }),
+    ...(tasks.found.length > 0 && { tasks: tasks.found }),
+    cursor: (position.number - ticket) * cursorsPerRecord + position.afterSeq,
+    progress,
+    endedAtMs: progress === "ended" ? state.outcome?.atMs : undefined,
+    residency: await readResidencyReport(saver, run),
   };
 }
 
 /** Returns where the run's latest attempt executed, once it has stored anything. */
-export async function readLastAttempt(saver: Saver, record: RunRecord): Promise<TimelineAttempt | undefined> {
-  const {
-    spec: { runId, threadId },
-    state: { claimSeq },
-  } = record;
+export async function readLastAttempt(saver: Saver, run: RunRecord): Promise<TimelineAttempt | undefined> {
+  const { runId, threadId } = run.spec;
+  const { claimSeq, outcome } = run.state;
   if (claimSeq === null) return undefined;
   const [first] = await saver.commits({ threadId, afterSeq: claimSeq, limit: 1 });
-  const isOwn = first?.checkpoint.runId === runId && !first.hollow;
-  return (isOwn ? toStep(first.checkpoint) : (await readTail(saver, record))[0])?.attempt;
+  if (first?.checkpoint.runId === runId && !first.hollow) return decodeBody(first.checkpoint).timeline?.attempt;
+  const stored = outcome?.checkpointId ? await saver.get(threadId, "", outcome.checkpointId) : undefined;
+  return readTails(run, stored?.writes ?? []).at(-1)?.attempt;
 }
 
-async function readSteps(
-  saver: Saver,
-  { spec: { runId, threadId, kind }, state }: RunRecord,
-  afterSeq: number,
-  taskRange: RunRange | undefined,
-): Promise<{ steps: Step[]; tasks: TimelineTask[]; cursor: number; isFull: boolean }> {
-  const steps: Step[] = [];
-  if (state.base === undefined) return { steps, tasks: [], cursor: afterSeq, isFull: false };
-  // A resumed run stores its first tasks on the checkpoint that it builds on.
-  const base = taskRange && kind === "resume" && state.base ? await saver.get(threadId, "", state.base) : undefined;
-  let tasks = base && taskRange ? listTimelineTasks("", base.writes, taskRange) : [];
-  const reader = new CommitReader(saver, threadId, afterSeq);
-  for await (const { seq, checkpoint, hollow, writes } of reader.read()) {
-    const isOwn = checkpoint.runId === runId;
-    const isLaterRun = !hollow && !isOwn && state.claimSeq !== null && seq > state.claimSeq;
-    if (isLaterRun) break;
-    if (!isOwn || hollow) continue;
-    const step = toStep(checkpoint);
-    steps.push(step);
-    reader.count(step.spans.length);
-    if (taskRange && writes.length > 0 && tasks.length < maxTasks)
-      tasks = tasks.concat(listTimelineTasks(checkpoint.ns, writes, taskRange));
+class TaskCollector {
+  found: TimelineTask[] = [];
+  readonly #snapshot: { readonly run: RunRecord; readonly nowMs: number };
+  readonly #limit: number;
+  readonly #checkpoints: Set<string> = new Set();
+
+  constructor(run: RunRecord, nowMs: number, limit: number) {
+    this.#snapshot = { run, nowMs };
+    this.#limit = limit;
   }
-  return { steps, tasks, cursor: reader.cursor, isFull: reader.isFull };
+
+  readonly add = ({ checkpoint: { ns, checkpointId }, writes }: CommitWithWrites): void => {
+    const key = `${ns} ${checkpointId}`;
+    if (writes.length === 0 || this.found.length >= this.#limit || this.#checkpoints.has(key)) return;
+    this.#checkpoints.add(key);
+    this.found = this.found.concat(listTimelineTasks(ns, writes, this.#snapshot)).slice(0, this.#limit);
+  };
 }
 
-function toStep(checkpoint: NewCheckpoint): Step {
+async function toSegment(
+  saver: Saver,
+  run: RunRecord,
+  { number, startMs, attempt, answer, workerId, tail }: FoundSegment,
+  next: FoundSegment | undefined,
+): Promise<TimelineSegment> {
+  const { state } = run;
+  const isCurrent = number === currentSegmentOf(run).number;
+  // The record may be older than the commits.
+  const statusByRecord = isCurrent || state.pause ? state.status : "running";
+  const status = tail?.status ?? (next ? (next.retried?.status ?? "interrupted") : statusByRecord);
+  const outcome = isCurrent && status === state.status ? state.outcome : undefined;
+  const failure = outcome?.error ? failureMessageOf(outcome.error) : tail?.failure;
+  return {
+    number,
+    status,
+    startMs,
+    ...(isEnding(status) && { endedAtMs: outcome?.atMs ?? next?.retried?.atMs ?? tail?.atMs, failure }),
+    workerId: (isCurrent && state.status !== "queued" && state.owner) || workerId,
+    history: attempt === undefined ? [] : listHandoffs(state, attempt, next?.attempt),
+    // The timeline must stay readable when an approver's document is not.
+    answer: answer && (await readAnswer(saver, run, answer).catch(() => undefined)),
+  };
+}
+
+/** A paused run without a cleanup handler is cancelled without a wake-up. Its end is shown as a segment, which follows the pause. */
+function describeCancelledPause({ state }: RunRecord, last: FoundSegment): TimelineSegment[] {
+  const { status, outcome } = state;
+  if (status !== "cancelled" || last.tail?.status !== "interrupted" || outcome?.atMs === undefined) return [];
+  const failure = outcome.error && failureMessageOf(outcome.error);
+  return [{ number: last.number + 1, status, startMs: outcome.atMs, endedAtMs: outcome.atMs, failure, history: [] }];
+}
+
+function toStep({ number: segment, commit, tail }: Entry): TimelineStep {
+  const step = describeCheckpoint(commit.checkpoint);
+  if (!tail) return { ...step, segment };
+  const location = { checkpointId: "", parentId: step.checkpointId, ns: "", step: step.step + 1 };
+  return { ...location, nodes: [], next: step.next, ...expandTiming(tail, tail.atMs), segment };
+}
+
+function describeCheckpoint(checkpoint: NewCheckpoint): Step {
   const { checkpointId, parentId, ns, step } = checkpoint;
   const { atMs = checkpoint.atMs ?? 0, updates, next, sends, timeline } = decodeBody(checkpoint);
   return {
@@ -138,22 +156,13 @@ function toStep(checkpoint: NewCheckpoint): Step {
   };
 }
 
-async function readTail(saver: Saver, { spec, state, ticket }: RunRecord): Promise<Step[]> {
-  const parentId = state.outcome?.checkpointId;
-  if (!parentId || state.status === "succeeded") return [];
-  const stored = await saver.get(spec.threadId, "", parentId);
-  const write = stored?.writes.find(({ taskId }) => taskId === timelineTailTaskId(ticket));
-  if (!stored || !write) return [];
-  const tail = decodeValue(write.data) as TimelineTail;
-  const { step, next } = toStep(stored.checkpoint);
-  return [{ checkpointId: "", parentId, ns: "", step: step + 1, nodes: [], next, ...expandTiming(tail, tail.atMs) }];
-}
-
 function expandTiming(
-  { attempt, spans }: StoredTimeline,
+  { attempt: stored, segment, spans }: StoredTimeline,
   atMs: number,
   ns = "",
 ): Pick<Step, "atMs" | "attempt" | "spans"> {
+  // Users count attempts from each wake-up.
+  const attempt = stored && { ...stored, attempt: stored.attempt - (segment?.attempt ?? 1) + 1 };
   return { atMs, attempt, spans: spans.map((span) => expandSpan(span, atMs, ns)) };
 }
 

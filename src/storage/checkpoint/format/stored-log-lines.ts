@@ -15,7 +15,6 @@ export interface StoredLogLine extends Omit<LogLine, "fields"> {
 
 const prefix = "__log_";
 
-/** `runId` is the ID of the chain's first record. */
 export function buildLogWrite(runId: string, checkpointId: string, line: StoredLogLine): TaskWrites {
   const taskId = `${prefixOf(runId)}${line.number % maxLogLines}__`;
   // Writes of kind `error` are looked up by task ID, so no other reader sees this one.

@@ -1,3 +1,4 @@
+import { isWriter } from "../../../run/former-records.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import type { Saver, StoredCommit } from "../saver.ts";
 
@@ -76,6 +77,25 @@ export class CommitReader {
 export async function findStartSeq(saver: Saver, { spec, state }: RunRecord): Promise<number> {
   if (state.attempt === 1) return state.claimSeq ?? 0;
   return state.base ? ((await saver.get(spec.threadId, "", state.base))?.checkpoint.seq ?? 0) : 0;
+}
+
+/** Returns the number of the last commit before those of later runs. */
+export async function findEndSeq(saver: Saver, run: RunRecord): Promise<number> {
+  const { threadId } = run.spec;
+  const head = await saver.head(threadId);
+  const lastId = run.state.outcome?.checkpointId;
+  const last = lastId && lastId !== head?.checkpointId && (await saver.get(threadId, "", lastId));
+  if (!last) return head?.seq ?? 0;
+  // The commits of subgraphs can follow the last one of the root graph.
+  const reader = new CommitReader(saver, threadId, last.checkpoint.seq);
+  for await (const commit of reader.read()) if (isAfterRun(commit, run)) break;
+  return reader.cursor;
+}
+
+/** Whether another run has made the commit since this one's latest claim. */
+export function isAfterRun({ seq, checkpoint, hollow }: StoredCommit, run: RunRecord): boolean {
+  const { claimSeq } = run.state;
+  return !hollow && claimSeq !== null && seq > claimSeq && !isWriter(run, checkpoint.runId);
 }
 
 function sizeOf({ checkpoint: { body, values, changes = {} }, writes }: StoredCommit): number {

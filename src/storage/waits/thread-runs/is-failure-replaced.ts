@@ -1,4 +1,4 @@
-import { recordsOf } from "../../../run/former-records.ts";
+import { lastTicketOf } from "../../../run/former-records.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { mayChangeThread, readLastAdmitted, readThreadRuns } from "./read-current-run.ts";
@@ -8,7 +8,7 @@ export async function isFailureReplaced(saver: Saver, run: RunRecord): Promise<b
   const { spec, state } = run;
   if (state.status !== "failed" && state.status !== "dead") return false;
   if ((await readLastAdmitted(saver, spec.threadId))?.ticket === run.ticket) return false;
-  const { ticket } = recordsOf(run).at(-1)!;
+  const ticket = lastTicketOf(run);
   const others = await readThreadRuns(saver, spec.threadId);
   return others.some((other) => other.ticket > ticket && other.spec.kind !== "update" && mayChangeThread(other));
 }

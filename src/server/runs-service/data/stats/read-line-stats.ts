@@ -8,7 +8,6 @@ import { eachDocumentPage } from "../../../../run/store/document-scans-and-updat
 import { maxDocumentsPerQuery } from "../../../../run/store/document-store-interface.ts";
 import { storesOf } from "../../../../storage/search/execute-search.ts";
 import { isInTenant } from "../../../../storage/search/tenant-scopes.ts";
-import { readFirstRecord, standingReader } from "../../../../storage/waits/chain/run-standing.ts";
 import {
   decodeEntry,
   eachWaitingEntry,
@@ -95,7 +94,7 @@ async function describe(
   const countsAll = !isKey && mayReadAll && tenant === undefined;
   let waiting = countsAll ? length : 0;
   if (!countsAll) for await (const { id } of eachWaitingEntry(saver, line)) if (await isVisible(id)) waiting++;
-  const value = lineValueOf(await readFirstRecord(standingReader(saver), record), place);
+  const value = lineValueOf(record, place);
   return {
     line,
     kind: isKey ? "key" : "limit",

@@ -1,23 +1,13 @@
-/**
- * Counts runs for one request. A store's index counts the records that are certain to be the latest of their runs. The other records are
- * read one by one, and get their status from `readRunStanding`, as in run lists.
- */
+/** Counts runs for one request. A store's index counts them, unless each must be checked or the store has no index. */
 
 import type { RunStatsRequest } from "../../../../run/api/run-stats-api.ts";
 import { isPlaceholderRun } from "../../../../run/lifecycle/claim-only-runs.ts";
-import { isEnding, type RunRecord, type RunStatus, runStatuses } from "../../../../run/run-record.ts";
+import { isEnding, type RunRecord, runStatuses } from "../../../../run/run-record.ts";
 import { isInLine } from "../../../../run/store/in-line.ts";
 import { eachRun, maxRunsPerQuery } from "../../../../run/store/run-store-interface.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
 import type { CountPeriod, RunCounts } from "../../../../storage/checkpoint/search-index-interface.ts";
 import { isInTenant, tenantScopes } from "../../../../storage/search/tenant-scopes.ts";
-import {
-  type RunStanding,
-  readFirstRecord,
-  readRunStanding,
-  standingReader,
-  startsRun,
-} from "../../../../storage/waits/chain/run-standing.ts";
 import { hasClaimedThreads } from "../../../../storage/waits/thread-tenant.ts";
 import { mayReadRun, mayReadStore } from "../check-access.ts";
 import type { DataOptions } from "../data-options.ts";
@@ -37,8 +27,6 @@ export class RunCounter {
   readonly #options: DataOptions;
   readonly #request: RunStatsRequest;
   readonly #period: CountPeriod;
-  /** Caches each run's standing by run ID, because a run that loops has thousands of records. */
-  readonly #standings: Map<string, Promise<RunStanding>> = new Map();
 
   constructor(options: DataOptions, request: RunStatsRequest, period: CountPeriod) {
     this.#options = options;
@@ -71,74 +59,40 @@ export class RunCounter {
       const oldest = group.oldest && (await read(group.oldest.id));
       this.tally.addGroup(oldest ? { ...group, oldest: { ...group.oldest, id: oldest.spec.runId } } : group);
     }
-    const reader = standingReader(this.#options.saver);
     await withRecords(failedIds, (record) => this.tally.addFailure(record));
-    await withRecords(unsettledIds, (record) => this.#addRecord(record, reader));
+    await withRecords(unsettledIds, (record) => this.#addRecord(record));
   }
 
   /** Reads the successes last, so that a scan that stops at its limit has the failures and the backlog. */
   async #scan(store: Saver, threadPrefix: string | undefined): Promise<void> {
     const query = { ...(threadPrefix && { threadPrefix }), limit: maxRunsPerQuery, omitInput: true };
-    const records = new Map<string, RunRecord>();
+    // A run that succeeds during the scan is read twice.
+    const counted = new Set<string>();
     let scanned = 0;
     for (const statuses of [runStatuses.filter((status) => status !== "succeeded"), ["succeeded"] as const]) {
       for await (const record of eachRun(store, { ...query, statuses })) {
         if (++scanned > scanLimit) break;
-        const { spec, state, ticket } = record;
-        records.delete(spec.runId);
-        // A thread's first success needs no other record and affects none, so it need not stay in memory.
-        if (ticket > 1 || state.status !== "succeeded") records.set(spec.runId, record);
-        else await this.#addRecord(record, store);
+        if (!counted.has(record.spec.runId)) await this.#addRecord(record);
+        if (record.state.status !== "succeeded") counted.add(record.spec.runId);
       }
     }
     this.isPartial ||= scanned > scanLimit;
-    const reader = scanned > scanLimit ? standingReader(store) : scannedReader(records);
-    await inBatches([...records.values()], (record) => this.#addRecord(record, reader));
   }
 
-  async #addRecord(record: RunRecord, reader: Saver): Promise<void> {
+  async #addRecord(record: RunRecord): Promise<void> {
     const { spec, state } = record;
+    const { status } = state;
     const { graph } = this.#request;
     if (isPlaceholderRun(spec) || (graph !== undefined && spec.graph.name !== graph)) return;
-    if (isEnding(state.status) && !this.tally.isInPeriod(record)) return;
+    if (isEnding(status) && !this.tally.isInPeriod(record)) return;
     if (!(await isInTenant(this.#options.saver, spec, this.#request.tenant))) return;
-    const status = await this.#readStatusIfLatest(reader, record);
-    if (!status || !(await mayReadRun(this.#options, this.#request, record))) return;
-    this.tally.addRun(record, status);
+    if (!(await mayReadRun(this.#options, this.#request, record))) return;
+    this.tally.addRun(record);
     if (graph === undefined) return;
     if (status === "failed" || status === "dead") this.tally.addFailure(record);
     if (!isEnding(status) && !isInLine(state) && this.unfinishedIds.length < maxSamples)
       this.unfinishedIds.push(spec.runId);
   }
-
-  /** Returns the status of the record's run, or undefined if the run has a later record. */
-  async #readStatusIfLatest(reader: Saver, record: RunRecord): Promise<RunStatus | undefined> {
-    if (record.state.status === "succeeded") return "succeeded";
-    const first = await readFirstRecord(reader, record);
-    if (!(await startsRun(reader, first))) return undefined;
-    const reading = this.#standings.get(first.spec.runId) ?? readRunStanding(reader, first);
-    this.#standings.set(first.spec.runId, reading);
-    const { latest, status } = await reading;
-    return latest.ticket === record.ticket ? status : undefined;
-  }
-}
-
-/** Answers the reads of `readRunStanding` from the records of a scan. */
-function scannedReader(records: ReadonlyMap<string, RunRecord>): Saver {
-  const byThread = new Map<string | undefined, RunRecord[]>();
-  for (const record of records.values()) {
-    const { threadId } = record.spec;
-    byThread
-      .set(threadId, byThread.get(threadId) ?? [])
-      .get(threadId)!
-      .push(record);
-  }
-  const reader: Pick<Saver, "getRun" | "listRuns"> = {
-    getRun: (runId) => Promise.resolve(records.get(runId)),
-    // The first page has all of the thread's records.
-    listRuns: ({ threadId, after }) => Promise.resolve((after === undefined && byThread.get(threadId)) || []),
-  };
-  return reader as Saver;
 }
 
 export async function inBatches<T>(items: readonly T[], work: (item: T) => Promise<unknown>): Promise<void> {

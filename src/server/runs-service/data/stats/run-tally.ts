@@ -3,7 +3,7 @@
 import type { FailureGroup, WorkflowStats } from "../../../../run/api/run-stats-api.ts";
 import { errorGroupOf, failureMessageOf } from "../../../../run/errors/error-group.ts";
 import { queuedSinceMs } from "../../../../run/run-places.ts";
-import { endTimeOf, isEnding, type RunRecord, type RunStatus } from "../../../../run/run-record.ts";
+import { endTimeOf, isEnding, type RunRecord } from "../../../../run/run-record.ts";
 import { compareCodePoints } from "../../../../storage/checkpoint/code-point-order.ts";
 import type { CountPeriod, RunGroup } from "../../../../storage/checkpoint/search-index-interface.ts";
 
@@ -28,31 +28,30 @@ export class RunTally {
     this.#groupsByGraph.set(group.graph, groups);
   }
 
-  /** Counts the run whose latest record this is, unless it ended outside the period. */
-  addRun(latest: RunRecord, status: RunStatus): void {
-    if (isEnding(status) && !this.isInPeriod(latest)) return;
-    const { spec, state } = latest;
+  /** The run must be unfinished, or have ended in the period. */
+  addRun(run: RunRecord): void {
+    const { spec, state } = run;
     const durationMs = state.outcome?.durationMs;
     this.addGroup({
       graph: spec.graph.name,
-      status,
+      status: state.status,
       count: 1,
-      interval: Math.floor((endTimeOf(latest) - this.#period.sinceMs) / this.#period.intervalMs),
+      interval: Math.floor((endTimeOf(run) - this.#period.sinceMs) / this.#period.intervalMs),
       durationsMs: durationMs === undefined ? [] : [durationMs],
-      oldest: state.status === "queued" ? { id: spec.runId, sinceMs: queuedSinceMs(latest) } : undefined,
+      oldest: state.status === "queued" ? { id: spec.runId, sinceMs: queuedSinceMs(run) } : undefined,
     });
   }
 
-  addFailure(latest: RunRecord): void {
-    const error = latest.state.outcome?.error;
-    if (!error || !this.isInPeriod(latest)) return;
-    const [errorGroup, atMs] = [errorGroupOf(error), endTimeOf(latest)];
+  addFailure(run: RunRecord): void {
+    const error = run.state.outcome?.error;
+    if (!error || !this.isInPeriod(run)) return;
+    const [errorGroup, atMs] = [errorGroupOf(error), endTimeOf(run)];
     const known = this.#failures.get(errorGroup);
     const { node, task } = error.details ?? {};
     const example = {
       errorGroup,
       lastAtMs: atMs,
-      runId: latest.spec.runId,
+      runId: run.spec.runId,
       code: error.code,
       message: failureMessageOf(error),
       ...(node !== undefined && { node: String(node) }),
