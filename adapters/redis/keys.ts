@@ -14,7 +14,7 @@
  */
 export interface RedisKeys {
   thread(threadId: string): readonly string[];
-  /** The keys for all runs, live runs, pending admissions, threads, their last-used times, two for runs in lines and two for due times. */
+  /** The keys for all runs, live runs, pending admissions, threads, their last-used times, two for runs in lines and three for due times. */
   readonly index: readonly string[];
   readonly members: readonly string[];
   /** The hash of documents and the sorted set of their keys. */
@@ -29,7 +29,7 @@ export function makeKeys(prefix: string): RedisKeys {
       const tagged = `${prefix}:{t:${tagOf(threadId)}}:`;
       return [`${tagged}head`, `${tagged}data`, `${tagged}order`];
     },
-    index: under("index", "runs", "live", "open", "threads", "touched", "inline", "relisted", "due", "hints"),
+    index: under("index", "runs", "live", "open", "threads", "touched", "inline", "relisted", "due", "hints", "repair"),
     members: under("members", "beats", "turns"),
     documents: under("documents", "values", "order"),
     meta: [`${prefix}:{meta}`],

@@ -68,7 +68,6 @@ const defaultTimeoutMs = 2_000;
 export class LuaSaverBase implements Saver {
   readonly kind = "redis";
   readonly shared = true;
-  /** @internal */
   readonly waits: WaitStore;
   readonly #store: StoreContext;
   readonly #notifier: ThreadNotifier | undefined;

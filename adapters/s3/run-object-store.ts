@@ -1,4 +1,4 @@
-/** Stores one object per run, holding its immutable spec and eventually its final state. */
+/** Stores one object per run, holding its spec and eventually its final state. */
 
 import { AgentmaticError } from "../../src/errors.ts";
 import type { RunSpec } from "../../src/run/run-record.ts";
@@ -10,14 +10,26 @@ import type { EndEntry, HeadRun } from "./format/log-entries.ts";
 import { corruptObjectError, pack, unpack } from "./format/object-format.ts";
 import type { S3Keys } from "./keys.ts";
 
-export interface RunObject {
+/** A spec that replaces the run's once the head names it. */
+interface NewSpec {
+  readonly id: string;
+  /** The revision of the state that the head must have for that change. */
+  readonly revision: number;
   readonly spec: RunSpec;
+}
+
+export interface RunObject {
+  /** Read a run's current spec with `specOf`. */
+  readonly spec: RunSpec;
+  /** The ID that `spec` had as a new spec. Absent for the spec of the admission. */
+  readonly specId?: string | undefined;
+  readonly newSpecs?: readonly NewSpec[] | undefined;
   /** A random ID that links this object to the run's entry in the head. */
   readonly token: string;
   /** The thread's generation when the run was admitted. */
   readonly life: number;
   /** The state of a run that has ended or paused, copied here before it leaves the head. A state in the head supersedes it. */
-  readonly end?: Pick<HeadRun, "state" | "ticket" | "dueMarker">;
+  readonly end?: Pick<HeadRun, "state" | "ticket" | "dueMarker" | "specId">;
   /** Marks a tombstone. The object is overwritten instead of deleted, because only writes can be conditional. */
   readonly gone?: boolean;
   /** Set in a migrated store, where it shows that no earlier release has admitted the run. */
@@ -73,10 +85,11 @@ export class RunObjectStore {
       return undefined;
     }
     const { json, blobs } = unpack("run", fetched.body, key);
-    const { spec, ...rest } = json as Omit<RunObject, "spec"> & { readonly spec: unknown };
+    const { spec, newSpecs, ...rest } = json as RunObject;
     const found: LoadedRunObject = {
       ...rest,
       spec: runSpecFromJson(spec, blobs[0] ?? new Uint8Array(0)),
+      newSpecs: newSpecs?.map((each, at) => ({ ...each, spec: runSpecFromJson(each.spec, blobs[at + 1]!) })),
       etag: fetched.etag,
     };
     if (!found.gone) this.#oldRecords.check(found.spec, found.format);
@@ -91,11 +104,32 @@ export class RunObjectStore {
     return threadIdPattern.exec(new TextDecoder().decode(start?.body))?.[1]?.startsWith(threadPrefix) ?? true;
   }
 
-  /** Returns the spec of the run with this token, or undefined if the run was deleted or its ID reused. */
-  async specOf(runId: string, token: string): Promise<RunSpec | undefined> {
-    const known = this.cached(runId);
-    const found = known?.token === token ? known : await this.read(runId);
-    return found?.token === token && !found.gone ? copySpec(found.spec) : undefined;
+  /** Returns the spec that the head names, or undefined if the run was deleted or its ID reused. `known` may save a read. */
+  async specOf(
+    runId: string,
+    { token, specId }: Pick<HeadRun, "token" | "specId">,
+    known: RunObject | undefined = this.cached(runId),
+  ): Promise<RunSpec | undefined> {
+    const found = known?.token === token && findSpec(known, specId) ? known : await this.read(runId);
+    // A spec is dropped only after a later one has replaced it, so a caller that misses its own has read an old head.
+    return found?.token === token && !found.gone ? copySpec(findSpec(found, specId) ?? found.spec) : undefined;
+  }
+
+  /**
+   * Stores a spec that is to replace that of `run`, and drops those that no later state can name. Returns false if the run has been
+   * deleted, or is known to have changed.
+   */
+  async addSpec({ runId, token, specId, state: { revision } }: HeadRun, id: string, spec: RunSpec): Promise<boolean> {
+    for (let tries = 0; tries < maxWriteAttempts; tries++) {
+      const found = await this.read(runId);
+      const current = found?.token === token && !found.gone && findSpec(found, specId);
+      if (!current) return false;
+      if (findSpec(found, id)) return true;
+      const { etag: _, newSpecs: others = [], ...object } = found;
+      const newSpecs = [...others.filter((each) => each.revision >= revision), { id, revision, spec: copySpec(spec) }];
+      if (await this.write({ ...object, spec: current, specId, newSpecs }, found)) return true;
+    }
+    throw contentionError(runId);
   }
 
   /**
@@ -104,7 +138,9 @@ export class RunObjectStore {
    */
   async write(object: RunObject, previous: Pick<LoadedRunObject, "etag"> | undefined): Promise<string | undefined> {
     const { spec, ...rest } = object;
-    const body = pack("run", { spec: runSpecToJson(spec), ...rest }, [spec.input]);
+    const newSpecs = object.newSpecs?.map((each) => ({ ...each, spec: runSpecToJson(each.spec) }));
+    const inputs = specsIn(object).map(({ input }) => input);
+    const body = pack("run", { spec: runSpecToJson(spec), ...rest, newSpecs }, inputs);
     const etag = await this.#client.putIfWithRetries(
       this.#keys.run(spec.runId),
       body,
@@ -124,10 +160,10 @@ export class RunObjectStore {
     for (let tries = 0; tries < maxWriteAttempts; tries++) {
       if (found?.token !== run.token) found = await this.read(run.runId);
       if (!found || found.token !== run.token || found.gone) return;
-      const { state, ticket, dueMarker } = run;
+      const { state, ticket, dueMarker, specId } = run;
       if (found.end && found.end.state.revision >= state.revision) return;
       const { etag: _, ...object } = found;
-      if (await this.write({ ...object, end: { state, ticket, dueMarker } }, found)) return;
+      if (await this.write({ ...object, end: { state, ticket, dueMarker, specId } }, found)) return;
       found = await this.read(run.runId);
     }
     throw contentionError(run.runId);
@@ -144,10 +180,20 @@ export class RunObjectStore {
   }
 
   #addToCache(found: LoadedRunObject): void {
-    const { spec } = found;
-    const size = spec.input.length + (spec.settings?.length ?? 0) + overheadBytes;
-    this.#cache.set(this.#keys.run(spec.runId), found, { size });
+    const size = specsIn(found).reduce(
+      (sum, { input, settings }) => sum + input.length + (settings?.length ?? 0),
+      overheadBytes,
+    );
+    this.#cache.set(this.#keys.run(found.spec.runId), found, { size });
   }
+}
+
+function specsIn({ spec, newSpecs = [] }: RunObject): RunSpec[] {
+  return [spec, ...newSpecs.map((each) => each.spec)];
+}
+
+function findSpec({ spec, specId, newSpecs }: RunObject, id: string | undefined): RunSpec | undefined {
+  return id === specId ? spec : newSpecs?.find((each) => each.id === id)?.spec;
 }
 
 /** A tombstone outlives erasure, so it keeps only listed fields. Readers need just the IDs, token and generation. */

@@ -86,7 +86,6 @@ export class S3Saver implements Saver {
   readonly shared = true;
   /** Limits the deltas read per channel. Small deltas share an S3 object, but each large one costs a request. */
   readonly piecesPerRead = 512;
-  /** @internal */
   readonly waits: WaitStore;
   readonly #store: StoreContext;
   readonly #members: MemberHeartbeats;

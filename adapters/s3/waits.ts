@@ -7,6 +7,8 @@ import {
   maxRunsPerWake,
   maxThreadsPerMailQuery,
   type OutgoingMessage,
+  type RunChange,
+  type RunRevision,
   type Sent,
   type WaitStore,
   type WakeRequest,
@@ -14,8 +16,8 @@ import {
 } from "../../src/run/store/wait-store-interface.ts";
 import { checkMessage } from "../../src/storage/checkpoint/check-message.ts";
 import { checkLimit } from "../../src/storage/checkpoint/store-errors.ts";
-import { makeDue } from "./operations/make-due.ts";
 import { listThreadsWithMail, readMail, readReply, replaceMessage, send } from "./operations/messages.ts";
+import { replaceRun } from "./operations/replace-run.ts";
 import { wake } from "./operations/wake-runs.ts";
 import type { StoreContext } from "./store-context.ts";
 
@@ -39,9 +41,9 @@ export class S3Waits implements WaitStore {
     return send(this.#store, message);
   }
 
-  async makeDue(run: RunRecord, { cancel = false }: { readonly cancel?: boolean } = {}): Promise<boolean> {
+  async replaceRun(run: RunRevision, change: RunChange): Promise<RunRecord | undefined> {
     await this.#store.checkIds({ threadId: run.spec.threadId, runId: run.spec.runId });
-    return makeDue(this.#store, run, cancel);
+    return replaceRun(this.#store, run, change);
   }
 
   async readMail(threadId: string): Promise<Mail> {

@@ -6,7 +6,8 @@ import type { SearchDialect } from "./sql-dialect-interface.ts";
 export async function countQueued(sql: SearchDialect, nowMs: number): Promise<Backlog[]> {
   const { row, spec } = sql;
   const statement = `SELECT ${spec.graph}, count(*), min(${queuedSinceSql(sql)})
-    FROM ${row.fromRecords(row.isLive("r"))} AND r.status = 'queued' AND coalesce(${spec.startMs}, 0) <= CAST(@nowMs AS BIGINT) GROUP BY 1`;
+    FROM ${row.fromRecords(row.isLive("r"))} AND r.status = 'queued' AND coalesce(${spec.startMs}, 0) <= CAST(@nowMs AS BIGINT)
+      AND NOT ${row.isBehindPause("r")} GROUP BY 1`;
   const rows = await sql.query(statement, { nowMs: Math.floor(nowMs) });
   return rows.map(([graph, count, oldestMs]) => ({
     graph: spec.graphName(graph),
@@ -15,7 +16,7 @@ export async function countQueued(sql: SearchDialect, nowMs: number): Promise<Ba
   }));
 }
 
-/** Returns the SQL equivalent of `queuedSinceMs` for the spec `s`. */
-export function queuedSinceSql({ spec, greatest }: SearchDialect): string {
-  return `${greatest}(${spec.createdAt}, coalesce(${spec.startMs}, 0))`;
+/** Returns the SQL equivalent of `queuedSinceMs` for the record `r` and its spec `s`. */
+export function queuedSinceSql({ row, spec, greatest }: SearchDialect): string {
+  return `${greatest}(coalesce(${row.wokenAt("r")}, ${spec.createdAt}), coalesce(${spec.startMs}, 0))`;
 }

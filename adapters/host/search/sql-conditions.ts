@@ -12,9 +12,14 @@ export const runStatusesOf: Readonly<Record<ThreadStatus, readonly RunStatus[]>>
   error: ["failed", "dead"],
 };
 
-export function threadStatusOf({ run, thread }: SearchDialect, id: string): string {
-  return `CASE WHEN ${thread.isBusy(id)} THEN 'busy' ELSE CASE ${run.lookup(thread.lastInvocation(id), "r.status")}
-    WHEN 'interrupted' THEN 'interrupted' WHEN 'failed' THEN 'error' WHEN 'dead' THEN 'error' ELSE 'idle' END END`;
+/** The ID of the run that gives the thread its status. A paused or woken run may be older than the thread's last run. */
+export function currentRunOf({ thread }: SearchDialect, id: string): string {
+  return `coalesce(${thread.activeRun(id)}, ${thread.pausedRun(id)}, ${thread.lastInvocation(id)})`;
+}
+
+export function threadStatusOf(sql: SearchDialect, id: string): string {
+  return `CASE ${sql.run.lookup(currentRunOf(sql, id), "r.status")} WHEN 'queued' THEN 'busy' WHEN 'running' THEN 'busy'
+    WHEN 'interrupted' THEN 'interrupted' WHEN 'failed' THEN 'error' WHEN 'dead' THEN 'error' ELSE 'idle' END`;
 }
 
 /** NULL if the thread has neither a record nor a run. */

@@ -1,7 +1,4 @@
-/**
- * Counts runs in a SQL database. A record is "settled" if it is certain to be its run's latest, and SQL counts only those. It returns the
- * IDs of the other records, so that only `readRunStanding` has to implement the rules for chains.
- */
+/** Counts runs in a SQL database, by graph, status and the interval in which they ended. */
 
 import { isPlaceholderGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import type { RunStatus } from "../../../src/run/run-record.ts";
@@ -11,7 +8,6 @@ import { queuedSinceSql } from "./sql-backlog.ts";
 import { allOf } from "./sql-conditions.ts";
 import type { SearchDialect } from "./sql-dialect-interface.ts";
 import { endTimeSql, periodParameters, selectEnded } from "./sql-run-ends.ts";
-import { followedBySql, wakes } from "./sql-run-statuses.ts";
 
 const maxSamples = 100;
 /** Gives all times the same number of digits, so that they sort as text. */
@@ -29,14 +25,14 @@ export async function countRuns(sql: SearchDialect, query: CountQuery): Promise<
     terms: runTerm === undefined ? [] : [runTerm],
     unlimited: Number.MAX_SAFE_INTEGER,
   };
-  const { groups, samples } = await buildStatements(sql, query);
+  const { groups, samples } = buildStatements(sql, query);
   const rows = await sql.query(groups, parameters);
   const counts = { groups: [] as RunGroup[], unsettledIds: [] as string[], failedIds: [] as string[] };
-  for (const [graphValue, status, isSettled, id, interval, count, durations, oldest] of rows) {
+  for (const [graphValue, status, id, interval, count, durations, oldest] of rows) {
     const name = sql.spec.graphName(graphValue);
     if (isPlaceholderGraph(name)) continue;
-    if (id !== null) counts[Number(isSettled) ? "failedIds" : "unsettledIds"].push(String(id));
-    if (!Number(isSettled)) continue;
+    if (id !== null) counts[query.settlesNothing ? "unsettledIds" : "failedIds"].push(String(id));
+    if (query.settlesNothing) continue;
     counts.groups.push({
       graph: name,
       status: status as RunStatus,
@@ -50,31 +46,24 @@ export async function countRuns(sql: SearchDialect, query: CountQuery): Promise<
   return { ...counts, unfinishedIds, isPartial: rows.length > limit };
 }
 
-async function buildStatements(sql: SearchDialect, query: CountQuery): Promise<{ groups: string; samples: string }> {
+function buildStatements(sql: SearchDialect, query: CountQuery): { groups: string; samples: string } {
   const { row, spec } = sql;
   const id = row.id("r");
-  const followedBy = await followedBySql(sql);
   const inGraph = query.graph !== undefined && spec.hasGraph("@graph");
   const inTenant = query.tenantPrefix !== undefined && `${spec.tenantPrefix} = @tenantPrefix`;
   const hasTerm = query.runTerm !== undefined && spec.hasTerms;
   const group = (inTenant || inGraph) && allOf(inTenant, inGraph);
-  const unfinished = [row.isLive("r"), `r.status = 'interrupted' AND ${followedBy("r")} IS NULL`].map(
+  const unfinished = [row.isLive("r"), row.isPaused("r")].map(
     (condition) => `${row.fromRecords(condition)} AND ${allOf(group, hasTerm)}`,
   );
-  // A held run has paused without a checkpoint.
-  const status = `CASE WHEN r.status <> 'interrupted' THEN r.status WHEN ${row.hasNoCheckpoint("r")} THEN 'queued' ELSE r.status END`;
-  const common = `${spec.graph} AS graph, ${status} AS status, ${id} AS id, ${query.settlesNothing ? "0" : settlesRunSql(sql)} AS settled`;
-  const isRetried = `EXISTS (SELECT 1 FROM ${row.later("r", "n")} AND ${row.id("n")} = ${id} || '~retry'
-    AND n.status IN ('queued', 'running', 'succeeded', 'interrupted'))`;
-  // A paused record that was followed by new input is included, because that input may have cancelled its run.
-  const mayEndRun = `CASE WHEN r.status = 'succeeded' THEN TRUE WHEN r.status = 'interrupted' THEN ${followedBy("r")} = 'input'
-    WHEN r.status IN ('queued', 'running') THEN FALSE ELSE NOT ${isRetried} END`;
+  const common = `${spec.graph} AS graph, r.status AS status, ${id} AS id`;
   const ended = selectEnded(sql, {
     columns: `${common}, ${endTimeSql(sql)} AS ended_at, ${row.duration("r")} AS duration, NULL AS oldest`,
-    condition: allOf(hasTerm, mayEndRun),
+    condition: allOf(hasTerm, "r.status NOT IN ('queued', 'running', 'interrupted')"),
     group,
   });
-  const oldest = `CASE r.status WHEN 'queued' THEN CAST(CAST(${queuedSinceSql(sql)} AS BIGINT) + ${timeOffset} AS TEXT) || ${id} END`;
+  const oldest = `CASE WHEN r.status = 'queued' AND NOT ${row.isBehindPause("r")}
+    THEN CAST(CAST(${queuedSinceSql(sql)} AS BIGINT) + ${timeOffset} AS TEXT) || ${id} END`;
   const noTime = "CAST(NULL AS BIGINT)";
   const records = [
     ...unfinished.map(
@@ -82,14 +71,14 @@ async function buildStatements(sql: SearchDialect, query: CountQuery): Promise<{
     ),
     ...(query.sinceMs < query.untilMs ? [ended] : []),
   ].join(" UNION ALL ");
-  const isListed = `settled = 0${inGraph ? " OR status IN ('failed', 'dead')" : ""}`;
+  const isListed = query.settlesNothing ? "TRUE" : inGraph ? "status IN ('failed', 'dead')" : "FALSE";
   // The inner limit makes the database compute each column once. The outer one drops the oldest of the listed records.
   const groups = `SELECT * FROM (
-      SELECT graph, status, settled, CASE WHEN ${isListed} THEN id END AS listed_id,
+      SELECT graph, status, CASE WHEN ${isListed} THEN id END AS listed_id,
         (ended_at - CAST(@endedSinceMs AS BIGINT)) / CAST(@intervalMs AS BIGINT) AS part,
         count(*) AS runs, ${sql.joinValues}(CAST(duration AS TEXT), ',') AS durations, min(oldest) AS oldest
       FROM (${records} LIMIT (SELECT @unlimited)) u WHERE ended_at IS NULL OR ended_at >= @endedSinceMs AND ended_at < @endedUntilMs
-      GROUP BY 1, 2, 3, 4, 5
+      GROUP BY 1, 2, 3, 4
     ) g ORDER BY listed_id IS NOT NULL, part DESC LIMIT @limit`;
   const isWaitingInLine = `r.status = 'queued' AND r.coordinator = '${inLine}'`;
   const samples = unfinished
@@ -99,15 +88,6 @@ async function buildStatements(sql: SearchDialect, query: CountQuery): Promise<{
     )
     .join(" UNION ALL ");
   return { groups, samples };
-}
-
-/** Gives 1 if the record `r` settles its run's status, and otherwise 0. */
-function settlesRunSql(sql: SearchDialect): string {
-  const { row } = sql;
-  const wakesPause = `EXISTS (SELECT 1 FROM ${row.previous("r", "b")} AND b.status = 'interrupted' AND ${wakes(sql, "r", "b")})`;
-  return `CASE WHEN r.status = 'succeeded' THEN 1 WHEN EXISTS (SELECT 1 FROM ${row.later("r", "n")}) THEN 0
-    WHEN r.status = 'interrupted' OR r.ticket = 1 AND NOT ${row.specHas("r", "kind", "resume")} THEN 1
-    WHEN r.status IN ('queued', 'running') AND ${row.id("r")} LIKE '%~retry' OR ${wakesPause} THEN 1 ELSE 0 END`;
 }
 
 function parseOldest(text: string): RunGroup["oldest"] {

@@ -42,31 +42,22 @@ export function selectEnded(sql: SearchDialect, { columns, condition, group }: E
   const { row, spec } = sql;
   const admittedAt = group ? spec.groupedCreatedAt : spec.createdAt;
   const isRecent = `${admittedAt} >= @admittedSinceMs AND ${admittedAt} < @admittedUntilMs`;
-  const endedAt = row.endedAt("r");
-  const isLong = `${isLongRunSql(endedAt, row.duration("r"))} AND ${endedAt} >= @endedSinceMs AND ${endedAt} < @endedUntilMs`;
   return `SELECT ${columns} FROM ${row.fromSpecs(allOf(group, isRecent))} AND ${condition}
-    UNION ALL SELECT ${columns} FROM ${row.fromRecords(isLong)} AND ${allOf(group, `NOT (${isRecent})`, condition)}`;
+    UNION ALL SELECT ${columns} FROM ${row.fromRecords(isLongRunInPeriod(sql))} AND ${allOf(group, `NOT (${isRecent})`, condition)}`;
 }
 
-/** Whether the record `r` has one of `@endStatuses`, and ended in the period. */
-function endedInPeriod(sql: SearchDialect): string {
+/** Whether the record `r` ended in the period. */
+export function endedInPeriod(sql: SearchDialect): string {
   const time = endTimeSql(sql);
-  return `${sql.isIn("r.status", "@endStatuses")} AND ${time} >= @endedSinceMs AND ${time} < @endedUntilMs`;
+  return `${time} >= @endedSinceMs AND ${time} < @endedUntilMs`;
 }
 
-/** Tests whether the run whose first record is `r` may have ended in the period. False positives are possible. */
-export function mayEndInPeriod(sql: SearchDialect): string {
-  const { row, run } = sql;
-  const test = endedInPeriod(sql);
-  return `(${test} OR EXISTS (SELECT 1 FROM ${row.later("r", "q")} AND ${run.lookup(row.id("q"), test)}))`;
+/** Selects the `id` of the runs that ended in the period, and were submitted long before their end. */
+export function longRunsEndingInPeriod(sql: SearchDialect, group: Optional<string>): string {
+  return `SELECT ${sql.row.id("r")} AS id FROM ${sql.row.fromRecords(isLongRunInPeriod(sql))} AND ${allOf(group)}`;
 }
 
-/** Selects the `id` of the possible first records of the runs that ended in the period, and were submitted long before it. */
-export function earlierRunsEndingInPeriod(sql: SearchDialect, group: Optional<string>): string {
-  const { row } = sql;
-  const mayBeEarlier = `coalesce(${row.duration("r")} >= ${longRunMs}, r.ticket > 1 OR ${row.endedAt("r")} IS NOT NULL)`;
-  const condition = `${mayBeEarlier} AND ${endedInPeriod(sql)}`;
-  const ends = selectEnded(sql, { columns: `${row.id("r")} AS id`, condition, group });
-  return `WITH ends AS MATERIALIZED (${ends}) SELECT id FROM ends
-    UNION ALL ${row.unsuccessfulOnThreads("z", `${row.id("z")} IN (SELECT id FROM ends)`)}`;
+function isLongRunInPeriod({ row }: SearchDialect): string {
+  const endedAt = row.endedAt("r");
+  return `${isLongRunSql(endedAt, row.duration("r"))} AND ${endedAt} >= @endedSinceMs AND ${endedAt} < @endedUntilMs`;
 }

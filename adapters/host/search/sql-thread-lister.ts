@@ -12,6 +12,7 @@ import { langgraphPrefix } from "../../../src/run/store/langgraph-thread-ids.ts"
 import type { ListedHit, ThreadFilter, ThreadLister } from "../../../src/storage/checkpoint/search-index-interface.ts";
 import {
   allOf,
+  currentRunOf,
   inTenantRange,
   isNoCompanion,
   runStatusesOf,
@@ -145,10 +146,12 @@ export class SqlThreadLister implements ThreadLister {
     const source = isByUpdate ? withKey(record.byUpdate, "updated_at") : withKey(record.all, "created_at");
     const records = `${this.#inOrder(source, filter, order)} LIMIT @end`;
     if (!isByUpdate && hasTerms(filter)) return records;
-    const setsPosition = isByUpdate
-      ? `x.run_id = ${thread.lastRun("x.id")}`
-      : `${record.createdAt("x.id")} IS NULL AND x.run_id = ${thread.firstRun("x.id")}`;
-    return `WITH records AS MATERIALIZED (${records}) SELECT id FROM records UNION ${this.#leadingByRun(filter, order, setsPosition)}`;
+    const setsPosition = `${record.createdAt("x.id")} IS NULL AND x.run_id = ${thread.firstRun("x.id")}`;
+    const runs = isByUpdate
+      ? `${this.#leadingByRun(filter, order, `x.run_id = ${thread.lastRun("x.id")}`)}
+        UNION ${this.#leadingByWakeUp(filter, order, `x.run_id = ${currentRunOf(this.#sql, "x.id")}`)}`
+      : this.#leadingByRun(filter, order, setsPosition);
+    return `WITH records AS MATERIALIZED (${records}) SELECT id FROM records UNION ${runs}`;
   }
 
   /**
@@ -161,8 +164,11 @@ export class SqlThreadLister implements ThreadLister {
     const oldest = `${this.#inOrder(source, filter, order)} LIMIT @end + ${extraOldestRecords}`;
     const records = `SELECT x.id, ${this.#sortKeys("x.id").updatedAt} AS sort_key FROM (${oldest}) x ${orderBy(order)} LIMIT @end`;
     const recorded = this.#inOrder(`${source} WHERE ${isWithinRecords("updated_at", order)}`, filter, order);
-    const setsPosition = `${record.createdAt("x.id")} IS NULL AND x.run_id = ${thread.lastRun("x.id")}`;
-    const unrecorded = hasTerms(filter) ? "" : `UNION ${this.#leadingByRun(filter, order, setsPosition)}`;
+    const setsPosition = `${record.createdAt("x.id")} IS NULL AND x.sort_key = ${this.#sortKeys("x.id").updatedAt}`;
+    const unrecorded = hasTerms(filter)
+      ? ""
+      : `UNION ${this.#leadingByRun(filter, order, `${setsPosition} AND x.run_id = ${thread.lastRun("x.id")}`)}
+        UNION ${this.#leadingByWakeUp(filter, order, setsPosition)}`;
     return `WITH records AS MATERIALIZED (${records}) SELECT id FROM (${recorded}) l ${unrecorded}`;
   }
 
@@ -176,6 +182,15 @@ export class SqlThreadLister implements ThreadLister {
     return `SELECT id FROM (${this.#inOrder(runs, filter, order, condition)} LIMIT @end) l`;
   }
 
+  /** Like `#leadingByRun`, by the time of each run's latest wake-up. */
+  #leadingByWakeUp(filter: ThreadFilter, order: ThreadOrder, condition: string): string {
+    const { run, row } = this.#sql;
+    const time = row.wokenAt("w");
+    const runs = `SELECT ${run.lookup("m.run_id", run.threadId)} AS id, m.run_id, m.sort_key FROM (
+      SELECT ${row.id("w")} AS run_id, ${time} AS sort_key FROM ${row.table} w WHERE ${time} IS NOT NULL AND ${isWithinRecords(time, order)}) m`;
+    return `SELECT id FROM (${this.#inOrder(runs, filter, order, condition)} LIMIT @end) l`;
+  }
+
   /** Selects a source's matches by their `sort_key`, testing only as many rows as are read. */
   #inOrder(source: string, filter: ThreadFilter, order: ThreadOrder, condition?: string): string {
     return `SELECT x.id, x.sort_key FROM (SELECT * FROM (${source}) o ${orderBy(order)} LIMIT (SELECT @unlimited)) x
@@ -183,12 +198,13 @@ export class SqlThreadLister implements ThreadLister {
   }
 
   #sortKeys(id: string): Record<ThreadOrder["by"], string> {
-    const { record, run, spec, thread, greatest } = this.#sql;
+    const { record, run, row, spec, thread, greatest } = this.#sql;
     const lastRunAt = run.lookup(thread.lastRun(id), spec.createdAt);
+    const wokenAt = run.lookup(currentRunOf(this.#sql, id), row.wokenAt("r"));
     return {
       id,
       createdAt: threadCreatedAt(this.#sql, id),
-      updatedAt: `${greatest}(coalesce(${record.updatedAt(id)}, 0), coalesce(${lastRunAt}, 0))`,
+      updatedAt: `${greatest}(coalesce(${record.updatedAt(id)}, 0), coalesce(${lastRunAt}, 0), coalesce(${wokenAt}, 0))`,
       status: threadStatusOf(this.#sql, id),
     };
   }

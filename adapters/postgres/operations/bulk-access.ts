@@ -3,9 +3,9 @@ import { packChanged } from "../../../src/storage/checkpoint/codec/channel-value
 import { runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
 import { versionsJson } from "../../../src/storage/checkpoint/deltas/channel-commit-references.ts";
 import { type BulkAccess, pageSize, type StoreRows } from "../../../src/storage/store-copy/bulk-access-interface.ts";
-import { encodeSources } from "../batching/statement-parameters.ts";
+import { encodeSources, storedPauseValues } from "../batching/statement-parameters.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
-import { byteLiteral } from "../sql/array-literals.ts";
+import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { toDocument } from "../sql/documents.ts";
 import { bytes, encodeJson } from "../sql/rows.ts";
 import { hourMs } from "../sql/shared-fragments.ts";
@@ -42,7 +42,10 @@ export function createBulkAccess(store: StoreContext): BulkAccess {
     isInUse: () => isQueriedElsewhere(store),
     raiseTimeout: () => store.raiseTimeout(limitMs),
     revision: () => scalar(`SELECT concat_ws(' ', ${["threads", "runs", "documents", "members"].map(versionsOf)})`),
-    count: async (table) => Number(await scalar(`SELECT count(*) FROM ${schema}.${table}`)),
+    count: async (table) =>
+      table === "messages" && store.hasReleasedColumns
+        ? 0
+        : Number(await scalar(`SELECT count(*) FROM ${schema}.${table}`)),
     list: {
       async threads(after) {
         const query = `SELECT row_to_json(t)::text FROM (SELECT thread_id AS "threadId", epoch, commit_id AS "commitId", seq,
@@ -59,6 +62,19 @@ export function createBulkAccess(store: StoreContext): BulkAccess {
             ({ threadId, ns, checkpointId, taskId, kind, path, data: bytes(data) }) as StoreRows["writes"],
         );
       },
+      async messages(after) {
+        const key = "thread_id, number, key";
+        const query = `SELECT ${key}, consumed_seq IS NOT NULL, coalesce(data, reply) FROM ${schema}.messages
+          WHERE thread_id >= $1 AND (${key}) > ($1, $2::bigint, $3) ORDER BY ${key} LIMIT ${pageSize}`;
+        const rows = await run(query, after?.threadId ?? "", after?.number ?? 0, after?.key ?? "");
+        return rows.map(([threadId, number, key, isConsumed, data]) => ({
+          threadId: String(threadId),
+          key: String(key),
+          number: Number(number),
+          isConsumed: isConsumed === true,
+          data: data === null ? null : bytes(data),
+        }));
+      },
       async documents(after) {
         // An earlier release's store may lack the column.
         const embedding = store.hasSearchColumns ? "to_json(embedding)" : "nullif(to_jsonb(d) -> 'embedding', 'null')";
@@ -74,6 +90,14 @@ export function createBulkAccess(store: StoreContext): BulkAccess {
       },
       checkpoints: (rows) => insert("checkpoints", rows, toCheckpointRow),
       writes: (rows) => insert("writes", rows, toWriteRow),
+      async messages(rows) {
+        await insert("messages", rows, toMessageRow);
+        await run(
+          `UPDATE ${schema}.threads h SET message_count = (SELECT max(g.number) FROM ${schema}.messages g WHERE g.thread_id = h.thread_id)
+          WHERE h.thread_id = ANY ($1::text[])`,
+          textArray(rows.map(({ threadId }) => threadId)),
+        );
+      },
     },
     async clear(keptKey) {
       await run(
@@ -123,6 +147,8 @@ function toThreadRow(row: StoreRows["threads"]): object {
     waiting,
     tickets,
     message_count: 0,
+    // Any of the queued runs may be older than the active one.
+    requeued_ticket: waiting > 0 ? 0 : null,
     ...use,
   };
 }
@@ -146,7 +172,10 @@ function toRunRow({ spec, state, ticket }: StoreRows["runs"]): object {
     base,
   };
   const end = { cancel_requested: state.cancelRequested, outcome: outcome && jsonLiteral(outcome) };
-  return { ...keys, status, revision, ...claim, ...end, history: jsonLiteral(state.history) };
+  const [pause_scope, due_ms, topics, claimable_as] = storedPauseValues(state.pause);
+  const woken = state.woken && { woken_attempt: state.woken.attempt, woken_at_ms: toTimestamp(state.woken.atMs) };
+  const waits = { pause_scope, due_ms, topics, claimable_as, ...woken };
+  return { ...keys, status, revision, ...claim, ...end, ...waits, history: jsonLiteral(state.history) };
 }
 
 function toCheckpointRow({ threadId, seq, epoch, hollow, checkpoint }: StoreRows["checkpoints"]): object {
@@ -170,6 +199,16 @@ function toCheckpointRow({ threadId, seq, epoch, hollow, checkpoint }: StoreRows
 
 function toWriteRow({ threadId, ns, checkpointId, taskId, kind, path, data }: StoreRows["writes"]): object {
   return { thread_id: threadId, ns, checkpoint_id: checkpointId, task_id: taskId, kind, path, data: byteLiteral(data) };
+}
+
+function toMessageRow({ threadId, key, number, isConsumed, data }: StoreRows["messages"]): object {
+  const content = data && byteLiteral(data);
+  return {
+    thread_id: threadId,
+    key,
+    number,
+    ...(isConsumed ? { consumed_seq: 0, reply: content } : { data: content }),
+  };
 }
 
 function jsonLiteral(value: unknown): string {

@@ -1,6 +1,6 @@
 /**
- * Caches large run inputs, because a run's record is read many times and statements omit a large input from it. An input never changes.
- * The cache key is the stored spec, which distinguishes the run from a later one with the same ID.
+ * Caches large run inputs, because a run's record is read many times and statements omit a large input from it.
+ * The cache key is the stored spec, which changes with the stored input, and distinguishes the run from a later one with the same ID.
  */
 import { Buffer } from "node:buffer";
 import { systemPorts } from "../../../src/ports.ts";
@@ -32,7 +32,7 @@ export class LargeInputs {
     this.#statement = `SELECT input FROM ${schema}.specs WHERE run_id = $1 AND spec = decode($2::text, 'hex')`;
   }
 
-  /** Returns a copy of the input, or undefined if its run has been deleted since the spec was read. */
+  /** Returns a copy of the input, or undefined if its run has been deleted or changed since the spec was read. */
   async read(spec: unknown): Promise<Uint8Array | undefined> {
     const key = Buffer.from(spec as Uint8Array).toString("hex");
     const { runId, threadId } = json(spec) as { runId: string; threadId: string };

@@ -78,7 +78,7 @@ export function deleteSpecsSql(schema: string): string {
 
 /** The thread's row remains as a tombstone with a higher epoch, so that old fences stay invalid. */
 const setTombstone = `epoch = h.epoch + 1, holder_nonce = '', commit_id = NULL, seq = 0, checkpoint_id = NULL, run_id = NULL,
-  active_run = NULL, first_run = NULL, touched_hour = NULL, message_count = 0`;
+  active_run = NULL, first_run = NULL, requeued_ticket = NULL, touched_hour = NULL, message_count = 0`;
 
 /**
  * Deletes thread $1 if it was last used before $2 (or $2 is null). $3 is an unfinished run that may be deleted with it.

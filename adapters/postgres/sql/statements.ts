@@ -8,13 +8,13 @@ import { listCommitsSql } from "./list-commits.ts";
 import { type MemberStatements, memberStatements } from "./member-heartbeats.ts";
 import { type MessageStatements, messageStatements } from "./messages.ts";
 import { type PruneStatements, pruneStatements } from "./prune.ts";
+import { replaceRun } from "./replace-run.ts";
 import { type RunStatements, runStatements } from "./runs.ts";
-import { type WakeStatements, wakeStatements } from "./wake.ts";
+import { wake } from "./wake.ts";
 
 export interface Statements
   extends CheckpointStatements,
     RunStatements,
-    WakeStatements,
     MessageStatements,
     MemberStatements,
     DocumentStatements,
@@ -22,6 +22,9 @@ export interface Statements
     DeletionStatements {
   readonly identity: string;
   readonly setRegion: string;
+  readonly wake: string;
+  readonly replaceRun: string;
+  readonly replaceRunAndSpec: string;
   readonly claim: string;
   /** Also returns small mail. Its subqueries add a tenth to the execution time even if they do not run, so first attempts use `claim`. */
   readonly claimWithMail: string;
@@ -42,7 +45,9 @@ export function statements(name: string, unfenced: boolean): Statements {
       current_setting('bytea_output'), current_setting('array_nulls') FROM ${schema}.meta`,
     setRegion: `UPDATE ${schema}.meta SET region = $1::text WHERE region = ''`,
     ...runStatements(schema),
-    ...wakeStatements(schema),
+    wake: wake(schema),
+    replaceRun: replaceRun(schema, false),
+    replaceRunAndSpec: replaceRun(schema, true),
     ...messageStatements(schema),
     ...memberStatements(schema),
     ...documentStatements(schema),

@@ -3,27 +3,12 @@ import { selectInlineMail } from "./messages.ts";
 import { bytesPerTimeout, maxInlineInputBytes, maxInlineMailBytes } from "./result-size.ts";
 import { recordColumns } from "./run-record-columns.ts";
 
-export interface WakeStatements {
-  readonly wake: string;
-  /** Affects one row if run $1 still has revision $2 and status $3. It locks only that row, so it cannot deadlock. */
-  readonly makeDue: string;
-}
-
-export function wakeStatements(schema: string): WakeStatements {
-  return {
-    wake: wake(schema),
-    makeDue: `UPDATE ${schema}.runs r SET status = 'interrupted', revision = r.revision + 1, due_ms = 0,
-        cancel_requested = $4::boolean, pause_scope = $5, topics = $6, outcome = CASE r.status WHEN 'interrupted' THEN r.outcome END
-      WHERE r.run_id = $1 AND r.revision = $2::bigint AND r.status || '' = $3`,
-  };
-}
-
 /**
  * Wakes up to $3 runs of scope $1 that are due at $2, for coordinator $4. It claims those that are claimable as one of $7, with owner $5
  * and nonce $6, as far as their inputs and mail fit the statement timeout (P19). Returns a row for each run, or one row with only the
  * next due time.
  */
-function wake(schema: string): string {
+export function wake(schema: string): string {
   const ifClaimed = (value: string, otherwise: string) => `CASE WHEN d.claims THEN ${value} ELSE ${otherwise} END`;
   return `WITH locked AS MATERIALIZED (${lockDueRuns(schema)}), earliest AS (
       SELECT DISTINCT ON (thread_id) *, is_claimable AND input_bytes <= ${maxInlineInputBytes} AS may_claim

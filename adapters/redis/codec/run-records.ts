@@ -32,16 +32,17 @@ export const stateField = {
   woken: 15,
   pause: 16,
   dueMs: 17,
-  /** Identifies the call that last woke the run or made it due, so that a repeat of that call can report its success. */
+  /** Identifies the call that last woke or replaced the run, so that a repeat of that call can report its success. */
   callId: 18,
 } as const;
 
 /**
- * Encodes a state as a JSON list of strings, because Lua's JSON library would round numbers and alter empty lists. It omits
- * the pause, which only a commit or `makeDue` stores.
+ * Encodes a state as a JSON list of strings, because Lua's JSON library would round numbers and alter empty lists. It has the
+ * fields of the pause only with `isWhole`.
  */
-export function encodeState(state: RunState, fromCheckpointId?: string): string {
+export function encodeState(state: RunState, fromCheckpointId?: string, isWhole = false): string {
   for (const field of ["owner", "coordinator", "base"] as const) checkText(field, state[field] ?? "");
+  const woken = state.woken ? JSON.stringify(state.woken) : "";
   return JSON.stringify([
     state.status,
     String(state.revision),
@@ -57,7 +58,7 @@ export function encodeState(state: RunState, fromCheckpointId?: string): string 
     "", // The ticket, set by the admission script.
     fromCheckpointId === undefined ? "" : `=${fromCheckpointId}`,
     "", // The index token, set by the admission script.
-    ...(state.woken ? [JSON.stringify(state.woken)] : []),
+    ...(isWhole ? [woken, ...(state.pause ? encodePause(state.pause) : ["", ""])] : woken ? [woken] : []),
   ]);
 }
 

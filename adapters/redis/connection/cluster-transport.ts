@@ -36,6 +36,7 @@ interface Server {
 
 export class ClusterTransport implements Transport {
   readonly name = "Redis";
+  readonly isOneServer = false;
   readonly #options: RedisConnectionOptions;
   readonly #discovery: ClusterDiscovery;
   readonly #servers: Map<string, Server> = new Map();

@@ -23,7 +23,7 @@ export interface ScriptCall {
 export interface Transport {
   /** The name used in error messages, such as "Upstash Redis". */
   readonly name: string;
-  /** True if all keys are believed to be on one server. */
+  /** True if all keys are believed to be on one server, and false for a Redis Cluster. */
   readonly isOneServer?: boolean;
   script(call: ScriptCall, trafficClass: TrafficClass): Promise<Reply>;
   /**

@@ -9,7 +9,7 @@
  * 3. The sender makes the run due, and nothing wakes it.
  *
  * So a hint names the condition of its write, and stays while the thread still meets it. A pausing commit needs its claim's epoch.
- * A message or `makeDue` needs a permit, which is a number above the `revoked` field of the thread's head. A waker raises that field
+ * A message or `replaceRun` needs a permit, which is a number above the `revoked` field of the thread's head. A waker raises that field
  * if the writer seems to have crashed, and a writer that was only slow starts again. A correction is a compare-and-set, so it cannot
  * undo a hint that was added meanwhile.
  *
@@ -87,10 +87,11 @@ local function nextPermit() return (tonumber(redis.call('HGET', HEAD, 'revoked')
 local function revokePermit(permit)
   if tonumber(permit) >= nextPermit() then redis.call('HSET', HEAD, 'revoked', permit) end
 end
--- Returns the reply that asks for a hint, unless the caller has added one or the run is due already. The proof of a hint includes
+-- Returns the reply that asks for a hint, unless the caller has added one or the run is due by then already. The proof of a hint includes
 -- the run's ticket, because deleting a run removes its hint, and a later run may reuse its ID.
-local function requireHint(proof, run, runState, scope)
-  if runState[${field.dueMs}] == '0' then return end
+local function requireHint(proof, run, runState, scope, due)
+  local storedDue = tonumber(runState[${field.dueMs}] or '')
+  if storedDue and storedDue <= tonumber(due or '0') then return end
   local permit = int(nextPermit())
   local expected = runState[${field.ticket}] .. ' ' .. permit
   if proof ~= expected then return {'unhinted', expected, run, scope, permit} end

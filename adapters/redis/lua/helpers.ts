@@ -95,7 +95,7 @@ local function release(head, run, ticket)
   head.nonce = ''
   writeHead(head)
   redis.call('HDEL', DATA, 'tip')
-  local waiting = ticket ~= head.tickets and redis.call('ZRANGEBYLEX', ORDER, '[q', '(r', 'LIMIT', '0', '1')[1]
+  local waiting = head.tickets ~= '1' and redis.call('ZRANGEBYLEX', ORDER, '[q', '(r', 'LIMIT', '0', '1')[1]
   if waiting then redis.call('HSET', HEAD, 'active', string.sub(waiting, 19))
   else redis.call('HDEL', HEAD, 'active') end
 end

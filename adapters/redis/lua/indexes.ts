@@ -1,6 +1,6 @@
 /**
  * Scripts for the store-wide indexes of runs and threads, which share one hash tag. KEYS: runs, live, open, threads, touched,
- * inline, relisted, due, hints.
+ * inline, relisted, due, hints, repair.
  *
  * A run's index entry is written before its record, so every record has an entry; the record is the source of truth.
  * Each admission adds a token to `open`, stored as `<seconds>[!<mark>] <token> …`. The admission that created the
@@ -17,7 +17,7 @@ export const maxPendingSeconds = 3_600;
 export const wakeTokenPrefix = "~";
 
 export const indexPrelude: string = `${numberHelpers}
-local RUNS, LIVE, PENDING, THREADS, TOUCHED, IN_LINE, RELISTED, DUE, HINTS = unpack(KEYS)
+local RUNS, LIVE, PENDING, THREADS, TOUCHED, IN_LINE, RELISTED, DUE, HINTS, REPAIR = unpack(KEYS)
 local function memberOf(run, thread) return run .. '\\0' .. thread end
 local function removeUnfinished(members)
   redis.call('ZREM', LIVE, unpack(members))

@@ -42,16 +42,17 @@ export async function runWithHint(
   script: string,
   threadId: string,
   args: readonly string[],
+  dueMs = 0,
 ): Promise<readonly Reply[]> {
   let proof = "";
   for (let tries = 0; tries < maxAttempts; tries++) {
     const reply = (await store.onThread(script, threadId, [proof, ...args])) as readonly Reply[];
     if (reply[0] !== "unhinted") {
-      if (proof !== "") store.dueTimes.announce(0);
+      if (proof !== "") store.dueTimes.announce(dueMs);
       return reply;
     }
     const [, expected, runId, scope, permit] = reply as readonly [string, string, string, string, string];
-    await addHint(store, { runId, threadId, scope, dueMs: 0, permit });
+    await addHint(store, { runId, threadId, scope, dueMs, permit });
     proof = expected;
   }
   throw new AgentmaticError(

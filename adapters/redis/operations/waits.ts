@@ -1,7 +1,6 @@
 /** Implements `WaitStore`. Each change of a record or a message is one script on its thread, and any index entry is written before it. */
 
-import { dueState } from "../../../src/run/lifecycle/pause-transitions.ts";
-import type { RunRecord, RunStatus } from "../../../src/run/run-record.ts";
+import type { RunStatus } from "../../../src/run/run-record.ts";
 import type { Mail } from "../../../src/run/store/thread-claim-types.ts";
 import {
   type MailQuery,
@@ -14,13 +13,12 @@ import { checkMessage, mailIsFull } from "../../../src/storage/checkpoint/check-
 import { checkLimit } from "../../../src/storage/checkpoint/store-errors.ts";
 import { decodeBytes, encodeBytes } from "../codec/bytes-as-text.ts";
 import { decodeMail } from "../codec/mail.ts";
-import { encodePause } from "../codec/run-records.ts";
 import type { Reply } from "../connection/transport-interface.ts";
 import * as index from "../lua/indexes.ts";
 import * as scripts from "../lua/messages.ts";
-import { makeDue as makeDueScript } from "../lua/pauses.ts";
 import type { StoreContext } from "../store-context.ts";
 import { runWithHint } from "./due-hints.ts";
+import { replaceRun } from "./replace-run.ts";
 import { wake } from "./wake.ts";
 
 const reads = { trafficClass: "reads" } as const;
@@ -29,7 +27,7 @@ export function createWaits(store: StoreContext): WaitStore {
   return {
     wake: (request) => wake(store, request),
     send: (message) => send(store, message),
-    makeDue: (run, options) => makeDue(store, run, options?.cancel ?? false),
+    replaceRun: (run, change) => replaceRun(store, run, change),
     readMail: (threadId) => readMail(store, threadId),
     readReply: (threadId, key) => readReply(store, threadId, key),
     replaceMessage: (threadId, key, data) => replaceMessage(store, threadId, key, data),
@@ -55,20 +53,6 @@ async function send(store: StoreContext, message: OutgoingMessage): Promise<Sent
   const [verdict, status] = reply;
   if (verdict === "full") throw mailIsFull(threadId);
   return { status: (status ?? undefined) as RunStatus | undefined, isDuplicate: verdict === "duplicate" };
-}
-
-async function makeDue(store: StoreContext, run: RunRecord, cancel: boolean): Promise<boolean> {
-  const { runId, threadId } = run.spec;
-  await store.checkIds({ threadId, runId });
-  const next = dueState(run, cancel);
-  if (!next?.pause) return false;
-  const [pause] = encodePause(next.pause);
-  const changes = [next.cancelRequested ? "1" : "0", pause, next.pause.scope, run.state.pause ? "" : "1"];
-  const args = [runId, String(run.state.revision), ...changes, store.ports.ids.next()];
-  const [verdict] = await runWithHint(store, makeDueScript, threadId, args);
-  // A run that was due already needs no hint, so `runWithHint` has not announced it.
-  if (verdict === "ok" && run.state.pause?.dueMs === 0) store.dueTimes.announce(0);
-  return verdict === "ok";
 }
 
 /** Large mail takes several replies. The count comes from the last, so every unconsumed message that it includes has been read. */

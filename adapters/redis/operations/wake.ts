@@ -19,7 +19,8 @@ import { wakeTokenPrefix } from "../lua/indexes.ts";
 import * as scripts from "../lua/pauses.ts";
 import type { StoreContext } from "../store-context.ts";
 import { correctHint, type ListedHint, listDueHints } from "./due-hints.ts";
-import { maxEntryAgeMs } from "./run-admission.ts";
+import { whileListed } from "./replace-run.ts";
+import { restoreLostHints } from "./restore-lost-hints.ts";
 
 /** Limits the hints per script, because a script blocks the server. */
 const maxPageSize = 250;
@@ -36,6 +37,11 @@ export async function wake(store: StoreContext, request: WakeRequest): Promise<W
   const runs: WokenRun[] = [];
   const errors: unknown[] = [];
   let nextDueMs = Number.POSITIVE_INFINITY;
+  try {
+    nextDueMs = await restoreLostHints(store, nowMs);
+  } catch (error) {
+    errors.push(error);
+  }
   try {
     for (let after = "", listed = 0; ; ) {
       // Pages grow with the hints that were passed over, so that many busy threads do not take many round trips.
@@ -114,13 +120,9 @@ async function wakeRun(store: StoreContext, request: WakeRequest, hint: ListedHi
   const args = [runId, ticket, String(state.revision), encodeState(next), token, permit, store.ports.ids.next()];
   if (claimer) args.push(claimer.owner, claimer.nonce);
 
-  const relist = () => store.relistings.add([runId, threadId, token, run.token]);
-  const startedMs = store.ports.clock.monotonicMs();
-  await relist();
-  const reply = (await store.onThread(scripts.wake, threadId, args)) as readonly Reply[] | null;
+  const write = () => store.onThread(scripts.wake, threadId, args);
+  const reply = (await whileListed(store, [runId, threadId, token, run.token], write)) as readonly Reply[] | null;
   if (!reply) return hint.dueMs;
-  // While this process was frozen, the token may have expired, and a listing may have removed the paused run's entry.
-  if (store.ports.clock.monotonicMs() - startedMs > maxEntryAgeMs) await relist();
   store.runThreads.set(runId, threadId);
   await correctHint(store, hint);
   return { record: toRecord(reply[0]!), ...(claimer && { claim: decodeClaim(threadId, claimer.nonce, reply[1]!) }) };

@@ -6,13 +6,15 @@ import type { NewCheckpoint, TaskWriteKind } from "../../../src/storage/checkpoi
 import { makeBloom } from "./bloom-filter.ts";
 import { pack, unpack } from "./object-format.ts";
 
-/** The mutable part of a run, stored in the thread's head. The immutable spec is in the run object. */
+/** The mutable part of a run, stored in the thread's head. The spec is in the run object. */
 export interface HeadRun {
   readonly runId: string;
   /** Identifies the run object, to distinguish runs that reuse an ID. */
   readonly token: string;
   readonly ticket: number;
-  readonly from?: string;
+  readonly from?: string | undefined;
+  /** Names the spec in the run object, once it has been replaced. */
+  readonly specId?: string | undefined;
   readonly state: RunState;
   /** Absent until the run enters a line. Then null while it waits there, and otherwise the revision in its live marker's key. */
   readonly liveMarker?: number | null | undefined;

@@ -1,6 +1,6 @@
 /** Lists runs. LIST results are only hints, so each one is verified by a read. */
 
-import { isTerminal, type RunRecord, terminalStatuses } from "../../../src/run/run-record.ts";
+import { isTerminal, type RunRecord, type RunStatus, terminalStatuses } from "../../../src/run/run-record.ts";
 import { isInLine, skipsLines } from "../../../src/run/store/in-line.ts";
 import type { RunQuery } from "../../../src/run/store/run-store-interface.ts";
 import { compareCodePoints, pageOf } from "../../../src/storage/checkpoint/code-point-order.ts";
@@ -8,9 +8,8 @@ import type { ListedObject } from "../connection/bucket-client.ts";
 import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { findRunView, toRunView } from "../head/head-changes.ts";
 import { retryIfRewritten } from "../history/history-reader.ts";
-import { copySpec } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";
-import { findRun, toRecord } from "./runs.ts";
+import { findRun, toRecord, withSpec } from "./runs.ts";
 import { listAndLoad, maxConcurrentReads } from "./scan-prefix.ts";
 
 export async function listRuns(store: StoreContext, query: RunQuery): Promise<readonly RunRecord[]> {
@@ -47,7 +46,7 @@ async function markedRuns(store: StoreContext, prefix: string, query: RunQuery):
     // An unknown run may be in the middle of admission, and a marker of a later revision belongs to a write in progress.
     if (state && (hasEnded || isUnlisted) && revision <= state.revision)
       store.runInBackground(() => store.client.delete([mark]));
-    return view && !hasEnded && !isUnlisted ? toRecord(copySpec(runObject.spec), view) : undefined;
+    return view && !hasEnded && !isUnlisted ? await withSpec(store, runObject, view) : undefined;
   };
   const start = query.after === undefined ? undefined : keys.markerAfter(prefix, query.after);
   return collectRuns(store, prefix, start, query, load);
@@ -87,7 +86,8 @@ async function runsOfThread(store: StoreContext, threadId: string, query: RunQue
   const candidates = await retryIfRewritten(threadId, async () => {
     const thread = await store.heads.read(threadId);
     if (!thread) return [];
-    const withEnded = query.statuses?.some((status) => terminalStatuses.has(status)) ?? true;
+    const isInLog = (status: RunStatus) => (status === "interrupted" ? !query.skipReleased : isTerminal(status));
+    const withEnded = query.statuses?.some(isInLog) ?? true;
     const runs = withEnded ? await store.reader.runs(thread) : thread.runs;
     return runs.map((run) => ({ runId: run.runId, view: toRunView(thread, run) }));
   });
@@ -98,7 +98,7 @@ async function runsOfThread(store: StoreContext, threadId: string, query: RunQue
   // Refill the page if runs were deleted concurrently, because callers treat a short page as the last.
   while (wanted.length > 0 && found.length < query.limit) {
     const group = wanted.splice(0, Math.min(maxConcurrentReads, query.limit - found.length));
-    const specs = await Promise.all(group.map(({ runId, view }) => store.runObjects.specOf(runId, view.token)));
+    const specs = await Promise.all(group.map(({ runId, view }) => store.runObjects.specOf(runId, view)));
     for (const [at, spec] of specs.entries()) if (spec) found.push(toRecord(spec, group[at]!.view));
   }
   return found;

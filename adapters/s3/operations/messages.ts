@@ -14,8 +14,7 @@ import { MailboxEditor } from "../mail/mailbox-editor.ts";
 import type { StoreContext } from "../store-context.ts";
 import { storeWithDueMarker } from "./due-markers.ts";
 import { allThreads } from "./list-threads.ts";
-import { afterMakingDue } from "./make-due.ts";
-import { createMarkerWriter } from "./run-markers.ts";
+import { createMarkerWriter, deleteDueMarker } from "./run-markers.ts";
 import { locateRun } from "./runs.ts";
 import { listAndLoad } from "./scan-prefix.ts";
 
@@ -49,7 +48,10 @@ export async function send(store: StoreContext, message: OutgoingMessage): Promi
     const due = await storeWithDueMarker(store, writeMarker, added, { ...run, state });
     return { thread: due, result: { status, isDuplicate: false, madeDue: run } };
   });
-  if (madeDue) afterMakingDue(store, madeDue);
+  if (madeDue) {
+    deleteDueMarker(store, madeDue);
+    store.dueTimes.announce(0);
+  }
   return sent;
 }
 

@@ -10,7 +10,7 @@ import type { ThreadHeadObject } from "../format/thread-head-object.ts";
 import { activateRun, claimRun, toRunView } from "../head/head-changes.ts";
 import type { HeadChangeResult } from "../head/head-store.ts";
 import type { DueMarkerKey } from "../keys.ts";
-import { copySpec } from "../run-object-store.ts";
+import type { RunObject } from "../run-object-store.ts";
 import type { StoreContext } from "../store-context.ts";
 import { isPendingDueMarker, revokeDueMarkers } from "./due-markers.ts";
 import { createMarkerWriter, dueMarkerOf } from "./run-markers.ts";
@@ -79,7 +79,7 @@ async function visitGroup(
         const read = runObjects[index]!;
         if (read.status === "rejected") throw read.reason;
         if (read.value?.token !== marker.token || read.value.gone) return "obsolete";
-        return await visitMarker(store, request, marker, read.value.spec);
+        return await visitMarker(store, request, marker, read.value);
       } catch (thrown) {
         failures.push(thrown);
         return "waiting";
@@ -92,8 +92,8 @@ async function visitGroup(
   return visits;
 }
 
-function visitMarker(store: StoreContext, request: WakeRequest, marker: DueMarker, spec: RunSpec): Promise<Visit> {
-  const { runId, threadId } = spec;
+function visitMarker(store: StoreContext, request: WakeRequest, marker: DueMarker, known: RunObject): Promise<Visit> {
+  const { runId, threadId } = known.spec;
   const writeMarker = createMarkerWriter(store);
   return store.heads.change<Visit>(threadId, async (thread) => {
     const run = thread && (await locateRun(store, thread, runId));
@@ -104,12 +104,15 @@ function visitMarker(store: StoreContext, request: WakeRequest, marker: DueMarke
       return { thread: revokeDueMarkers(thread, marker.epoch), result: "obsolete" };
     }
     if ((thread.activeRun ?? runId) !== runId) return { thread, result: "waiting" };
+    const spec = await store.runObjects.specOf(runId, run, known);
+    if (!spec) return { thread, result: "obsolete" };
     const state = wokenState(run.state, request.coordinator, request.nowMs);
     await writeMarker(store.keys.liveRun(runId, run.token, state.revision));
     const from = spec.fromCheckpointId === undefined ? {} : { from: spec.fromCheckpointId };
     const woken: HeadRun = {
       runId,
       token: run.token,
+      specId: run.specId,
       ticket: run.ticket,
       ...from,
       state,
@@ -132,5 +135,5 @@ function startAttempt(
   const { threadId, runId } = spec;
   const claimed = claimRun({ ...claimer, threadId, runId, attempt: run.state.attempt })(thread);
   const { view, ...claim } = claimed.result;
-  return { thread: claimed.thread, result: { record: toRecord(copySpec(spec), view), claim } };
+  return { thread: claimed.thread, result: { record: toRecord(spec, view), claim } };
 }

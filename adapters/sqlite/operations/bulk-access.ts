@@ -9,6 +9,7 @@ import type { SqliteSession } from "../connection/connection.ts";
 import type { SqlValue } from "../connection/driver.ts";
 import { toSaverError } from "../connection/errors.ts";
 import { isOpenElsewhere } from "../connection/is-open-elsewhere.ts";
+import { copyMessage } from "./mailbox.ts";
 import { indexRun } from "./search.ts";
 import { findThread, headOf } from "./thread-row.ts";
 
@@ -25,12 +26,15 @@ export function createBulkAccess(path: string, read: Transact, write: Transact):
   return {
     isInUse: () => isOpenElsewhere(path).catch((thrown: unknown) => Promise.reject(toSaverError(path, thrown))),
     revision: async () => String(await scalar("PRAGMA data_version")),
-    count: async (table) =>
-      (await scalar(`SELECT count(*) FROM agentmatic_${table}`)) +
-      (table === "checkpoints" ? await scalar("SELECT count(*) FROM agentmatic_remains") : 0),
+    async count(table) {
+      if (!(await scalar(`SELECT count(*) FROM sqlite_schema WHERE name = 'agentmatic_${table}'`))) return 0;
+      const remains = table === "checkpoints" ? await scalar("SELECT count(*) FROM agentmatic_remains") : 0;
+      return remains + (await scalar(`SELECT count(*) FROM agentmatic_${table}`));
+    },
     list: {
       threads: (after) => read((session) => listThreads(session, after?.threadId ?? "")),
       writes: (after) => read((session) => listWrites(session, after)),
+      messages: (after) => read((session) => listMessages(session, after)),
       documents: (after) =>
         read((session) => session.sql<StoreRows["documents"]>(selectDocuments).all(after?.key ?? "", pageSize)),
     },
@@ -38,6 +42,7 @@ export function createBulkAccess(path: string, read: Transact, write: Transact):
       threads: inserting(insertThread),
       runs: inserting(insertRun),
       checkpoints: inserting(insertCheckpoint),
+      messages: inserting((session, row) => copyMessage(session, findThread(session, row.threadId)!.id, row)),
       writes: inserting((session, { threadId, ns, checkpointId, taskId, kind, path, data }) => {
         const thread = findThread(session, threadId)!.id;
         insert(session, "writes", { thread, ns, checkpoint_id: checkpointId, task_id: taskId, kind, path, data });
@@ -55,13 +60,12 @@ export function createBulkAccess(path: string, read: Transact, write: Transact):
 const selectDocuments = "SELECT key, version, value FROM agentmatic_documents WHERE key > ? ORDER BY key LIMIT ?";
 
 function listThreads(session: SqliteSession, after: string): StoreRows["threads"][] {
-  const query = `SELECT t.thread AS threadId, (SELECT count(*) FROM agentmatic_runs r WHERE r.thread = t.id AND r.live = 1) AS live
+  const query = `SELECT t.thread AS threadId, (SELECT count(*) FROM agentmatic_runs r WHERE r.thread = t.id AND r.live = 1 AND r.run IS NOT t.active) AS waiting
     FROM agentmatic_threads t WHERE t.thread > ? ORDER BY t.thread LIMIT ?`;
-  const rows = session.sql<{ threadId: string; live: number }>(query).all(after, pageSize);
-  return rows.map(({ threadId, live }) => {
+  const rows = session.sql<{ threadId: string; waiting: number }>(query).all(after, pageSize);
+  return rows.map(({ threadId, waiting }) => {
     const row = findThread(session, threadId)!;
     const { epoch, active: activeRun, tickets, touched: touchedMs } = row;
-    const waiting = Math.max(0, live - 1);
     return { ...headOf(row), threadId, epoch, activeRun, waiting, tickets, touchedMs, isDeleted: row.deleted === 1 };
   });
 }
@@ -73,6 +77,17 @@ function listWrites(session: SqliteSession, after: StoreRows["writes"] | undefin
   const { ns = "", checkpointId = "", taskId = "", kind = "" } = after ?? {};
   const thread = after ? findThread(session, after.threadId)!.id : -1;
   return session.sql<StoreRows["writes"]>(query).all(thread, ns, checkpointId, taskId, kind, pageSize);
+}
+
+function listMessages(session: SqliteSession, after: StoreRows["messages"] | undefined): StoreRows["messages"][] {
+  const key = "m.thread, number, key";
+  const query = `SELECT t.thread AS threadId, key, number, is_consumed AS consumed, data
+    FROM agentmatic_messages m CROSS JOIN agentmatic_threads t ON t.id = m.thread WHERE (${key}) > (?, ?, ?) ORDER BY ${key} LIMIT ?`;
+  const thread = after ? findThread(session, after.threadId)!.id : -1;
+  const rows = session
+    .sql<StoreRows["messages"] & { consumed: number }>(query)
+    .all(thread, after?.number ?? 0, after?.key ?? "", pageSize);
+  return rows.map(({ consumed, ...row }) => ({ ...row, isConsumed: consumed === 1 }));
 }
 
 function insertThread(session: SqliteSession, row: StoreRows["threads"]): void {

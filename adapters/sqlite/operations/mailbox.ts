@@ -2,6 +2,7 @@
 
 import type { Mail } from "../../../src/run/store/thread-claim-types.ts";
 import { type ConsumedMessage, minRememberedKeys } from "../../../src/run/store/wait-store-interface.ts";
+import type { StoredMessage } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import type { SqliteSession } from "../connection/connection.ts";
 import * as sql from "../sql/waits.ts";
 
@@ -39,6 +40,14 @@ export function readReply(session: SqliteSession, thread: number, key: string): 
 export function addMessage(session: SqliteSession, thread: number, key: string, data: Uint8Array): void {
   const { received } = addToCounters(session, thread, { received: 1, unconsumed_bytes: data.length });
   session.sql(sql.insertMessage).run(thread, key, received, data);
+}
+
+/** Appends a message of another store. Unlike `consumeMessage`, it forgets no key. */
+export function copyMessage(session: SqliteSession, thread: number, { key, isConsumed, data }: StoredMessage): void {
+  addMessage(session, thread, key, isConsumed ? new Uint8Array() : data!);
+  if (!isConsumed) return;
+  const { consumed } = addToCounters(session, thread, { consumed: 1 });
+  session.sql(sql.consumeMessage).run(consumed, data, findMessage(session, thread, key)!.id);
 }
 
 export function consumeMessage(session: SqliteSession, thread: number, { key, reply }: ConsumedMessage): void {

@@ -103,6 +103,8 @@ export interface RunFilters {
   /** Whether all requested statuses are non-terminal. */
   readonly live: boolean;
   readonly skipsLines?: boolean;
+  /** With `thread`, whether `interrupted` is the only terminal status requested. The thread's ID is then given twice. */
+  readonly unended?: boolean;
 }
 
 /**
@@ -112,7 +114,11 @@ export interface RunFilters {
  */
 export function selectRuns(filters: RunFilters): string {
   const conditions = ["TRUE"];
-  if (filters.thread) conditions.push(`r.thread = ${threadByName}`);
+  const ofThread = (condition: string) =>
+    `SELECT id FROM agentmatic_runs WHERE thread = ${threadByName} AND ${condition}`;
+  if (filters.unended)
+    conditions.push(`r.id IN (${ofThread("live = 1")} UNION ALL ${ofThread("status = 'interrupted'")})`);
+  else if (filters.thread) conditions.push(`r.thread = ${threadByName}`);
   if (filters.coordinator) conditions.push("r.coordinator = ?");
   if (filters.notCoordinator) conditions.push("r.coordinator IS NOT ?");
   if (filters.after) conditions.push("r.run > ?");

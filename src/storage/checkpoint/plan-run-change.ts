@@ -16,8 +16,9 @@ export function planRunChange(
   if (isEnding(state.status)) return holder === "self" ? "release" : "none";
   if (holder === "other") return active ? undefined : "none";
   if (holder === "none") return active || !isTerminal(state.status) ? "take" : "none";
+  if (!isTerminal(state.status)) return "none";
   if (active === false) return "release";
-  return isTerminal(state.status) && !isTerminal(status) ? "fence" : "none";
+  return isTerminal(status) ? "none" : "fence";
 }
 
 export function holderOf(activeRunId: string | null, runId: string): "self" | "other" | "none" {

@@ -7,7 +7,7 @@ import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
 import { collectionPolicies } from "../retention/collections/collection-policies.ts";
 import { keyIdOf } from "../saver-wrappers/encryption/cipher.ts";
 import { encryptedValuesOfRun } from "../saver-wrappers/encryption/encrypted-saver.ts";
-import { requireEncryptedStore } from "./encrypted-store.ts";
+import { eachThreadWithMail, requireEncryptedStore } from "./encrypted-store.ts";
 
 export interface KeyUsage {
   readonly key: string;
@@ -58,7 +58,7 @@ export async function countKeyUsage(saver: Saver, options: KeyUsageOptions = {})
 }
 
 async function readThreadKeys(store: Saver, threadId: string, limit: number): Promise<Set<string>> {
-  const keys = new Set<string>();
+  const keys = keyIdsOf((await store.waits.readMail(threadId)).messages.map(({ data }) => data));
   const commits = eachItem<StoredCommit>((last) =>
     store.commits({ threadId, afterSeq: last?.seq ?? 0, limit: pageSize }),
   );
@@ -80,8 +80,10 @@ function eachRun(store: Saver): AsyncGenerator<RunRecord, void> {
   );
 }
 
-function eachThread(store: Saver): AsyncGenerator<string, void> {
-  return eachItem((after) => store.threads({ limit: pageSize, ...(after !== undefined && { after }) }));
+/** Includes the threads that have only messages. */
+async function* eachThread(store: Saver): AsyncGenerator<string, void> {
+  yield* eachItem<string>((after) => store.threads({ limit: pageSize, ...(after !== undefined && { after }) }));
+  for await (const threadId of eachThreadWithMail(store)) if (!(await store.head(threadId))) yield threadId;
 }
 
 async function* take<T>(limit: number, items: AsyncIterable<T>): AsyncGenerator<T, void> {

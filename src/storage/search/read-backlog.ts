@@ -2,14 +2,14 @@
 
 import { queuedSinceMs, startMsOf } from "../../run/run-places.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
-import { maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import { activeRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import type { Backlog } from "../checkpoint/search-index-interface.ts";
 
 /** The page is small on S3, because reading each record takes a request. */
 const maxRunsOnS3 = 100;
 
-/** A delayed run counts from its start time. A store without SQL counts only the first page of its queued runs. */
+/** A delayed run counts from its start time, and input behind a paused run not at all. A store without SQL counts only the first page of its queued runs. */
 export async function readBacklog(saver: Saver, nowMs: number): Promise<Map<string, Backlog>> {
   const byGraph = new Map<string, Backlog>();
   for (const store of zoneStores(saver))
@@ -23,7 +23,10 @@ export async function readBacklog(saver: Saver, nowMs: number): Promise<Map<stri
 async function scan(store: Saver, nowMs: number): Promise<Backlog[]> {
   const limit = store.kind === "s3" ? maxRunsOnS3 : maxRunsPerQuery;
   const runs = await store.listRuns({ statuses: ["queued"], limit, omitInput: true, strict: false });
+  const pausedThreads = new Set<string>();
+  for (const threadId of new Set(runs.filter(({ active }) => !active).map(({ spec }) => spec.threadId)))
+    if ((await activeRun(store, threadId))?.state.pause) pausedThreads.add(threadId);
   return runs
-    .filter((run) => startMsOf(run) <= nowMs)
+    .filter((run) => startMsOf(run) <= nowMs && !pausedThreads.has(run.spec.threadId))
     .map((run) => ({ graph: run.spec.graph.name, count: 1, oldestMs: queuedSinceMs(run) }));
 }

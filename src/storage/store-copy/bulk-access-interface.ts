@@ -18,18 +18,30 @@ export interface ThreadState extends ThreadHead {
   readonly isDeleted: boolean;
 }
 
+/** Messages are listed and inserted by thread, `number` and key. */
+export interface StoredMessage {
+  readonly threadId: string;
+  readonly key: string;
+  /** Orders the thread's unconsumed messages, and its consumed ones. */
+  readonly number: number;
+  readonly isConsumed: boolean;
+  /** For a consumed message, its reply if it has one. */
+  readonly data: Uint8Array | null;
+}
+
 export interface StoreRows {
   readonly threads: ThreadState;
   readonly runs: RunRecord;
   readonly checkpoints: Omit<StoredCommit, "writes"> & { readonly threadId: string };
   readonly writes: TaskWrites & { readonly threadId: string };
+  readonly messages: StoredMessage;
   readonly documents: Omit<DocumentPut, "expected">;
 }
 
 export type Table = keyof StoreRows;
 
 /** A thread must be inserted before its other rows. */
-export const tables: readonly Table[] = ["threads", "runs", "checkpoints", "writes", "documents"];
+export const tables: readonly Table[] = ["threads", "runs", "checkpoints", "writes", "messages", "documents"];
 
 /** Small enough to fit in memory when each row holds a few megabytes. */
 export const pageSize = 100;
@@ -41,9 +53,10 @@ export interface BulkAccess {
   raiseTimeout?(): void;
   /** Returns a value that changes if another process writes. */
   revision(): Promise<string>;
+  /** A store of an earlier release has no `messages`. */
   count(table: Table): Promise<number>;
   /** `Saver` lists the other tables. */
-  readonly list: { readonly [T in "threads" | "writes" | "documents"]: ReadPage<StoreRows[T]> };
+  readonly list: { readonly [T in "threads" | "writes" | "messages" | "documents"]: ReadPage<StoreRows[T]> };
   readonly insert: { readonly [T in Exclude<Table, "documents">]: (rows: readonly StoreRows[T][]) => Promise<void> };
   /** Deletes everything but one document. */
   clear(keptKey: string): Promise<void>;

@@ -80,6 +80,7 @@ export async function copyStore(from: CopyableSaver, to: CopyableSaver, options:
   await copy("runs", eachRunPage(from), recoder.run, insert.runs);
   await copy("checkpoints", eachCheckpointPage(from), recoder.checkpoint, insert.checkpoints);
   await copy("writes", eachPage(list.writes), recoder.write, insert.writes);
+  if (totals.messages > 0) await copy("messages", eachPage(list.messages), recoder.message, insert.messages);
   await copy("documents", eachPage(list.documents), recoder.document, (rows) =>
     Promise.all(rows.map((row) => writeDocument(to, { ...row, key: row.key as DocumentKey, expected: null }))),
   );

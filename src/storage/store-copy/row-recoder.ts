@@ -17,6 +17,8 @@ import {
   deltaLocation,
   documentLocation,
   inputLocation,
+  messageLocation,
+  replyLocation,
   taskWriteLocation,
   type ValueLocation,
 } from "../saver-wrappers/transform/value-location.ts";
@@ -72,6 +74,11 @@ export class RowRecoder {
 
   async write(row: StoreRows["writes"]): Promise<StoreRows["writes"]> {
     return { ...row, data: await this.#recode(row.data, taskWriteLocation(row.threadId, row)) };
+  }
+
+  async message(row: StoreRows["messages"]): Promise<StoreRows["messages"]> {
+    const location = (row.isConsumed ? replyLocation : messageLocation)(row.threadId, row.key);
+    return { ...row, data: row.data && (await this.#recode(row.data, location)) };
   }
 
   /** Also derives what the target indexes. */

@@ -2,7 +2,7 @@
 
 import { AgentmaticError, type ErrorValue, invalid } from "../../../errors.ts";
 import type { Logger } from "../../../ports.ts";
-import { type Owner, ownerOf } from "../../../run/owner.ts";
+import type { Owner } from "../../../run/owner.ts";
 import { termLength } from "../../../run/request/metadata.ts";
 import {
   isTerminal,
@@ -88,21 +88,10 @@ export class Encryption implements ContentTransform {
   }
 
   async writeSpec(spec: RunSpec): Promise<RunSpec> {
-    const {
-      caller: _caller,
-      user: _user,
-      tenant: _tenant,
-      memoryScope: _memoryScope,
-      deletionMarkers: _deletionMarkers,
-      key: _key,
-      metadata: _metadata,
-      webhook: _webhook,
-      parent,
-      terms,
-      trace,
-      submissionHash,
-      ...plainFields
-    } = spec;
+    const { parent, terms, trace, submissionHash } = spec;
+    const plainFields = Object.fromEntries(
+      Object.entries(spec).filter(([name]) => isPlain(name)),
+    ) as unknown as RunSpec;
     const [input, settings, inputHash] = await Promise.all([
       this.write(spec.input, inputLocation(spec)),
       this.write(packPrivate(spec), settingsLocation(spec)),
@@ -152,7 +141,7 @@ export class Encryption implements ContentTransform {
       ...(submissionHash && { submissionHash }),
       ...(deletionMarkers && { deletionMarkers }),
       ...(settings && { settings }),
-      // These are the owner, and any field of an older format, which its migration reads.
+      // These include the owner.
       ...otherFields,
       ...(key === undefined ? {} : { key }),
       ...(metadata === undefined ? {} : { metadata, terms }),
@@ -281,20 +270,57 @@ interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "submis
   readonly end?: "sealed";
 }
 
-function packPrivate(spec: RunSpec): Uint8Array {
-  const { inputHash, settings, key, metadata, terms, webhook, trace } = spec;
+/** How each field of a spec is stored. Of some private fields, `writeSpec` leaves a part or a keyed hash readable. */
+const specFields: Readonly<Record<keyof RunSpec, "plain" | "private">> = {
+  runId: "plain",
+  threadId: "plain",
+  kind: "plain",
+  graph: "plain",
+  fromCheckpointId: "plain",
+  displaces: "plain",
+  cleanup: "plain",
+  namedReplay: "plain",
+  app: "plain",
+  preview: "plain",
+  originPreview: "plain",
+  residency: "plain",
+  priority: "plain",
+  correlationId: "plain",
+  maxSteps: "plain",
+  maxAttempts: "plain",
+  deadlineMs: "plain",
+  streams: "plain",
+  places: "plain",
+  reportsEnd: "plain",
+  createdAtMs: "plain",
+  caller: "private",
+  user: "private",
+  tenant: "private",
+  memoryScope: "private",
+  deletionMarkers: "private",
+  key: "private",
+  metadata: "private",
+  webhook: "private",
+  input: "private",
+  inputHash: "private",
+  settings: "private",
+  submissionHash: "private",
+  terms: "private",
+  trace: "private",
+  parent: "private",
+};
+
+/** A field that is not listed, as in the copy of an older store, is encrypted. */
+function isPlain(name: string): boolean {
+  return specFields[name as keyof RunSpec] === "plain";
+}
+
+function packPrivate({ input: _, settings, trace, parent, ...fields }: RunSpec): Uint8Array {
   const texts = {
-    inputHash,
-    ...ownerOf(spec),
-    key,
-    metadata,
-    terms,
-    webhook,
+    ...Object.fromEntries(Object.entries(fields).filter(([name]) => !isPlain(name))),
     tracestate: trace?.tracestate,
     baggage: trace?.baggage,
-    deletionMarkers: spec.deletionMarkers,
-    submissionHash: spec.submissionHash,
-    callKey: spec.parent?.callKey,
+    callKey: parent?.callKey,
     end: "sealed",
   };
   const packed: Record<string, Uint8Array> = settings ? { settings } : {};

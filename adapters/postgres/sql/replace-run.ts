@@ -1,0 +1,80 @@
+/** SQL that replaces a run record in any status (P37). It applies `planRunChange` to the locked head and run. */
+import { notBeingDeleted } from "./delete-thread.ts";
+import { recordColumns } from "./run-record-columns.ts";
+import { notifySql, successorOf, unfinishedStatuses } from "./shared-fragments.ts";
+
+/** The columns that `replaceRun` sets, in the order of its parameters from $5 on. */
+const stateColumns = [
+  ["status", "text"],
+  ["revision", "bigint"],
+  ["attempt", "bigint"],
+  ["poison", "bigint"],
+  ["owner", "text"],
+  ["coordinator", "text"],
+  ["claimed_seq", "bigint"],
+  ["base_set", "boolean"],
+  ["base", "text"],
+  ["cancel_requested", "boolean"],
+  ["outcome", "text::bytea"],
+  ["history", "text::bytea"],
+  ["pause_scope", "text"],
+  ["due_ms", "bigint"],
+  ["topics", "text"],
+  ["claimable_as", "text"],
+  ["woken_attempt", "bigint"],
+  ["woken_at_ms", "bigint"],
+] as const;
+
+const firstStateParameter = 5;
+
+/**
+ * Replaces run $2 of thread $1 if it has revision $3. $4 is `RunChange.active` or null. With `withSpec`, the state is followed by the
+ * spec, its input and its start checkpoint. Returns the record and the verdict `ok`, only the verdict `again`, or no row if it refuses.
+ *
+ * It does not lock the run during a large deletion, which could hold that row for minutes and then waits for the head.
+ */
+export function replaceRun(schema: string, withSpec: boolean): string {
+  const assignments = stateColumns.map(([name, type], at) => `${name} = $${firstStateParameter + at}::${type}`);
+  const specAt = firstStateParameter + stateColumns.length;
+  const status = `$${firstStateParameter}::text`;
+  const [isUnfinished, isPaused] = [`${status} IN ${unfinishedStatuses}`, `${status} = 'interrupted'`];
+  const spec = withSpec
+    ? `UPDATE ${schema}.specs s SET spec = $${specAt}::bytea, input = $${specAt + 1}::bytea, from_checkpoint_id = $${specAt + 2}::text
+      FROM accepted WHERE s.run_id = $2 RETURNING s.spec`
+    : `SELECT s.spec FROM ${schema}.specs s WHERE s.run_id = $2`;
+  return `WITH locked AS MATERIALIZED (
+      SELECT h.*, ${notBeingDeleted(schema)} AS is_kept FROM ${schema}.threads h WHERE h.thread_id = $1 FOR UPDATE
+    ), planned AS MATERIALIZED (
+      SELECT l.*, r.ticket, r.status IN ${unfinishedStatuses} AND l.active_run <> $2 AS was_waiting,
+        ${isUnfinished} AND coalesce(l.active_run <> $2, false) AS is_waiting, CASE
+        WHEN NOT (${isUnfinished} OR ${isPaused}) THEN CASE WHEN l.active_run = $2 THEN 'release' ELSE 'none' END
+        WHEN l.active_run <> $2 THEN CASE WHEN $4::boolean IS NOT TRUE THEN 'none' END
+        WHEN l.active_run IS NULL THEN CASE WHEN $4::boolean OR ${isUnfinished} THEN 'take' ELSE 'none' END
+        WHEN ${isUnfinished} THEN 'none'
+        WHEN NOT $4::boolean THEN 'release'
+        WHEN r.status IN ${unfinishedStatuses} THEN 'fence' ELSE 'none' END AS effect
+      FROM locked l CROSS JOIN LATERAL (
+        SELECT t.ticket, t.status FROM ${schema}.runs t
+        WHERE l.is_kept AND t.run_id = $2 AND t.thread_id || '' = l.thread_id AND t.revision = $3::bigint FOR UPDATE) r
+    ), verdicts AS MATERIALIZED (
+      SELECT p.*, x.run_id AS next_run,
+        CASE WHEN p.effect = 'release' AND p.waiting > 0 AND x.run_id IS NULL THEN 'again' ELSE 'ok' END AS verdict
+      FROM planned p LEFT JOIN LATERAL (${successorOf(schema, "p", "p.effect = 'release'")}) x ON true WHERE p.effect IS NOT NULL
+    ), accepted AS MATERIALIZED (
+      SELECT *, CASE effect WHEN 'take' THEN $2 WHEN 'release' THEN next_run ELSE active_run END AS holder,
+        is_waiting AND was_waiting IS NOT TRUE AS joins_queue FROM verdicts WHERE verdict = 'ok'
+    ), written AS (
+      UPDATE ${schema}.runs r SET ${assignments.join(", ")}, is_first = r.is_first AND NOT j.joins_queue
+      FROM accepted j WHERE r.run_id = $2 RETURNING r.*
+    ), stored_spec AS (${spec}), moved AS (
+      UPDATE ${schema}.threads h SET active_run = j.holder, epoch = h.epoch + (j.effect IN ('release', 'fence'))::int,
+        holder_nonce = CASE WHEN j.effect = 'none' THEN h.holder_nonce ELSE '' END,
+        waiting = h.waiting + j.is_waiting::int - (j.was_waiting IS TRUE)::int - (j.next_run IS NOT NULL)::int,
+        requeued_ticket = CASE WHEN j.joins_queue THEN least(h.requeued_ticket, j.ticket) ELSE h.requeued_ticket END
+      FROM accepted j WHERE h.thread_id = $1 AND (j.effect <> 'none' OR j.is_waiting <> (j.was_waiting IS TRUE))
+    )
+    SELECT ${recordColumns("s", "none")}, j.holder IS NOT DISTINCT FROM $2, j.seq, v.verdict,
+      ${notifySql(schema, "j.next_run IS NOT NULL", "j.")}
+    FROM (SELECT verdict FROM verdicts UNION ALL SELECT 'again' FROM locked WHERE NOT is_kept) v
+    LEFT JOIN accepted j ON true LEFT JOIN written r ON true LEFT JOIN stored_spec s ON true`;
+}
