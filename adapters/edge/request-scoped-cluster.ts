@@ -177,6 +177,9 @@ export class RequestScopedCluster {
     coordinator.onEnded(({ status }, { parent }) => {
       this.#mayContinue ||= status === "interrupted" || parent !== undefined;
     });
+    coordinator.onWoken(({ spec }) =>
+      this.#keepAliveFor(coordinator.subscribe(spec.runId, [], undefined, { output: false }).then(({ end }) => end)),
+    );
     this.runner = {
       start: (run, signal) => coordinator.startNow(run, signal),
       join: (...args) => coordinator.join(...args),
@@ -265,7 +268,7 @@ export class RequestScopedCluster {
     await Promise.race([sleep(this.#ports.timers, ms, done.signal), wait(done.signal)]).finally(() => done.abort());
   }
 
-  /** Also waits for the children and wake runs that start meanwhile. */
+  /** Also waits for the children and wake-ups that start meanwhile. */
   async #waitUntilIdle(signal: AbortSignal): Promise<void> {
     do {
       await Promise.all(this.#pendingRuns);

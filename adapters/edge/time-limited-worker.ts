@@ -5,10 +5,9 @@ import { Worker, type WorkerOptions } from "../../src/cluster/worker/worker.ts";
 import { AgentmaticError } from "../../src/errors.ts";
 import { deadState, handOff, isPoison } from "../../src/run/lifecycle/state-transitions.ts";
 import { anyone, logNames, type RunRecord } from "../../src/run/run-record.ts";
-import { storeTimerTask } from "../../src/run/store/timer-documents.ts";
 import { isDone } from "../../src/storage/checkpoint/commit-types.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
-import { needsCleanup } from "../../src/storage/waits/thread-runs/needs-cleanup.ts";
+import { mustDeadLetter } from "../../src/storage/waits/thread-runs/needs-cleanup.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
 
 /** The time for recording the cut-offs. Any run that is left after it gets an ordinary hand-off. */
@@ -78,11 +77,12 @@ export class TimeLimitedWorker extends Worker {
     const { spec, state } = record;
     const handOffAs = (reason: "lost" | "drained") =>
       handOff(record, state.coordinator ?? anyone, reason, ports.clock.wallMs());
-    const poison = this.#progressed.has(spec.threadId) ? 0 : handOffAs("lost").poison;
+    // The progress of a dead letter's cleanup must not revive the run.
+    const afterProgress = isPoison(state, spec.maxAttempts) ? state.poison : 0;
+    const poison = this.#progressed.has(spec.threadId) ? afterProgress : handOffAs("lost").poison;
     const next = { ...handOffAs("drained"), poison, coordinator: state.coordinator };
-    if (state.cancelRequested || !isPoison(next, spec.maxAttempts))
+    if (state.cancelRequested || !(await mustDeadLetter(saver, record, next)))
       return void (await saver.updateRun(spec.runId, next));
-    if (await needsCleanup(saver, record)) await storeTimerTask(saver, spec, { kind: "cleanup" }, ports);
     const message = `Run ${spec.runId}: ${next.poison} attempts in a row ended without progress, the last at the platform's time limit. Shorten the step, raise maintenanceLimitMs, or use a long-lived worker.`;
     const outcome = { checkpointId: null, error: { code: "DeadLettered", message } } as const;
     await this.enforcer.auditWriter.update(record, { ...deadState(record, next.poison, next.history), outcome });

@@ -22,10 +22,9 @@ export interface BackgroundJob {
 
 /** The longest time between two polls of each job. A process polls sooner for work that it has stored or seen itself. */
 export const jobIntervalsMs = {
+  wakeUps: 15_000,
   timers: 15_000,
   heldRuns: 60_000,
-  /** Between two pages of a scan. */
-  waitRepair: 10_000,
   schedules: 10_000,
   webhooks: 10_000,
   /** Once a minute, because the TTLs of single threads are set in minutes. */
@@ -69,9 +68,9 @@ type AnyJobName = JobName | keyof typeof standaloneJobIntervalsMs | UnscheduledJ
  * - `off`: it acts on the whole store, and so is left to production.
  */
 const previewPolicies: Readonly<Record<AnyJobName, "own" | "off">> = {
+  wakeUps: "own",
   timers: "own",
   heldRuns: "own",
-  waitRepair: "own",
   webhooks: "own",
   recovery: "own",
   runEndReports: "own",

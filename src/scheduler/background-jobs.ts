@@ -2,7 +2,7 @@
  * Starts and stops all background jobs of a worker or a runs service.
  *
  * A process has one of the `processRoles`, and each role includes the work of those before it. For example, a process in the role
- * `recovery` fires timers and schedules, but leaves `cleanup` to a `server`.
+ * `recovery` wakes runs and fires schedules, but leaves `cleanup` to a `server`.
  */
 import { type BackgroundJob, type JobName, mayRunJob, type ProcessRole, processRoles } from "../run/background-job.ts";
 
@@ -10,9 +10,9 @@ import { type BackgroundJob, type JobName, mayRunJob, type ProcessRole, processR
 const minimumRoles = {
   threadRetention: "worker",
   runRetention: "worker",
+  wakeUps: "application",
   timers: "application",
   heldRuns: "application",
-  waitRepair: "application",
   schedules: "recovery",
   scheduleMarkers: "recovery",
   cleanup: "server",

@@ -16,6 +16,8 @@ export function retryModeOf({ spec, state }: RunSummary): RetryMode {
   const lastClaimed = state.history.findLast(({ worker }) => worker !== "");
   // A `broken` attempt counts towards `maxAttempts`, but its worker survived.
   if (state.poison === 0 || lastClaimed?.reason === "broken") return "normal";
+  // A dead letter's last attempt only calls the cleanup handler.
+  if (state.poison >= spec.maxAttempts) return "normal";
   if (state.poison + 1 >= spec.maxAttempts) return "isolated";
   return state.poison >= crashesBeforeStaggering ? "staggered" : "normal";
 }

@@ -73,6 +73,17 @@ export function wokenState({ pause: _, ...state }: RunState, coordinator: string
   };
 }
 
+/** Whether the run is queued for the attempt that its wake-up began. */
+export function isJustWoken({ status, attempt, woken }: RunState): boolean {
+  return status === "queued" && woken?.attempt === attempt;
+}
+
+/** Whether a worker has claimed the run since its admission or its latest wake-up. */
+export function hasStartedSinceWakeUp({ status, claimSeq, woken, history }: RunState): boolean {
+  if (!woken || status !== "queued") return claimSeq !== null;
+  return history.some(({ attempt, worker }) => attempt >= woken.attempt && worker !== "");
+}
+
 /** Whether a wake-up may claim the run for a worker that serves these names. */
 export function isClaimable({ pause, cancelRequested }: RunState, names: readonly string[]): boolean {
   return !cancelRequested && pause?.claimableAs !== undefined && names.includes(pause.claimableAs);

@@ -164,10 +164,10 @@ export class ResidencyEnforcer {
     return rule ? { ...spec, residency: rule } : spec;
   }
 
-  /** Returns the check that a bound run must pass before it is queued behind another. A wake run brings no new input. */
-  queueCheckFor({ threadId, residency, chain }: RunSpec): (() => Promise<void>) | undefined {
+  /** Returns the check that a bound run must pass before it is queued behind another. */
+  queueCheckFor({ threadId, residency }: RunSpec): (() => Promise<void>) | undefined {
     const { store, ports } = this.#options;
-    return residency && chain?.link !== "wake" ? () => new InputReaders(store, threadId, ports).check() : undefined;
+    return residency ? () => new InputReaders(store, threadId, ports).check() : undefined;
   }
 
   /**

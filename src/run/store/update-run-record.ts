@@ -1,12 +1,12 @@
 import { AgentmaticError } from "../../errors.ts";
 import { isTerminal, type RunRecord, type RunState } from "../run-record.ts";
-import type { RunStore } from "./run-store-interface.ts";
+import type { RunReadOptions, RunStore } from "./run-store-interface.ts";
 
 const maxAttempts = 20;
 
 /**
- * Updates a run record by compare-and-set, calling `decide` again after each conflict. Writes nothing if the run has
- * ended or `decide` returns undefined. `before` is awaited before each write. Throws `NotFound`, or `Conflict` after
+ * Updates a run record by compare-and-set, calling `decide` again after each conflict. Writes nothing if the run is
+ * paused or has ended, or `decide` returns undefined. `before` is awaited before each write. Throws `NotFound`, or `Conflict` after
  * too many attempts.
  */
 export async function updateRunRecord(
@@ -14,9 +14,10 @@ export async function updateRunRecord(
   runId: string,
   decide: (record: RunRecord) => RunState | undefined,
   before?: (record: RunRecord, next: RunState) => Promise<void>,
+  options?: RunReadOptions,
 ): Promise<RunRecord> {
   for (let tries = 0; tries < maxAttempts; tries++) {
-    const record = await store.getRun(runId);
+    const record = await store.getRun(runId, options);
     if (!record) throw new AgentmaticError("NotFound", `Run ${runId} was not found in the store.`);
     if (isTerminal(record.state.status)) return record;
     const next = decide(record);

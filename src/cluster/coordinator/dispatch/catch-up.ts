@@ -7,7 +7,7 @@ import { AgentmaticError } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
 import { eventBytes } from "../../../run/events/event-backpressure.ts";
 import { hasProvisionalKind, maxUnreadBytes, type RunEvent } from "../../../run/events/run-event.ts";
-import { logNames } from "../../../run/run-record.ts";
+import { isRepeatedAttempt, logNames } from "../../../run/run-record.ts";
 import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { createNotice } from "../../../storage/feed/notices.ts";
@@ -110,7 +110,7 @@ async function findEarlierAttemptsGap(
   { events, runId, record }: TrackedRun,
   saver: Saver,
 ): Promise<RunEvent | undefined> {
-  if (record.state.attempt === 1 || !events.hasLateSubscribers) return undefined;
+  if (!isRepeatedAttempt(record.state) || !events.hasLateSubscribers) return undefined;
   const { spec, state, headSeq } = (await saver.getRun(runId)) ?? record;
   const seq = state.status === "queued" ? headSeq : state.claimSeq;
   const [last] = seq ? await saver.commits({ threadId: spec.threadId, afterSeq: seq - 1, limit: 1 }) : [];

@@ -93,11 +93,10 @@ export class FallbackVersionPlanner {
   }
 
   /** Throws `FailedPrecondition` for new work on a retired version. Work that was accepted before may continue. */
-  async checkNotRetired({ runId, threadId, kind, chain, graph }: RunSpec): Promise<void> {
+  async checkNotRetired({ runId, threadId, kind, graph }: RunSpec): Promise<void> {
     // If the store is failing, admission reports that, with advice on how to retry.
     const catalog = await this.catalog(graph.name, threadId).catch(() => []);
-    if (kind !== "input" || chain || !isRetired(catalog, graph.version) || (await this.#options.saver.getRun(runId)))
-      return;
+    if (kind !== "input" || !isRetired(catalog, graph.version) || (await this.#options.saver.getRun(runId))) return;
     const text = `Version ${graph.version} of "${graph.name}" is retired. Use another version, or reinstate it with "agentmatic graphs register".`;
     throw new AgentmaticError("FailedPrecondition", text, { details: { field: "graph", reason: "retired" } });
   }

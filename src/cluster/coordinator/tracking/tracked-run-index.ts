@@ -66,9 +66,9 @@ export class TrackedRunIndex {
     return firstPerThread(waiting.filter(({ runId }) => containsRun(runId)));
   }
 
-  /** Returns the thread's first waiting run, or an empty list. */
-  nextOnThread(threadId: string): TrackedRun[] {
-    const all = this.#threads.get(threadId);
+  /** Returns the thread's first waiting run among those that `includes` accepts, or an empty list. */
+  nextOnThread(threadId: string, includes: (tracked: TrackedRun) => boolean = () => true): TrackedRun[] {
+    const all = this.#threads.get(threadId)?.filter(includes);
     return all ? firstPerThread(all.filter(({ phase }) => phase === "waiting")) : [];
   }
 }

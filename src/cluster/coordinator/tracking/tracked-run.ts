@@ -1,9 +1,10 @@
-/** The in-memory state machine of a run that this coordinator has accepted, adopted or joined. */
+/** The in-memory state machine of a run that this coordinator has accepted, woken, adopted or joined, until its next pause or its end. */
 
 import type { AgentmaticError, ErrorValue } from "../../../errors.ts";
 import type { Clock } from "../../../ports.ts";
 import type { SubscriptionOptions } from "../../../run/events/delivery-options.ts";
 import type { EventKind } from "../../../run/events/run-event.ts";
+import { hasStartedSinceWakeUp } from "../../../run/lifecycle/pause-transitions.ts";
 import type { Assignment } from "../../../run/peer-ownership-interface.ts";
 import { type RunSettings, readSettings } from "../../../run/request/run-settings.ts";
 import { placesOf } from "../../../run/run-places.ts";
@@ -51,6 +52,14 @@ export interface DispatchLatency {
   readonly handoffMs: number | undefined;
 }
 
+export interface PendingWakeUp {
+  readonly record: RunRecord;
+  /** Ends the wait for the pause's end frame. It places the woken attempt, unless the record has changed again. */
+  readonly start: (tracked: TrackedRun | undefined) => void;
+  /** Resolves when that wait is over, just before the attempt is placed. */
+  readonly started: Promise<void>;
+}
+
 export class TrackedRun {
   readonly #backlog: BacklogStats;
   // These three are created on first use, because most runs of a large backlog have no subscriber.
@@ -75,10 +84,13 @@ export class TrackedRun {
   #attachedMidRun = false;
   #wantsOutput = false;
   #isInLine = false;
+  #isHeld = false;
   #isCounted = true;
 
-  /** True if the run is tracked only because a caller asked for its result after it ended. */
-  readonly hadEnded: boolean;
+  /** True if the run is tracked only because a caller asked for its result after it had paused or ended. */
+  hadEnded: boolean;
+  /** Set if this coordinator has woken the run before it saw the pause. */
+  wakeUp: PendingWakeUp | undefined;
   /** True once this coordinator has stored the end of the run, which no worker then counts. */
   isEndedHere = false;
   /** True while the record is known to hold the permits of all its lines. */
@@ -104,7 +116,7 @@ export class TrackedRun {
   constructor(record: RunRecord, backlog: BacklogStats, keepsPayload: boolean = false) {
     this.hadEnded = isTerminal(record.state.status);
     this.#keepsPayload = keepsPayload;
-    this.#fullSpec = record.spec;
+    this.#fullSpec = record.spec.input.length > 0 || keepsPayload ? record.spec : undefined;
     this.updateRecord(record);
     this.#backlog = backlog;
     backlog.enter(this.key);
@@ -179,6 +191,11 @@ export class TrackedRun {
     return this.#attachedMidRun;
   }
 
+  /** Whether this coordinator has sent the current attempt to a worker. */
+  get wasDispatched(): boolean {
+    return this.#dispatchedAttempt === this.#record.state.attempt;
+  }
+
   /** True once a caller has asked for the final state. */
   get wantsOutput(): boolean {
     return this.#wantsOutput;
@@ -214,10 +231,19 @@ export class TrackedRun {
   updateRecord(record: RunRecord): void {
     const { spec } = record;
     const { durability = "sync", subgraphs = false, keepStoppedText = "none" } = settingsOf(spec);
+    if (this.#record && record.state.woken?.attempt !== this.#record.state.woken?.attempt) this.#forgetPausedWork();
+    this.hadEnded &&= isTerminal(record.state.status);
     this.#record = summarizeRun(record);
     this.#settings = spec.settings ? { durability, subgraphs, keepStoppedText } : noSettings;
     this.#payloadBytes = spec.input.length > 0 ? payloadBytesOf(spec) : assumedPayloadBytes;
-    this.#fullSpec &&= spec;
+    if (spec.input.length > 0) this.#fullSpec &&= spec;
+  }
+
+  /** The run has paused and woken without this coordinator seeing the pause, so its callers follow it into the next attempt. */
+  #forgetPausedWork(): void {
+    this.hasPermits = this.skipsGate = this.wasClaimedAtAdmission = false;
+    this.#dispatchedAttempt = this.#placementFailures = 0;
+    this.#handoffSinceMs = undefined;
   }
 
   /** Drops the input and settings of a run that has to wait. Its worker gets them from the store with its claim. */
@@ -267,6 +293,16 @@ export class TrackedRun {
     this.waitForOwner();
   }
 
+  /** Enters `waiting` because a paused run holds the thread. It then counts against no limit of the queue. */
+  waitBehindPause(): void {
+    this.#isHeld = true;
+    this.waitForOwner();
+  }
+
+  get isHeld(): boolean {
+    return this.#isHeld;
+  }
+
   /** Whether the record has yet to pass the gate before it is placed. */
   get mustPassGate(): boolean {
     return !this.hasPermits && !this.skipsGate && this.#record.active && placesOf(this.#record).length > 0;
@@ -290,7 +326,9 @@ export class TrackedRun {
 
   /** Enters `placed` after the current attempt was sent to a worker. */
   markDispatched(link: WorkerLink, span: Span, nowMs: number): DispatchLatency {
-    const { attempt, claimSeq } = this.#record.state;
+    const { state, headSeq } = this.#record;
+    const { attempt } = state;
+    const hasStarted = hasStartedSinceWakeUp(state);
     const latency = {
       queuedMs: nowMs - (this.#queuedSinceMs ?? nowMs),
       handoffMs: this.#handoffSinceMs === undefined ? undefined : nowMs - this.#handoffSinceMs,
@@ -303,8 +341,8 @@ export class TrackedRun {
     this.#dispatchSpan = span;
     this.#placeOn(link);
     // An earlier attempt may have made commits whose events never arrived.
-    this.events.setBehind(claimSeq !== null);
-    this.events.markDispatched(claimSeq === null);
+    this.events.setBehind(hasStarted || (state.woken !== undefined && this.events.deliveredSeq < headSeq));
+    this.events.markDispatched(!hasStarted);
     this.events.resendBackpressure();
     return latency;
   }
@@ -369,7 +407,8 @@ export class TrackedRun {
   #enter(phase: TrackedPhase): void {
     if (this.#phase === "ended") return;
     this.#isInLine &&= phase === "waiting" || phase === "checking";
-    const isCounted = backlogPhases.has(phase) && !this.#isInLine;
+    this.#isHeld &&= phase === "waiting" || phase === "checking";
+    const isCounted = backlogPhases.has(phase) && !this.#isInLine && !this.#isHeld;
     if (this.#isCounted && !isCounted) this.#backlog.leave(this.key);
     if (isCounted && !this.#isCounted) this.#backlog.enter(this.key);
     this.#isCounted = isCounted;

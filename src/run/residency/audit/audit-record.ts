@@ -109,10 +109,9 @@ export function appendAuditEvents(record: AuditRecord, events: readonly AuditEve
     const auditEvent = withHandoffRegion(reported, entries);
     if (isDuplicate(auditEvent, entries)) continue;
     const last = entries.at(-1);
-    if (
-      auditEvent.event !== "ended" &&
-      encoder.encode(JSON.stringify(entries)).length > maxDocumentBytes - reservedBytes
-    ) {
+    const bytes = encoder.encode(JSON.stringify(entries)).length;
+    if (bytes > maxDocumentBytes / 2 && isRoutine(auditEvent, entries)) continue;
+    if (auditEvent.event !== "ended" && bytes > maxDocumentBytes - reservedBytes) {
       if (!entries.some(({ event }) => event === "full")) add({ ...auditEvent, event: "full", gate: "", reason: "" });
     } else add(auditEvent);
     if (last?.event !== "ended" || entries.at(-1) === last || reopensRun(auditEvent, last)) continue;
@@ -123,10 +122,28 @@ export function appendAuditEvents(record: AuditRecord, events: readonly AuditEve
 }
 
 /**
- * The `ended` entry is written before the run ends, so a crash may let the run continue. A stale worker's late claim does not count as continuing.
+ * A pause has an `ended` entry too. It is also written before the run ends, so a crash may let the run continue.
+ * A stale worker's late claim does not count as continuing.
  */
 function reopensRun({ event, attempt }: AuditEvent, end: AuditEvent): boolean {
-  return event === "admitted" || event === "ended" || (event === "claimed" && attempt > end.attempt);
+  return event === "admitted" || event === "ended" || (isStart(event) && attempt > end.attempt);
+}
+
+function isStart(event: AuditEvent["event"]): boolean {
+  return event === "dispatched" || event === "claimed";
+}
+
+/**
+ * Whether the event differs from an earlier entry only in its time, attempt and worker. A run may wake a million times, so a long
+ * record leaves such events out, and keeps its room for those that show something new, such as another region.
+ */
+function isRoutine(auditEvent: AuditEvent, entries: readonly AuditEntry[]): boolean {
+  if (auditEvent.event === "admitted" || auditEvent.event === "handed-off") return false;
+  const last = entries.at(-1);
+  if (auditEvent.event === "ended") return last?.event === "ended" && last.reason === auditEvent.reason;
+  const essence = (each: AuditEvent) => canonicalJson({ ...each, atMs: 0, attempt: 0, worker: "" });
+  const text = essence(auditEvent);
+  return entries.some((entry) => essence(entry) === text);
 }
 
 /**

@@ -3,9 +3,8 @@
  */
 
 import { AgentmaticError } from "../../../errors.ts";
-import { baseRunId, groupIntoChains } from "../../chain-links.ts";
 import { isPlaceholderRun } from "../../lifecycle/claim-only-runs.ts";
-import { isTerminal, pastAttempts, type RunRecord, type RunStatus } from "../../run-record.ts";
+import { isTerminal, noteOf, pastAttempts, type RunRecord, type RunStatus, workingSinceMs } from "../../run-record.ts";
 import type { DocumentStore } from "../../store/document-store-interface.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../store/run-store-interface.ts";
 import { type GuardMode, guardModes } from "../outbound/outbound-settings.ts";
@@ -63,16 +62,7 @@ export async function auditRun(
   runId: string,
   key?: Uint8Array,
 ): Promise<AuditFinding | undefined> {
-  const named = await store.getRun(runId, { omitInput: true });
-  const firstId = named ? named.spec.runId : deletedRunIdOf(runId);
-  const recordIds = new Set([firstId, runId]);
-  if (named) {
-    const query = { threadId: named.spec.threadId, limit: maxRunsPerQuery, omitInput: true };
-    for await (const { spec } of eachRun(store, query)) if (spec.runId === firstId) recordIds.add(spec.runId);
-  }
-  // Retention deletes a run's earlier records, and keeps their audit records.
-  for await (const id of eachAuditedId(store, `${firstId}~`)) if (deletedRunIdOf(id) === firstId) recordIds.add(id);
-  return await auditRecords(store, firstId, [...recordIds], key);
+  return await auditRecords(store, runId, await store.getRun(runId, { omitInput: true }), key);
 }
 
 /** Audits every run with a residency rule that was accepted or continued since `sinceMs`, including runs of deleted threads. */
@@ -81,43 +71,36 @@ export async function* auditRuns(
   sinceMs: number,
   key?: Uint8Array,
 ): AsyncGenerator<AuditFinding, void> {
-  const [seen, recordIds] = [new Set<string>(), new Map<string, string[]>()];
-  const [recent, stored] = [new Set<string>(), new Set<string>()];
-  const add = (runId: string, recordId: string) => {
-    seen.add(recordId);
-    recordIds.set(runId, [...(recordIds.get(runId) ?? []), recordId]);
-  };
-  for await (const { spec } of eachRun(store, { limit: pageSize, strict: true })) {
-    if (!spec.residency || isPlaceholderRun(spec)) continue;
-    const runId = spec.runId;
-    add(runId, spec.runId);
-    (spec.createdAtMs >= sinceMs ? recent : stored).add(runId);
+  const [seen, selected] = [new Set<string>(), new Map<string, "recent" | "unlisted">()];
+  for await (const run of eachRun(store, { limit: pageSize, strict: true, omitInput: true })) {
+    if (!run.spec.residency || isPlaceholderRun(run.spec)) continue;
+    for (const id of auditedIdsOf(run)) seen.add(id);
+    if (workingSinceMs(run) >= sinceMs) selected.set(run.spec.runId, "recent");
   }
-  for await (const id of eachAuditedId(store, "")) if (!seen.has(id)) add(deletedRunIdOf(id), id);
-  const selected = [...recordIds].filter(([runId]) => recent.has(runId) || !stored.has(runId));
-  for (let start = 0; start < selected.length; start += pageSize) {
-    const page = selected.slice(start, start + pageSize);
-    for (const finding of await Promise.all(page.map(([runId, ids]) => auditRecords(store, runId, ids, key)))) {
-      const admittedMs = finding?.entries.findLast(({ event }) => event === "admitted")?.atMs ?? sinceMs;
-      if (finding && (recent.has(finding.runId) || admittedMs >= sinceMs)) yield finding;
+  for await (const id of eachAuditedId(store)) if (!seen.has(id)) selected.set(id, "unlisted");
+  const runIds = [...selected.keys()];
+  for (let start = 0; start < runIds.length; start += pageSize) {
+    const page = runIds.slice(start, start + pageSize);
+    for (const finding of await Promise.all(page.map((runId) => auditRun(store, runId, key)))) {
+      const startedMs = finding?.entries.findLast(({ event }) => event === "admitted" || event === "claimed")?.atMs;
+      if (finding && (selected.get(finding.runId) === "recent" || (startedMs ?? sinceMs) >= sinceMs)) yield finding;
     }
   }
 }
 
-/** Lists the records that have an audit record, among those whose ID extends `start`. */
-async function* eachAuditedId(store: AuditedStore, start: string): AsyncGenerator<string, void> {
-  for (let after = start && auditRecordPrefix + start, full = true; full; ) {
+/** Lists the runs that have an audit record. */
+async function* eachAuditedId(store: AuditedStore): AsyncGenerator<string, void> {
+  for (let after = "", full = true; full; ) {
     const page = await store.listDocuments({ prefix: auditRecordPrefix, limit: pageSize, ...(after && { after }) });
-    const ids = page.map(({ key }) => key.slice(auditRecordPrefix.length)).filter((id) => id.startsWith(start));
-    yield* ids;
+    yield* page.map(({ key }) => key.slice(auditRecordPrefix.length));
     after = page.at(-1)?.key ?? "";
-    full = ids.length === pageSize;
+    full = page.length === pageSize;
   }
 }
 
-/** Once a record is deleted, only its ID tells its run. An answer whose caller chose the ID then counts as a run of its own. */
-function deletedRunIdOf(recordId: string): string {
-  return baseRunId(baseRunId(recordId).replace(/~answer-[^~]+$/, ""));
+/** An audit record is signed with its ID, so a migrated run keeps those of its former records. */
+function auditedIdsOf({ spec, state }: RunRecord): string[] {
+  return [...new Set([spec.runId, ...(noteOf(state).formerRecords ?? []).map(({ runId }) => runId)])];
 }
 
 /** Deletes the audit records of deleted runs that have no entry since `sinceMs`. Returns the number deleted. */
@@ -126,6 +109,7 @@ export async function pruneAuditRecords(
   sinceMs: number,
 ): Promise<number> {
   let deleted = 0;
+  let formerIds: Promise<ReadonlySet<string>> | undefined;
   for (let after: string | undefined, full = true; full; ) {
     const query = { prefix: auditRecordPrefix, limit: pageSize, ...(after === undefined ? {} : { after }) };
     const page = await store.listDocuments(query);
@@ -133,6 +117,8 @@ export async function pruneAuditRecords(
       const runId = name.slice(auditRecordPrefix.length);
       const last = decodeAuditRecord(runId, value).entries.at(-1);
       if (!last || last.atMs >= sinceMs || (await store.getRun(runId))) continue;
+      formerIds ??= readFormerIds(store);
+      if ((await formerIds).has(runId)) continue;
       await store.deleteDocument(name, version);
       deleted++;
     }
@@ -142,26 +128,35 @@ export async function pruneAuditRecords(
   return deleted;
 }
 
-/** Each record of a run has its own signed audit record. This verifies them one by one, and joins them in order. */
+async function readFormerIds(store: AuditedStore): Promise<ReadonlySet<string>> {
+  const ids = new Set<string>();
+  for await (const { state } of eachRun(store, { limit: maxRunsPerQuery, strict: false, omitInput: true }))
+    for (const { runId } of noteOf(state).formerRecords ?? []) ids.add(runId);
+  return ids;
+}
+
+/** Verifies the run's audit records one by one, and joins their entries in order. */
 async function auditRecords(
   store: AuditedStore,
   runId: string,
-  recordIds: readonly string[],
+  record: RunRecord | undefined,
   key?: Uint8Array,
 ): Promise<AuditFinding | undefined> {
-  const records: RunRecord[] = [];
+  const ids = record ? auditedIdsOf(record) : [runId];
   const parts: { entries: readonly AuditEntry[]; problems: readonly AuditProblem[] }[] = [];
-  for (const id of recordIds) {
-    const record = await store.getRun(id, { omitInput: true });
+  for (const id of ids) {
     const { auditRecord, problem } = await tryLoadRecord(store, id);
-    if (record) records.push(record);
     if (!auditRecord && !problem && !record?.spec.residency) continue;
     if (auditRecord && record && isLeftByRepeat(record, auditRecord, key)) continue;
-    const problems = problem ? [problem] : findProblems(record, auditRecord, key);
-    parts.push({ entries: auditRecord?.entries ?? [], problems });
+    // The record's status and history describe only the whole of a migrated run.
+    const problems = problem ? [problem] : findProblems(ids.length > 1 ? undefined : record, auditRecord, key);
+    const isOpen = id === runId && ids.length > 1 && !isTerminal(record!.state.status);
+    parts.push({
+      entries: auditRecord?.entries ?? [],
+      problems: isOpen ? problems.filter(({ reason }) => reason !== "end-missing") : problems,
+    });
   }
   if (parts.length === 0) return undefined;
-  parts.sort((a, b) => (a.entries[0]?.atMs ?? 0) - (b.entries[0]?.atMs ?? 0));
   const problems = parts.flatMap((part, index) =>
     part.problems.map((problem) =>
       parts.length > 1
@@ -169,13 +164,8 @@ async function auditRecords(
         : problem,
     ),
   );
-  const latest = groupIntoChains(records).at(-1)?.at(-1) ?? records.at(-1);
-  return buildFinding(
-    runId,
-    latest,
-    parts.flatMap(({ entries }) => entries),
-    problems,
-  );
+  const entries = parts.flatMap((part) => part.entries);
+  return buildFinding(runId, record, parts.length > 1 ? entries.sort((a, b) => a.atMs - b.atMs) : entries, problems);
 }
 
 /**

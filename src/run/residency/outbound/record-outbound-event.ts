@@ -1,7 +1,6 @@
 /** Lists the hosts that a run contacts in its audit record, and logs the ones that break its residency rule. */
 
 import { emitWarning } from "../../../util/optional-runtime-apis.ts";
-import { baseRunId } from "../../chain-links.ts";
 import { type AmbientRun, withoutAmbientRun } from "../ambient-run.ts";
 import type { OutboundEvent } from "./outbound-event.ts";
 
@@ -52,7 +51,7 @@ function logViolation(run: AmbientRun, { event, target, region }: OutboundContac
   const message = `${event === "blocked" ? "Blocked" : "Sent"} a request outside the run's residency rule`;
   // A run without a checkpointer has no audit record, and by default no logger either.
   if (event === "reported" && !run.audit) emitWarning(`${message}: ${target}`);
-  else run.logger.log("warn", message, { runId: baseRunId(run.runId), target, region });
+  else run.logger.log("warn", message, { runId: run.runId, target, region });
 }
 
 function keyOf({ event, target }: OutboundContact): string {

@@ -14,8 +14,7 @@ export async function admitTraced(
   try {
     const admitted = await admit(span.trace ?? trace);
     const { spec } = admitted.record;
-    const ids = { ...spec, runId: spec.chain?.id ?? spec.runId };
-    span.set(toIdAttributes(ids, isRestricted(spec.residency, spans.content?.forResidency(spec.residency))));
+    span.set(toIdAttributes(spec, isRestricted(spec.residency, spans.content?.forResidency(spec.residency))));
     return admitted;
   } catch (thrown) {
     // Admission failed, so the residency rule is unknown. Record the thread ID only if no rule can apply.

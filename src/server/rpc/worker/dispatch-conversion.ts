@@ -32,6 +32,7 @@ export function dispatchToWire(dispatch: Dispatch): worker.Dispatch {
     zones: Object.entries(dispatch.zones ?? {}).map(([name, regions]) => ({ name, regions: [...regions] })),
     limitLine: dispatch.limitLine ?? "",
     hasConcurrencyLimit: dispatch.hasConcurrencyLimit ?? false,
+    isWakeUp: dispatch.isWakeUp ?? false,
     omitOutput: dispatch.omitOutput ?? false,
     epoch: BigInt(dispatch.epoch ?? 0),
   });
@@ -58,6 +59,7 @@ export function dispatchFromWire(path: string, message: worker.Dispatch): Dispat
       : { zones: Object.fromEntries(message.zones.map(({ name, regions }) => [name, regions])) }),
     ...(message.limitLine ? { limitLine: message.limitLine } : {}),
     ...(message.hasConcurrencyLimit ? { hasConcurrencyLimit: true } : {}),
+    ...(message.isWakeUp ? { isWakeUp: true } : {}),
     ...(message.omitOutput ? { omitOutput: true } : {}),
     ...(message.epoch === 0n ? {} : { epoch: toSafeInteger(`${path}.epoch`, message.epoch) }),
   };

@@ -1,6 +1,7 @@
 /** A coordinator ends a queued run by itself, unless a worker has to call the graph's cleanup handler first. */
 
-import { currentGraph } from "../../../run/run-record.ts";
+import { isPoison } from "../../../run/lifecycle/state-transitions.ts";
+import { currentGraph, type RunState } from "../../../run/run-record.ts";
 import type { RunSummary } from "../../../run/run-summary.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
@@ -17,13 +18,16 @@ export async function needsCleanup(saver: Saver, record: RunSummary): Promise<bo
   return record.spec.cleanup === true || (await readCatalogEntry(saver, record))?.cleanup === true;
 }
 
-/** Whether the run is a dead letter whose cleanup handler has to be called. A cleanup that is itself dead-lettered gets no other. */
-export async function isDeadLetterWithCleanup(saver: Saver, run: RunSummary): Promise<boolean> {
-  if (run.state.status !== "dead" || !(await needsCleanup(saver, run))) return false;
-  const { runId, kind, threadId, chain } = run.spec;
-  const hasChangedThread = kind === "resume" || (await saver.head(threadId))?.runId === runId;
-  const before = chain?.link === "wake" ? await saver.getRun(chain.after, { omitInput: true }) : undefined;
-  return hasChangedThread && before?.state.status !== "dead";
+/**
+ * Whether the run must end as `dead` instead of being handed off as `next`. A run that has used up its attempts gets one more if
+ * it needs its cleanup. That attempt only calls the handler, and keeps the thread and the permits until it has (P14).
+ */
+export async function mustDeadLetter(saver: Saver, run: RunSummary, next: RunState): Promise<boolean> {
+  const { runId, kind, threadId, maxAttempts } = run.spec;
+  if (!isPoison(next, maxAttempts)) return false;
+  if (next.poison > maxAttempts || !(await needsCleanup(saver, run))) return true;
+  const hasChangedThread = kind === "resume" || run.state.woken || (await saver.head(threadId))?.runId === runId;
+  return !hasChangedThread;
 }
 
 export async function readCatalogEntry(saver: Saver, record: RunSummary): Promise<CatalogEntry | undefined> {

@@ -1,0 +1,22 @@
+import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import type { Timers } from "../../ports.ts";
+import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
+import { Poller } from "../../util/poller.ts";
+
+/** Returns the job that starts a held run if the run ahead of it ended where no coordinator saw it, or just before a crash (P15). */
+export function createHeldRunScan(
+  coordinator: CoordinatorCore,
+  ownsThread: (threadId: string) => boolean = () => true,
+): BackgroundJob {
+  const { ports } = coordinator;
+  const timers: Timers = { after: (delayMs, run) => ports.timers.after(delayMs, run, { keepAlive: false }) };
+  const poller = new Poller({
+    ports: { ...ports, timers },
+    intervalMs: ports.timers.virtual ? virtualPollIntervalMs : jobIntervalsMs.heldRuns,
+    subject: "held runs",
+    async poll() {
+      await coordinator.heldInput.scan(({ spec }) => ownsThread(spec.threadId));
+    },
+  });
+  return { start: () => poller.start(), close: () => poller.close() };
+}
