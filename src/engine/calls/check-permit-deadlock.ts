@@ -7,7 +7,6 @@ import { limitLineId, limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, type Place } from "../../run/run-record.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readRunStanding } from "../../storage/waits/chain/run-standing.ts";
 import { readHolders } from "../../storage/waits/lines/line-documents.ts";
 import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 import type { Plan } from "../graph/execution-plan.ts";
@@ -39,20 +38,13 @@ export async function checkMayAwaitNewRun(saver: Saver, plan: Plan, run: NewRun)
  */
 export async function checkMayAwaitRun(saver: Saver, runId: string, plan?: Plan): Promise<void> {
   const caller = await findCaller(saver, runId);
-  const first = caller && (await saver.getRun(runId, { omitInput: plan === undefined }));
-  if (!first) return;
-  const { latest, status } = await readRunStanding(saver, first);
-  if (isEnding(status) || latest.state.cancelRequested || (!plan && status === "interrupted")) return;
-  const { spec } = latest;
-  const permits: NeededPermit[] = [...placesOf(latest)];
-  if (
-    plan?.concurrency &&
-    latest.ticket === first.ticket &&
-    spec.kind === "input" &&
-    !spec.parent &&
-    !limitPlaceOf(latest)
-  ) {
-    const run = { threadId: runId, input: decodeValue(first.spec.input), settings: decodeSettings(spec), owner: spec };
+  const stored = caller && (await saver.getRun(runId, { omitInput: plan === undefined }));
+  if (!stored) return;
+  const { spec, state } = stored;
+  if (isEnding(state.status) || state.cancelRequested || (!plan && state.status === "interrupted")) return;
+  const permits: NeededPermit[] = [...placesOf(stored)];
+  if (plan?.concurrency && !state.woken && spec.kind === "input" && !spec.parent && !limitPlaceOf(stored)) {
+    const run = { threadId: runId, input: decodeValue(spec.input), settings: decodeSettings(spec), owner: spec };
     permits.push(...[(await findLimit(plan, run, spec.originPreview)) ?? []].flat());
   }
   for (const permit of permits) await checkPermit(caller, permit, spec.runId);

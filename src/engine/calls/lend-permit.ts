@@ -9,7 +9,6 @@ import { limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, type RunRecord } from "../../run/run-record.ts";
 import { isInLine } from "../../run/store/in-line.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readRunStanding, standingReader } from "../../storage/waits/chain/run-standing.ts";
 import { readHolders } from "../../storage/waits/lines/line-documents.ts";
 import { requestLoan } from "../../storage/waits/lines/loan-requests.ts";
 import { findCaller, listWaitingRuns } from "./awaiting-task.ts";
@@ -58,8 +57,6 @@ async function lendIfBlocked(saver: Saver, awaited: RunRecord, caller: TaskConte
 }
 
 async function readUnfinishedRun(saver: Saver, runId: string): Promise<RunRecord | undefined> {
-  const reader = standingReader(saver);
-  const run = await reader.getRun(runId);
-  const standing = run && (await readRunStanding(reader, run));
-  return standing && !isEnding(standing.status) ? standing.latest : undefined;
+  const run = await saver.getRun(runId, { omitInput: true });
+  return run && !isEnding(run.state.status) ? run : undefined;
 }

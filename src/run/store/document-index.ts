@@ -6,15 +6,18 @@
  */
 
 import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
 import { zoned, zoneOf } from "../ids.ts";
 import { isObject } from "../request/field-validators.ts";
 import { hashJson } from "../request/metadata.ts";
 import type { ResidencyRule } from "../run-record.ts";
 import { type DocumentKey, type DocumentWrite, documentName, writeDocument } from "./collections.ts";
 import {
+  deleteIfUnchanged,
   eachDocument,
   readDocumentVersion,
   readVersionedDocument,
+  retryOnConflict,
   sweepDocuments,
 } from "./document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
@@ -78,6 +81,31 @@ export async function writeIndexedDocument(
   }
   if (expected !== null) await deleteIndexEntries(store, { ...previous, key, version: expected });
   return next.version;
+}
+
+/** Changes the JSON value of an indexed document. `change` returns undefined to leave the document as it is, and null to delete it. */
+export function updateIndexedValue<Value>(
+  store: ZonedDocuments,
+  key: DocumentKey,
+  { clock, ids }: Pick<Ports, "clock" | "ids">,
+  fieldsOf: (value: Value) => IndexFields,
+  change: (stored: Value | undefined) => Value | null | undefined,
+): Promise<void> {
+  return retryOnConflict(async () => {
+    const document = await store.getDocument(key);
+    const stored = document && (readVersionedDocument(document, format).value as Value | undefined);
+    const next = change(stored);
+    if (next === undefined) return;
+    const previous = stored && fieldsOf(stored);
+    if (next !== null) {
+      const value = new TextEncoder().encode(JSON.stringify({ format, value: next }));
+      const write = { key, value, version: ids.next(), expected: document?.version ?? null };
+      await writeIndexedDocument(store, write, { fields: fieldsOf(next), previous, nowMs: clock.wallMs() });
+    } else if (document) {
+      if (!(await deleteIfUnchanged(store, document))) throw new AgentmaticError("Conflict", `${key} has changed.`);
+      await deleteIndexEntries(store, { ...previous, key, version: document.version });
+    }
+  });
 }
 
 /** Adds the entries of a version that was written without them, or whose entries were discarded while its writer was stalled. */

@@ -1,45 +1,64 @@
-/** The documents that mark a run's webhook as undelivered. The URL that counts is the one in the run record. */
+/**
+ * The document that marks a run's webhook as pending. It lasts from the run's admission until its ending is reported, and so covers
+ * each of its pauses too. The URL that counts is the one in the run record.
+ */
 import type { Ports } from "../../ports.ts";
-import type { RunSpec } from "../run-record.ts";
-import type { DocumentKey } from "./collections.ts";
-import { type IndexFields, writeIndexedDocument } from "./document-index.ts";
-import { readDocumentVersion, retryOnConflict } from "./document-scans-and-updates.ts";
-import { type DocumentStore, readDocument } from "./document-store-interface.ts";
+import { replacedError } from "../run-places.ts";
+import { isEnding, isTerminal, noteOf, type RunRecord, type RunSpec } from "../run-record.ts";
+import { type IndexFields, updateIndexedValue } from "./document-index.ts";
+import { readDocumentVersion } from "./document-scans-and-updates.ts";
+import type { DocumentStore } from "./document-store-interface.ts";
+import { countReopenings, orphanMs, type PolledReport, reportLeaseMs } from "./idle-reports.ts";
 import type { RunStore } from "./run-store-interface.ts";
 
 export const webhookPrefix = "webhook/";
 
-export interface Webhook {
+/** A pause or an ending of a run. */
+export interface Stop {
+  /** The `webhook-id` of its report. */
+  readonly id: string;
+  /** The attempt of the run's latest wake-up at the time, or 1. */
+  readonly since: number;
+  readonly isPause: boolean;
+}
+
+/** `nextMs` is the wall-clock time of the next attempt or check. Before the first, the document then expires if it has no run. */
+export interface Webhook extends PolledReport {
   readonly runId: string;
-  /** Run records that were stored before release 0.3 do not have it. */
+  /** A record lacks it if a repeated `submit` has added the webhook, or if a release before 0.3 stored the run. */
   readonly url: string;
   /** Identifies the submission that wrote this. Another one may have won the run ID. */
-  readonly createdAtMs?: number;
-  /** Reports a paused run a second time, as cancelled, because new input has replaced its question. */
-  readonly replaced?: true | undefined;
-  /** The number of delivery attempts so far. `problem` describes the last failure. */
-  readonly tries: number;
-  readonly problem?: string;
-  /**
-   * Wall-clock time of the next attempt. Before the first attempt, the time at which the entry expires if it has no
-   * run.
-   */
-  readonly nextMs: number;
+  readonly createdAtMs?: number | undefined;
+  /** Describes the last failed attempt. */
+  readonly problem?: string | undefined;
+  /** The stop that the attempts are for. Without `tries`, it has been delivered or given up. */
+  readonly stop?: Stop | undefined;
+  /** Set before the run is reopened, to the number of its reopenings after that. */
+  readonly reopenings?: number | undefined;
+  /** Set while the run is idle, and has nothing to report. */
+  readonly isPostponed?: true | undefined;
 }
 
-/** Keeps the URL during a wait, if the run record lacks it as those of release 0.2 do. */
-export interface HeldWebhook {
-  readonly url: string;
-  /** Tells the run apart from a later one that reuses its ID after the thread was deleted. */
-  readonly createdAtMs: number;
+/** A webhook without a failed attempt is always due unless it is postponed, because its run may end at any time. */
+export function webhookIndexFields({ tries, nextMs, isPostponed }: Partial<Webhook>): IndexFields {
+  return { dueMs: (tries || isPostponed) && Number.isFinite(nextMs) ? nextMs : 0 };
 }
 
-/** A webhook whose run was never accepted is deleted after this long. */
-const orphanMs = 60 * 60 * 1_000;
-
-/** Before the first attempt a webhook is always due, because its run may end at any time. */
-export function webhookIndexFields({ tries, nextMs }: Partial<Webhook>): IndexFields {
-  return { dueMs: tries && Number.isFinite(nextMs) ? nextMs : 0 };
+/** Returns the stop at which the run is, or undefined if it is at work. It returns `last` itself if the run is still there. */
+export function stopOf({ spec, state }: RunRecord, last: Stop | undefined): Stop | undefined {
+  if (!isTerminal(state.status)) return undefined;
+  const [since, isPause] = [state.woken?.attempt ?? 1, state.status === "interrupted"];
+  const { reopened, formerRecords = [] } = noteOf(state);
+  // The run has been reopened, and has yet to wake.
+  if (isPause && reopened && reopened.attempt > state.attempt) return undefined;
+  if (last?.since === since && last.isPause === isPause) return last;
+  // The run has refused an answer, and still asks the same.
+  if (isPause && last?.isPause && state.outcome?.error) return last;
+  const wakeUps = since - 1 + formerRecords.length;
+  const id = wakeUps > 0 ? `${spec.runId}~wake${wakeUps}` : spec.runId;
+  if (last?.since !== since) return { id, since, isPause };
+  const isReplaced = state.outcome?.error?.details?.reason === replacedError.details!.reason;
+  return { id: `${id}~${isReplaced ? "replaced" : "cancelled"}`, since, isPause };
 }
 
 /** Call this before admitting a run, so that a crash cannot lose its webhook. */
@@ -55,38 +74,59 @@ export async function registerWebhook(store: DocumentStore & RunStore, spec: Run
   await storeWebhook(store, { runId, url, createdAtMs: (existing ?? spec).createdAtMs }, ports);
 }
 
-/** Call this between a run's admission and its start. A failover may have kept the run and lost its webhook (P32). */
-export async function confirmWebhook(store: DocumentStore, spec: RunSpec, ports: Ports): Promise<void> {
-  const { runId, webhook: url, createdAtMs } = spec;
-  if (url !== undefined && !(await readDocumentVersion(store, `webhook/${runId}`)))
-    await storeWebhook(store, { runId, url, createdAtMs }, ports);
-}
-
-/** Marks a webhook as undelivered, replacing what another submission with the run's ID left. */
-export async function storeWebhook(
+/**
+ * Call this between a run's admission or wake-up and its start. It undoes a postponement, and restores a document that a failover has
+ * lost (P32).
+ */
+export async function confirmWebhook(
   store: DocumentStore,
-  target: Pick<Webhook, "runId" | "url" | "createdAtMs" | "replaced">,
-  { clock, ids }: Ports,
+  { runId, webhook: url, createdAtMs }: Pick<RunSpec, "runId" | "webhook" | "createdAtMs">,
+  ports: Ports,
 ): Promise<void> {
-  const key: DocumentKey = `webhook/${target.runId}`;
-  const webhook: Webhook = { ...target, tries: 0, nextMs: clock.wallMs() + orphanMs };
-  const value = new TextEncoder().encode(JSON.stringify({ format: 1, value: webhook }));
-  await retryOnConflict(async () => {
-    const expected = (await readDocumentVersion(store, key)) ?? null;
-    const change = {
-      fields: webhookIndexFields(webhook),
-      previous: webhookIndexFields(webhook),
-      nowMs: clock.wallMs(),
-    };
-    await writeIndexedDocument(store, { key, value, expected, version: ids.next() }, change);
+  if (url === undefined) return;
+  await updateWebhook(store, runId, ports, (stored) => {
+    if (!stored) return { runId, url, createdAtMs, tries: 0, nextMs: ports.clock.wallMs() + orphanMs };
+    return stored.isPostponed && { ...stored, isPostponed: undefined };
   });
 }
 
-export async function readHeldWebhook(
+/**
+ * Call this before a run that is paused or has ended is changed, so that its next stop is reported even after a crash.
+ *
+ * @param resumeUrl The webhook of a resume. It is called only once the run has accepted that resume, and has the URL in its record.
+ */
+export function expectWebhook(store: DocumentStore, run: RunRecord, ports: Ports, resumeUrl?: string): Promise<void> {
+  const { runId, webhook: url = resumeUrl } = run.spec;
+  const nowMs = ports.clock.wallMs();
+  const expected = {
+    expectedUntilMs: nowMs + reportLeaseMs,
+    ...(isEnding(run.state.status) && { reopenings: countReopenings(run) + 1 }),
+  };
+  return updateWebhook(store, runId, ports, (stored) => {
+    if (stored) return { ...stored, isPostponed: undefined, ...expected };
+    if (url === undefined) return undefined;
+    return { runId, url, createdAtMs: 0, tries: 0, nextMs: nowMs, stop: stopOf(run, undefined), ...expected };
+  });
+}
+
+/** Marks a webhook as undelivered, replacing what another submission with the run's ID left. */
+export function storeWebhook(
   store: DocumentStore,
-  { runId, createdAtMs }: RunSpec,
-): Promise<string | undefined> {
-  const document = await store.getDocument(`heldwebhook/${runId}`);
-  const held = document && (readDocument(document).value as HeldWebhook | undefined);
-  return held?.createdAtMs === createdAtMs ? held.url : undefined;
+  target: Pick<Webhook, "runId" | "url" | "createdAtMs">,
+  ports: Ports,
+): Promise<void> {
+  return updateWebhook(store, target.runId, ports, () => ({
+    ...target,
+    tries: 0,
+    nextMs: ports.clock.wallMs() + orphanMs,
+  }));
+}
+
+function updateWebhook(
+  store: DocumentStore,
+  runId: string,
+  ports: Ports,
+  change: (stored: Webhook | undefined) => Webhook | undefined,
+): Promise<void> {
+  return updateIndexedValue(store, `webhook/${runId}`, ports, webhookIndexFields, change);
 }

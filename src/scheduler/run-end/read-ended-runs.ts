@@ -1,17 +1,13 @@
-/** Builds the reports of `onRunEnd` from a record that has ended. */
+/** Builds the reports of `onRunEnd`. */
 
-import type { AgentmaticError, ErrorValue } from "../../errors.ts";
+import type { AgentmaticError } from "../../errors.ts";
 import type { UnhandledSignal } from "../../run/api/run-response-types.ts";
-import { linkKindOf } from "../../run/chain-links.ts";
 import { fromRunErrorValue } from "../../run/errors/serialize-error-cause.ts";
 import { type Owner, ownerOf } from "../../run/owner.ts";
-import { hashJson } from "../../run/request/metadata.ts";
-import { isReplacedRun, replacedError } from "../../run/run-places.ts";
-import { currentGraph, isEnding, type ResidencyRule, type RunRecord, type RunStatus } from "../../run/run-record.ts";
+import type { ResidencyRule, RunRecord, RunStatus } from "../../run/run-record.ts";
+import { type Ending, endingOf } from "../../run/store/report-documents.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readUnreportedUsage, sinceLastEnding } from "../../storage/model-calls/unreported-usage.ts";
-import { mayChangeThread, readChain } from "../../storage/waits/chain/read-chain.ts";
-import { readRunStanding } from "../../storage/waits/chain/run-standing.ts";
+import { readUsage } from "../../storage/model-calls/read-usage.ts";
 import { readUnhandledSignals } from "../../storage/waits/messages/unhandled-signals.ts";
 
 /** The argument of `onRunEnd`. */
@@ -42,58 +38,24 @@ export interface EndedRun {
 
 export type OnRunEnd = (run: EndedRun) => unknown;
 
-/** Returns the reports of the paused run that this record's input has replaced, and of the run that it ends. */
-export async function readEndedRuns(saver: Saver, run: RunRecord): Promise<EndedRun[]> {
-  const { status, outcome } = run.state;
-  const replaced = await readReplaced(saver, run);
-  const error = status === "cancelled" && isReplacedRun(run) ? replacedError : outcome?.error;
-  const own = isEnding(status) ? await describe(saver, run, status, error) : undefined;
-  return [replaced, own].filter((report) => report !== undefined);
-}
-
-/** None of a replaced run's own records ends it. */
-async function readReplaced(saver: Saver, run: RunRecord): Promise<EndedRun | undefined> {
-  const { kind, runId, threadId, fromCheckpointId } = run.spec;
-  if (kind !== "input" || threadId === runId || fromCheckpointId !== undefined) return undefined;
-  if (!run.state.base || !mayChangeThread(run)) return undefined;
-  const base = await saver.get(threadId, "", run.state.base, { waitsOnly: true });
-  const writer = base && (await saver.getRun(base.checkpoint.runId));
-  if (writer?.spec.threadId !== threadId || writer.state.status === "succeeded") return undefined;
-  const { latest, status, error } = await readRunStanding(saver, writer);
-  const isReplaced = status === "cancelled" && latest.state.status === "interrupted";
-  return isReplaced ? await describe(saver, latest, status, error) : undefined;
-}
-
-async function describe(
-  saver: Saver,
-  run: RunRecord,
-  status: EndedRun["status"],
-  error: ErrorValue | undefined,
-): Promise<EndedRun | undefined> {
+/** `ending` is the run's current ending, or one that a retry has followed. */
+export async function readEndedRun(saver: Saver, run: RunRecord, ending: Ending): Promise<EndedRun> {
   const { spec } = run;
-  const runs = await readRunsSinceLastEnding(saver, run);
-  if (runs.length === 0) return undefined;
+  const { reportId, status, version } = ending;
+  const current = endingOf(run);
+  const isCurrent = current?.lastAttempt === ending.lastAttempt;
+  const { error } = isCurrent ? current : ending;
   return {
-    reportId: hashJson([spec.runId, spec.createdAtMs], 24),
+    reportId,
     runId: spec.runId,
     threadId: spec.threadId,
     status,
-    graph: currentGraph(run),
+    graph: { name: spec.graph.name, version },
     owner: ownerOf(spec),
     ...(error && { error: fromRunErrorValue(error) }),
-    usage: await readUnreportedUsage(saver, runs),
+    usage: ending.usage ?? (await readUsage(saver, run, ending)),
     ...(spec.residency && { residency: spec.residency }),
     ...(spec.parent && { parentRunId: spec.parent.runId }),
-    ...(await readUnhandledSignals(saver, run)),
+    ...(isCurrent && (await readUnhandledSignals(saver, run))),
   };
-}
-
-/** Returns none if the run ends nothing: a state update, a rejected answer, an overtaken wake run or a second cancellation. */
-async function readRunsSinceLastEnding(saver: Saver, run: RunRecord): Promise<readonly RunRecord[]> {
-  if (run.spec.kind === "input" && !linkKindOf(run.spec)) return [run];
-  const chain = await readChain(saver, run);
-  const earlier = chain.filter(({ ticket }) => ticket < run.ticket);
-  const isRepeated = linkKindOf(run.spec) === "wake" && earlier.at(-1)?.state.status === "cancelled";
-  if (chain.length === 0 || isRepeated) return [];
-  return [...sinceLastEnding(earlier), run];
 }

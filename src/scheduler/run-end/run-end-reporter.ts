@@ -1,15 +1,24 @@
 /**
- * Calls an application's `onRunEnd` at least once for each run that ends. A document is stored before each record and deleted after
- * its reports, so any coordinator can repeat a report that a crash or an error has cut short.
+ * Calls an application's `onRunEnd` at least once for each ending of a run. A document is stored before the run and deleted after
+ * its report, so any coordinator can repeat a report that a crash or an error has cut short.
  */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
-import { reportLeaseMs } from "../../cluster/coordinator/queue/lines/end-reports.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { jobIntervalsMs } from "../../run/background-job.ts";
-import { anyone, type RunRecord, type RunSpec, terminalStatuses } from "../../run/run-record.ts";
+import { anyone, isEnding, type RunRecord, type RunSpec } from "../../run/run-record.ts";
 import { documentName } from "../../run/store/collections.ts";
+import { nextIdleCheckMs, orphanMs, reportLeaseMs } from "../../run/store/idle-reports.ts";
+import {
+  awaitsEnding,
+  type Ending,
+  endingOf,
+  type PendingReport,
+  registerReport,
+  updateReport,
+} from "../../run/store/report-documents.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { onPauseEnded } from "../../storage/waits/thread-runs/end-reports.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
 import { outsideRequest } from "../../util/outside-request.ts";
 import { Semaphore } from "../../util/semaphore.ts";
@@ -17,18 +26,8 @@ import { orTimeout } from "../../util/stream-keepalive.ts";
 import { DocumentCollection, type DocumentEntry } from "../documents/document-collection.ts";
 import { DueDocuments } from "../documents/due-documents.ts";
 import { deliveryBackoff, maxDeliveryAttempts } from "../webhooks/delivery-queue.ts";
-import { type EndedRun, type OnRunEnd, readEndedRuns } from "./read-ended-runs.ts";
+import { type EndedRun, type OnRunEnd, readEndedRun } from "./read-ended-runs.ts";
 
-interface PendingReport {
-  readonly tries: number;
-  /** The wall-clock time from which a poll may deliver it. */
-  readonly nextMs: number;
-  /** The first attempt's usage by report ID, because expiry may delete model calls before a repeat. */
-  readonly usage?: Readonly<Record<string, EndedRun["usage"]>>;
-}
-
-/** A document whose record was never accepted is deleted after this long. */
-const orphanMs = 3_600_000;
 /** Beyond this many unfinished reports, the others wait for a poll. */
 const maxPendingReports = 10_000;
 /** Adding up the usage reads the run's commits, which must not starve other runs of connections. */
@@ -40,7 +39,8 @@ export class RunEndReporter {
   readonly #onRunEnd: OnRunEnd;
   readonly #reports: DocumentCollection<PendingReport>;
   readonly #due: DueDocuments;
-  /** By record ID. */
+  readonly #stopListening: () => void;
+  /** By run ID. */
   readonly #pending: Map<string, Promise<void>> = new Map();
   readonly #reads: Semaphore = new Semaphore({
     permits: maxConcurrentReads,
@@ -61,8 +61,13 @@ export class RunEndReporter {
       subject: "reports for onRunEnd",
       handle: async ({ key }) => this.#add(documentName(key)),
     });
-    coordinator.onEnded((_end, { runId }, hadEnded) => hadEnded || this.#add(runId, coordinator.id));
+    coordinator.onEnded(({ status }, { runId }, hadEnded) => {
+      if (!hadEnded && isEnding(status)) this.#add(runId, coordinator.id);
+    });
     coordinator.onUnassignedRunCancelled((runId) => this.#add(runId, anyone));
+    // If this fails, only a crash delays the report.
+    coordinator.onWoken(({ spec }) => this.#enqueue(spec.runId, () => registerReport(saver, spec.runId, ports)));
+    this.#stopListening = onPauseEnded(saver, ({ spec }) => this.#enqueue(spec.runId, () => this.#report(spec.runId)));
   }
 
   /** Polls for the reports that other processes have left. */
@@ -70,7 +75,7 @@ export class RunEndReporter {
     this.#due.start();
   }
 
-  /** Call this before a record is admitted. */
+  /** Call this before a run is admitted. */
   async register({ runId }: RunSpec, saver: Saver): Promise<void> {
     const { ports } = this.#coordinator;
     if (await saver.getRun(runId)) return;
@@ -84,6 +89,7 @@ export class RunEndReporter {
 
   /** Waits for the unfinished reports, within a limit. */
   async close(): Promise<void> {
+    this.#stopListening();
     await this.#due.close();
     if (this.#pending.size === 0) return;
     const { timers, logger } = this.#coordinator.ports;
@@ -91,61 +97,100 @@ export class RunEndReporter {
     logger.log("warn", "Closing before onRunEnd has finished", { count: this.#pending.size });
   }
 
-  /** `owner` is the coordinator that has seen the record end. A poll has none. */
+  /** `owner` is the coordinator that has seen the run end. A poll has none. */
   #add(runId: string, owner?: string): void {
-    const earlier = this.#pending.get(runId);
-    // Two concurrent cancellations may both believe that they ended the record, so the second report is dropped.
-    if ((earlier && (owner ?? anyone) === anyone) || this.#pending.size >= maxPendingReports) return;
-    const report: Promise<void> = Promise.resolve(earlier)
-      .then(() => outsideRequest(() => this.#report(runId, owner)))
+    // Two concurrent cancellations may both believe that they ended the run, so the second report is dropped.
+    if (this.#pending.has(runId) && (owner ?? anyone) === anyone) return;
+    this.#enqueue(runId, () => this.#report(runId, owner));
+  }
+
+  /** Does the work for one run in order. */
+  #enqueue(runId: string, work: () => Promise<void>): void {
+    if (this.#pending.size >= maxPendingReports) return;
+    const report: Promise<void> = Promise.resolve(this.#pending.get(runId))
+      .then(() => outsideRequest(work))
       // An error's message may quote the run's data, and logs may leave its region.
       .catch((thrown: unknown) => this.#log("warn", "onRunEnd failed", runId, AgentmaticError.from(thrown).code))
       .finally(() => this.#pending.get(runId) === report && this.#pending.delete(runId));
     this.#pending.set(runId, report);
   }
 
-  async #report(runId: string, owner: string | undefined): Promise<void> {
-    const claimed = await this.#reads.run(() => this.#claim(runId, owner));
-    if (!claimed) return;
-    const { entry, reports } = claimed;
-    for (const report of reports) await this.#onRunEnd({ ...report, usage: entry.value.usage![report.reportId]! });
-    await this.#reports.remove(entry);
+  async #report(runId: string, owner?: string): Promise<void> {
+    const reports = await this.#reads.run(() => this.#claim(runId, owner));
+    if (reports.length === 0) return;
+    for (const report of reports) await this.#onRunEnd(report);
+    await this.#forget(runId, reports);
   }
 
   /** Stores the attempt before it is made. That is a lease: only one process reports, and another repeats it after a crash. */
-  async #claim(
-    runId: string,
-    owner: string | undefined,
-  ): Promise<{ entry: DocumentEntry<PendingReport>; reports: EndedRun[] } | undefined> {
+  async #claim(runId: string, owner: string | undefined): Promise<EndedRun[]> {
     const { saver, enforcer, ports, scope } = this.#coordinator;
-    const [run, stored] = await Promise.all([saver.getRun(runId), this.#reports.get(runId)]);
-    const { tries = 0, nextMs = 0, usage } = stored?.value ?? {};
+    // The document is read first. Its write then fails if the run has been reopened since this read.
+    const stored = await this.#reports.get(runId);
+    const run = await saver.getRun(runId, { omitInput: true });
     const nowMs = ports.clock.wallMs();
-    if (!run && !(await scope.includesRun(runId))) return undefined;
-    if (!run) return void (stored && (tries > 0 || nextMs + orphanMs <= nowMs) && (await this.#reports.remove(stored)));
-    // A command-line tool admits a record without a document, so its coordinator reports it anyway.
-    const isDue = isOwnedBy(run, owner) && tries === 0 ? true : stored !== undefined && nextMs <= nowMs;
-    if (!isOwnedBy(run, owner) && !scope.includes(run.spec)) return undefined;
-    if (!isDue || !terminalStatuses.has(run.state.status) || !(await enforcer.mayReadRun(run.spec))) return undefined;
-    if (tries >= maxDeliveryAttempts) this.#log("error", "onRunEnd failed on the final attempt; giving up", runId);
-    const reports = tries < maxDeliveryAttempts ? await readEndedRuns(saver, run) : [];
-    if (reports.length === 0) return void (stored && (await this.#reports.remove(stored)));
+    const isOwner = run !== undefined && owner !== undefined && run.state.coordinator === owner;
+    if (!isOwner && !(run ? scope.includes(run.spec) : await scope.includesRun(runId))) return [];
+    const pending: PendingReport = stored?.value ?? { tries: 0, nextMs: Number.POSITIVE_INFINITY };
+    const { tries, nextMs, endings: listed = [] } = pending;
+    if (!run) {
+      if (stored && (tries > 0 || nextMs + orphanMs <= nowMs)) await this.#reports.remove(stored);
+      return [];
+    }
+    const isDue = nextMs <= nowMs;
+    const current = endingOf(run);
+    // Every coordinator that follows a run sees it end, and only its owner reports that at once. A command-line tool admits a run
+    // without a document, so the owner needs none.
+    const fresh = current && (isDue || isOwner) && awaitsEnding(pending, run) ? [current] : [];
+    const due = [...(isDue ? listed : []), ...fresh];
+    if (due.length === 0 && stored && isDue) await this.#postpone(stored, run);
+    if (due.length === 0 || !(await enforcer.mayReadRun(run.spec))) return [];
+    if (tries >= maxDeliveryAttempts && fresh.length === 0) {
+      this.#log("error", "onRunEnd failed on the final attempt; giving up", runId);
+      await this.#forget(runId, due);
+      return [];
+    }
+    const reports: EndedRun[] = [];
+    for (const ending of due) reports.push(await readEndedRun(saver, run, ending));
+    const withUsage = (ending: Ending) => ({
+      ...ending,
+      usage: reports.find(({ reportId }) => reportId === ending.reportId)?.usage ?? ending.usage,
+    });
     const attempt: PendingReport = {
-      tries: tries + 1,
+      ...pending,
+      tries: fresh.length > 0 ? 1 : tries + 1,
       nextMs: nowMs + reportLeaseMs + Math.ceil(backoffDelayMs(deliveryBackoff, tries, ports.random)),
-      usage: { ...Object.fromEntries(reports.map((report) => [report.reportId, report.usage])), ...usage },
+      endings: [...listed, ...fresh.map((ending) => ({ ...ending, error: undefined }))].map(withUsage),
+      ...(fresh.length > 0 && { awaits: null }),
     };
-    const entry = await this.#reports.put(runId, attempt, stored ?? null);
+    if (!(await this.#reports.put(runId, attempt, stored ?? null))) return await this.#claim(runId, undefined);
     this.#due.onWritten();
-    return entry && { entry, reports };
+    return reports;
+  }
+
+  /** Handles a due document that has nothing to report. */
+  async #postpone(stored: DocumentEntry<PendingReport>, run: RunRecord): Promise<void> {
+    const { value } = stored;
+    const nowMs = this.#coordinator.ports.clock.wallMs();
+    const nextMs = nextIdleCheckMs(run, value, nowMs);
+    if (nextMs !== undefined) await this.#reports.put(run.spec.runId, { ...value, nextMs }, stored);
+    // The request that was going to reopen the run has failed.
+    else if (isEnding(run.state.status) && (value.expectedUntilMs ?? 0) + orphanMs <= nowMs)
+      await this.#reports.remove(stored);
+  }
+
+  /** Removes endings from the document, and deletes it unless the run has been reopened. */
+  #forget(runId: string, done: readonly Pick<Ending, "reportId">[]): Promise<void> {
+    const { saver, ports } = this.#coordinator;
+    return updateReport(saver, runId, ports, (stored) => {
+      if (!stored) return undefined;
+      const endings = stored.endings?.filter((ending) => !done.some(({ reportId }) => reportId === ending.reportId));
+      if (endings?.length) return { ...stored, endings };
+      return stored.awaits === null ? null : { ...stored, endings, tries: 0, nextMs: ports.clock.wallMs() };
+    });
   }
 
   #log(level: "warn" | "error", text: string, runId: string, code?: string): void {
     this.#coordinator.ports.logger.log(level, text, { runId, ...(code && { code }) });
   }
-}
-
-/** Every coordinator that follows a run sees it end, and only its owner reports that at once. */
-function isOwnedBy({ state }: RunRecord, owner: string | undefined): boolean {
-  return owner !== undefined && state.coordinator === owner;
 }

@@ -1,22 +1,23 @@
 /**
- * Delivers a signed webhook when a run ends. Any coordinator can retry a failed delivery.
+ * Delivers a signed webhook when a run pauses or ends. Any coordinator can retry a failed delivery.
  *
  * Requests follow Standard Webhooks version 1 (https://github.com/standard-webhooks/standard-webhooks):
- * `webhook-signature` is `v1,` plus the base64 HMAC-SHA256 of `id.timestamp.body`. `webhook-id` is the run ID, which
- * lets receivers deduplicate.
+ * `webhook-signature` is `v1,` plus the base64 HMAC-SHA256 of `id.timestamp.body`. `webhook-id` names the pause or ending,
+ * which lets receivers deduplicate.
  */
 
 import { AgentmaticError, invalid } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
-import type { RunResult, RunsApi, RunView } from "../../run/api/runs-api.ts";
+import type { RunResult, RunView } from "../../run/api/runs-api.ts";
 import { type BackgroundJob, jobIntervalsMs } from "../../run/background-job.ts";
 import { withoutZone } from "../../run/ids.ts";
 import { outboundSettings } from "../../run/residency/outbound/outbound-settings.ts";
 import type { ResidencyEnforcer } from "../../run/residency/residency-enforcer.ts";
 import { allowsRegion } from "../../run/residency/rule.ts";
-import { logNames, terminalStatuses } from "../../run/run-record.ts";
+import { isEnding, logNames, type RunRecord } from "../../run/run-record.ts";
 import type { DocumentStore } from "../../run/store/document-store-interface.ts";
-import { type Webhook, webhookPrefix } from "../../run/store/webhook-documents.ts";
+import { countReopenings, nextIdleCheckMs, orphanMs } from "../../run/store/idle-reports.ts";
+import { confirmWebhook, type Stop, stopOf, type Webhook, webhookPrefix } from "../../run/store/webhook-documents.ts";
 import { toBase64 } from "../../storage/checkpoint/codec/base64.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
 import { outsideRequest } from "../../util/outside-request.ts";
@@ -44,19 +45,26 @@ export interface WebhookNetwork {
   post(url: URL, addresses: readonly string[], request: WebhookRequest): Promise<number>;
 }
 
-/** Where to send a report, and the run whose report goes first. */
-export type WebhookRoute = { readonly url: string; readonly after?: string | undefined } | "later" | "drop";
-
 export interface WebhooksOptions extends WebhookSettings {
-  /** Called before each attempt. Default: the stored URL. */
-  readonly route?: (webhook: Webhook) => Promise<WebhookRoute>;
   readonly network?: WebhookNetwork | undefined;
   readonly documents: DocumentStore;
-  readonly runs: Pick<RunsApi, "get" | "wait">;
-  /** Looks up a run's residency rule. */
+  readonly runs: {
+    /** Must not read the input, which a residency rule may keep from this process. */
+    get(runId: string): Promise<RunRecord | undefined>;
+    /** Returns the result at the record's pause or ending, even if the run has continued since. */
+    readResult(run: RunRecord): Promise<RunResult>;
+  };
   readonly scope?: { includesRun(runId: string): Promise<boolean> };
   readonly enforcer: Pick<ResidencyEnforcer, "isInside" | "ruleOf">;
   readonly ports: Ports;
+}
+
+/** A stop that is due, and the number of attempts that it has had. */
+interface Report {
+  readonly run: RunRecord;
+  readonly url: string;
+  readonly stop: Stop;
+  readonly tries: number;
 }
 
 const responseTimeoutMs = 15_000;
@@ -71,8 +79,6 @@ export class Webhooks implements BackgroundJob {
   readonly #deliveries: DeliveryQueue;
   readonly #closing: AbortController = new AbortController();
   readonly #localRuns: Set<string> = new Set();
-  /** The deliveries in progress, by run ID. */
-  readonly #inFlight: Map<string, Promise<void>> = new Map();
 
   /** Throws `InvalidArgument`, naming the option. */
   constructor(options: WebhooksOptions) {
@@ -84,11 +90,7 @@ export class Webhooks implements BackgroundJob {
       isValid: ({ runId, url }) => typeof runId === "string" && typeof url === "string",
       logger: options.ports.logger,
     });
-    this.#deliveries = new DeliveryQueue((runId) => {
-      const delivery = this.#deliverIfDue(runId).finally(() => this.#inFlight.delete(runId));
-      this.#inFlight.set(runId, delivery);
-      return delivery;
-    });
+    this.#deliveries = new DeliveryQueue((runId) => this.#deliverIfDue(runId));
     this.#due = new DueDocuments({
       documents: options.documents,
       collection: "webhook",
@@ -111,7 +113,7 @@ export class Webhooks implements BackgroundJob {
     await this.#due.close();
   }
 
-  /** Delivers the webhook of a run that has ended, without waiting for the next poll. */
+  /** Delivers the webhook of a run that has paused or ended, without waiting for the next poll. */
   onRunEnded(runId: string, url: string): void {
     this.#deliveries.add(hostOf(url), runId);
     this.#due.onWritten();
@@ -125,9 +127,15 @@ export class Webhooks implements BackgroundJob {
     end.then(report, report);
   }
 
+  /** Polls the webhook of a run that has woken. Never rejects, because a postponed webhook is still checked in the end. */
+  async onWoken({ spec }: RunRecord): Promise<void> {
+    const { documents, ports } = this.#options;
+    await confirmWebhook(documents, spec, ports).catch((thrown: unknown) => this.#logFailure(spec.runId, thrown));
+  }
+
   /** Returns the undelivered webhooks. */
-  list(): Promise<readonly Webhook[]> {
-    return this.#collection.values();
+  async list(): Promise<readonly Webhook[]> {
+    return (await this.#collection.values()).filter(({ stop, tries }) => !stop || tries > 0);
   }
 
   /** Throws `InvalidArgument` if the URL may not be called. */
@@ -146,25 +154,47 @@ export class Webhooks implements BackgroundJob {
   async #enqueueIfDue(entry: DocumentEntry<Webhook>): Promise<void> {
     const { runId, url } = entry.value;
     // Runs submitted here need no polling, because `onRunEnded` reports them.
-    if (!this.#localRuns.has(runId) && (await this.#isDue(entry))) this.#deliveries.add(hostOf(url), runId);
+    if (!this.#localRuns.has(runId) && (await this.#findReport(entry))) this.#deliveries.add(hostOf(url), runId);
   }
 
-  /** Returns true if the run has ended. Deletes an expired entry whose run was never accepted. */
-  async #isDue(entry: DocumentEntry<Webhook>): Promise<boolean> {
-    const { runId, nextMs } = entry.value;
-    const run = await this.#findRun(runId);
-    const isOrphaned = !run && nextMs <= this.#options.ports.clock.wallMs();
-    if (isOrphaned && (await this.#options.scope?.includesRun(runId)) !== false) await this.#collection.remove(entry);
-    return run !== undefined && terminalStatuses.has(run.status);
+  /** Returns the report that is due. If there is none, it postpones the document, or deletes one that is no longer needed. */
+  async #findReport(entry: DocumentEntry<Webhook>): Promise<Report | undefined> {
+    const { ports, runs, scope } = this.#options;
+    const webhook = entry.value;
+    const { runId, tries, nextMs, createdAtMs } = webhook;
+    const run = await runs.get(runId);
+    const nowMs = ports.clock.wallMs();
+    if (!run) {
+      if (nextMs <= nowMs && (await scope?.includesRun(runId)) !== false) await this.#collection.remove(entry);
+      return undefined;
+    }
+    const { spec, state } = run;
+    const url = spec.webhook ?? ((createdAtMs ?? spec.createdAtMs) === spec.createdAtMs ? webhook.url : undefined);
+    const stop = stopOf(run, webhook.stop);
+    if (stop && url !== undefined && stop !== webhook.stop) return { run, url, stop, tries: 0 };
+    if (stop && url !== undefined && tries > 0) return nextMs <= nowMs ? { run, url, stop, tries } : undefined;
+    if (isEnding(state.status)) {
+      if (!this.#mayBeReopened(webhook, run)) await this.#collection.remove(entry);
+      return undefined;
+    }
+    const checkMs = webhook.isPostponed && nextMs > nowMs ? undefined : nextIdleCheckMs(run, webhook, nowMs);
+    if (checkMs !== undefined)
+      await this.#collection.put(runId, { ...webhook, tries: 0, nextMs: checkMs, isPostponed: true }, entry);
+    return undefined;
   }
 
-  /** Never rejects. A later poll retries after a failure. */
+  #mayBeReopened({ reopenings = 0, expectedUntilMs = 0 }: Webhook, run: RunRecord): boolean {
+    return reopenings > countReopenings(run) && this.#options.ports.clock.wallMs() < expectedUntilMs + orphanMs;
+  }
+
+  /** Continues with the run's next stop, if that came during a delivery. Never rejects. A later poll retries after a failure. */
   async #deliverIfDue(runId: string): Promise<void> {
-    const { clock } = this.#options.ports;
     try {
-      const entry = await this.#collection.get(runId);
-      if (!entry || (entry.value.tries > 0 && entry.value.nextMs > clock.wallMs())) return;
-      if (await this.#isDue(entry)) await this.#deliver(entry);
+      while (!this.#closing.signal.aborted) {
+        const entry = await this.#collection.get(runId);
+        const report = entry && (await this.#findReport(entry));
+        if (!report || !(await this.#deliver(entry, report))) return;
+      }
     } catch (thrown) {
       this.#logFailure(runId, thrown);
     }
@@ -175,41 +205,33 @@ export class Webhooks implements BackgroundJob {
     this.#options.ports.logger.log("warn", "Failed to process a webhook; retrying at the next poll", { runId, code });
   }
 
-  async #deliver(entry: DocumentEntry<Webhook>): Promise<void> {
+  /** Returns false if the report is left to another process. */
+  async #deliver(entry: DocumentEntry<Webhook>, { run, url, stop, tries }: Report): Promise<boolean> {
     const { ports, runs, enforcer, regions = {} } = this.#options;
-    const { runId, tries, replaced } = entry.value;
+    const { runId, createdAtMs } = run.spec;
     const residency = await enforcer.ruleOf(runId);
     // This process may not read the result, so a coordinator in an allowed region delivers it.
-    if (!enforcer.isInside(residency) || (await this.#options.scope?.includesRun(runId)) === false) return;
-    const route: WebhookRoute = (await this.#options.route?.(entry.value)) ?? { url: entry.value.url };
-    if (route === "drop") await this.#collection.remove(entry);
-    if (typeof route === "string") return;
-    const { url, after = "" } = route;
-    await this.#inFlight.get(after);
+    if (!enforcer.isInside(residency) || (await this.#options.scope?.includesRun(runId)) === false) return false;
     // Recording the attempt first acts as a lease: only one coordinator sends, and others retry if it crashes.
     const waitMs = Math.ceil(backoffDelayMs(deliveryBackoff, tries, ports.random));
-    const tried: Webhook = {
-      runId,
-      url,
-      replaced,
-      tries: tries + 1,
-      nextMs: ports.clock.wallMs() + responseTimeoutMs + waitMs,
-    };
-    if (!(await this.#collection.put(runId, tried, entry))) return;
-    const result = await runs.wait(runId);
+    const nextMs = ports.clock.wallMs() + responseTimeoutMs + waitMs;
+    const { expectedUntilMs, reopenings } = entry.value;
+    const tried: Webhook = { runId, url, createdAtMs, stop, tries: tries + 1, nextMs, expectedUntilMs, reopenings };
+    if (!(await this.#collection.put(runId, tried, entry))) return true;
+    const result = await runs.readResult(run);
     const isInside =
       !residency ||
       allowsRegion(residency, regions[hostOf(url)] ?? outboundSettings().hosts.regionOf(new URL(url)) ?? "");
-    const problem = await outsideRequest(() =>
-      this.#send(url, replaced ? `${runId}~replaced` : runId, replaced ? asReplaced(result) : result, isInside),
-    );
-    if (this.#closing.signal.aborted && problem !== undefined) return;
+    const problem = await outsideRequest(() => this.#send(url, stop.id, result, isInside));
+    if (this.#closing.signal.aborted && problem !== undefined) return false;
     const current = await this.#collection.get(runId);
-    if (!current || current.value.tries !== tried.tries) return;
+    if (current?.value.tries !== tried.tries || current.value.stop?.id !== stop.id) return false;
     const isFinalAttempt = tried.tries >= maxDeliveryAttempts;
-    if (problem === undefined || isFinalAttempt) await this.#collection.remove(current);
-    else await this.#collection.put(runId, { ...tried, problem }, current);
-    if (problem === undefined) return;
+    if (problem !== undefined && !isFinalAttempt)
+      await this.#collection.put(runId, { ...current.value, problem }, current);
+    else if (!stop.isPause && !this.#mayBeReopened(current.value, run)) await this.#collection.remove(current);
+    else await this.#collection.put(runId, { ...current.value, tries: 0 }, current);
+    if (problem === undefined) return true;
     const text = isFinalAttempt
       ? "Webhook delivery failed on the final attempt; giving up"
       : "Webhook delivery failed; retrying with backoff";
@@ -218,15 +240,7 @@ export class Webhooks implements BackgroundJob {
       tries: tried.tries,
       problem,
     });
-  }
-
-  async #findRun(runId: string): Promise<RunView | undefined> {
-    try {
-      return await this.#options.runs.get(runId);
-    } catch (thrown) {
-      if (AgentmaticError.is(thrown, "NotFound")) return undefined;
-      throw thrown;
-    }
+    return true;
   }
 
   /** Returns a description of the failure, or undefined after a 2xx response. */
@@ -281,12 +295,6 @@ export class Webhooks implements BackgroundJob {
     const key = await crypto.subtle.importKey("raw", this.#secret, algorithm, false, ["sign"]);
     return toBase64(new Uint8Array(await crypto.subtle.sign("HMAC", key, encoder.encode(text))));
   }
-}
-
-function asReplaced({ run, output }: RunResult): RunResult {
-  const message = "New input replaced the unanswered question.";
-  const error = { code: "Cancelled", message, details: { reason: "replaced" } } as const;
-  return { run: { ...run, status: "cancelled", error }, output, interrupts: [] };
 }
 
 /** Percent-encodes a run ID that a header would reject or trim, or whose bytes receivers decode differently. */

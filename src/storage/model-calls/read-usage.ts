@@ -1,13 +1,14 @@
-/** Adds up the stored model calls of consecutive runs of a chain. See `src/storage/checkpoint/format/stored-timing-spans.ts`. */
+/** Adds up the stored model calls of a run. See `src/storage/checkpoint/format/stored-timing-spans.ts`. */
 
-import type { RunRecord } from "../../run/run-record.ts";
+import { noteOf, type RunRecord } from "../../run/run-record.ts";
+import { readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { seqBeforeSubgraphs } from "../checkpoint/commit-types.ts";
 import { decodeBody } from "../checkpoint/format/checkpoint-body.ts";
 import {
   type AttemptUsage,
   type StoredTimeline,
-  timelineTailTaskId,
+  timelineTailTicket,
   type UsageWrite,
   usageTaskPrefix,
 } from "../checkpoint/format/stored-timing-spans.ts";
@@ -16,36 +17,63 @@ import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
 
 export type Usage = Omit<AttemptUsage, "attempt">;
 
-/** Reads each commit once, although all runs of a workflow store their calls on one checkpoint. `runs` are in ticket order. */
-export async function readUsage(saver: Saver, runs: readonly RunRecord[]): Promise<Usage> {
-  const claimed = runs.filter(({ state }) => state.base !== undefined);
-  const runIds = new Set(claimed.map(({ spec }) => spec.runId));
-  const byTail = new Map(claimed.map((run) => [timelineTailTaskId(run.ticket), run]));
-  const counter = new UsageCounter();
-  for await (const { checkpoint, hollow, writes } of eachCommit(saver, claimed)) {
-    const timeline = !hollow && runIds.has(checkpoint.runId) ? decodeBody(checkpoint).timeline : undefined;
-    if (timeline) counter.addTimeline(checkpoint.runId, timeline);
-    for (const { taskId, data } of writes) {
-      const run = byTail.get(taskId);
-      // A copied thread may have the tail of another run with this ticket, but not on the checkpoint where this one stopped.
-      if (run?.state.outcome?.checkpointId === checkpoint.checkpointId)
-        counter.addTimeline(run.spec.runId, decodeValue(data) as StoredTimeline);
-      const usage = taskId.startsWith(usageTaskPrefix) ? (decodeValue(data) as UsageWrite) : undefined;
-      if (usage && runIds.has(usage.runId)) counter.addAttempt(usage.runId, usage);
-    }
-  }
-  return counter.total();
+/** A part of a run's work, such as that since its last retry. Default: all of it. */
+export interface UsageRange {
+  readonly firstAttempt?: number;
+  readonly lastAttempt?: number;
+  /** The thread's commit number before `firstAttempt`. It bounds the calls that releases before 0.9 stored under other numbers. */
+  readonly afterSeq?: number;
 }
 
-async function* eachCommit(saver: Saver, runs: readonly RunRecord[]): AsyncGenerator<StoredCommit, void> {
-  const [first, last] = [runs[0], runs.at(-1)];
-  if (!first || !last) return;
-  let cursor = await findStartSeq(saver, first);
+/** Reads each commit once, although all attempts of a workflow store their calls on one checkpoint. */
+export async function readUsage(saver: Saver, run: RunRecord, range: UsageRange = {}): Promise<Usage> {
+  const { spec, state, ticket } = run;
+  const { lastAttempt = Number.POSITIVE_INFINITY, afterSeq = 0 } = range;
+  const counter = new UsageCounter();
+  if (state.base === undefined) return counter.total();
+  const { formerRecords = [] } = noteOf(state);
+  const subtotal = formerRecords.length > 0 && afterSeq === 0 ? await readSubtotal(saver, spec.runId) : undefined;
+  const firstAttempt = Math.max(range.firstAttempt ?? 1, subtotal ? 2 : 1);
+  const former = formerRecords.filter((record) => record.ticket > (subtotal?.lastTicket ?? 0));
+  const idsByTicket = new Map([...former, { runId: spec.runId, ticket }].map((each) => [each.ticket, each.runId]));
+  const ownIds = new Set([spec.runId, ...formerRecords.map(({ runId }) => runId)]);
+  const countedIds = new Set(idsByTicket.values());
+  for await (const { seq, checkpoint, hollow, writes } of eachCommit(saver, run, ownIds)) {
+    const add = (runId: string | undefined, { usage, spans }: StoredTimeline) => {
+      if (runId === undefined || !countedIds.has(runId)) return;
+      const attempt = runId === spec.runId ? usage?.attempt : undefined;
+      const isInRange = attempt === undefined ? seq > afterSeq : attempt >= firstAttempt && attempt <= lastAttempt;
+      if (isInRange) counter.add(runId, { spans, ...(usage && { usage }) });
+    };
+    const timeline = !hollow && countedIds.has(checkpoint.runId) ? decodeBody(checkpoint).timeline : undefined;
+    if (timeline) add(checkpoint.runId, timeline);
+    // A copied thread may have the tail of another run with this ticket, but not on a checkpoint where this one stopped.
+    const hasTails = ownIds.has(checkpoint.runId) || checkpoint.checkpointId === state.outcome?.checkpointId;
+    for (const { taskId, data } of writes) {
+      const tailOf = hasTails ? idsByTicket.get(timelineTailTicket(taskId) ?? 0) : undefined;
+      if (tailOf !== undefined) add(tailOf, decodeValue(data) as StoredTimeline);
+      const usage = taskId.startsWith(usageTaskPrefix) ? (decodeValue(data) as UsageWrite) : undefined;
+      if (usage) add(usage.runId, { usage, spans: [] });
+    }
+  }
+  return sumUsage([counter.total(), ...(subtotal ? [subtotal.usage] : [])]);
+}
+
+/** Releases before 0.9 deleted the early records of a long run with their model calls, and kept their sum. */
+async function readSubtotal(saver: Saver, runId: string): Promise<{ lastTicket: number; usage: Usage } | undefined> {
+  const document = await saver.getDocument(`usage/${runId}`);
+  if (!document) return undefined;
+  const { lastTicket, usage } = readVersionedDocument(document, 1);
+  return { lastTicket: lastTicket as number, usage: usage as Usage };
+}
+
+async function* eachCommit(saver: Saver, run: RunRecord, ids: ReadonlySet<string>): AsyncGenerator<StoredCommit, void> {
+  let cursor = await findStartSeq(saver, run);
   for (let hasMore = true; hasMore; ) {
-    const reader = new CommitReader(saver, first.spec.threadId, cursor);
+    const reader = new CommitReader(saver, run.spec.threadId, cursor);
     for await (const commit of reader.read()) {
       const { seq, hollow, checkpoint } = commit;
-      const isLaterRun = !hollow && seq > last.state.claimSeq! && checkpoint.runId !== last.spec.runId;
+      const isLaterRun = !hollow && seq > run.state.claimSeq! && !ids.has(checkpoint.runId);
       if (isLaterRun) return;
       yield commit;
     }
@@ -55,7 +83,7 @@ async function* eachCommit(saver: Saver, runs: readonly RunRecord[]): AsyncGener
 
 /** A resumed run also writes to the checkpoint that it builds on, and to those of that step's subgraphs. */
 async function findStartSeq(saver: Saver, { spec, state }: RunRecord): Promise<number> {
-  if (spec.kind === "input" && state.attempt === 1) return state.claimSeq ?? 0;
+  if (spec.kind === "input" && state.attempt === 1 && !noteOf(state).formerRecords) return state.claimSeq ?? 0;
   const base = state.base ? (await saver.get(spec.threadId, "", state.base))?.checkpoint : undefined;
   return base ? Math.max(0, seqBeforeSubgraphs(base) - 1) : 0;
 }
@@ -65,15 +93,11 @@ class UsageCounter {
   /** The calls that releases before 0.6 stored, which have only spans. */
   readonly #spans: Usage[] = [];
 
-  addTimeline(runId: string, { usage, spans }: StoredTimeline): void {
-    if (usage) return void this.addAttempt(runId, usage);
-    for (const [kind, , , , , inputTokens = 0, outputTokens = 0, details] of spans)
+  add(runId: string, { usage, spans }: StoredTimeline): void {
+    const key = `${usage?.attempt} ${runId}`;
+    if (usage && usage.calls > (this.#byAttempt.get(key)?.calls ?? 0)) this.#byAttempt.set(key, usage);
+    for (const [kind, , , , , inputTokens = 0, outputTokens = 0, details] of usage ? [] : spans)
       if (kind === "model") this.#spans.push({ calls: 1, inputTokens, outputTokens, cost: details?.cost ?? 0 });
-  }
-
-  addAttempt(runId: string, usage: AttemptUsage): void {
-    const key = `${usage.attempt} ${runId}`;
-    if (usage.calls > (this.#byAttempt.get(key)?.calls ?? 0)) this.#byAttempt.set(key, usage);
   }
 
   total(): Usage {
@@ -81,7 +105,7 @@ class UsageCounter {
   }
 }
 
-export function sumUsage(parts: readonly Usage[]): Usage {
+function sumUsage(parts: readonly Usage[]): Usage {
   const sum = (field: keyof Usage) => parts.reduce((total, part) => total + part[field], 0);
   return { calls: sum("calls"), inputTokens: sum("inputTokens"), outputTokens: sum("outputTokens"), cost: sum("cost") };
 }

@@ -6,7 +6,7 @@
 import type { Ids } from "../../../ports.ts";
 import { zoned, zoneOf } from "../../../run/ids.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
-import { keyOf, type Place, type Priority, priorities } from "../../../run/run-record.ts";
+import { keyOf, type Place, type Priority, priorities, type RunState } from "../../../run/run-record.ts";
 import type { SpecSummary } from "../../../run/run-summary.ts";
 import type { DocumentKey, DocumentWrite } from "../../../run/store/collections.ts";
 import { storeOf } from "../../../run/store/document-index.ts";
@@ -27,7 +27,7 @@ import { sortableTime } from "../../../run/store/timer-documents.ts";
 export interface LineHead {
   /** The limit of the run that got the last permit. */
   readonly limit: number;
-  /** The submitted run IDs of the holders, oldest first. */
+  /** The run IDs of the holders, oldest first. */
   readonly holders: readonly string[];
   /** Set on a key's line, in which no run can start while another holds the permit. */
   readonly isKey?: true | undefined;
@@ -66,10 +66,8 @@ export interface Rotation {
 
 export interface LineEntry extends Pick<Place, "limit" | "position" | "ancestors"> {
   readonly key: DocumentKey;
-  /** The submitted ID. */
+  /** The run's ID. */
   readonly id: string;
-  /** The record that waits. */
-  readonly runId: string;
 }
 
 /** A scheduled request to inspect a line's holders (by default all of them), or to resume, replace or lend a permit to a waiting run. */
@@ -118,11 +116,21 @@ export function sortablePosition(position: number): string {
   return String(position).padStart(positionDigits, "0");
 }
 
-/** The key follows from the record, so that cancellation and deletion can find the entry. */
-export function entryOf(spec: SpecSummary, { line, limit, position, ancestors, isKey }: Place): LineEntry {
+/**
+ * The key follows from the record, so that cancellation and deletion can find the entry. It changes with each wake-up, so that a
+ * stalled process which has granted the run a permit cannot delete its next entry.
+ *
+ * @param state Omit it only for a run that has never woken.
+ */
+export function entryOf(
+  spec: SpecSummary,
+  { line, limit, position, ancestors, isKey }: Place,
+  state?: Pick<RunState, "woken">,
+): LineEntry {
+  const name = hashJson(state?.woken ? [spec.runId, state.woken.attempt] : spec.runId, 12);
   const group = isKey ? keyGroup : ancestors ? descendantClass + hashJson([...ancestors], 12) : queueGroup(spec);
-  const key: DocumentKey = `${entriesOf(line)}${group}/${sortablePosition(position)}-${hashJson(spec.runId, 12)}`;
-  return { key, id: spec.runId, runId: spec.runId, limit, position, ...(ancestors && { ancestors }) };
+  const key: DocumentKey = `${entriesOf(line)}${group}/${sortablePosition(position)}-${name}`;
+  return { key, id: spec.runId, limit, position, ...(ancestors && { ancestors }) };
 }
 
 export function encodeEntry({ key, ...fields }: LineEntry): DocumentWrite {

@@ -20,7 +20,7 @@ import { holdersPerPage, listPageKeys, writeHead } from "./write-head.ts";
 
 /**
  * - `active`: a process is working on the holder, and could crash.
- * - `paused`: the holder is idle until a new record, a dispatch or a reminder.
+ * - `paused`: the holder is idle until a wake-up, a dispatch or a reminder.
  * - `missing`: the run has been deleted, or is not stored yet.
  */
 export type HolderState = "active" | "paused" | "ended" | "missing";
@@ -121,8 +121,8 @@ export class Line {
       const decision = await retryOnConflict(() => this.#decide(round));
       active.push(...decision.active);
       const suspects = decision.promoted === undefined ? [] : [decision.promoted];
-      const start = async ({ id, runId, key }: LineEntry) => {
-        if ((await this.#host.resume(runId, this.id)) === "ended") suspects.push(id);
+      const start = async ({ id, key }: LineEntry) => {
+        if ((await this.#host.resume(id, this.id)) === "ended") suspects.push(id);
         await deleteLineDocument(this.#host.saver, key);
       };
       const deletePage = (key: string) => deleteLineDocument(this.#host.saver, key);

@@ -4,7 +4,7 @@ import { listEntries, readHolders } from "./line-documents.ts";
 
 const readsAtOnce = 16;
 
-/** Returns the first records, without their input, of a key's holder and then of its waiting runs. Some may have just ended. */
+/** Returns the records, without their input, of a key's holder and then of its waiting runs. Some may have just ended. */
 export async function listKeyRuns(saver: Saver, line: string): Promise<RunRecord[]> {
   // An entry becomes a holder, and never the other way round, so reading in this order misses none.
   const waiting = (await listEntries(saver, line)).map(({ id }) => id);

@@ -79,7 +79,7 @@ export class LineRepair {
 async function willBeResumed(store: Saver, record: RunRecord): Promise<boolean> {
   const exists = async (key: string) => (await readDocumentVersion(store, key)) !== undefined;
   for (const place of placesOf(record))
-    if (await exists(entryOf(record.spec, place).key)) return await exists(headKey(place.line));
+    if (await exists(entryOf(record.spec, place, record.state).key)) return await exists(headKey(place.line));
   const startMs = startMsOf(record);
   if (startMs === 0) return false;
   for await (const _ of eachDocument(store, remindersAt(record.spec.runId, startMs), { omitValues: true })) return true;

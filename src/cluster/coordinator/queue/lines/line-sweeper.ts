@@ -174,7 +174,7 @@ export class LineSweeper {
     if ("runId" in subject) return !(await scope.includesRun(subject.runId));
     const within = entriesOf(subject.line);
     const first = await store.listDocuments({ prefix: entryPrefix, within, after: within, limit: holdersPerScan });
-    const waiting = first.filter(({ key }) => key.startsWith(within)).map((entry) => decodeEntry(entry).runId);
+    const waiting = first.filter(({ key }) => key.startsWith(within)).map((entry) => decodeEntry(entry).id);
     const runIds = [...(subject.holders ?? (await readHolders(store, subject.line))), ...waiting];
     return !(await Promise.all(runIds.map((runId) => scope.includesRun(runId)))).includes(true);
   }

@@ -9,7 +9,7 @@ import { deleteLineDocument, encodeReminder, reminderDelayMs } from "../../../..
 
 interface OpenLine {
   readonly line: Line;
-  /** The operations in progress, and the IDs of the holders' records that this process watches. */
+  /** The operations in progress, and the IDs of the holders that this process watches. */
   readonly users: Set<unknown>;
   reminder: { readonly key: string; readonly dueMs: number; readonly stored: Promise<void> } | undefined;
   cancelClosing?: () => void;
