@@ -2,23 +2,38 @@
 
 export type {
   AttemptRecord,
-  ChainLink,
   DeletionMarkers,
   HandoffReason,
-  LinkKind,
   ParentRef,
   Priority,
+  Reopening,
   ResidencyRule,
   RunAnswer,
   RunKind,
+  RunNote,
   RunOutcome,
   RunParent,
   RunRecord,
   RunSpec,
   RunState,
   RunStatus,
+  StoredPause,
   TraceContext,
 } from "../run/run-record.ts";
+export type { Mail } from "../run/store/thread-claim-types.ts";
+export type {
+  ConsumedMessage,
+  MailQuery,
+  OutgoingMessage,
+  Pause,
+  RunChange,
+  RunRevision,
+  Sent,
+  WaitStore,
+  WakeRequest,
+  Woken,
+  WokenRun,
+} from "../run/store/wait-store-interface.ts";
 export { decodeValue } from "./checkpoint/codec/state-codec.ts";
 export { MemoryStore } from "./checkpoint/memory/shared-memory-store-state.ts";
 export type {

@@ -31,7 +31,6 @@ export interface Statements
   readonly renew: string;
   readonly unlocked: string;
   readonly putWrites: string;
-  readonly putWritesAndDocuments: string;
   commit(shape: CommitShape): string;
   readonly head: string;
   readonly commits: string;
@@ -56,8 +55,7 @@ export function statements(name: string, unfenced: boolean): Statements {
     renew: renew(schema),
     unlocked: `SELECT h.thread_id FROM unnest($1::text[]) AS e (thread_id) CROSS JOIN LATERAL (
       SELECT t.thread_id FROM ${schema}.threads t WHERE t.thread_id = e.thread_id FOR UPDATE SKIP LOCKED) h`,
-    putWrites: putWrites(schema, unfenced, false),
-    putWritesAndDocuments: putWrites(schema, unfenced, true),
+    putWrites: putWrites(schema, unfenced),
     commit: memoizeByShape((shape) => commit(schema, unfenced, shape)),
     head: `SELECT commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND seq > 0`,
     commits: listCommitsSql(schema),
@@ -84,8 +82,8 @@ const forms: readonly CommitShape["form"][] = ["one", "many", "diagnostic"];
 function memoizeByShape(make: (shape: CommitShape) => string): (shape: CommitShape) => string {
   const texts: string[] = [];
   return (shape) => {
-    const { form, isRoot, writes, ends, documents, pauses, consumes } = shape;
-    const flags = [isRoot, writes, ends, documents, pauses, consumes];
+    const { form, isRoot, writes, ends, pauses, consumes } = shape;
+    const flags = [isRoot, writes, ends, pauses, consumes];
     const at = flags.reduce((number, flag) => number * 2 + Number(flag), forms.indexOf(form));
     texts[at] ??= make(shape);
     return texts[at];

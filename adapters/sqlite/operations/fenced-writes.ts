@@ -19,7 +19,6 @@ import {
   syncThreadRow,
 } from "../sql/statements.ts";
 import { checkText, checkTime } from "../sql/validate-values.ts";
-import * as documents from "./documents.ts";
 import { consumeMessage } from "./mailbox.ts";
 import { finish } from "./runs.ts";
 import { cacheRowId, findThread, isFenceValid } from "./thread-row.ts";
@@ -72,7 +71,6 @@ export function writeCommit(session: SqliteSession, prepared: PreparedCommit, un
   if (!skipsThreadUpdate) session.sql(setHead).run(...headColumns(commit, row));
   if (checkpoint) storeCheckpoint(session, row, prepared, unfenced, skipsThreadUpdate ? commit.commitId : null);
   if (writes) for (const write of writes) insertWrite(session, row, write);
-  for (const document of commit.newDocuments ?? []) documents.put(session, document);
   for (const consumed of commit.consumed ?? []) consumeMessage(session, row, consumed);
   if (end) {
     finish(session, end);
@@ -83,14 +81,12 @@ export function writeCommit(session: SqliteSession, prepared: PreparedCommit, un
 
 export function putWrites(
   session: SqliteSession,
-  { fence, writes, replaceDocument: document }: TaskWritesRequest,
+  { fence, writes }: TaskWritesRequest,
   unfenced: boolean,
 ): WriteResult {
   const thread = findThread(session, fence.threadId);
   if (!thread || !(unfenced || isFenceValid(thread, fence))) throw fencedOut(fence);
   for (const write of writes) insertWrite(session, thread.id, write);
-  if (document && documents.find(session, document.key)?.version === document.expected)
-    documents.put(session, document);
   return ok;
 }
 

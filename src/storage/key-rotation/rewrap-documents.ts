@@ -1,5 +1,5 @@
 /**
- * Encrypts the documents that outlive threads with the current key. Each one is replaced by an ordinary compare-and-set, so a
+ * Encrypts unconsumed messages and the documents that outlive threads with the current key. Each document is replaced by an ordinary compare-and-set, so a
  * concurrent write or deletion wins, and an interrupted pass leaves every document readable.
  */
 import { AgentmaticError } from "../../errors.ts";
@@ -13,7 +13,7 @@ import { collectionPolicies } from "../retention/collections/collection-policies
 import { isOwnedPolicy } from "../retention/collections/collection-policy.ts";
 import { replaceDocument } from "../retention/collections/declared-documents.ts";
 import { keyIdOf } from "../saver-wrappers/encryption/cipher.ts";
-import { requireEncryptedStore } from "./encrypted-store.ts";
+import { eachThreadWithMail, requireEncryptedStore } from "./encrypted-store.ts";
 
 export interface RewrapResult {
   rewrapped: number;
@@ -52,11 +52,32 @@ export async function rewrapDocuments(saver: Saver, ports: RewrapPorts): Promise
     for (const collection of ["due", "link"] as const)
       for await (const { key } of eachOldDocument(store, collection))
         await rewrap(() => rewrapIndexed(store, key, ports));
+    // A signal may have been sent to a thread that has nothing else.
+    for await (const threadId of eachThreadWithMail(store))
+      await rewrapMail(store, threadId).then(
+        (count) => {
+          result.rewrapped += count;
+        },
+        (thrown: unknown) => {
+          result[toOutcome(thrown)]++;
+        },
+      );
     // The next search writes a summary again.
     for await (const summary of eachOldDocument(store, "itemsummary")) await deleteIfUnchanged(store, summary);
   }
   await deleteObsoleteEntries(saver, new Set(), ports.clock.wallMs());
   return result;
+}
+
+/** Returns how many messages it has rewritten. One that is consumed meanwhile stays consumed. */
+async function rewrapMail(store: Saver, threadId: string): Promise<number> {
+  const { ciphertext, keyIds } = requireEncryptedStore(store);
+  const { messages: stored } = await ciphertext.waits.readMail(threadId);
+  const oldKeys = new Set(stored.filter(({ data }) => keyIdOf(data) !== keyIds[0]).map(({ key }) => key));
+  if (oldKeys.size === 0) return 0;
+  const old = (await store.waits.readMail(threadId)).messages.filter(({ key }) => oldKeys.has(key));
+  for (const { key, data } of old) await store.waits.replaceMessage(threadId, key, data);
+  return old.length;
 }
 
 /** Yields documents with their encrypted values. */

@@ -13,8 +13,11 @@ import { documentCases } from "./cases/documents.ts";
 import { historyCases } from "./cases/history-maintenance.ts";
 import { idCases } from "./cases/id-validation.ts";
 import { memberCases } from "./cases/member-heartbeats.ts";
+import { messageCases } from "./cases/messages.ts";
+import { pauseCases } from "./cases/pauses.ts";
 import { writeCases } from "./cases/pending-writes.ts";
 import { raceCases } from "./cases/races.ts";
+import { replacedRunCases } from "./cases/replaced-runs.ts";
 import { admissionCases } from "./cases/run-admission.ts";
 import { finishCases } from "./cases/run-completion.ts";
 import { runCases } from "./cases/run-records.ts";
@@ -39,4 +42,7 @@ export const saverCases: readonly ConformanceCase[] = [
   ...historyCases,
   ...documentCases,
   ...raceCases,
+  ...pauseCases,
+  ...replacedRunCases,
+  ...messageCases,
 ];

@@ -1,15 +1,10 @@
 /** Builders for the pauses, wake-ups and messages that the cases of `WaitStore` start from. */
 
-import type { RunSpec } from "../../run/run-record.ts";
-import type {
-  ConsumedMessage,
-  OutgoingMessage,
-  Pause,
-  WaitStore,
-  WakeRequest,
-} from "../../run/store/wait-store-interface.ts";
+import { dueState, reopenedState } from "../../run/lifecycle/pause-transitions.ts";
+import type { RunRecord, RunSpec } from "../../run/run-record.ts";
+import type { ConsumedMessage, OutgoingMessage, Pause, WakeRequest } from "../../run/store/wait-store-interface.ts";
 import type { Commit, Saver } from "../../storage/checkpoint/saver.ts";
-import { assertOk, check } from "../assert.ts";
+import { assertOk } from "../assert.ts";
 import {
   admitAndClaim,
   advanceHead,
@@ -23,11 +18,6 @@ import {
 
 /** The time at which the cases wake runs and send messages. */
 export const nowMs = 1_700_000_100_000;
-
-export function waitsOf({ waits, kind }: Saver): WaitStore {
-  check(waits !== undefined, `the ${kind} saver to have waits`);
-  return waits;
-}
 
 /** Builds a commit that pauses the run. By default the pause holds the thread, and nothing ends it. */
 export function pausingCommit(held: HeldClaim, overrides: Partial<Pause> = {}): Commit {
@@ -64,7 +54,7 @@ export function wakeRequest(overrides: Partial<WakeRequest> = {}): WakeRequest {
 
 /** Returns the IDs of the woken runs, sorted. */
 export async function wakeRuns(saver: Saver, overrides: Partial<WakeRequest> = {}): Promise<string[]> {
-  const { runs } = await waitsOf(saver).wake(wakeRequest(overrides));
+  const { runs } = await saver.waits.wake(wakeRequest(overrides));
   return runs.map(({ record }) => record.spec.runId).sort();
 }
 
@@ -75,7 +65,16 @@ export function message(threadId: string, key: string, overrides: Partial<Outgoi
 
 /** Returns the decoded data of the thread's unconsumed messages. */
 export async function readMessages(saver: Saver, threadId: string): Promise<unknown[]> {
-  return (await waitsOf(saver).readMail(threadId)).messages.map(({ data }) => text(data));
+  return (await saver.waits.readMail(threadId)).messages.map(({ data }) => text(data));
+}
+
+/** Makes a paused run due, or reopens one that has ended. Returns whether the store accepted the change. */
+export async function storeDue(saver: Saver, run: RunRecord, cancelRequested = false): Promise<boolean> {
+  const state = run.state.pause ? dueState(run.state) : reopenedState(run, nowMs);
+  return (
+    (await saver.waits.replaceRun(run, { state: cancelRequested ? { ...state, cancelRequested } : state })) !==
+    undefined
+  );
 }
 
 export async function readDueMs(saver: Saver, runId: string): Promise<number | undefined> {

@@ -2,7 +2,24 @@
 import { expect, test } from "vitest";
 import { displayTitle, saverCases, title } from "../../../src/testing/mod.ts";
 
-const forEverySaver = ["P1", "P2", "P3", "P4", "P5", "P6", "P7", "P8", "P9", "P10", "P11", "P12"];
+const forEverySaver = [
+  "P1",
+  "P2",
+  "P3",
+  "P4",
+  "P5",
+  "P6",
+  "P7",
+  "P8",
+  "P9",
+  "P10",
+  "P11",
+  "P12",
+  "P36",
+  "P37",
+  "P38",
+  "P39",
+];
 
 test("every rule that applies to all savers has a conformance case", () => {
   const covered = new Set<string>(saverCases.flatMap(({ rules }) => rules));

@@ -1,26 +1,17 @@
 import { expect, test } from "vitest";
 import { MemorySaver, type Saver } from "../../../src/mod.ts";
-import { compressed, encrypted, KeyRing } from "../../../src/storage/savers.ts";
+import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import { admitAndClaim, bytes } from "../../../src/testing/conformance/fixtures.ts";
-import { admitAndPause, consume, message, waitsOf, wakeRuns } from "../../../src/testing/conformance/wait-fixtures.ts";
+import { admitAndPause, consume, message, wakeRuns } from "../../../src/testing/conformance/wait-fixtures.ts";
 import { errorWith } from "../../support/error-matchers.ts";
-import { harness } from "./memory.ts";
-import { testWaits } from "./wait-suite.ts";
 
 const encrypt = (saver: Saver, id = "a") => encrypted(saver, { keys: KeyRing.parse(`${id}:${btoa(id.repeat(32))}`) });
-
-testWaits("a compressed and encrypted saver", {
-  async create() {
-    const context = await harness.create();
-    return { ...context, open: async (options) => compressed(encrypt(await context.open(options))) };
-  },
-});
 
 test("messages and replies are stored encrypted, and bound to their thread and key", async () => {
   const store = new MemorySaver();
   const saver = encrypt(store);
   const held = await admitAndClaim(saver, { threadId: "t" });
-  for (const key of ["a", "b"]) await waitsOf(saver).send(message("t", key, { data: bytes("secret") }));
+  for (const key of ["a", "b"]) await saver.waits.send(message("t", key, { data: bytes("secret") }));
   await consume(saver, held, [{ key: "b", reply: bytes("secret") }]);
   const { data } = (await store.waits.readMail("t")).messages[0]!;
   for (const stored of [data, await store.waits.readReply("t", "b")])
@@ -31,7 +22,7 @@ test("messages and replies are stored encrypted, and bound to their thread and k
     ["t", "c"],
   ] as const) {
     await store.waits.send(message(threadId, key, { data }));
-    await expect(waitsOf(saver).readMail(threadId)).rejects.toEqual(errorWith("DataLoss"));
+    await expect(saver.waits.readMail(threadId)).rejects.toEqual(errorWith("DataLoss"));
   }
 });
 

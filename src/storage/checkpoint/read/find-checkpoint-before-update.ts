@@ -1,4 +1,3 @@
-import { baseRunId } from "../../../run/chain-links.ts";
 import { decodeBody } from "../format/checkpoint-body.ts";
 import type { Saver } from "../saver.ts";
 
@@ -29,8 +28,7 @@ export async function findCheckpointBeforeUpdate(
     for (const { seq: commitSeq, checkpoint, hollow } of page) {
       if (checkpoint.ns !== "" || hollow) continue;
       const mayContainUpdate =
-        commitSeq > seq ||
-        (baseRunId(checkpoint.runId) === baseRunId(runId) && decodeBody(checkpoint).source === "loop");
+        commitSeq > seq || (checkpoint.runId === runId && decodeBody(checkpoint).source === "loop");
       if (mayContainUpdate) return checkpoint.parentId ?? undefined;
     }
     if (page.length < pageSize) return head?.checkpointId ?? undefined;

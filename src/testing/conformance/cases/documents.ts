@@ -2,7 +2,7 @@
 import { maxDocumentBytes } from "../../../run/store/document-store-interface.ts";
 import { equal, rejects } from "../../assert.ts";
 import type { ConformanceCase } from "../conformance-case.ts";
-import { admitAndClaim, freshId, nextCommit, takeOverRun, taskWrites } from "../fixtures.ts";
+import { freshId } from "../fixtures.ts";
 
 const bytes = (text: string) => new TextEncoder().encode(text);
 
@@ -33,52 +33,6 @@ const compareAndSet: ConformanceCase = {
     await b.putDocument({ key, version: "v4", expected: null, value: bytes("4") });
     await rejects(a.deleteDocument(key, "v2"), "Conflict");
     equal((await a.getDocument(key))?.version, "v4", "version of a recreated document");
-  },
-};
-
-const inFencedWrites: ConformanceCase = {
-  description: "with writesDocuments, a fenced write changes its documents only if it is accepted",
-  name: "documents in a fenced write share its outcome",
-  rules: ["P2", "P7"],
-  async run({ open }) {
-    const saver = await open();
-    if (!saver.writesDocuments) return;
-    const [stale, other] = [await admitAndClaim(saver), await admitAndClaim(saver)];
-    const owner = await takeOverRun(saver, stale);
-    const put = (key: string, version: string, expected: string | null = null) => {
-      return { key: `timer/${key}`, version, expected, value: bytes(key + version) };
-    };
-    const read = async () =>
-      (await saver.listDocuments({ prefix: "timer/", limit: 10 })).map(({ value }) => new TextDecoder().decode(value));
-    const commits = [
-      { ...nextCommit(stale), newDocuments: [put("a", "1")] },
-      { ...nextCommit(other), newDocuments: [put("b", "1"), put("c", "1")] },
-    ];
-    for (const attempt of ["first", "repeated"]) {
-      equal(
-        (await saver.commit(commits)).map(({ ok }) => ok),
-        [false, true],
-        `results of the ${attempt} commits`,
-      );
-      equal(await read(), ["b1", "c1"], `documents of the ${attempt} commits`);
-    }
-    await saver.commit([{ ...nextCommit(owner), newDocuments: [put("d", "1")] }]);
-    const results = await saver.putWrites(
-      (
-        [
-          [stale, put("b", "2", "1")],
-          [other, put("c", "2", "0")],
-          [other, put("deleted", "2", "1")],
-          [owner, put("d", "2", "1")],
-        ] as const
-      ).map(([held, replaceDocument]) => ({ fence: held.fence, writes: [taskWrites(held, "t")], replaceDocument })),
-    );
-    equal(
-      results.map(({ ok }) => ok),
-      [false, true, true, true],
-      "results of the writes",
-    );
-    equal(await read(), ["b1", "c1", "d2"], "documents after the writes");
   },
 };
 
@@ -188,7 +142,6 @@ const validatesKeyAndSize: ConformanceCase = {
 
 export const documentCases: readonly ConformanceCase[] = [
   compareAndSet,
-  inFencedWrites,
   putIsIdempotent,
   concurrentUpdatesAreNotLost,
   listsByPrefix,

@@ -26,25 +26,21 @@ import {
   pauseRun,
   readDueMs,
   readMessages,
-  waitsOf,
   wakeRuns,
 } from "../wait-fixtures.ts";
 
 const messagesKeepOrder: ConformanceCase = {
-  name: "a thread without runs keeps its messages in order, and the first message of a key wins",
+  name: "messages keep order",
+  description: "a thread without runs keeps its messages in order, and the first message of a key wins",
   rules: ["P38"],
   async run({ open }) {
     const [saver, other] = [await open(), await open()];
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     equal(await waits.readMail("thread"), { seen: 0, messages: [] }, "mail of an unknown thread");
     const keys = ["z", "a", ...Array.from({ length: 10 }, (_, index) => `m${index}`)];
     for (const key of keys) equal(await waits.send(message("thread", key)), { isDuplicate: false }, "first message");
-    equal(
-      await waitsOf(other).send(message("thread", "a", { data: bytes("second") })),
-      { isDuplicate: true },
-      "repeat",
-    );
-    const mail = await waitsOf(other).readMail("thread");
+    equal(await other.waits.send(message("thread", "a", { data: bytes("second") })), { isDuplicate: true }, "repeat");
+    const mail = await other.waits.readMail("thread");
     equal(
       mail.messages,
       keys.map((key) => ({ key, data: bytes(key) })),
@@ -60,11 +56,12 @@ const messagesKeepOrder: ConformanceCase = {
 };
 
 const messageWakes: ConformanceCase = {
-  name: "a message makes a paused run due only if it awaits the topic",
+  name: "message wakes",
+  description: "a message makes a paused run due only if it awaits the topic",
   rules: ["P38"],
   async run({ open }) {
     const [saver, other] = [await open(), await open()];
-    const waits = waitsOf(other);
+    const { waits } = other;
     const { threadId, runId } = await admitAndPause(saver, { dueMs: nowMs * 2, topics: ["sent", "paid"] });
     for (const topic of ["pai", "aid", "paid2"]) await waits.send(message(threadId, topic, { topic }));
     equal(await waits.send(message(threadId, "aid")), { isDuplicate: true }, "repeat with the awaited topic");
@@ -75,11 +72,12 @@ const messageWakes: ConformanceCase = {
 };
 
 const namedRun: ConformanceCase = {
-  name: "a message to a named run wakes it without its thread, and is not stored once it has ended",
+  name: "named run",
+  description: "a message to a named run wakes it without its thread, and is not stored once it has ended",
   rules: ["P38"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     const { threadId, runId } = await admitAndPause(saver, { topics: ["paid"], holdsThread: false });
     await waits.send(message(threadId, "to-thread"));
     equal(await readDueMs(saver, runId), undefined, "due time after a message to the thread");
@@ -101,15 +99,16 @@ const namedRun: ConformanceCase = {
 };
 
 const missedMessage: ConformanceCase = {
-  name: "a pause that has missed a message is due at once",
+  name: "missed message",
+  description: "a pause that has missed a message is due at once",
   rules: ["P36", "P38"],
   async run({ open }) {
     const [saver, other] = [await open(), await open()];
     const pauseAfterMessage = async (topics: string[], readsMail: boolean) => {
       const held = await admitAndClaim(saver);
       await commitStep(saver, held);
-      await waitsOf(other).send(message(held.threadId, "a"));
-      const seen = readsMail ? (await waitsOf(saver).readMail(held.threadId)).seen : 0;
+      await other.waits.send(message(held.threadId, "a"));
+      const seen = readsMail ? (await saver.waits.readMail(held.threadId)).seen : 0;
       await pauseRun(saver, held, { dueMs: nowMs, topics, seen });
       return await readDueMs(other, held.runId);
     };
@@ -120,7 +119,8 @@ const missedMessage: ConformanceCase = {
 };
 
 const sendRacesPause: ConformanceCase = {
-  name: "a message that races with the pausing commit always wakes the run",
+  name: "send races pause",
+  description: "a message that races with the pausing commit always wakes the run",
   rules: ["P36", "P38"],
   async run({ open, raceRounds = 1_000 }) {
     const [saver, other] = [await open(), await open()];
@@ -128,7 +128,7 @@ const sendRacesPause: ConformanceCase = {
       const held = await admitAndClaim(saver);
       const racers = [
         () => pauseRun(saver, held, { topics: ["paid"] }),
-        () => waitsOf(other).send(message(held.threadId, "a", { runId: round % 4 < 2 ? held.runId : undefined })),
+        () => other.waits.send(message(held.threadId, "a", { runId: round % 4 < 2 ? held.runId : undefined })),
       ];
       await Promise.all((round % 2 ? racers : racers.reverse()).map((start) => start()));
       equal(await wakeRuns(saver), [held.runId], `woken runs in round ${round}`);
@@ -137,13 +137,14 @@ const sendRacesPause: ConformanceCase = {
 };
 
 const sendersRace: ConformanceCase = {
-  name: "concurrent senders lose no message, and one of them wins each key",
+  name: "senders race",
+  description: "concurrent senders lose no message, and one of them wins each key",
   rules: ["P38"],
   async run({ open }) {
     const savers = [await open(), await open()];
     const held = await admitAndClaim(savers[0]!);
     const keys = Array.from({ length: 8 }, (_, index) => `k${index}`);
-    const sending = savers.flatMap((saver) => keys.map((key) => waitsOf(saver).send(message(held.threadId, key))));
+    const sending = savers.flatMap((saver) => keys.map((key) => saver.waits.send(message(held.threadId, key))));
     // Messages must not disturb the claim's holder.
     for (let step = 0; step < 3; step++) await commitStep(savers[0]!, held);
     equal((await Promise.all(sending)).filter(({ isDuplicate }) => !isDuplicate).length, keys.length, "winners");
@@ -152,11 +153,12 @@ const sendersRace: ConformanceCase = {
 };
 
 const commitConsumes: ConformanceCase = {
-  name: "only a successful commit consumes messages, and their keys and replies stay",
+  name: "commit consumes",
+  description: "only a successful commit consumes messages, and their keys and replies stay",
   rules: ["P39"],
   async run({ open }) {
     const [saver, other] = [await open(), await open()];
-    const waits = waitsOf(other);
+    const { waits } = other;
     const old = await admitAndClaim(saver);
     const { threadId } = old;
     for (const key of ["a", "b", "c"]) await waits.send(message(threadId, key));
@@ -176,11 +178,13 @@ const commitConsumes: ConformanceCase = {
 };
 
 const mailIsLimited: ConformanceCase = {
-  name: "a full thread refuses new signals, but takes repeats and answers, and remembers the latest consumed keys",
+  name: "mail is limited",
+  description:
+    "a full thread refuses new signals, but takes repeats and answers, and remembers the latest consumed keys",
   rules: ["P13", "P38", "P39"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     const held = await admitAndClaim(saver);
     const { threadId } = held;
     const keys = Array.from({ length: maxUnconsumedMessages }, (_, index) => `k${index}`);
@@ -205,11 +209,12 @@ const mailIsLimited: ConformanceCase = {
 };
 
 const largeMessages: ConformanceCase = {
-  name: "limits the bytes of a thread's unconsumed signals, and returns large messages whole",
+  name: "large messages",
+  description: "limits the bytes of a thread's unconsumed signals, and returns large messages whole",
   rules: ["P38"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     const { threadId, runId } = await admitAndPause(saver, { topics: ["paid"] });
     // The bytes must not compress, or a wrapper would store fewer.
     const data = new Uint8Array(maxUnconsumedBytes * 0.625);
@@ -229,11 +234,12 @@ const largeMessages: ConformanceCase = {
 };
 
 const messagesAreReplaced: ConformanceCase = {
-  name: "lists the threads with messages, and replaces or erases a message in place",
+  name: "messages are replaced",
+  description: "lists the threads with messages, and replaces or erases a message in place",
   rules: ["P39"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     const held = await admitAndClaim(saver, { threadId: "t1" });
     for (const key of ["a", "b", "c", "d"]) await waits.send(message("t1", key));
     for (const threadId of ["t3", "t2"]) await waits.send(message(threadId, "a"));
@@ -255,11 +261,12 @@ const messagesAreReplaced: ConformanceCase = {
 };
 
 const messagesGoWithThread: ConformanceCase = {
-  name: "messages survive pruning, postpone expiry, and are deleted with their thread",
+  name: "messages go with thread",
+  description: "messages survive pruning, postpone expiry, and are deleted with their thread",
   rules: ["P39"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     const held = await admitAndClaim(saver, { threadId: "deleted" });
     for (const key of ["a", "b"]) await waits.send(message("deleted", key));
     await consume(saver, held, [{ key: "a", reply: bytes("refused") }]);
@@ -280,7 +287,8 @@ const messagesGoWithThread: ConformanceCase = {
 };
 
 const messagesAreChecked: ConformanceCase = {
-  name: "refuses a malformed message, and one for another zone",
+  name: "messages are checked",
+  description: "refuses a malformed message, and one for another zone",
   rules: ["port", "P26"],
   async run({ open }) {
     const waits = waitsOf(await open({ zone: "eu", region: "eu-west-1" }));

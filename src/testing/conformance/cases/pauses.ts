@@ -25,13 +25,14 @@ import {
   pauseRun,
   pausingCommit,
   readDueMs,
-  waitsOf,
+  storeDue,
   wakeRequest,
   wakeRuns,
 } from "../wait-fixtures.ts";
 
 const pauseIsStored: ConformanceCase = {
-  name: "the pausing commit stores the pause and releases the claim, and can be repeated",
+  name: "pause is stored",
+  description: "the pausing commit stores the pause and releases the claim, and can be repeated",
   rules: ["P36"],
   async run({ open }) {
     const [saver, other] = [await open(), await open()];
@@ -58,7 +59,8 @@ const pauseIsStored: ConformanceCase = {
 };
 
 const rejectedPause: ConformanceCase = {
-  name: "a pausing commit with an old fence changes nothing",
+  name: "rejected pause",
+  description: "a pausing commit with an old fence changes nothing",
   rules: ["P36"],
   async run({ open }) {
     const saver = await open();
@@ -72,7 +74,8 @@ const rejectedPause: ConformanceCase = {
 };
 
 const holdingPause: ConformanceCase = {
-  name: "a pause that holds its thread keeps later runs queued until the run has ended",
+  name: "holding pause",
+  description: "a pause that holds its thread keeps later runs queued until the run has ended",
   rules: ["P3", "P36"],
   async run({ open }) {
     const saver = await open();
@@ -98,7 +101,8 @@ const holdingPause: ConformanceCase = {
 };
 
 const releasingPause: ConformanceCase = {
-  name: "a pause that releases its thread wakes only once the thread is idle, and holds up no other run",
+  name: "releasing pause",
+  description: "a pause that releases its thread wakes only once the thread is idle, and holds up no other run",
   rules: ["P3", "P37"],
   async run({ open }) {
     const saver = await open();
@@ -110,7 +114,7 @@ const releasingPause: ConformanceCase = {
     const next = toHeldClaim(await saver.claim(claimRequest(second)));
     const later = await admitAndPause(saver, { dueMs: nowMs });
     equal(await wakeRuns(saver, { limit: 1 }), [later.runId], "woken runs while the thread is busy");
-    const { nextDueMs } = await waitsOf(saver).wake(wakeRequest());
+    const { nextDueMs } = await saver.waits.wake(wakeRequest());
     check(nextDueMs <= nowMs, `the skipped run to stay due, got ${nextDueMs}`);
 
     await commitFinalStep(saver, next);
@@ -121,7 +125,8 @@ const releasingPause: ConformanceCase = {
 };
 
 const wakeQueues: ConformanceCase = {
-  name: "a wake-up queues the next attempt of the same record, where recovery finds it",
+  name: "wake queues",
+  description: "a wake-up queues the next attempt of the same record, where recovery finds it",
   rules: ["P37"],
   async run({ open }) {
     const [saver, other] = [await open(), await open()];
@@ -129,7 +134,7 @@ const wakeQueues: ConformanceCase = {
     const { runId, threadId } = held;
     await pauseRun(saver, held, { dueMs: nowMs, topics: ["paid"] });
     const paused = await requireRun(saver, runId);
-    const { runs } = await waitsOf(other).wake(wakeRequest());
+    const { runs } = await other.waits.wake(wakeRequest());
     const woken = await requireRun(saver, runId);
     const { revision, lease } = woken.state;
     check(revision > paused.state.revision, "a higher revision");
@@ -161,11 +166,12 @@ const wakeQueues: ConformanceCase = {
 };
 
 const wakeOrder: ConformanceCase = {
-  name: "wakes the due runs of one scope, earliest first, and says when the next is due",
+  name: "wake order",
+  description: "wakes the due runs of one scope, earliest first, and says when the next is due",
   rules: ["P37"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     equal(await waits.wake(wakeRequest()), { runs: [], nextDueMs: Number.POSITIVE_INFINITY }, "empty store");
     for (const [runId, inMs] of Object.entries({ d: 1, c: 0, a: -2_000, b: -1_000 }))
       await admitAndPause(saver, { dueMs: nowMs + inMs }, { runId });
@@ -188,12 +194,13 @@ const wakeOrder: ConformanceCase = {
 };
 
 const pauseAgain: ConformanceCase = {
-  name: "the due time of an earlier pause does not end a later one",
+  name: "pause again",
+  description: "the due time of an earlier pause does not end a later one",
   rules: ["P37"],
   async run({ open }) {
     const saver = await open();
     const { runId, threadId } = await admitAndPause(saver, { dueMs: nowMs + 10, topics: ["paid"] });
-    await waitsOf(saver).send(message(threadId, "a"));
+    await saver.waits.send(message(threadId, "a"));
     equal(await wakeRuns(saver), [runId], "runs that the message woke");
     const held = toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, runId))));
     await pauseRun(saver, held, { dueMs: nowMs + 20, seen: 1 });
@@ -203,16 +210,17 @@ const pauseAgain: ConformanceCase = {
 };
 
 const wakeClaims: ConformanceCase = {
-  name: "a wake-up claims only the runs that its worker may execute at once",
+  name: "wake claims",
+  description: "a wake-up claims only the runs that its worker may execute at once",
   rules: ["P1", "P37"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     const pause = (runId: string, claimableAs?: string) =>
       admitAndPause(saver, { dueMs: 0, ...(claimableAs && { claimableAs }) }, { runId });
     const held = await pause("served", "v1 chat");
     await Promise.all([pause("other", "v2 chat"), pause("gated"), pause("cancelled", "v1 chat")]);
-    await waits.makeDue(await requireRun(saver, "cancelled"), { cancel: true });
+    await storeDue(saver, await requireRun(saver, "cancelled"), true);
     await waits.send(message(held.threadId, "a"));
     const claimer = { owner: "worker-2", nonce: "nonce-of-the-second-worker", names: ["v1 chat"] };
     const { runs } = await waits.wake(wakeRequest({ claimer }));
@@ -232,7 +240,8 @@ const wakeClaims: ConformanceCase = {
 };
 
 const wakersRace: ConformanceCase = {
-  name: "concurrent wake-ups share the due runs, and wake each once",
+  name: "wakers race",
+  description: "concurrent wake-ups share the due runs, and wake each once",
   rules: ["P37"],
   async run({ open }) {
     const savers = [await open(), await open(), await open()];
@@ -246,34 +255,33 @@ const wakersRace: ConformanceCase = {
 };
 
 const cancelPause: ConformanceCase = {
-  name: "a cancellation makes a run due, whether it arrives before or after the pause",
+  name: "cancel pause",
+  description: "a cancellation makes a run due, whether it arrives before or after the pause",
   rules: ["P36", "P37"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
     const early = await admitAndClaim(saver, { runId: "early" });
     await saver.updateRun("early", requestCancel(await requireRun(saver, "early")));
     await pauseRun(saver, early, { dueMs: nowMs * 2 });
     await admitAndPause(saver, {}, { runId: "late" });
     const paused = await requireRun(saver, "late");
-    equal(await waits.makeDue(paused, { cancel: true }), true, "first makeDue");
-    equal(await waits.makeDue(paused), false, "makeDue of the old revision");
-    equal(await waits.makeDue(await requireRun(saver, "late")), true, "makeDue of the new revision");
+    equal(await storeDue(saver, paused, true), true, "first change");
+    equal(await storeDue(saver, paused), false, "change of the old revision");
+    equal(await storeDue(saver, await requireRun(saver, "late")), true, "change of the new revision");
     equal(await wakeRuns(saver), ["early", "late"], "woken runs");
     for (const runId of ["early", "late"]) {
       const woken = await requireRun(saver, runId);
       equal(woken.state.cancelRequested, true, `cancellation of ${runId}`);
-      equal(await waits.makeDue(woken), false, "makeDue of a queued run");
     }
   },
 };
 
 const reopen: ConformanceCase = {
-  name: "a retry reopens a run that has failed, died or been cancelled, also after many later runs",
+  name: "reopen",
+  description: "a retry reopens a run that has failed, died or been cancelled, also after many later runs",
   rules: ["P11", "P37"],
   async run({ open }) {
     const [saver, other] = [await open(), await open()];
-    const waits = waitsOf(other);
     const threadId = "thread";
     const statuses = ["cancelled", "dead", "failed"] as const;
     for (const runId of statuses) {
@@ -284,12 +292,10 @@ const reopen: ConformanceCase = {
     // A store may move old records elsewhere.
     for (let count = 0; count < 40; count++)
       await commitFinalStep(saver, await admitAndClaim(saver, { threadId, runId: `later-${count}` }));
-    equal(await waits.makeDue(await requireRun(saver, "later-0")), false, "makeDue of a succeeded run");
 
     for (const runId of statuses) {
       const ended = await requireRun(saver, runId);
-      equal(await waits.makeDue(ended, { cancel: true }), false, "cancellation of an ended run");
-      equal([await waits.makeDue(ended), await waits.makeDue(ended)], [true, false], "two retries");
+      equal([await storeDue(other, ended), await storeDue(other, ended)], [true, false], "two retries");
       const reopened = (await requireRun(saver, runId)).state;
       equal([reopened.status, reopened.outcome], ["interrupted", null], "status and outcome of the reopened run");
       equal(await wakeRuns(saver), [runId], "woken runs");
@@ -308,19 +314,21 @@ const reopen: ConformanceCase = {
 };
 
 const reopenInPreview: ConformanceCase = {
-  name: "a reopened run wakes only in the preview that accepted it",
+  name: "reopen in preview",
+  description: "a reopened run wakes only in the preview that accepted it",
   rules: ["P37"],
   async run({ open }) {
     const saver = await open();
     const held = await admitAndClaim(saver, { preview: "pr-7" });
     await commitStep(saver, held, { finish: finishOf(held, "failed") });
-    await waitsOf(saver).makeDue(await requireRun(saver, held.runId));
+    await storeDue(saver, await requireRun(saver, held.runId));
     equal([await wakeRuns(saver), await wakeRuns(saver, { scope: "pr-7" })], [[], [held.runId]], "woken runs");
   },
 };
 
 const deletedPause: ConformanceCase = {
-  name: "a paused run that was deleted does not wake",
+  name: "deleted pause",
+  description: "a paused run that was deleted does not wake",
   rules: ["P37"],
   async run({ open }) {
     const saver = await open();
@@ -329,17 +337,18 @@ const deletedPause: ConformanceCase = {
     const record = await requireRun(saver, first.runId);
     await saver.deleteThread(first.threadId);
     await saver.deleteRun(second.runId);
-    equal(await waitsOf(saver).makeDue(record), false, "makeDue of a deleted run");
+    equal(await storeDue(saver, record), false, "change of a deleted run");
     equal(await wakeRuns(saver), [], "woken runs");
   },
 };
 
 const dueTimesAreAnnounced: ConformanceCase = {
-  name: "tells its listeners of each due time that it stores",
+  name: "due times are announced",
+  description: "tells its listeners of each due time that it stores",
   rules: ["P37"],
   async run({ open }) {
     const saver = await open();
-    const waits = waitsOf(saver);
+    const { waits } = saver;
     let earliest = Number.POSITIVE_INFINITY;
     const stop = waits.listen((dueMs) => {
       earliest = Math.min(earliest, dueMs);
@@ -353,8 +362,8 @@ const dueTimesAreAnnounced: ConformanceCase = {
     await expectAnnounced(runId, "a pause");
     await waits.send(message(threadId, "a"));
     await expectAnnounced(runId, "a message");
-    await waits.makeDue(await requireRun(saver, runId));
-    await expectAnnounced(runId, "makeDue");
+    await storeDue(saver, await requireRun(saver, runId));
+    await expectAnnounced(runId, "a replaced record");
     const missing = await admitAndClaim(saver);
     await waits.send(message(missing.threadId, "a"));
     await pauseRun(saver, missing, { topics: ["paid"] });

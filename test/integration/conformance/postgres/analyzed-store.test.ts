@@ -101,8 +101,6 @@ const search = { terms: [], limit };
 const rareThreads = { termSets: [["rare"]], excludedTerms: [], plainIdsOnly: false };
 const operations: Record<string, () => Promise<unknown>> = {
   "execute a run": executeRun,
-  "admit unless a document exists": () =>
-    saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", busyDocument: "held/t" }),
   "admit in a transaction": () => {
     const transaction = { execute: (text: string) => sql.unsafe(text), documents: [], submissionHashes: [] };
     return saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", transaction });

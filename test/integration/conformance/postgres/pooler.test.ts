@@ -11,7 +11,6 @@ import { type PgBouncer, startPgBouncer } from "../../../support/pgbouncer.ts";
 import { createDatabase } from "../../../support/postgres.ts";
 import { sampled } from "../../../support/seed.ts";
 import { contextAt } from "../postgres.ts";
-import { testWaits } from "../wait-suite.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
 
 const caseTimeoutMs = 120_000;
@@ -37,8 +36,6 @@ test.each(
   },
   caseTimeoutMs,
 );
-
-testWaits("a saver behind PgBouncer", { create: async () => contextAt(pooler.url, { pooler: true }) });
 
 test("a pooler flag in the URL omits the startup settings that the pooler rejects", async () => {
   const sql = postgres(direct, { max: 1, onnotice: () => {} });

@@ -1,4 +1,4 @@
-// The conformance cases of `Saver.waits`, and what only Postgres needs: round trips, row locks, stale snapshots and query plans.
+// What only Postgres needs for `Saver.waits`: round trips, row locks, stale snapshots and query plans.
 import postgres from "postgres";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { sessionSettings } from "../../../../adapters/postgres/connection/session-settings.ts";
@@ -32,16 +32,13 @@ import {
   pausingCommit,
   readDueMs,
   readMessages,
+  storeDue,
   wakeRequest,
   wakeRuns,
 } from "../../../../src/testing/conformance/wait-fixtures.ts";
-import { harness } from "../postgres.ts";
-import { testWaits } from "../wait-suite.ts";
 import { PostgresFixture, PostgresProxy } from "./fixture.ts";
 import { createLongThread } from "./long-thread.ts";
 import { TrafficMeter } from "./traffic-meter.ts";
-
-testWaits("the Postgres saver", harness);
 
 const claimer = { owner: "worker-2", nonce: "nonce-of-the-second-worker", names: ["chat"] };
 
@@ -76,7 +73,7 @@ describe("on Postgres", () => {
       await count(() => waits.send(message(threadId, "a")));
       await count(() => pauseRun(metered, held, { topics: ["paid"], claimableAs: "chat" }));
       const paused = await requireRun(saver, runId);
-      await count(() => waits.makeDue(paused));
+      await count(() => storeDue(metered, paused));
       const { record, claim } = (await count(() => waits.wake(wakeRequest({ claimer })))).runs[0]!;
       expect(claim?.mail).toEqual({ seen: 1, messages: [{ key: "a", data: bytes("a") }] });
       await count(() => waits.readMail(threadId));
@@ -97,12 +94,11 @@ describe("on Postgres", () => {
       const [sleeps, missed, ends, steps, stale] = all;
       await saver.updateRun(ends!.runId, requestCancel(await requireRun(saver, ends!.runId)));
       const consumed = [{ key: "a" }];
-      const newDocuments = [{ key: "cache/1", version: "1", expected: null, value: bytes("value") }];
       const results = await batching.commit([
         { ...pausingCommit(sleeps!, { dueMs: nowMs }), consumed },
         pausingCommit(missed!, { topics: ["paid"], holdsThread: false }),
         nextCommit(ends!, { finish: finishOf(ends!) }),
-        { ...nextCommit(steps!, { writes: [taskWrites(steps!, "t")] }), consumed, newDocuments },
+        { ...nextCommit(steps!, { writes: [taskWrites(steps!, "t")] }), consumed },
         { ...pausingCommit(stale!, { dueMs: 0 }), consumed, expectedHead: "other" },
       ]);
       expect(results.map(({ ok }) => ok)).toEqual([true, true, true, true, false]);
@@ -277,7 +273,7 @@ describe("on Postgres", () => {
     assertOk(await proxied.commit([pausingCommit(held, { dueMs: nowMs })]));
     const paused = await requireRun(saver, held.runId);
     responsesToLose = 1;
-    expect(await proxied.waits.makeDue(paused)).toBe(true);
+    expect(await storeDue(proxied, paused)).toBe(true);
     expect(announced).toEqual([0, 0]);
   });
 });

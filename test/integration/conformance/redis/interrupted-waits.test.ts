@@ -31,6 +31,7 @@ import {
   pausingCommit,
   readDueMs,
   readMessages,
+  storeDue,
   wakeRequest,
   wakeRuns,
 } from "../../../../src/testing/conformance/wait-fixtures.ts";
@@ -133,12 +134,12 @@ const writers: Readonly<Record<string, () => Promise<(saver: LuaSaverBase) => Pr
   async "a cancellation"() {
     await admitAndPause(other, {}, run);
     const paused = await requireRun(other, "r");
-    return async (saver) => expect(await saver.waits.makeDue(paused, { cancel: true })).toBe(true);
+    return async (saver) => expect(await storeDue(saver, paused, true)).toBe(true);
   },
   async "a retry"() {
     await admitAndClaim(other, run);
     const failed = await other.updateRun("r", endState(await requireRun(other, "r"), "failed"));
-    return async (saver) => expect(await saver.waits.makeDue(failed)).toBe(true);
+    return async (saver) => expect(await storeDue(saver, failed)).toBe(true);
   },
 };
 

@@ -24,6 +24,7 @@ import {
   nowMs,
   pauseRun,
   readMessages,
+  storeDue,
   wakeRequest,
   wakeRuns,
 } from "../../../../src/testing/conformance/wait-fixtures.ts";
@@ -118,12 +119,12 @@ const scenarios: Record<string, (saver: S3Saver) => Promise<Operation>> = {
   async "a cancellation"(saver) {
     await admitAndPause(saver, { dueMs: farMs }, ids);
     const record = await requireRun(saver, "r");
-    return (other) => other.waits.makeDue(record, { cancel: true });
+    return (other) => storeDue(other, record, true);
   },
   async "a retry of a run in the history"(saver) {
     await failLongAgo(saver);
     const record = await requireRun(saver, "r");
-    return (other) => other.waits.makeDue(record);
+    return (other) => storeDue(other, record);
   },
   async "a wake-up"(saver) {
     await admitAndPause(saver, { dueMs: nowMs }, ids);
@@ -257,7 +258,7 @@ test("a read never returns the state that a retry replaced before the read began
   const bucket = await ObservedBucket.create();
   const saver = bucket.open();
   await failLongAgo(saver);
-  await saver.waits.makeDue(await requireRun(saver, "r"));
+  await storeDue(saver, await requireRun(saver, "r"));
   await wakeRuns(saver);
   await saver.updateRun("r", endState(await requireRun(saver, "r"), "cancelled"));
   let filling: Promise<void> | undefined;

@@ -1,13 +1,14 @@
-// Runs the cases of `Saver.waits` on an in-memory bucket, and a sample of them on a real server.
+// Runs the cases of `Saver.waits` on an in-memory bucket, whose timing differs from a server's.
+import { saverCases } from "../../../../src/testing/mod.ts";
 import { MemoryBucket } from "../../../support/s3-memory-bucket.ts";
-import { contextOn, harness } from "../s3.ts";
-import { testWaits } from "../wait-suite.ts";
+import { runSuite } from "../run-suite.ts";
+import { contextOn } from "../s3.ts";
 
-testWaits("s3 in memory", {
-  async create() {
-    const objects = new MemoryBucket();
-    return contextOn({ options: () => ({ bucket: "waits", client: objects.client() }) });
-  },
-});
+const cases = saverCases.filter(({ rules }) => rules.some((rule) => /^P3[6-9]$/.test(rule)));
 
-testWaits("s3", harness, /earliest first|concurrent|a retry reopens|large messages|deleted with their thread/);
+async function create() {
+  const objects = new MemoryBucket();
+  return await contextOn({ options: () => ({ bucket: "waits", client: objects.client() }) });
+}
+
+runSuite("the waits of s3 in memory", create, undefined, cases);

@@ -2,7 +2,7 @@
 import { DatabaseSync } from "node:sqlite";
 import { expect, test } from "vitest";
 import { createTables, recoveryIndex } from "../../../../adapters/sqlite/sql/migrations.ts";
-import { addPauseColumn, searchSchema } from "../../../../adapters/sqlite/sql/search.ts";
+import { searchSchema } from "../../../../adapters/sqlite/sql/search.ts";
 import * as statements from "../../../../adapters/sqlite/sql/statements.ts";
 import * as waits from "../../../../adapters/sqlite/sql/waits.ts";
 import { isLong } from "../../../support/seed.ts";
@@ -38,7 +38,7 @@ function fill(database: DatabaseSync): void {
 
 test("every statement finds its rows by a key", { timeout: 600_000 }, () => {
   using database = new DatabaseSync(":memory:");
-  for (const text of [createTables, addPauseColumn, searchSchema, recoveryIndex, waitSchema]) database.exec(text);
+  for (const text of [createTables, searchSchema, recoveryIndex, waitSchema]) database.exec(text);
   const listScans = () =>
     texts.flatMap(([name, text]) =>
       database
