@@ -1,6 +1,14 @@
 /** The changes of a run's state around a pause, as pure functions (P36 to P38). A store applies each in one atomic step. */
 
-import { endTimeOf, noteOf, type RunRecord, type RunSpec, type RunState, type StoredPause } from "../run-record.ts";
+import {
+  currentGraph,
+  endTimeOf,
+  noteOf,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+  type StoredPause,
+} from "../run-record.ts";
 import type { Pause } from "../store/wait-store-interface.ts";
 import { addNote } from "./state-transitions.ts";
 
@@ -45,6 +53,13 @@ export function reopenedState(run: RunRecord, atMs: number, messageKey?: string)
   // It has no `claimableAs`, because it must take its permits again before its claim.
   const pause = { dueMs: 0, topics: [], scope: scopeOf(spec) };
   return { ...addNote(run, { reopened }, atMs), status: "interrupted", cancelRequested: false, outcome: null, pause };
+}
+
+/** Returns `state`, in which the run's next attempt executes this version of its graph. */
+export function withVersion({ spec }: Pick<RunRecord, "spec">, state: RunState, version: string | undefined): RunState {
+  if (version === undefined || version === currentGraph({ spec, state }).version) return state;
+  const { history } = state.history.length > 0 ? state : addNote({ state }, {}, spec.createdAtMs);
+  return { ...state, history: history.with(-1, { ...history.at(-1)!, nextVersion: version }) };
 }
 
 /** Returns the `scope` of the run's pauses. */

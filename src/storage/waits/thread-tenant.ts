@@ -12,7 +12,7 @@ import { putIfAbsent, readVersionedDocument } from "../../run/store/document-sca
 import { damagedDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { loadThreadRecord } from "../../run/store/thread-record.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { decodeInbox, inboxPrefix } from "./signal-inbox.ts";
+import { decodeMessages } from "./messages/stored-messages.ts";
 
 const prefix = "tenant/";
 const format = 1;
@@ -96,13 +96,14 @@ async function readStored(saver: Saver, threadId: string): Promise<FoundOwner> {
 
 /** Infers the owner of a thread without a tenant document: one from before release 0.8, an imported one, or one that needed none. */
 async function findFirstTenant(saver: Saver, threadId: string): Promise<FoundOwner> {
-  const [record, runs, inbox] = await Promise.all([
+  const [record, runs, mail] = await Promise.all([
     loadThreadRecord(saver, threadId),
     saver.listRuns({ threadId, limit: sampledRuns, omitInput: true, strict: false }),
-    saver.getDocument(inboxPrefix + threadId),
+    saver.waits.readMail(threadId),
   ]);
   const specs = runs.toSorted((a, b) => a.ticket - b.ticket).map(({ spec }) => spec);
-  return [record ?? {}, ...specs, ...decodeInbox(inbox).signals].find((owner) => namedTenant(owner) !== undefined);
+  const signals = decodeMessages(mail).filter((message) => message.type === "signal");
+  return [record ?? {}, ...specs, ...signals].find((owner) => namedTenant(owner) !== undefined);
 }
 
 function otherTenantError(code: "AlreadyExists" | "NotFound"): AgentmaticError {

@@ -1,26 +1,25 @@
+import { sha256 } from "@noble/hashes/sha2.js";
+import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
 import { AgentmaticError, checkNames, invalid } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import { wakeRunId } from "../../../run/chain-links.ts";
-import { checkZone } from "../../../run/ids.ts";
+import { checkName, checkZone } from "../../../run/ids.ts";
+import { ownerOf } from "../../../run/owner.ts";
 import { checkContext, checkObject } from "../../../run/request/field-validators.ts";
-import type { SignalOptions, SignalReceipt } from "../../../run/request/signal-request.ts";
+import { checkSignalName, type SignalOptions, type SignalReceipt } from "../../../run/request/signal-request.ts";
 import { InputReaders } from "../../../run/residency/input-readers.ts";
 import { isEnding } from "../../../run/run-record.ts";
 import { cachedIdentity } from "../../../run/store/cached-identity.ts";
-import { writeDocument } from "../../../run/store/collections.ts";
 import { fromCompanionId, langgraphPrefix } from "../../../run/store/langgraph-thread-ids.ts";
-import { encodeTimer, type Timer } from "../../../run/store/timer-documents.ts";
+import type { OutgoingMessage } from "../../../run/store/wait-store-interface.ts";
 import { isKeyThread } from "../../../run/workflow-key.ts";
-import { mayRollBack } from "../../checkpoint/read/may-roll-back.ts";
-import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
-import { readRunStanding, standingReader } from "../chain/run-standing.ts";
-import { pendingWaits, readWaitingHead } from "../pending-waits.ts";
-import type { SeenThread } from "../read-wait-status.ts";
-import { SignalInbox } from "../signal-inbox.ts";
+import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
+import type { Saver } from "../../checkpoint/saver.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
+import { announceThreadChange } from "../thread-watchers.ts";
+import { decodeMessages, encodeMessage, signalTopic } from "./stored-messages.ts";
 
-/** Far longer than a send takes, so that the recovery timer does not fire before the signal is stored. */
-const recoveryDelayMs = 30_000;
+/** The limit of one payload. */
+export const maxSignalBytes = 49_152;
 
 export interface OutgoingSignal {
   readonly threadId: string;
@@ -32,87 +31,84 @@ export interface OutgoingSignal {
 }
 
 /**
- * Stores a signal, and wakes the run that is waiting for it. A run that starts waiting after this has read the thread finds the
- * signal through a timer of its own.
+ * Stores a signal. The same write makes a run that is waiting for it due.
  *
- * @param fire Fires the run's timer without storing it, and resolves with whether it has. Otherwise the timer is stored, and the
- * result has the run's ID.
+ * @throws `FailedPrecondition` if the named run has ended, unless the signal repeats one that it has taken.
  */
-export async function sendSignal(
-  saver: Saver,
-  { threadId, name, payload, options, runId: recipient }: OutgoingSignal,
-  ports: Ports,
-  fire?: (timer: Timer, seen: SeenThread) => Promise<boolean>,
-): Promise<SignalReceipt & { readonly runId: string | undefined }> {
-  checkObject("options", options);
-  checkNames("signal: ", options, { idempotencyKey: true, caller: true, user: true, tenant: true });
-  checkContext(options);
-  // The waits of a companion thread cannot be decoded, so its recovery timer would be retried forever.
-  if (fromCompanionId(threadId) !== undefined)
-    throw invalid("threadId", `must not start with the reserved prefix "${langgraphPrefix}"`);
-  if (recipient === undefined && isKeyThread(threadId))
-    throw invalid("threadId", "names a key, whose runs each have a thread of their own; use run(id).signal() instead");
+export async function sendSignal(saver: Saver, signal: OutgoingSignal, ports: Ports): Promise<SignalReceipt> {
+  const { threadId, runId, options } = signal;
+  checkSignal(signal);
+  const message = buildMessage(signal, ports);
   const { zone, region } = await cachedIdentity(saver, threadId);
   checkZone(zone, "threadId", threadId);
   if (region !== "") await new InputReaders(saver, threadId, ports).check();
   await claimThreadForTenant(saver, threadId, options, ports, "NotFound", options.user);
-  // This timer wakes the thread if the process dies after it has stored the signal.
-  const recovery = encodeTimer({ dueMs: ports.clock.wallMs() + recoveryDelayMs, threadId }, ports.ids);
-  await writeDocument(saver, recovery);
-  // If this fails, the timer fires once without effect.
-  const deleteRecovery = () => saver.deleteDocument(recovery.key, recovery.version).catch(() => undefined);
-  try {
-    const inbox = new SignalInbox(saver, threadId, ports);
-    const append = () => inbox.append(name, payload, options.idempotencyKey, options, recipient);
-    const isNew = await append().catch(async (thrown: unknown) => {
-      if (AgentmaticError.is(thrown, "ResourceExhausted") && (await makeRoom(saver, inbox))) return await append();
-      throw thrown;
+  const { status, isDuplicate } = await saver.waits.send(message).catch(async (thrown: unknown) => {
+    if (!AgentmaticError.is(thrown, "ResourceExhausted") || !(await makeRoom(saver, threadId))) throw thrown;
+    return await saver.waits.send(message);
+  });
+  if (runId !== undefined && status === undefined)
+    throw new AgentmaticError("NotFound", "runId: the thread has no run with this ID.", {
+      details: { field: "runId" },
     });
-    // A duplicate wakes the run too, because the first call may have failed before it did.
-    const seen = { head: await readWaitingHead(saver, threadId), inbox: inbox.lastStored };
-    const runId = findWaitingRunId(seen.head, name);
-    const hasFired = runId !== undefined && (await fire?.({ runId, threadId }, seen).catch(() => false));
-    if (runId !== undefined && !hasFired) await storeTimer(saver, { runId, threadId }, ports);
-    await deleteRecovery();
-    const lacksWakeRun = hasFired && (await mayLackWakeRun(saver, runId));
-    if (lacksWakeRun) await storeTimer(saver, { runId, threadId }, ports);
-    return { duplicate: !isNew, runId: hasFired && !lacksWakeRun ? undefined : runId };
-  } catch (thrown) {
-    if (AgentmaticError.is(thrown, "InvalidArgument", "ResourceExhausted")) await deleteRecovery();
-    throw thrown;
+  if (status && isEnding(status) && !isDuplicate)
+    throw new AgentmaticError("FailedPrecondition", "The run has ended, and cannot receive a signal.");
+  announceThreadChange(saver, threadId);
+  // A store that has repeated its request may take a signal without a key for its own duplicate.
+  return { duplicate: isDuplicate && options.idempotencyKey !== undefined };
+}
+
+function checkSignal({ threadId, runId, name, options }: OutgoingSignal): void {
+  checkObject("options", options);
+  checkNames("signal: ", options, { idempotencyKey: true, caller: true, user: true, tenant: true });
+  checkContext(options);
+  // No run waits on a companion thread.
+  if (fromCompanionId(threadId) !== undefined)
+    throw invalid("threadId", `must not start with the reserved prefix "${langgraphPrefix}"`);
+  if (runId === undefined && isKeyThread(threadId))
+    throw invalid("threadId", "names a key, whose runs each have a thread of their own; use run(id).signal() instead");
+  checkSignalName(name);
+  const { idempotencyKey } = options;
+  if (idempotencyKey === undefined) return;
+  if (typeof idempotencyKey !== "string" || idempotencyKey === "")
+    throw invalid("idempotencyKey", "must be a non-empty string");
+  checkName("idempotencyKey", idempotencyKey);
+}
+
+function buildMessage(signal: OutgoingSignal, { clock, ids }: Ports): OutgoingMessage {
+  const { threadId, runId, name, payload = null, options } = signal;
+  const bytes = encodeValue(payload, "payload").length;
+  if (bytes > maxSignalBytes)
+    throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxSignalBytes}; send a reference`);
+  const [id, atMs] = [ids.next(), clock.wallMs()];
+  const recipient = runId !== undefined && { runId };
+  const data = encodeMessage({ type: "signal", id, name, payload, sentAtMs: atMs, ...ownerOf(options), ...recipient });
+  return {
+    threadId,
+    runId,
+    key: signalKey(signal, options.idempotencyKey ?? id),
+    topic: signalTopic(name),
+    data,
+    atMs,
+  };
+}
+
+/** Release 0.7 ran the runs of a workflow's key on one thread, but a signal for one of them does not repeat a signal for another. */
+function signalKey({ threadId, runId, name }: OutgoingSignal, idempotencyKey: string): string {
+  const scoped = isKeyThread(threadId) ? JSON.stringify([runId, idempotencyKey]) : idempotencyKey;
+  return bytesToHex(sha256(utf8ToBytes(`${name}\n${scoped}`))).slice(0, 24);
+}
+
+/** Drops the messages for runs that have ended, and returns whether there were any. Until then, a retry can still take its signals. */
+async function makeRoom(saver: Saver, threadId: string): Promise<boolean> {
+  let hasDropped = false;
+  const byRun = Map.groupBy(decodeMessages(await saver.waits.readMail(threadId)), ({ runId }) => runId);
+  for (const [runId, messages] of byRun) {
+    if (runId === undefined) continue;
+    const run = await saver.getRun(runId, { omitInput: true });
+    if (run && !isEnding(run.state.status)) continue;
+    for (const { key } of messages) await saver.waits.replaceMessage(threadId, key, null);
+    hasDropped = true;
   }
-}
-
-/** Drops the signals of runs that have ended, and returns whether there were any. Until then, a retry can still take them. */
-async function makeRoom(saver: Saver, inbox: SignalInbox): Promise<boolean> {
-  const reader = standingReader(saver);
-  const ended = new Set<string>();
-  for (const runId of new Set((await inbox.list()).flatMap((signal) => signal.runId ?? []))) {
-    const run = await reader.getRun(runId);
-    if (!run || isEnding((await readRunStanding(reader, run)).status)) ended.add(runId);
-  }
-  if (ended.size > 0) await inbox.dropSignalsFor(ended);
-  return ended.size > 0;
-}
-
-/** Sets an immediate timer for the run that is waiting for a signal on the thread, if any, and returns its ID. */
-export async function setSignalTimer(saver: Saver, threadId: string, ports: Ports): Promise<string | undefined> {
-  const runId = findWaitingRunId(await readWaitingHead(saver, threadId));
-  if (runId !== undefined) await storeTimer(saver, { runId, threadId }, ports);
-  return runId;
-}
-
-/** Without `name`, a wait for any signal counts. */
-function findWaitingRunId(head: StoredCheckpoint | undefined, name?: string): string | undefined {
-  const waits = pendingWaits(head).filter(({ wait, owner }) => owner && wait.kind === "signal");
-  return waits.find(({ wait }) => name === undefined || wait.signal === name)?.owner;
-}
-
-/** A failover can lose the wake run and keep the deletion of the recovery timer (P32). */
-async function mayLackWakeRun(saver: Saver, runId: string): Promise<boolean> {
-  return mayRollBack(saver) && !(await saver.getRun(wakeRunId(runId), { omitInput: true }).catch(() => undefined));
-}
-
-function storeTimer(saver: Saver, timer: Timer, { clock, ids }: Ports): Promise<void> {
-  return writeDocument(saver, encodeTimer({ dueMs: clock.wallMs(), ...timer }, ids));
+  return hasDropped;
 }

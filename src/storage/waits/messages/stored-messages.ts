@@ -21,11 +21,11 @@ export interface StoredSignal extends Owner {
 }
 
 /** A caller's request to continue a run: an answer, a `Command`, `invoke(null)`, or a retry with options. An attempt applies at most one. */
-export interface StoredResume extends Pick<RunSpec, "runId" | "input" | "trace"> {
+export interface StoredResume extends Pick<RunSpec, "runId" | "input" | "trace" | "fromCheckpointId"> {
   readonly type: "resume";
   /** The `runId` of the caller's request. The values that it delivers are stored under this ID. */
   readonly id: string;
-  /** How to read `input`. A hosted LangGraph.js graph's resume can have the kind `input`. */
+  /** How to read `input`. A hosted LangGraph.js graph's resume can have the kind `input`, and so can the restart of a run. */
   readonly kind: "resume" | "input";
   readonly sentAtMs: number;
   /** The thread's checkpoint when the resume was accepted. Absent for an answer that was sent ahead of its question. */

@@ -1,23 +1,27 @@
-/**
- * Keeps the names of those who answer in someone else's thread. A run record never changes, so a name in it could be erased
- * only with the whole thread.
- */
+/** Keeps the names of those who answer in someone else's thread. In the run's record, a name could be erased only with the whole thread. */
 
 import type { Ids } from "../../../ports.ts";
 import { type Owned, tenantOf } from "../../../run/owner.ts";
-import type { ChainLink, RunAnswer, RunSpec } from "../../../run/run-record.ts";
-import type { SpecSummary } from "../../../run/run-summary.ts";
-import { writeDocument } from "../../../run/store/collections.ts";
-import { readVersionedDocument, retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
+import { hashJson } from "../../../run/request/metadata.ts";
+import { noteOf, type RunAnswer, type RunNote, type RunSpec, type RunState } from "../../../run/run-record.ts";
+import type { DocumentKey } from "../../../run/store/collections.ts";
+import { threadKeyPrefix } from "../../../run/store/document-index.ts";
+import {
+  deleteIfUnchanged,
+  putIfAbsent,
+  readVersionedDocument,
+  sweepDocuments,
+} from "../../../run/store/document-scans-and-updates.ts";
 import {
   type DocumentStore,
   damagedDocument,
   type StoredDocument,
 } from "../../../run/store/document-store-interface.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
 
 export interface ApproverRecord {
   readonly threadId: string;
+  /** The run that got the answer. */
+  readonly runId: string;
   /** The tenants that the approver may belong to, with "" for none. */
   readonly tenants: readonly string[];
   readonly answer: RunAnswer;
@@ -26,37 +30,62 @@ export interface ApproverRecord {
 const prefix = "approver/";
 const format = 1;
 
-/** Stores who sent `spec`, unless it is the owner of the paused run. Returns what the run's own record may hold. */
+/** Stores who sent the resume `spec`, unless it is the owner of the paused run. Returns what the run's own record may hold. */
 export async function recordApprover(
-  saver: Saver,
+  store: DocumentStore,
   spec: RunSpec & Pick<RunAnswer, "subject">,
   paused: RunSpec,
   ids: Ids,
-): Promise<NonNullable<ChainLink["answer"]>> {
-  const { runId, threadId, subject, caller, user, createdAtMs: atMs } = spec;
+): Promise<NonNullable<RunNote["answer"]>> {
+  const { runId: resumeId, subject, caller, user, createdAtMs: atMs } = spec;
   const answer = { ...(subject && { subject }), ...(caller && { caller }), ...(user && { user }), atMs };
   if ([subject, caller, user].every((name) => !name || name === paused.user || name === paused.caller)) return answer;
   // Staff who name no tenant may belong to the thread's, or to none.
   const stated = tenantOf(spec);
-  const record: ApproverRecord = { threadId, tenants: stated ? [stated] : ["", tenantOf(paused) ?? []].flat(), answer };
-  const [key, value] = [`${prefix}${runId}` as const, new TextEncoder().encode(JSON.stringify({ format, ...record }))];
-  await retryOnConflict(async () => {
-    const stored = await saver.getDocument(key);
-    // A repeated request must neither replace the approver nor restore an erased one.
-    if (await saver.getRun(runId)) return;
-    await writeDocument(saver, { key, value, version: ids.next(), expected: stored?.version ?? null });
-  });
-  return { atMs, runId };
+  const tenants = stated ? [stated] : ["", tenantOf(paused) ?? []].flat();
+  await storeApprover(store, resumeId, { threadId: paused.threadId, runId: paused.runId, tenants, answer }, ids);
+  return { atMs, resumeId };
 }
 
-/** Returns the chain's latest answer. It has no names once the approver is erased or the answering run has expired. */
-export async function readAnswer(store: DocumentStore, { chain }: SpecSummary): Promise<RunAnswer | undefined> {
-  if (chain?.answer?.runId === undefined) return chain?.answer;
-  const { runId, atMs } = chain.answer;
-  const document = await store.getDocument(prefix + runId);
-  const answer = document && decodeApprover(document).answer;
-  // Of two simultaneous requests with one run ID, the document may be that of the one that was not admitted.
-  return answer?.atMs === atMs ? answer : { atMs };
+/** A repeated request does not replace the approver. */
+export async function storeApprover(
+  store: DocumentStore,
+  resumeId: string,
+  record: ApproverRecord,
+  ids: Ids,
+): Promise<void> {
+  const value = new TextEncoder().encode(JSON.stringify({ format, ...record }));
+  await putIfAbsent(store, { key: approverKey(record.threadId, resumeId), value, version: ids.next() });
+}
+
+/** Returns one of the run's answers, by default the latest. It has no names once the approver is erased. */
+export async function readAnswer(
+  store: DocumentStore,
+  run: { readonly spec: Pick<RunSpec, "threadId">; readonly state: Pick<RunState, "history"> },
+  noted: RunNote["answer"] = noteOf(run.state).answer,
+): Promise<RunAnswer | undefined> {
+  if (noted?.resumeId === undefined) return noted;
+  return (await readApprover(store, run.spec.threadId, noted.resumeId)) ?? { atMs: noted.atMs };
+}
+
+/** Returns who has sent a resume, unless it was the run's owner. */
+export async function readApprover(
+  store: DocumentStore,
+  threadId: string,
+  resumeId: string,
+): Promise<RunAnswer | undefined> {
+  const document = await store.getDocument(approverKey(threadId, resumeId));
+  return document && decodeApprover(document).answer;
+}
+
+export async function deleteApprovers(
+  store: DocumentStore,
+  threadId: string,
+  runIds: readonly string[],
+): Promise<void> {
+  await sweepDocuments(store, threadKeyPrefix(prefix, threadId), async (document) => {
+    if (runIds.includes(decodeApprover(document).runId)) await deleteIfUnchanged(store, document);
+  });
 }
 
 export function decodeApprover(document: StoredDocument): ApproverRecord {
@@ -69,4 +98,8 @@ export function decodeApprover(document: StoredDocument): ApproverRecord {
 export function ownersOfApprover({ tenants, answer: { user, subject, caller } }: ApproverRecord): Owned[] {
   const names = [user, subject, caller].filter((name) => name !== undefined);
   return tenants.flatMap((tenant) => names.map((name) => ({ tenant, user: name })));
+}
+
+function approverKey(threadId: string, resumeId: string): DocumentKey {
+  return `${threadKeyPrefix(prefix, threadId)}${hashJson(resumeId, 32)}`;
 }

@@ -1,9 +1,10 @@
-/** Applies the table in `run/request/run-options.ts` to a run that continues another. */
+/** Applies the table in `run/request/run-options.ts` to a resume, and to a run that takes over from another. */
 
 import { ownerOf } from "../../../run/owner.ts";
 import type { SpecFields } from "../../../run/request/build-run-spec.ts";
 import type { JsonObject } from "../../../run/request/json-types.ts";
 import {
+  type Continuation,
   pickInherited,
   pickRunOptions,
   type RunOptions,
@@ -11,24 +12,19 @@ import {
   runSettings,
 } from "../../../run/request/run-options.ts";
 import { type ResumeSettings, type RunSettings, readSettings } from "../../../run/request/run-settings.ts";
-import type { ChainLink, LinkKind, RunSpec } from "../../../run/run-record.ts";
+import type { LineValues } from "../../../run/run-places.ts";
+import type { RunSpec } from "../../../run/run-record.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import { inheritContext, omitIdentity, omitStepLimit } from "./inherit-context.ts";
 
 type Options = RunOptions &
   Pick<SpecFields, "context" | "settings" | "streams" | "cleanup" | "app" | "originPreview" | "parent">;
 
-/** Returns the options of the run that continues `previous`. Those in `own` win, except for the owner. */
-export function inheritOptions(
-  previous: RunSpec,
-  link: LinkKind,
-  own: Options = {},
-): Options & { readonly chain: ChainLink } {
-  const inherited = pickInherited(runOptions, optionsOf(previous), link);
-  const isAutomatic = link === "wake" || link === "retry";
-  const settings = isAutomatic ? previous.settings : inheritSettings(previous, link, own);
-  const metadata = isAutomatic ? inherited.metadata : inheritMetadata(inherited.metadata, own.metadata);
-  const { startedAtMs = previous.createdAtMs, answer } = previous.chain ?? {};
+/** Returns the options with which the work of `previous` continues. Those in `own` win, except for the owner. */
+export function inheritOptions(previous: RunSpec, how: Continuation, own: Options = {}): Options {
+  const inherited = pickInherited(runOptions, optionsOf(previous), how);
+  const settings = how === "retry" ? previous.settings : inheritSettings(previous, how, own);
+  const metadata = how === "retry" ? inherited.metadata : inheritMetadata(inherited.metadata, own.metadata);
   return {
     ...inherited,
     ...pickRunOptions(own),
@@ -40,7 +36,6 @@ export function inheritOptions(
     ...(metadata && { metadata }),
     ...(settings && { settings }),
     context: { correlationId: own.context?.correlationId || previous.correlationId, ...ownerOf(previous) },
-    chain: { id: previous.runId, startedAtMs, after: previous.runId, link, ...(answer && { answer }) },
   };
 }
 
@@ -52,14 +47,21 @@ function optionsOf({ maxSteps, metadata, ...spec }: RunSpec): RunOptions {
   };
 }
 
-function inheritSettings(previous: RunSpec, link: LinkKind, own: Options): Uint8Array | undefined {
-  const inherited = pickInherited(runSettings, decodeSettings(previous), link);
+function inheritSettings(previous: RunSpec, how: Continuation, own: Options): Uint8Array | undefined {
+  const stored: RunSettings & LineValues = decodeSettings(previous);
+  const inherited = pickInherited<RunSettings>(runSettings, stored, how);
   // A run that another entry point submitted has no LangGraph identity to keep, and must not gain the approver's.
   const isOtherUser = previous.user !== undefined && previous.user !== (own.context?.user ?? previous.user);
   const given = isOtherUser ? withoutIdentity(decodeSettings(own)) : decodeSettings(own);
-  const context = inheritContext(link === "answer" ? inherited.context : omitStepLimit(inherited.context), given);
+  const context = inheritContext(how === "answer" ? inherited.context : omitStepLimit(inherited.context), given);
   const set = Object.entries(given).filter(([name, value]) => value !== undefined && name !== "contextOverrides");
-  const settings = { ...inherited, ...Object.fromEntries(set), ...(context && { context }) };
+  const { lineValues } = stored;
+  const settings = {
+    ...inherited,
+    ...Object.fromEntries(set),
+    ...(context && { context }),
+    ...(lineValues && { lineValues }),
+  };
   return Object.keys(settings).length > 0 ? encodeValue(settings, "settings") : undefined;
 }
 

@@ -1,0 +1,82 @@
+/** Decides what happens to a new run whose thread has a paused one. */
+
+import { AgentmaticError } from "../../errors.ts";
+import type { RunRecord, RunSpec } from "../../run/run-record.ts";
+import type { WhenBusy } from "../../run/runner-interface.ts";
+import { liveRuns } from "../../run/store/run-store-interface.ts";
+import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
+import { blocksInput, pendingWaits, readWaitingHead, type WaitInterrupt } from "../waits/pending-waits.ts";
+import { readPausedRun } from "../waits/thread-runs/end-replaced-run.ts";
+import { findBlockingStaffRequest } from "../waits/thread-runs/staff-requests.ts";
+import { asksOnlyForChildren, waitingError } from "../waits/thread-runs/waiting-thread.ts";
+
+/** Admission enforces this on a thread that is known to wait. Any number of runs can be accepted behind one that pauses only later. */
+export const maxHeldRuns = 500;
+
+/** A pause that the new run must not silently discard. */
+export interface BlockingPause {
+  readonly paused: RunRecord;
+  readonly step: StoredCheckpoint;
+  readonly wait: WaitInterrupt;
+}
+
+export async function readBlockingPause(saver: Saver, spec: RunSpec): Promise<BlockingPause | undefined> {
+  const writerId = (await saver.head(spec.threadId))?.runId;
+  if (!writerId) return undefined;
+  const writer = await saver.getRun(writerId, { omitInput: true });
+  // This spares a long conversation the read of its runs and its state at every message.
+  if (writer && writer.spec.kind !== "update" && !writer.state.pause) return undefined;
+  const paused = writer?.state.pause ? writer : await readPausedRun(saver, spec.threadId);
+  const step = paused && !paused.state.cancelRequested && (await readWaitingHead(saver, spec.threadId));
+  if (!step || paused.spec.threadId !== spec.threadId) return undefined;
+  const waits = pendingWaits(step);
+  const wait =
+    spec.kind === "update" ? waits[0] : (waits.find(blocksInput) ?? findBlockingStaffRequest(spec, paused.spec, step));
+  return wait && { paused, step, wait };
+}
+
+/** Gives a blocking pause its thread back, so that the new run queues behind it or displaces it, instead of failing under its claim. */
+export async function makePauseHoldThread(saver: Saver, spec: RunSpec): Promise<void> {
+  const blocking = await readBlockingPause(saver, spec);
+  if (blocking && !blocking.paused.active) await setActive(saver, blocking.paused, true);
+}
+
+/**
+ * Checks a run that has found its thread busy. It is `held` if it queues behind a pause, and the thread is `freed` if the run may
+ * replace that pause.
+ *
+ * @throws `ThreadBusy` if the run has not asked to be held, and `ResourceExhausted` if the thread holds too many.
+ */
+export async function checkBusyThread(
+  saver: Saver,
+  spec: RunSpec,
+  whenBusy: WhenBusy,
+): Promise<"held" | "freed" | "busy"> {
+  const found = await readBlockingPause(saver, spec);
+  const blocking = found?.paused.active ? found : undefined;
+  if (!blocking && whenBusy !== "hold") return "busy";
+  const queued = await countQueuedRuns(saver, spec.threadId);
+  // A run that finds others in line joins them.
+  const isHeld = spec.kind !== "update" && (whenBusy === "hold" || (whenBusy === "enqueue" && queued > 0));
+  if (blocking && !isHeld) {
+    // Only the claim decides whether input may replace the question of a child.
+    if (spec.kind === "update" || queued > 0 || !asksOnlyForChildren(blocking.step))
+      throw waitingError(spec, blocking.wait, blocking.paused.spec.runId);
+    await setActive(saver, blocking.paused, false);
+    return "freed";
+  }
+  if (queued < maxHeldRuns) return blocking ? "held" : "busy";
+  const text = `Thread ${spec.threadId} already holds ${queued} queued runs. Cancel some, or submit this run later.`;
+  throw new AgentmaticError("ResourceExhausted", text, { details: { limit: "held-runs" } });
+}
+
+async function countQueuedRuns(saver: Saver, threadId: string): Promise<number> {
+  let count = 0;
+  for await (const { active } of liveRuns(saver, threadId, { omitInput: true })) if (!active) count++;
+  return count;
+}
+
+/** Does nothing if the run has changed. The check under the new run's claim then applies. */
+async function setActive(saver: Saver, paused: RunRecord, active: boolean): Promise<void> {
+  await saver.waits.replaceRun(paused, { state: { ...paused.state, revision: paused.state.revision + 1 }, active });
+}
