@@ -6,7 +6,7 @@
 import { errorValue } from "../../errors.ts";
 import { isAnswerRejection } from "../../run/classify-run-end.ts";
 import { addNote } from "../../run/lifecycle/state-transitions.ts";
-import { noteOf, type RunRecord, type RunSpec } from "../../run/run-record.ts";
+import { noteOf, type RunRecord } from "../../run/run-record.ts";
 import { withWrites } from "../../storage/checkpoint/apply-commit-to-checkpoint.ts";
 import {
   needsAnswer,
@@ -15,7 +15,7 @@ import {
 } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Claim, Commit, RunFinish, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { readChildWaitDueMs } from "../../storage/waits/children/child-wait-due.ts";
-import { encodeRefusal } from "../../storage/waits/messages/stored-messages.ts";
+import { encodeRefusal, withOptions } from "../../storage/waits/messages/stored-messages.ts";
 import { hasResumableTask, pendingWaits } from "../../storage/waits/pending-waits.ts";
 import { cancelledError, staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
 import { endReplacedRun, readPausedRun } from "../../storage/waits/thread-runs/end-replaced-run.ts";
@@ -103,9 +103,9 @@ export class CommitCompleter implements CommitHooks {
     const { id, answer, options } = this.#assignment.resume!;
     const { attempt, woken } = record.state;
     const note = { resumed: { id, attempt: woken!.attempt }, ...(answer && { answer }) };
-    const spec: RunSpec | undefined = options && record.spec;
     // If another attempt has taken over, the commit that follows is fenced out.
     for (let run: RunRecord | undefined = record; run?.state.attempt === attempt && run.state.status === "running"; ) {
+      const spec = options && withOptions(run.spec, options);
       if (await saver.waits.replaceRun(run, { state: addNote(run, note, ports.clock.wallMs()), spec })) return;
       run = await saver.getRun(record.spec.runId);
     }

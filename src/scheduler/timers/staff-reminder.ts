@@ -13,8 +13,8 @@ import { type BackoffTask, storeNextTimer } from "../../run/store/backoff-timer.
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { pendingInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
 import { decodeSettings, inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
+import { readCurrentRun } from "../../storage/waits/thread-runs/read-current-run.ts";
 
 /** Acts on a turn's due timer, and stores the next one if the turn has not ended. */
 export async function fireStaffReminder(

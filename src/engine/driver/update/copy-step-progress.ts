@@ -168,19 +168,10 @@ async function commitSubgraph(source: StoredCheckpoint, { journal, runId, ports 
 }
 
 function detachFromSource(writes: readonly TaskWrites[]): TaskWrites[] {
-  return omitWaits(writes)
-    .filter((write) => !isLogWrite(write))
-    .map(omitReceipts);
+  return omitWaits(writes).filter((write) => !isLogWrite(write));
 }
 
-/** A receipt counts the signals of the source's inbox. A thread that is restored from the copy has the source's ID, but a new inbox. */
-function omitReceipts(write: TaskWrites): TaskWrites {
-  if (write.kind !== "resume") return write;
-  const values = readResumeValues(write).map(({ receipt: _receipt, ...value }) => value);
-  return { ...write, data: encodeValue(values, "resume") };
-}
-
-/** A stored wait names the source's run and timer. Without it, the task starts that wait again, as after a crash. */
+/** A stored wait names the source's run. Without it, the task starts that wait again, as after a crash. */
 function omitWaits(writes: readonly TaskWrites[]): TaskWrites[] {
   return writes.filter((write) => write.kind !== "interrupt" || readInterrupts(write).every(({ wait }) => !wait));
 }

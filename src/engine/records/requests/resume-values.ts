@@ -1,7 +1,6 @@
 /** Describes a caller's resume values, and the IDs of the interrupts that they answer. */
 
 import type { RetryFromOptions } from "../../../run/api/retry-api.ts";
-import type { WakeInput } from "../../../storage/waits/wake-run-request.ts";
 
 /** A value for the only pending interrupt, values by interrupt ID, or no value (just continue). */
 export type ResumeValues =
@@ -14,7 +13,6 @@ export interface ResumeInput {
   readonly answers: ResumeValues;
   readonly update?: unknown;
   readonly goto?: readonly unknown[];
-  readonly wake?: WakeInput;
   readonly retryFrom?: RetryFromInput;
   readonly afterCleanup?: boolean;
   /** Set if the answers come from an end user, who may not give staff approvals. */
