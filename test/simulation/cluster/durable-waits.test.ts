@@ -1,9 +1,8 @@
 /** Sleeps, deadlines and signals on a simulated cluster whose processes crash and freeze and whose store fails. */
 import { expect, test } from "vitest";
 import { Annotation, START, StateGraph } from "../../../src/mod.ts";
-import { systemPorts } from "../../../src/ports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
-import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
+import { decodeMessages, type StoredSignal } from "../../../src/storage/waits/messages/stored-messages.ts";
 import { generator, pickSeeds } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
@@ -82,7 +81,7 @@ test.each(seeds)("every wait ends, and no signal is lost, repeated or reordered 
   for (const threadId of threadIds) {
     const { values } = threadState((await saver.get(threadId, ""))!, false);
     const { sleptMs, received, answer } = values as { sleptMs: number; received: number[]; answer: string };
-    const unconsumed = await new SignalInbox(saver, threadId, systemPorts).list();
+    const unconsumed = decodeMessages(await saver.waits.readMail(threadId)) as StoredSignal[];
     expect([...received, ...unconsumed.map(({ payload }) => payload)]).toEqual(payloads);
     expect(sleptMs).toBeGreaterThanOrEqual(waitMs);
     expect(answer).toBe("expired");

@@ -12,6 +12,7 @@ import type { RunRecord } from "../../../src/run/run-record.ts";
 import type { Dialer } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { interceptSaver } from "../../support/intercept-saver.ts";
 import { SimCluster, SimProcess, type Simulator } from "./simulated-cluster.ts";
 
 export const coordinatorNames = ["c0", "c1"] as const;
@@ -92,20 +93,14 @@ export class PartitionedCluster {
   }
 
   #connect(proc: SimProcess): { saver: Saver; ports: Ports } {
-    const saver = new Proxy(this.world.saver(proc), {
-      get: (target, key) => {
-        const value = Reflect.get(target, key) as unknown;
-        if (typeof value !== "function") return value;
-        return async (...args: unknown[]) => {
-          const untilMs = this.#sim.nowMs + storeTimeoutMs;
-          await this.#transmit(proc.name, "store", untilMs);
-          try {
-            return await value(...args);
-          } finally {
-            await this.#transmit("store", proc.name, untilMs);
-          }
-        };
-      },
+    const saver = interceptSaver(this.world.saver(proc), async (_method, _args, call) => {
+      const untilMs = this.#sim.nowMs + storeTimeoutMs;
+      await this.#transmit(proc.name, "store", untilMs);
+      try {
+        return await call();
+      } finally {
+        await this.#transmit("store", proc.name, untilMs);
+      }
     });
     const clock = { ...proc.ports.clock, wallMs: () => this.#sim.nowMs + clockSkewsMs[proc.name]! };
     return { saver, ports: { ...proc.ports, clock } };

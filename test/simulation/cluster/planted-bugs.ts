@@ -17,6 +17,7 @@ export interface Rule {
 
 const memory = "src/storage/checkpoint/memory/memory-saver.ts";
 const memoryStore = "src/storage/checkpoint/memory/shared-memory-store-state.ts";
+const pauses = "src/run/lifecycle/pause-transitions.ts";
 
 export const rules: readonly Rule[] = [
   {
@@ -160,7 +161,7 @@ export const rules: readonly Rule[] = [
     changes: [
       {
         file: "src/run/lifecycle/state-transitions.ts",
-        from: "const poison = lost && claimed && !progressed ? state.poison + 1 : progressed ? 0 : state.poison;",
+        from: "const poison = lost && claimed && !progressed ? state.poison + 1 : isReset ? 0 : state.poison;",
         to: "const poison = state.poison + 1;",
       },
     ],
@@ -200,5 +201,35 @@ export const rules: readonly Rule[] = [
     invariant: "permits rotate if there are more coordinators than slots",
     seed: 16,
     changes: [{ file: "src/cluster/worker/api/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
+  },
+  {
+    name: "P36",
+    invariant: "a pause is due at once if a message has arrived since the attempt read them",
+    seed: 1,
+    changes: [{ file: pauses, from: "pause.topics.length > 0 && messageCount > seen;", to: "false;" }],
+  },
+  {
+    name: "P37",
+    invariant: "a run is recovered if the response to its wake-up is lost",
+    seed: 1,
+    changes: [
+      {
+        file: "src/cluster/coordinator/dispatch/dispatcher.ts",
+        from: "if (isLostWakeUp) void this.wokenRuns.begin(record);",
+        to: "if (isLostWakeUp) return;",
+      },
+    ],
+  },
+  {
+    name: "P38",
+    invariant: "the write that stores a message makes its run due",
+    seed: 1,
+    changes: [{ file: pauses, from: "if (!pause?.topics.includes(topic) || pause.dueMs === 0) return", to: "return" }],
+  },
+  {
+    name: "P39",
+    invariant: "a commit consumes the messages that it has delivered",
+    seed: 1,
+    changes: [{ file: memory, from: "of commit.consumed ?? [])", to: "of [])" }],
   },
 ];

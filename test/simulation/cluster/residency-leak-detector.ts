@@ -1,4 +1,5 @@
 /** Detects residency leaks. EU data carries a marker, and everything that reaches another zone is scanned for it. */
+
 import type { Span as OtelSpan, Tracer } from "@opentelemetry/api";
 import type { Logger } from "../../../src/ports.ts";
 import type { Metrics } from "../../../src/run/telemetry/metrics/metrics-interface.ts";
@@ -7,6 +8,7 @@ import { otelSpans } from "../../../src/run/telemetry/tracing/otel-spans.ts";
 import type { Spans } from "../../../src/run/telemetry/tracing/tracing-interface.ts";
 import type { Dialer, ToCoordinator, ToWorker } from "../../../src/run/worker-protocol-types.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
+import { interceptSaver } from "../../support/intercept-saver.ts";
 
 export const taintMarker = "TAINT-OF-EU";
 const maxDepth = 12;
@@ -41,17 +43,11 @@ export class LeakDetector {
 
   /** Wraps a saver to scan requests in the store's zone and responses in the caller's zone. */
   saver(saver: Saver, storeZone: string, zone: string): Saver {
-    return new Proxy(saver, {
-      get: (target, key) => {
-        const value = Reflect.get(target, key, target) as unknown;
-        if (typeof value !== "function") return value;
-        return async (...args: unknown[]) => {
-          this.scan(storeZone, `a ${String(key)} request to the store`, args);
-          const response = await (value as (...params: unknown[]) => unknown).apply(target, args);
-          this.scan(zone, `a ${String(key)} response from the store`, response);
-          return response;
-        };
-      },
+    return interceptSaver(saver, async (method, args, call) => {
+      this.scan(storeZone, `a ${method} request to the store`, args);
+      const response = await call();
+      this.scan(zone, `a ${method} response from the store`, response);
+      return response;
     });
   }
 

@@ -4,7 +4,6 @@ import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import { Annotation, type ChildHandle, entrypoint, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
-import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";
 import { generator, isLong } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
@@ -122,7 +121,7 @@ async function runWithFailover(plan: Plan, shard: string, lagsAfterMs: number, l
   promote();
   for (;;) {
     await sim.run(() => false, 5_000);
-    const { status, outcome } = (await readLatestRun(saver, (await saver.getRun("parent"))!)).state;
+    const { status, outcome } = (await saver.getRun("parent"))!.state;
     if (status === "succeeded") return threadState((await saver.get("parent", ""))!, false).values;
     if (outcome?.error) return /failover|in another order/.test(outcome.error.message) ? "explained" : outcome.error;
     if (sim.nowMs > 150_000) return status;
@@ -144,7 +143,7 @@ test.each([
   },
 );
 
-test.each(["its removal", "the signal"])("a signal counts once if the inbox loses %s", async (lost) => {
+test("a signal counts once if the documents go back", async () => {
   const sim = new Simulator(generator(1));
   const cluster = new ChaoticCluster(sim, { graphs: [listener.plan] });
   const { store, checker } = cluster.world;
@@ -156,7 +155,6 @@ test.each(["its removal", "the signal"])("a signal counts once if the inbox lose
   };
   const send = (payload: string) =>
     call((api) => api.signal({ threadId: "t", name: "text", payload, idempotencyKey: payload }));
-  if (lost === "its removal") await send("one");
   const promote = snapshotShard(store, (tag) => tag === documentsTag);
   await call((api) => api.submit({ graph: "listener", threadId: "t", runId: "r", input: {} }));
   await send("one");

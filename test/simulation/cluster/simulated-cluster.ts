@@ -7,12 +7,13 @@ import { Code, ConnectError } from "@connectrpc/connect";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { MemorySaver } from "../../../src/mod.ts";
 import { type Ports, silentLogger } from "../../../src/ports.ts";
-import { isTerminal, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
+import { isEnding, noteOf, type RunState, type RunStatus } from "../../../src/run/run-record.ts";
 import type { Dialer, Dispatch, NewRun, ToWorker, WorkerEndpoint } from "../../../src/run/worker-protocol-types.ts";
 import { CallPerRunLink } from "../../../src/server/rpc/worker/call-per-run-link.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { EventHeap, type TimedEvent } from "../../support/event-heap.ts";
+import { interceptSaver } from "../../support/intercept-saver.ts";
 
 interface Timer extends TimedEvent {
   readonly owner: string;
@@ -209,7 +210,8 @@ export class InvariantChecker {
   readonly #claims: Map<string, number> = new Map();
   /** Each thread's latest epoch and when it was claimed. */
   readonly #newest: Map<string, ThreadClaim> = new Map();
-  readonly #ended: Map<string, RunStatus> = new Map();
+  /** How each run has ended, and how often it had been reopened by then. */
+  readonly #ended: Map<string, { readonly status: RunStatus; readonly reopenings: number }> = new Map();
   /** Each run's last observed state. */
   readonly #states: Map<string, Pick<RunState, "attempt" | "revision" | "status">> = new Map();
   /** The lease renewal times of each run. `#reads` holds the times at which each process read each run. */
@@ -261,10 +263,14 @@ export class InvariantChecker {
       }
       this.#states.set(runId, { attempt: state.attempt, revision: state.revision, status: state.status });
       const before = this.#ended.get(runId);
-      if (before !== undefined && state.status !== before) {
-        this.#sim.reportProblem(`run ${runId} was ${before} and became ${state.status}`);
+      const reopenings = noteOf(state).reopened?.count ?? 0;
+      const isRetried = before && before.status !== "succeeded" && reopenings > before.reopenings;
+      if (before && state.status !== before.status && !isRetried) {
+        this.#sim.reportProblem(`run ${runId} was ${before.status} and became ${state.status}`);
       }
-      if (isTerminal(state.status)) this.#ended.set(runId, state.status);
+      if (last?.status === "interrupted" && !state.pause && !isEnding(state.status) && state.attempt === last.attempt)
+        this.#sim.reportProblem(`run ${runId} left its pause without a new attempt`);
+      if (isEnding(state.status)) this.#ended.set(runId, { status: state.status, reopenings });
     }
   }
 
@@ -338,8 +344,6 @@ export class InvariantChecker {
   }
 }
 
-type Method = (...args: unknown[]) => unknown;
-
 type Fault = "none" | "before" | "after" | "late-effect" | "slow";
 
 /** The simulated store and network. A store call is applied atomically, with latency before and after. */
@@ -391,16 +395,10 @@ export class SimCluster {
   }
 
   saver(proc: SimProcess): Saver {
-    return new Proxy(this.open(), {
-      get: (target, key) => {
-        const value = Reflect.get(target, key, target) as unknown;
-        if (typeof value !== "function") return value;
-        return (...args: unknown[]) => this.#call(proc, target, String(key), value as Method, args);
-      },
-    });
+    return interceptSaver(this.open(), (key, args, call) => this.#call(proc, key, args, call));
   }
 
-  async #call(proc: SimProcess, target: Saver, key: string, method: Method, args: unknown[]): Promise<unknown> {
+  async #call(proc: SimProcess, key: string, args: unknown[], call: () => unknown): Promise<unknown> {
     const { sim } = this;
     if (!proc.alive || !sim.countCall(`${proc.name} ${key}`)) return await new Promise<never>(() => {});
     this.onCall(proc, key);
@@ -410,7 +408,7 @@ export class SimCluster {
       sim.activeStoreCalls++;
       let result: unknown;
       try {
-        result = await method.apply(target, args);
+        result = await call();
       } finally {
         sim.activeStoreCalls--;
       }

@@ -2,11 +2,8 @@
 import { describe, expect, test } from "vitest";
 import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { Annotation, entrypoint, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
-import { systemPorts } from "../../../src/ports.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
-import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";
-import { decodeInbox, SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
 import { generator, givenSeed, isLong } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
@@ -98,8 +95,7 @@ function start(seed: number, isLikePostgres: boolean) {
     do {
       await sim.run(() => false, 2_000);
       const runs = await Promise.all(runIds.map((runId) => saver.getRun(runId)));
-      const latest = await Promise.all(runs.map((run) => run && readLatestRun(saver, run)));
-      statuses = latest.map((run) => run?.state.outcome?.error?.message ?? run?.state.status);
+      statuses = runs.map((run) => run?.state.outcome?.error?.message ?? run?.state.status);
     } while (statuses.some((status) => status !== "succeeded") && sim.nowMs < failoversMs + 90_000);
     return { statuses, problems: sim.problems, hasFailedOver: failovers.count > 0 };
   };
@@ -154,7 +150,7 @@ describe.each(cases)("seed %i, like Postgres: %s", (seed, isLikePostgres) => {
           await sim.sleep(sim.between(0, 4_000));
           await send(
             (api) => api.signal({ threadId, name: "tick", payload, idempotencyKey: `${payload}` }),
-            () => decodeInbox(store.documents.get(`signal/${threadId}`)).keys.length === payload,
+            () => store.threads.get(threadId)?.mailbox?.count === payload,
           );
         }
       }),
@@ -163,7 +159,7 @@ describe.each(cases)("seed %i, like Postgres: %s", (seed, isLikePostgres) => {
     expect(await finish(threadIds)).toEqual(succeeded(threadIds));
     for (const threadId of threadIds) {
       expect(await valuesOf(threadId)).toEqual({ isConsistent: true, received: [1, 2, 3], answer: "expired" });
-      expect(await new SignalInbox(saver, threadId, systemPorts).list()).toEqual([]);
+      expect((await saver.waits.readMail(threadId)).messages).toEqual([]);
     }
   });
 

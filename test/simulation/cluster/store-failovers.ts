@@ -1,9 +1,11 @@
 /** Promotes a lagging replica again and again: the store loses its latest writes, while every process keeps its memory. */
 
 import type { DocumentPut } from "../../../src/run/store/document-store-interface.ts";
+import { MemoryMailbox } from "../../../src/storage/checkpoint/memory/memory-mailbox.ts";
 import type { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import type { Saver, WriteResult } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
+import { interceptSaver } from "../../support/intercept-saver.ts";
 import type { SimCluster } from "./simulated-cluster.ts";
 
 const maxLagMs = 1_000;
@@ -12,14 +14,14 @@ const minGapMs = 1_500;
 const firstByMs = 10_000;
 
 /** Returns a function that takes the store back to its current state. */
-export function snapshotStore({ threads, runs, members, documents }: MemoryStore): () => void {
-  const maps: Map<string, unknown>[] = [threads, runs, members, documents];
-  const copies = structuredClone(maps);
-  return () =>
-    maps.forEach((map, index) => {
-      map.clear();
-      for (const [key, value] of copies[index]!) map.set(key, value);
-    });
+export function snapshotStore(store: MemoryStore): () => void {
+  const members = [...store.members];
+  const restore = snapshotShard(store, () => true);
+  return () => {
+    restore();
+    store.members.clear();
+    for (const [id, beat] of members) store.members.set(id, beat);
+  };
 }
 
 /** In Redis Cluster a thread and its runs share a shard, and so do all documents. This name stands for those. */
@@ -36,11 +38,17 @@ export function snapshotShard(store: MemoryStore, isOnShard: (threadId: string) 
   ];
   // One clone keeps the references from runs to their threads.
   const copies = structuredClone(select());
-  return () =>
-    select().forEach((entries, index) => {
+  return () => {
+    const current = select();
+    for (const [runId] of current[1]!) store.deleteRun(runs.get(runId)!);
+    current.forEach((entries, index) => {
       for (const [key] of entries) maps[index]!.delete(key);
       for (const [key, value] of copies[index]!) maps[index]!.set(key, value);
     });
+    // A clone has no methods, and is not in the store's index of due times.
+    for (const { mailbox } of threads.values()) if (mailbox) Object.setPrototypeOf(mailbox, MemoryMailbox.prototype);
+    for (const run of [...runs.values()]) store.setState(run, run.state);
+  };
 }
 
 export class StoreFailovers {
@@ -64,24 +72,18 @@ export class StoreFailovers {
     world.checker.onStoreCall = () => {};
     const open = world.open;
     world.open = () =>
-      new Proxy(isLikePostgres ? this.#likePostgres(open()) : open(), {
-        get: (target, key) => {
-          const value = Reflect.get(target, key, target) as unknown;
-          if (typeof value !== "function") return value;
-          return (...args: unknown[]) => {
-            if (this.#lag && --this.#lag.calls < 0) this.#promote();
-            else if (
-              !this.#lag &&
-              isWrite(key) &&
-              sim.nowMs >= this.#nextAtMs &&
-              sim.nowMs < untilMs &&
-              // A short scenario has few writes, and must not end without any failover.
-              (sim.chance(0.08) || (this.count === 0 && sim.nowMs > firstByMs))
-            )
-              this.#stopReplication();
-            return value.apply(target, args);
-          };
-        },
+      interceptSaver(isLikePostgres ? this.#likePostgres(open()) : open(), (method, _args, call) => {
+        if (this.#lag && --this.#lag.calls < 0) this.#promote();
+        else if (
+          !this.#lag &&
+          isWrite(method) &&
+          sim.nowMs >= this.#nextAtMs &&
+          sim.nowMs < untilMs &&
+          // A short scenario has few writes, and must not end without any failover.
+          (sim.chance(0.08) || (this.count === 0 && sim.nowMs > firstByMs))
+        )
+          this.#stopReplication();
+        return call();
       });
   }
 
@@ -139,6 +141,6 @@ export class StoreFailovers {
   }
 }
 
-function isWrite(method: string | symbol): boolean {
-  return /^(?:admit|claim|commit|putWrites|putDocument|deleteDocument|updateRun)$/.test(String(method));
+function isWrite(method: string): boolean {
+  return /^(?:admit|claim|commit|putWrites|putDocument|deleteDocument|updateRun|wake|send|replaceRun)$/.test(method);
 }

@@ -10,30 +10,35 @@ import type { Plan } from "../../../src/engine/graph/execution-plan.ts";
 import type { NodeContext } from "../../../src/engine/graph/nodes/node-context.ts";
 import { AgentmaticError } from "../../../src/errors.ts";
 import { Annotation, END, MemorySaver, Send, START, StateGraph } from "../../../src/mod.ts";
-import type { RunEvent } from "../../../src/run/events/run-event.ts";
-import { isTerminal, type RunStatus } from "../../../src/run/run-record.ts";
-import type { RunRequest } from "../../../src/run/runner-interface.ts";
+import { jobIntervalsMs } from "../../../src/run/background-job.ts";
+import { isEnding, isTerminal, type RunStatus } from "../../../src/run/run-record.ts";
+import type { RunHandle, RunRequest } from "../../../src/run/runner-interface.ts";
 import type { RunEnd } from "../../../src/run/worker-protocol-types.ts";
+import { WakeUps } from "../../../src/scheduler/wake-ups/wake-ups.ts";
 import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
+import { sendSignal } from "../../../src/storage/waits/messages/send-signal.ts";
 import { generator } from "../../support/seed.ts";
 import { checkAtRandomMoments } from "./check-at-random-moments.ts";
 import { leaseMs, SimCluster, SimProcess, Simulator } from "./simulated-cluster.ts";
 import { SimConsensus } from "./simulated-consensus.ts";
 
 const faultPhaseMs = 15_000;
-/** All runs must finish within this time after the faults stop. */
-const recoveryPhaseMs = 30_000;
+/** All runs must finish within this time after the faults stop. The pause of a dead coordinator first waits for the poll of another. */
+const recoveryPhaseMs = 30_000 + jobIntervalsMs.wakeUps;
 const maxAttempts = 30;
 /** The default `maxAttempts`. One seed in thousands takes this many workers from one run, which is then rightly dead-lettered. */
 const deadLetterLosses = 5;
 const takeoverMs = 3_000;
+/** The run of the graph `wait` gets these signals. */
+const payloads = ["first", "second"];
 const addresses = ["w0", "w1", "w2"];
 
 interface Request {
   readonly runId: string;
   readonly threadId: string;
   readonly graph: string;
-  readonly resume: boolean;
+  /** The ID of the run that this request answers. */
+  readonly answers?: string;
   /** The log entries that the run writes if it succeeds. */
   readonly expectedLog: readonly string[];
   cancelled: boolean;
@@ -58,6 +63,7 @@ function queueOptionsFor(runId: string): Pick<RunRequest, "key" | "priority"> {
 interface CoordinatorProcess {
   readonly proc: SimProcess;
   readonly coordinator: CoordinatorCore;
+  readonly wakeUps: WakeUps;
   readonly restart: () => void;
 }
 
@@ -146,7 +152,21 @@ class Torture {
       .addEdge(START, "before")
       .addEdge("before", "ask")
       .addEdge("before", "other");
+    const wait = new StateGraph(state())
+      .addNode("nap", async (s, ctx) => {
+        await ctx.sleep(1_200);
+        return { log: [`${s.run}:nap`] };
+      })
+      .addNode("listen", async (s, ctx) => {
+        // A signal that arrives during this work is not among those that the claim returned.
+        const { log } = await trackedNode("work", 1_000)(s, ctx);
+        for (const _ of payloads) log.push(`${s.run}:${await ctx.waitForSignal("next")}`);
+        return { log };
+      })
+      .addEdge(START, "nap")
+      .addEdge("nap", "listen");
     return [
+      wait.plan({ name: "wait" }),
       chain.plan({ name: "chain" }),
       fan.plan({ name: "fan" }),
       loop.plan({ name: "loop" }),
@@ -211,15 +231,16 @@ class Torture {
       // With a limit of one, a leaked concurrency slot blocks its key forever and fails the test.
       queue: { perKey: { concurrency: 1 } },
     });
-    const host = { proc, coordinator, restart };
+    const host = { proc, coordinator, wakeUps: new WakeUps(coordinator, undefined), restart };
     this.coordinators.push(host);
     void this.#connect(host);
   }
 
-  async #connect({ proc, coordinator }: CoordinatorProcess): Promise<void> {
+  async #connect({ proc, coordinator, wakeUps }: CoordinatorProcess): Promise<void> {
     while (proc.alive) {
       try {
-        return await coordinator.connect();
+        await coordinator.connect();
+        return wakeUps.start();
       } catch {
         await this.sim.sleep(100);
       }
@@ -265,21 +286,21 @@ class Torture {
     this.requests.push(request);
     this.#pendingSubmissions++;
     const plan = this.plans.find(({ name }) => name === request.graph)!;
-    const input = request.resume
+    const input = request.answers
       ? { kind: "one", value: "answer" }
       : { run: request.runId, log: [`${request.runId}:input`], rounds: 0 };
     const call: RunRequest = {
       runId: request.runId,
       threadId: request.threadId,
       graph: { name: plan.name, version: plan.version },
-      kind: request.resume ? "resume" : "input",
+      kind: request.answers ? "resume" : "input",
       input: encodeValue(input),
       maxSteps: 25,
       ...queueOptionsFor(request.runId),
       events: this.sim.chance(0.5) ? ["values", "custom"] : [],
     };
     for (;;) {
-      if (this.#requestScoped && this.sim.chance(0.8)) {
+      if (this.#requestScoped && !request.answers && this.sim.chance(0.8)) {
         if (await this.runEdgeRequest(call.runId!, call)) break;
         continue;
       }
@@ -306,7 +327,7 @@ class Torture {
           seen.error = error;
         },
       );
-      void this.#checkEvents(handle.events, request, host);
+      void this.#checkEvents(handle, request, host);
       return true;
     } catch (thrown) {
       const { code, message } = AgentmaticError.from(thrown);
@@ -316,8 +337,8 @@ class Torture {
   }
 
   /** Subscribes to a run and reports missing or out-of-order events (P16). */
-  async #checkEvents(events: AsyncIterable<RunEvent>, request: Request, host: CoordinatorProcess): Promise<void> {
-    const { runId, threadId } = request;
+  async #checkEvents({ events, end }: RunHandle, request: Request, host: CoordinatorProcess): Promise<void> {
+    const { threadId, answers: runId = request.runId } = request;
     const seen: number[] = [];
     let epoch = 0;
     let customEventEpoch = 0;
@@ -351,13 +372,31 @@ class Torture {
     if (!host.proc.alive || seen.length === 0) return;
     const rows = [...(this.cluster.store.threads.get(threadId)?.rows.values() ?? [])];
     const all = rows.filter(({ checkpoint }) => checkpoint.runId === runId).map(({ seq }) => seq);
-    const missing = all.filter((seq) => seq > seen[0]! && !seen.includes(seq));
+    // A subscription ends at the run's next pause, so later commits are not among its events.
+    const isPaused = (await end.catch(() => undefined))?.status === "interrupted";
+    const lastSeq = isPaused ? seen.at(-1)! : Number.POSITIVE_INFINITY;
+    const missing = all.filter((seq) => seq > seen[0]! && seq <= lastSeq && !seen.includes(seq));
     if (missing.length > 0) this.sim.reportProblem(`run ${runId}: missing values events ${missing}, received ${seen}`);
   }
 
   /** Returns true if the epoch made a commit, in which case its events need not be retracted. */
   #hasCommit(threadId: string, epoch: number): boolean {
     return [...(this.cluster.store.threads.get(threadId)?.rows.values() ?? [])].some((row) => row.epoch === epoch);
+  }
+
+  /** Repeats the signal until one process has acknowledged it. */
+  async signal({ threadId }: Request, payload: string): Promise<void> {
+    for (let isSent = false; !isSent; await this.sim.sleep(200)) {
+      const host = this.sim.pick(this.coordinators.filter(({ proc }) => proc.alive));
+      if (!host) continue;
+      const { saver, ports } = host.coordinator;
+      const signal = { threadId, name: "next", payload, options: { idempotencyKey: payload } };
+      const sent = sendSignal(saver, signal, ports).then(
+        () => true,
+        () => false,
+      );
+      isSent = await Promise.race([sent, this.sim.sleep(3_000).then(() => false)]);
+    }
   }
 
   async cancel(request: Request): Promise<void> {
@@ -413,6 +452,7 @@ class Torture {
     await worker.drain(this.sim.between(0, 1_000));
     const host = this.coordinators.find((candidate) => candidate.proc === proc);
     if (host) {
+      await host.wakeUps.close();
       await host.coordinator.close();
       // A process that was killed while draining has already been replaced.
       if (!proc.alive) return;
@@ -452,11 +492,18 @@ class Torture {
     return this.cluster.store.runs.get(runId)?.state.status ?? "absent";
   }
 
+  /** The requests whose run has neither ended nor paused at a question that nobody has answered. */
+  get unfinished(): Request[] {
+    return this.requests.filter(({ runId, graph, answers }) => {
+      const status = this.status(answers ?? runId);
+      return status === "absent" || !(graph === "ask" && !answers ? isTerminal : isEnding)(status);
+    });
+  }
+
   get done(): boolean {
     if (this.sim.problems.length > 0) return true;
     if (this.#pendingSubmissions > 0) return false;
-    const ended = (runId: string) => this.status(runId) !== "absent" && isTerminal(this.status(runId) as RunStatus);
-    if (!this.requests.every(({ runId }) => ended(runId))) return false;
+    if (this.unfinished.length > 0) return false;
     return this.subscriptions.every(({ host, end, error }) => !host.proc.alive || end || error);
   }
 
@@ -466,14 +513,17 @@ class Torture {
     for (const { runId, end, error, host } of this.subscriptions) {
       if (error && host.proc.alive)
         sim.reportProblem(`waiting for ${runId} failed: ${AgentmaticError.from(error).message}`);
-      if (end && end.status !== this.status(runId))
+      // A run that has paused may have woken since, in a later attempt, or have been cancelled.
+      const { woken, cancelRequested } = this.cluster.store.runs.get(runId)!.state;
+      const hasContinued = end?.status === "interrupted" && (cancelRequested || (woken?.attempt ?? 0) > end.attempt);
+      if (end && end.status !== this.status(runId) && !hasContinued)
         sim.reportProblem(`${runId} is ${this.status(runId)} but was reported as ${end.status}`);
     }
     for (const request of this.requests) {
-      const { runId, threadId, expectedLog } = request;
+      const { threadId, expectedLog, answers: runId = request.runId } = request;
       const status = this.status(runId);
       const allowed = ["succeeded", ...(request.cancelled ? ["cancelled"] : [])];
-      if (request.graph === "ask" && !request.resume) allowed.push("interrupted");
+      if (request.graph === "ask" && !request.answers) allowed.push("interrupted");
       const { state } = this.cluster.store.runs.get(runId)!;
       const losses = state.history.filter(({ worker, reason }) => worker && (reason === "lost" || reason === "silent"));
       if (new Set(losses.map(({ worker }) => worker)).size >= deadLetterLosses) allowed.push("dead");
@@ -484,6 +534,8 @@ class Torture {
       const log = stored ? (decodeValue(stored.checkpoint.values.log!) as string[]) : [];
       const written = log.filter((entry) => expectedLog.includes(entry));
       if (new Set(written).size !== written.length) sim.reportProblem(`${runId} wrote twice: ${written.join(" ")}`);
+      if (status === "succeeded" && (await saver.waits.readMail(threadId)).messages.length > 0)
+        sim.reportProblem(`${runId} succeeded without consuming its messages`);
       if (status === "succeeded" && written.length !== expectedLog.length) {
         sim.reportProblem(
           `${runId} succeeded without ${expectedLog.filter((entry) => !written.includes(entry)).join(" ")}`,
@@ -505,9 +557,10 @@ function createRequest(runId: string, graph: string, threadId: string): Request 
     fan: ["input", "split", "side", "work1", "work2", "work3", "join"],
     loop: ["input", "turn0", "turn1", "turn2", "turn3"],
     ask: ["input", "before"],
+    wait: ["input", "nap", "work", ...payloads],
   };
   const expectedLog = names[graph]!.map((name) => `${runId}:${name}`);
-  return { runId, threadId, graph, resume: false, expectedLog, cancelled: false, accepted: false };
+  return { runId, threadId, graph, expectedLog, cancelled: false, accepted: false };
 }
 
 export interface TortureResult {
@@ -543,10 +596,10 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
       clients.push(
         (async () => {
           await sim.sleep(sim.between(0, faultPhaseMs * 0.8));
-          const graph = sim.pick(["chain", "fan", "loop", "ask"]);
+          const graph = sim.pick(["chain", "fan", "loop", "ask", "wait"]);
           // Most runs share a thread. Runs that interrupt get their own, so that new input cannot discard the
           // interrupt.
-          const threadId = graph === "ask" ? `own${i}` : sim.pick(["t0", "t1", "t2", `own${i}`]);
+          const threadId = graph === "ask" || graph === "wait" ? `own${i}` : sim.pick(["t0", "t1", "t2", `own${i}`]);
           const request = createRequest(`r${i}`, graph, threadId);
           await scenario.submit(request);
           for (let left = requestScoped ? sim.between(0, 4) : 0; left > 1; left--) {
@@ -557,6 +610,10 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
             await sim.sleep(sim.between(0, 2_000));
             await scenario.cancel(request);
           }
+          for (const payload of graph === "wait" ? payloads : []) {
+            await sim.sleep(sim.between(0, 3_000));
+            await scenario.signal(request, payload);
+          }
           if (graph !== "ask") return;
           while (!isTerminal(scenario.status(request.runId) as RunStatus)) await sim.sleep(200);
           if (scenario.status(request.runId) !== "interrupted") return;
@@ -566,7 +623,7 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
           await scenario.submit({
             ...request,
             runId: `${request.runId}b`,
-            resume: true,
+            answers: request.runId,
             expectedLog,
             cancelled: false,
           });
@@ -593,8 +650,8 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
     faultPhaseMs + recoveryPhaseMs,
   );
   if (!settled) {
-    const open = scenario.requests.filter(({ runId }) => !isTerminal(scenario.status(runId) as RunStatus));
-    for (const { runId, threadId } of open) {
+    for (const request of scenario.unfinished) {
+      const { threadId, answers: runId = request.runId } = request;
       const run = scenario.cluster.store.runs.get(runId);
       const active = scenario.cluster.store.threads.get(threadId)?.activeRun;
       sim.reportProblem(
@@ -612,7 +669,8 @@ export async function torture(seed: number, options: TortureOptions = {}): Promi
   }
   if (sim.problems.length === 0) await scenario.check();
   if (sim.problems.length === 0) {
-    for (const { proc, coordinator } of scenario.coordinators) if (proc.alive) void coordinator.close();
+    for (const { proc, coordinator, wakeUps } of scenario.coordinators)
+      if (proc.alive) void Promise.all([wakeUps.close(), coordinator.close()]);
     await sim.run(() => false, 30_000);
     const left = sim.pending().filter((owner) => owner.startsWith("c#"));
     if (left.length > 0) sim.reportProblem(`closed coordinators leaked timers: ${[...new Set(left)].join(" ")}`);
