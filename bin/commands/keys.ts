@@ -32,7 +32,9 @@ export function defineKeys(keys: Command): void {
 
   keys
     .command("rewrap")
-    .description("encrypt the documents that outlive threads with the current key; exits with 1 if some are unreadable")
+    .description(
+      "encrypt waiting signals and long-lived documents with the current key; exits with 1 if some are unreadable",
+    )
     .option(...storeOption)
     .option(...appOption)
     .action(async (options: Options, command: Command) => {

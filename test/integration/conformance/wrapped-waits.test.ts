@@ -1,7 +1,7 @@
-import { expect, test } from "vitest";
+import { expect, test, vi } from "vitest";
 import { MemorySaver, type Saver } from "../../../src/mod.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
-import { admitAndClaim, bytes } from "../../../src/testing/conformance/fixtures.ts";
+import { admitAndClaim, bytes, requireRun } from "../../../src/testing/conformance/fixtures.ts";
 import { admitAndPause, consume, message, wakeRuns } from "../../../src/testing/conformance/wait-fixtures.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 
@@ -31,4 +31,19 @@ test("a run that cannot be decrypted does not hide the others of its wake-up", a
   await admitAndPause(encrypt(store, "b"), { dueMs: 0 }, { runId: "unreadable" });
   await admitAndPause(encrypt(store), { dueMs: 1 }, { runId: "readable" });
   expect(await wakeRuns(encrypt(store))).toEqual(["readable"]);
+});
+
+test("a replaced spec and a pause's error are stored encrypted, like a field of an older format", async () => {
+  const store = new MemorySaver();
+  const saver = encrypt(store);
+  const run = await requireRun(saver, (await admitAndPause(saver)).runId);
+  const spec = { ...run.spec, settings: bytes("secret"), metadata: '"secret"', formerField: { user: "secret" } };
+  const outcome = { checkpointId: null, error: { code: "InvalidArgument", message: "secret" } as const };
+  const state = { ...run.state, revision: run.state.revision + 1, outcome };
+  const replaceRun = vi.spyOn(store.waits, "replaceRun");
+  await saver.waits.replaceRun({ ...run, spec } as typeof run, { state, spec });
+  const decodeBytes = (_: string, value: unknown) =>
+    value instanceof Uint8Array ? new TextDecoder().decode(value) : value;
+  expect(JSON.stringify(replaceRun.mock.calls, decodeBytes)).toMatch(/^(?!.*secret).{200}/s);
+  expect(await requireRun(saver, spec.runId)).toMatchObject({ spec, state });
 });

@@ -14,6 +14,23 @@ import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { collectionPolicies } from "../../../src/storage/retention/collections/collection-policies.ts";
 import { compressed, encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-interface.ts";
+import {
+  admitAndClaim,
+  admitRun,
+  bytes,
+  claimRequest,
+  commitFinalStep,
+  requireRun,
+  toHeldClaim,
+} from "../../../src/testing/conformance/fixtures.ts";
+import {
+  consume,
+  message,
+  nowMs,
+  pauseRun,
+  readMessages,
+  wakeRuns,
+} from "../../../src/testing/conformance/wait-fixtures.ts";
 import { bundled } from "../../support/bundle.ts";
 import { collect } from "../../support/collect.ts";
 import { openDataApi } from "../../support/data-api.ts";
@@ -83,6 +100,35 @@ async function dump(saver: Saver): Promise<object> {
   };
 }
 
+test("copies pauses, messages, replies and the input behind a paused run", async () => {
+  const [sourceUrl, targetUrl, backUrl] = [newSqlite(), await newPostgres(), newSqlite()];
+  const source = open(sourceUrl);
+  const held = await admitAndClaim(source, { threadId: "t", runId: "paused" });
+  // More than a page, in an order that is not that of their keys.
+  const sent = Array.from({ length: 120 }, (_, at) => `m${999 - at}`);
+  for (const key of sent) await source.waits.send(message("t", key));
+  await source.waits.send(message("only-mail", "a"));
+  await consume(source, held, [{ key: sent[0]!, reply: bytes("refused") }, { key: sent[5]! }]);
+  await pauseRun(source, held, { topics: ["paid"], seen: sent.length, dueMs: nowMs + 1 });
+  await admitRun(source, { threadId: "t", runId: "queued" });
+  const runs = await source.listRuns({ limit: 10 });
+  await source.close();
+
+  expect(await copy(sourceUrl, targetUrl, withKeys)).toMatchObject(succeeded);
+  expect(await copy(targetUrl, backUrl, withKeys)).toMatchObject(succeeded);
+  for (const saver of [targetUrl, backUrl].map((url) => encrypted(open(url), { keys }))) {
+    expect(await saver.listRuns({ limit: 10 })).toEqual(runs);
+    expect(await saver.waits.readReply("t", sent[0]!)).toEqual(bytes("refused"));
+    expect(await saver.waits.send(message("t", sent[5]!))).toMatchObject({ isDuplicate: true });
+    await saver.waits.send(message("t", "new"));
+    expect(await readMessages(saver, "t")).toEqual([...sent.slice(1, 5), ...sent.slice(6), "new"]);
+    expect(await readMessages(saver, "only-mail")).toEqual(["a"]);
+    expect(await wakeRuns(saver)).toEqual(["paused"]);
+    await commitFinalStep(saver, toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, "paused")))));
+    expect(await saver.getRun("queued")).toMatchObject({ active: true });
+  }
+});
+
 test("moves every kind of record from SQLite to encrypted Postgres and back, and the waiting runs finish", async () => {
   const [sourceUrl, targetUrl, backUrl] = [newSqlite(), await newPostgres(), newSqlite()];
   const { graphs, executed } = defineGraphs();
@@ -98,7 +144,8 @@ test("moves every kind of record from SQLite to encrypted Postgres and back, and
   await Promise.all([submit("signal"), submit("hang"), before.graphs.parent.submit("sleep", { runId: "parent" })]);
   await before.graphs.job.submit("queued", { runId: "queued", threadId: "hang", user: "mia" });
   await submit("delayed", { delayMs: 6_000 });
-  await until(async () => executed.length === 7 && (await values(source, "timer/")).length >= 2, { what: "the waits" });
+  const listPaused = () => source.listRuns({ statuses: ["interrupted"], limit: 10 });
+  await until(async () => executed.length === 7 && (await listPaused()).length === 4, { what: "the waits" });
   await until(async () => (await source.get("hang", ""))?.writes.length, { what: "the first task's result" });
   const data = openDataApi(source, { region });
   await data.putItem({ namespace: ["notes"], key: "a", value: { text: "secret" }, embedding: [1, 0.5] });

@@ -8,6 +8,7 @@ import { countKeyUsage } from "../../../src/storage/key-rotation/count-key-usage
 import { rewrapDocuments } from "../../../src/storage/key-rotation/rewrap-documents.ts";
 import { forgetThreadRules } from "../../../src/storage/retention/expiry/forget-thread-rules.ts";
 import { compressed, deleteThread, encrypted, erase, longTermStore } from "../../../src/storage/savers.ts";
+import { message, readMessages } from "../../../src/testing/conformance/wait-fixtures.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { newKey, oldKey, ring } from "../../fixtures/savers/keys.ts";
@@ -142,4 +143,16 @@ test("forgets only the residency rules of threads that have nothing left", async
   expect(await forgetThreadRules(saver, ports)).toBe(1);
   const rules = await saver.listDocuments({ prefix: "residency/", limit: 10 });
   expect(rules.map(({ key }) => key)).toEqual(["residency/ada", "residency/reports", "residency/signalled"]);
+});
+
+test("a signal on a thread that has nothing else counts under its key, and moves to the new one in its place", async () => {
+  const store = new MemorySaver();
+  const open = (...keys: (typeof oldKey)[]) => encrypted(store, { keys: ring(...keys) });
+  await open(oldKey).waits.send(message("t", "first"));
+  const rotated = open(newKey, oldKey);
+  await rotated.waits.send(message("t", "second"));
+  expect(await countKeyUsage(rotated)).toMatchObject([{ threads: 1 }, { state: "old", threads: 1 }]);
+  expect(await rewrapDocuments(rotated, virtualPorts())).toEqual({ rewrapped: 1, busy: 0, unreadable: 0 });
+  expect(await countKeyUsage(rotated)).toMatchObject([{ threads: 1 }, { state: "old", threads: 0 }]);
+  expect(await readMessages(open(newKey), "t")).toEqual(["first", "second"]);
 });

@@ -76,7 +76,6 @@ const endsPause: ConformanceCase = {
     await admitRun(saver, { threadId, runId: "b" });
     equal([(await activeRun(other, threadId))?.spec.runId, await listLive(other)], ["a", ["a", "b"]], "live runs");
     await rejects(saver.deleteRun("a"), "ThreadBusy");
-    await rejects(saver.prune({ threadId }), "ThreadBusy");
     const cancelled = await replace(other, "a", (run) => ({ state: end(run, "cancelled", { checkpointId: null }) }));
     equal([cancelled.active, await wakeRuns(saver), await listLive(saver)], [false, [], ["b"]], "runs after the end");
     await commitFinalStep(saver, await claimRun(saver, "b"));

@@ -18,6 +18,7 @@ import {
   type HeldClaim,
   nextCommit,
 } from "../../../../src/testing/conformance/fixtures.ts";
+import { nowMs as dueMs, pauseRun, wakeRuns } from "../../../../src/testing/conformance/wait-fixtures.ts";
 import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
 import { freePort } from "../../../support/free-port.ts";
 import { type RedisServer, sharedRedis } from "../../../support/redis.ts";
@@ -45,6 +46,21 @@ test.concurrent("a slot map is fresh only until the next refresh is allowed", as
   expect(discovery.fresh).toBe(map);
   nowMs += 1_000;
   expect(discovery.fresh).toBeUndefined();
+});
+
+test.concurrent("P33: a run wakes although a failover of the index has lost its due time", async () => {
+  await using cluster = await RedisCluster.start(2);
+  const indexNode = slotOf(keys.index[0]!) < 8_192 ? 0 : 1;
+  const replica = await cluster.addReplica(indexNode);
+  await using saver = await openSaver(cluster);
+  const held = await claimOnNode(cluster, saver, 1 - indexNode);
+  await pauseRun(saver, held, { dueMs });
+  expect(await wakeRuns(saver, { nowMs: 0 })).toEqual([]);
+  await sendCommand(cluster.nodes[indexNode]!, "DEL", `${prefix}:{index}:due`, `${prefix}:{index}:hints`);
+  await cluster.waitForReplication(indexNode, replica);
+  expect(await wakeRuns(saver)).toEqual([]);
+  await sendCommand(replica, "CLUSTER", "FAILOVER", "TAKEOVER");
+  await until(async () => (await wakeRuns(saver)).includes(held.runId), { what: "the wake-up" });
 });
 
 test.concurrent("P7: detects a frozen node while another responds, and fails over to its replica", async () => {
