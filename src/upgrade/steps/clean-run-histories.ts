@@ -1,53 +1,45 @@
 /**
  * Releases 0.7 and 0.8 kept a run from the release before them with the need for a patch that only later workers listed. No worker lists
- * those patches now. Release 0.7 also admitted wake-ups, answers and retries of 0.8's runs without their places in lines.
+ * those patches now.
  */
 
-import { submittedRunId } from "../../run/chain-links.ts";
-import { addNote } from "../../run/lifecycle/state-transitions.ts";
-import { placesOf } from "../../run/run-places.ts";
-import type { AttemptRecord, Place, RunRecord, RunState } from "../../run/run-record.ts";
+import { type AttemptRecord, type Place, type RunRecord, runStatuses } from "../../run/run-record.ts";
+import { maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import { eachPage } from "../../util/each-page.ts";
+import { convertAll } from "../convert-all.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
-import { eachLivePage } from "./each-live-page.ts";
 
 const releaseNeed = /^patch:.*:agentmatic-0\.(7|8|8-line)$/s;
 
 export const cleanRunHistories: MigrationStep = {
   subject: "runs that are marked for a release",
-  async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
-    for await (const page of eachLivePage(context.saver)) {
-      const changes = (await Promise.all(page.map((record) => planChange(context, record)))).flat();
-      const convert = async () =>
-        void (await Promise.all(changes.map(({ runId, state }) => context.saver.updateRun(runId, state))));
+  async *scan({ saver }: MigrationContext): AsyncGenerator<MigrationPage, void> {
+    // Any other run can still get an attempt.
+    const query = {
+      statuses: runStatuses.filter((status) => status !== "succeeded"),
+      omitInput: true,
+      limit: maxRunsPerQuery,
+    };
+    const readPage = (last?: RunRecord) => saver.listRuns({ ...query, ...(last && { after: last.spec.runId }) });
+    for await (const page of eachPage<RunRecord>(readPage)) {
+      const changes = page.flatMap((record) => {
+        const { state } = record;
+        const history = state.history.flatMap(cleanEntry);
+        if (JSON.stringify(history) === JSON.stringify(state.history)) return [];
+        return { record, state: { ...state, revision: state.revision + 1, history } };
+      });
+      const convert = () => convertAll(changes, ({ record, state }) => saver.waits.replaceRun(record, { state }));
       yield { count: changes.length, convert };
     }
   },
 };
 
-async function planChange(context: MigrationContext, record: RunRecord): Promise<{ runId: string; state: RunState }[]> {
-  const places = await readLostPlaces(context, record);
-  const noted = places.length > 0 ? addNote(record, { places }, context.ports.clock.wallMs()) : record.state;
-  const history = noted.history.flatMap(cleanEntry);
-  if (JSON.stringify(history) === JSON.stringify(record.state.history)) return [];
-  return [{ runId: record.spec.runId, state: { ...record.state, revision: record.state.revision + 1, history } }];
-}
-
-/** Returns the places that a record should have inherited. */
-async function readLostPlaces({ saver }: MigrationContext, record: RunRecord): Promise<readonly Place[]> {
-  const { spec } = record;
-  if (submittedRunId(spec) === spec.runId || placesOf(record).length > 0) return [];
-  for (const runId of new Set([spec.chain?.after ?? [], submittedRunId(spec)].flat())) {
-    const earlier = await saver.getRun(runId, { omitInput: true });
-    if (earlier?.spec.threadId === spec.threadId && placesOf(earlier).length > 0) return placesOf(earlier);
-  }
-  return [];
-}
-
 function cleanEntry(entry: AttemptRecord): AttemptRecord[] {
   const { needs: _needs, ...rest } = entry;
   const needs = entry.needs?.filter((need) => !releaseNeed.test(need)) ?? [];
   // Release 0.8 began the history of a run in a line with an entry that only carried the need.
-  if (entry.attempt === 0 && entry.isDraining && !entry.places && !entry.isReplaced) return [];
+  const { attempt, worker: _worker, reason: _reason, atMs: _atMs, isDraining, ...note } = rest;
+  if (attempt === 0 && isDraining && Object.keys(note).length === 0) return [];
   return [
     {
       ...(needs.length > 0 ? { ...entry, needs } : rest),

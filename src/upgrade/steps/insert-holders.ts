@@ -1,15 +1,15 @@
 /** Gives a line's permits to runs that have had them from a release without lines. */
 
-import { linkKindOf } from "../../run/chain-links.ts";
+import { isReopening } from "../../engine/driver/attempt-request.ts";
 import { placesOf } from "../../run/run-places.ts";
-import type { Place } from "../../run/run-record.ts";
+import { isRepeatedAttempt, type Place } from "../../run/run-record.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { putIfAbsent } from "../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
-import { standingReader } from "../../storage/waits/chain/run-standing.ts";
 import { encodeEntry, encodeReminder, entryOf, readHead } from "../../storage/waits/lines/line-documents.ts";
 import { writeHead } from "../../storage/waits/lines/write-head.ts";
+import { currentRecordOf, linkKindOf } from "../chains/chain-links.ts";
+import { readChain } from "../chains/old-thread.ts";
 import type { MigrationContext } from "../migration-step.ts";
 
 /**
@@ -34,13 +34,15 @@ export async function insertHolders(
 
 /** Stores an entry for the holder, unless its run is under way. Resolves with whether it has. */
 async function returnToLine(saver: Saver, id: string, line: string): Promise<boolean> {
-  const reader = standingReader(saver);
-  const first = await reader.getRun(id);
-  const latest = first && (await readLatestRun(reader, first));
+  const found = await readChain(saver, id);
+  const latest = found && currentRecordOf(found.chain);
   const place = latest && placesOf(latest).find((each) => each.line === line);
-  if (!place || latest.state.status !== "queued" || latest.state.claimSeq !== null) return false;
-  const link = linkKindOf(latest.spec);
-  if (link !== undefined && link !== "retry" && !place.releasesAtWaits) return false;
-  await putIfAbsent(saver, encodeEntry(entryOf(latest.spec, place)));
+  if (!place || latest.state.status !== "queued") return false;
+  const { spec, state } = latest;
+  const link = linkKindOf(latest);
+  const continuesWork = state.woken ? !isReopening(state) : link !== undefined && link !== "retry";
+  const hasClaimed = state.woken ? isRepeatedAttempt(state) : state.claimSeq !== null;
+  if (hasClaimed || (continuesWork && !place.releasesAtWaits)) return false;
+  await putIfAbsent(saver, encodeEntry(entryOf(spec, place, state)));
   return true;
 }

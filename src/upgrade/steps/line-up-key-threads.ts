@@ -1,23 +1,19 @@
 /**
  * Release 0.7 executed all runs of a key on one thread. Its unfinished runs stay there, and that thread keeps their order. They go to the
- * front of the key's line, so that later runs wait for them or replace them. The placeholder run with which release 0.8 occupied the
- * thread ends.
+ * front of the key's line, so that later runs wait for them or replace them.
  */
 
-import { submittedRunId } from "../../run/chain-links.ts";
 import { isHaltedRun } from "../../run/errors/halting-refusals.ts";
+import { isWriter } from "../../run/former-records.ts";
 import { isPlaceholderRun } from "../../run/lifecycle/claim-only-runs.ts";
-import { end } from "../../run/lifecycle/state-transitions.ts";
-import { keyThreadPlace } from "../../run/run-places.ts";
-import { isEnding, type RunRecord } from "../../run/run-record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import { putIfAbsent } from "../../run/store/document-scans-and-updates.ts";
-import { liveRuns } from "../../run/store/run-store-interface.ts";
+import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { isKeyThread } from "../../run/workflow-key.ts";
 import { threadQueryMax } from "../../storage/checkpoint/history-maintenance-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readRunStanding, standingReader } from "../../storage/waits/chain/run-standing.ts";
-import { HeldRunQueue } from "../../storage/waits/held/held-run-queue.ts";
 import { encodeEntry, entryOf, listEntries, readHolders } from "../../storage/waits/lines/line-documents.ts";
+import { keyPlaceOf } from "../chains/convert-thread.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
 import { eachLivePage } from "./each-live-page.ts";
 import { insertHolders } from "./insert-holders.ts";
@@ -44,46 +40,37 @@ async function* eachKeyThread(saver: Saver): AsyncGenerator<string, void> {
 
 async function planThread(context: MigrationContext, threadId: string): Promise<MigrationPage> {
   const { saver } = context;
-  const live: RunRecord[] = [];
-  for await (const record of liveRuns(saver, threadId, { omitInput: true })) live.push(record);
-  const placeholders = live.filter(({ spec }) => isPlaceholderRun(spec));
-  const queued = live.filter(({ spec }) => !isPlaceholderRun(spec) && spec.kind !== "update");
-  const runs = await listUnfinished(context, threadId, queued);
+  const runs = await listUnfinished(saver, threadId);
   const missing = await selectMissing(saver, runs);
-  const convert = async () => {
-    if (missing.length > 0) await lineUp(context, runs[0]!, missing);
-    // This comes last, because a thread without a commit is found by its active run.
-    for (const record of placeholders)
-      await saver.updateRun(record.spec.runId, end(record, "cancelled", { checkpointId: null, skipped: true }));
+  return {
+    count: missing.length,
+    convert: async () => void (missing.length > 0 && (await lineUp(context, runs, missing))),
   };
-  return { count: missing.length + placeholders.length, convert };
 }
 
-/** Returns the first records of the thread's unfinished runs, in order. A paused, halted or held run has no live record. */
-async function listUnfinished(
-  { saver, ports }: MigrationContext,
-  threadId: string,
-  live: readonly RunRecord[],
-): Promise<RunRecord[]> {
-  const reader = standingReader(saver);
+/** Returns the thread's unfinished runs, with the one that has begun first. In a dry run, each pause of a run counts. */
+async function listUnfinished(saver: Saver, threadId: string): Promise<RunRecord[]> {
   const writerId = (await saver.head(threadId))?.runId;
-  const held = await new HeldRunQueue(saver, threadId, ports.ids).list();
-  const ids = new Set(live.map(({ spec }) => submittedRunId(spec)));
-  for (const runId of [...(writerId ? [writerId] : []), ...held.map((run) => run.runId)]) {
-    const record = await reader.getRun(runId);
-    // The cost of a standing grows with the thread's history, and most threads end with a success.
-    if (!record || record.state.status === "succeeded") continue;
-    const { status, latest } = await readRunStanding(reader, record);
-    if (!isEnding(status) || isHaltedRun(latest)) ids.add(submittedRunId(record.spec));
+  const statuses = ["queued", "running", "interrupted", "failed"] as const;
+  const runs: RunRecord[] = [];
+  for await (const run of eachRun(saver, {
+    threadId,
+    statuses,
+    limit: maxRunsPerQuery,
+    omitInput: true,
+    strict: false,
+  })) {
+    const isUnfinished = run.state.status !== "failed" || (isHaltedRun(run) && isWriter(run, writerId));
+    if (isUnfinished && !isPlaceholderRun(run.spec) && run.spec.kind !== "update") runs.push(run);
   }
-  const runs = await Promise.all([...ids].map((id) => reader.getRun(id)));
-  return runs.filter((run) => run !== undefined).sort((a, b) => a.ticket - b.ticket);
+  const rank = (run: RunRecord) => (isWriter(run, writerId) ? 0 : run.ticket);
+  return runs.sort((a, b) => rank(a) - rank(b));
 }
 
 /** Returns the runs that neither hold the key nor wait for it. */
 async function selectMissing(saver: Saver, runs: readonly RunRecord[]): Promise<RunRecord[]> {
   if (runs.length === 0) return [];
-  const { line } = keyThreadPlace(runs[0]!.spec);
+  const { line } = keyPlaceOf(runs[0]!);
   const listed = new Set([
     ...(await readHolders(saver, line)),
     ...(await listEntries(saver, line)).map(({ id }) => id),
@@ -91,11 +78,13 @@ async function selectMissing(saver: Saver, runs: readonly RunRecord[]): Promise<
   return runs.filter(({ spec }) => !listed.has(spec.runId));
 }
 
-async function lineUp(context: MigrationContext, first: RunRecord, missing: readonly RunRecord[]): Promise<void> {
-  const place = keyThreadPlace(first.spec);
-  const holdsKey = await insertHolders(context, place, [first.spec.runId]);
-  // Tickets are far below the positions of later runs, which are times.
+async function lineUp(
+  context: MigrationContext,
+  [first]: readonly RunRecord[],
+  missing: readonly RunRecord[],
+): Promise<void> {
+  const holdsKey = await insertHolders(context, keyPlaceOf(first!), [first!.spec.runId]);
   for (const run of missing)
     if (run !== first || !holdsKey)
-      await putIfAbsent(context.saver, encodeEntry(entryOf(run.spec, { ...place, position: run.ticket })));
+      await putIfAbsent(context.saver, encodeEntry(entryOf(run.spec, keyPlaceOf(run), run.state)));
 }

@@ -5,7 +5,6 @@
 
 import { readConcurrencyKey } from "../../cluster/worker/execution/check-permit.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { isHeldRun, submittedRunId } from "../../run/chain-links.ts";
 import { isHaltedRun } from "../../run/errors/halting-refusals.ts";
 import { buildLimitPlace, limitPlaceOf } from "../../run/run-places.ts";
 import { isEnding, isTerminal, type Place, type RunRecord } from "../../run/run-record.ts";
@@ -13,7 +12,8 @@ import { eachDocument } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import { decodeQuota, quotaPrefix } from "../../run/store/quota-document.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readRunStanding, standingReader } from "../../storage/waits/chain/run-standing.ts";
+import { currentRecordOf, isHeld, submittedRunId } from "../chains/chain-links.ts";
+import { isReplaced, readChain } from "../chains/old-thread.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
 import { insertHolders } from "./insert-holders.ts";
 
@@ -41,7 +41,7 @@ export const lineUpQuotaHolders: MigrationStep = {
       for (const holder of await listHolders(saver, quota)) {
         const place = limitPlaceOf(holder) ?? (await computePlace(context, holder));
         if (place && !(place.releasesAtWaits && isTerminal(holder.state.status)))
-          permits.push({ id: submittedRunId(holder.spec), place });
+          permits.push({ id: submittedRunId(holder), place });
       }
       const convert = async () => {
         // If the key function has changed, one quota's holders belong to several lines.
@@ -65,13 +65,12 @@ async function* eachWorkflowQuota(saver: Saver): AsyncGenerator<StoredDocument, 
 
 /** Returns the latest record of each unfinished run that has only the quota's permit. */
 async function listHolders(saver: Saver, quota: StoredDocument): Promise<RunRecord[]> {
-  const reader = standingReader(saver);
   const holders: RunRecord[] = [];
   for (const [runId, attempt] of decodeQuota(quota).permits) {
-    const record = attempt <= maxOldAttempt ? await reader.getRun(runId) : undefined;
-    if (!record) continue;
-    const { latest, status } = await readRunStanding(reader, record);
-    if (isHaltedRun(latest) || !(isEnding(status) || isHeldRun(latest))) holders.push(latest);
+    const found = attempt <= maxOldAttempt ? await readChain(saver, runId) : undefined;
+    if (!found || isReplaced(found.chain, found.thread)) continue;
+    const latest = currentRecordOf(found.chain);
+    if (isHaltedRun(latest) || !(isEnding(latest.state.status) || isHeld(latest))) holders.push(latest);
   }
   return holders;
 }

@@ -5,7 +5,6 @@
 
 import { addAncestors } from "../../cluster/coordinator/queue/lines/add-ancestors.ts";
 import { mayExecute, readConcurrencyKey, readPausedRun } from "../../cluster/worker/execution/check-permit.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import { addNote } from "../../run/lifecycle/state-transitions.ts";
 import { buildLimitPlace, limitPlaceOf, placesOf, startMsOf } from "../../run/run-places.ts";
 import type { Place, RunRecord } from "../../run/run-record.ts";
@@ -33,7 +32,7 @@ async function planEntry(context: MigrationContext, listed: RunRecord): Promise<
   const place = await findPlace(context, listed);
   if (!place) return undefined;
   const { line } = place;
-  const entry = entryOf(listed.spec, place);
+  const entry = entryOf(listed.spec, place, listed.state);
   if ((await saver.getDocument(entry.key)) || (await readHolders(saver, line)).includes(entry.id)) return undefined;
   return () => putIfAbsent(saver, encodeEntry(entry));
 }
@@ -45,9 +44,11 @@ async function findPlace({ saver, ports, graphs }: MigrationContext, listed: Run
   if (!record || !mayExecute(record, {}, ports) || startMsOf(record) > ports.clock.wallMs()) return undefined;
   const { spec } = record;
   const [key] = placesOf(record);
-  if (key && !(await readHolders(saver, key.line)).includes(submittedRunId(spec))) return undefined;
-  if (spec.kind === "input" && (await readPausedRun(saver, spec))) return undefined;
-  const value = await readConcurrencyKey(saver, plan!, spec);
+  if (key && !(await readHolders(saver, key.line)).includes(spec.runId)) return undefined;
+  const hasBegun = record.state.woken !== undefined && record.state.base !== undefined;
+  if (spec.kind === "input" && !hasBegun && (await readPausedRun(saver, spec))) return undefined;
+  const { fromCheckpointId: _from, ...current } = spec;
+  const value = await readConcurrencyKey(saver, plan!, hasBegun ? { ...current, kind: "resume" } : spec);
   return value === undefined
     ? undefined
     : await addAncestors(saver, spec, buildLimitPlace(spec, plan!.concurrency!, value));

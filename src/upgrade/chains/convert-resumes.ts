@@ -1,0 +1,75 @@
+/** Stores what the record of a resume has to leave behind: the alias that keeps its ID safe to repeat, and its unapplied input. */
+
+import { canRetry } from "../../run/classify-run-end.ts";
+import { encodeMessage, resumeTopic, type StoredResume } from "../../storage/waits/messages/stored-messages.ts";
+import { readResumeAlias, writeResumeAlias } from "../../storage/waits/resumes/resume-aliases.ts";
+import type { MigrationContext } from "../migration-step.ts";
+import { type Chain, isResumedByCaller, type OldRecord, submittedRunId } from "./chain-links.ts";
+import { answerOf, firstAttemptsOf, messageKeyOf, needsMessage, optionsOf } from "./fold-chain.ts";
+import type { OldThread } from "./old-thread.ts";
+
+export async function convertResumes(context: MigrationContext, thread: OldThread, chain: Chain): Promise<void> {
+  const { runId } = chain[0]!.spec;
+  const attempts = firstAttemptsOf(chain);
+  for (const [index, record] of chain.entries()) {
+    if (index === 0) continue;
+    if (needsMessage(record, thread.head)) await sendResume(context, thread, runId, record);
+    const reopens = canRetry(chain[index - 1]!.state.status);
+    await storeAlias(context, record, { runId, attempt: attempts[index]! - 1, ...(reopens && { reopens }) });
+  }
+}
+
+/** Without an alias, repeating a rejected answer could answer a later question. */
+export async function convertRejectedAnswer(context: MigrationContext, record: OldRecord): Promise<void> {
+  await storeAlias(context, record, { runId: submittedRunId(record), attempt: 0 });
+}
+
+async function sendResume(
+  { saver }: MigrationContext,
+  { threadId, head }: OldThread,
+  runId: string,
+  record: OldRecord,
+): Promise<void> {
+  const { runId: id, kind, input, trace, createdAtMs: sentAtMs, chain } = record.spec;
+  const [answer, checkpointId] = [answerOf(record), record.state.base ?? head?.checkpointId];
+  const resume: StoredResume = {
+    type: "resume",
+    id,
+    runId,
+    kind: kind === "input" ? kind : "resume",
+    input,
+    sentAtMs,
+    options: optionsOf(record),
+    ...(trace && { trace }),
+    ...(answer && { answer }),
+    ...(chain?.questions && { questions: chain.questions }),
+    // An answer without questions was sent ahead of them.
+    ...(checkpointId && chain?.questions?.length !== 0 && { checkpointId }),
+  };
+  const message = { threadId, key: messageKeyOf(record), topic: resumeTopic, data: encodeMessage(resume) };
+  await saver.waits.send({ ...message, atMs: sentAtMs, ignoresLimits: true });
+}
+
+async function storeAlias(
+  { saver, ports }: MigrationContext,
+  record: OldRecord,
+  target: { readonly runId: string; readonly attempt: number; readonly reopens?: true },
+): Promise<void> {
+  const { runId: id, threadId, inputHash, metadata, createdAtMs: sentAtMs, chain } = record.spec;
+  if (!isResumedByCaller(record) || (await readResumeAlias(saver, id))) return;
+  const { base, claimSeq } = record.state;
+  const alias = {
+    ...target,
+    id,
+    threadId,
+    inputHash,
+    sentAtMs,
+    key: messageKeyOf(record),
+    afterSeq: claimSeq ?? record.headSeq,
+    isSent: true,
+    ...(metadata !== undefined && { metadata }),
+    ...(base && { checkpointId: base }),
+    ...(chain?.questions && { questions: chain.questions }),
+  } as const;
+  await writeResumeAlias(saver, alias, ports);
+}

@@ -1,0 +1,83 @@
+/**
+ * Before release 0.9, a timer document ended each pause, and a document listed a thread's held input. A pause gets its due time from its
+ * waits, so only the cancellations and cleanups that these documents ask for have to reach the records, which are not folded yet.
+ */
+
+import { deleteIfUnchanged, eachDocumentPage } from "../../run/store/document-scans-and-updates.ts";
+import { readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
+import { timerPrefix } from "../../run/store/timer-documents.ts";
+import { storeWebhook } from "../../run/store/webhook-documents.ts";
+import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { needsCleanup } from "../../storage/waits/thread-runs/needs-cleanup.ts";
+import { currentRecordOf, hasEndedAsPause, wakeRunId } from "../chains/chain-links.ts";
+import { queueCleanup } from "../chains/convert-thread.ts";
+import { isReplaced, readChain } from "../chains/old-thread.ts";
+import { convertAll } from "../convert-all.ts";
+import { decodeUnlessCorrupt } from "../decode-unless-corrupt.ts";
+import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
+
+interface OldTimer {
+  readonly runId?: string;
+  readonly childrenOf?: string;
+  readonly cancel?: boolean;
+  readonly task?: { readonly kind: string; readonly earlierRunId?: string };
+}
+
+export const convertTimers: MigrationStep = {
+  subject: "timers and queues of held input",
+  async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
+    const { saver } = context;
+    for await (const page of eachDocumentPage(saver, timerPrefix, { limit: 1_000, strict: true })) {
+      const timers = page.flatMap((document) => {
+        const timer: OldTimer | undefined = decodeUnlessCorrupt(document, readDocument);
+        return timer && isObsolete(timer) ? { document, timer } : [];
+      });
+      const convert = () =>
+        convertAll(timers, async ({ document, timer }) => {
+          await applyTimer(context, timer);
+          await deleteIfUnchanged(saver, document);
+        });
+      yield { count: timers.length, convert };
+    }
+    for await (const page of eachDocumentPage(saver, "held/", { limit: 100, strict: true }))
+      yield { count: page.length, convert: () => convertAll(page, (document) => convertHeldRuns(saver, document)) };
+  },
+};
+
+function isObsolete({ childrenOf, task }: OldTimer): boolean {
+  return childrenOf === undefined && (!task || task.kind === "cleanup" || task.kind === "report-replaced");
+}
+
+async function applyTimer({ saver, ports }: MigrationContext, { runId, cancel, task }: OldTimer): Promise<void> {
+  if (runId === undefined) return;
+  if (cancel) await requestCancel(saver, runId);
+  if (task?.earlierRunId !== undefined) {
+    const found = await readChain(saver, task.earlierRunId);
+    const spec = found && isReplaced(found.chain, found.thread) ? currentRecordOf(found.chain).spec : undefined;
+    if (spec?.webhook !== undefined) await storeWebhook(saver, { runId: spec.runId, url: spec.webhook }, ports);
+    return;
+  }
+  const record = task && (await saver.getRun(runId, { omitInput: true }));
+  if (record?.state.status !== "dead" || !(await needsCleanup(saver, record))) return;
+  const { kind, threadId } = record.spec;
+  const head = await saver.head(threadId);
+  const ownsState = head?.runId === runId || (kind === "resume" && head?.checkpointId === record.state.base);
+  if (ownsState && !(await saver.getRun(wakeRunId(runId), { omitInput: true }))) await queueCleanup(saver, record);
+}
+
+async function convertHeldRuns(saver: Saver, document: StoredDocument): Promise<void> {
+  const runs = decodeUnlessCorrupt(document, readDocument)?.runs as { runId: string; displaced?: true }[] | undefined;
+  for (const { runId, displaced } of runs ?? []) if (displaced) await requestCancel(saver, runId);
+  await deleteIfUnchanged(saver, document);
+}
+
+/** A wake-up that is already queued takes the cancellation instead. */
+async function requestCancel(saver: Saver, runId: string): Promise<void> {
+  for (const id of [runId, wakeRunId(runId)]) {
+    const record = await saver.getRun(id, { omitInput: true });
+    if (!record || record.state.cancelRequested) continue;
+    const { state } = record;
+    if (!hasEndedAsPause(record) && state.status !== "queued") continue;
+    await saver.waits.replaceRun(record, { state: { ...state, revision: state.revision + 1, cancelRequested: true } });
+  }
+}
