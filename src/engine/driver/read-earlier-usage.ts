@@ -17,7 +17,7 @@ export async function readEarlierUsage(
   if (record.state.attempt === 1) return undefined;
   const read = async () => {
     const chain = await readUsage(saver, record);
-    return { run: resumed ? await readUsage(saver, record, resumed.attempt) : chain, chain };
+    return { run: resumed ? await readUsage(saver, record, { firstAttempt: resumed.attempt }) : chain, chain };
   };
   return await asInfrastructureCall(retryStoreCall(ports, read));
 }

@@ -19,8 +19,8 @@ export interface Ending {
   /** The model calls of the attempts from `firstAttempt` to `lastAttempt` count. */
   readonly firstAttempt: number;
   readonly lastAttempt: number;
-  /** The thread's commit number at the previous ending. */
-  readonly afterSeq: number;
+  /** When the run was submitted or last reopened. */
+  readonly sinceMs: number;
   /** Stored at the first try, because expiry may delete model calls before a repeat. */
   readonly usage?: Readonly<Record<"calls" | "inputTokens" | "outputTokens" | "cost", number>> | undefined;
 }
@@ -44,16 +44,18 @@ export function endingOf(run: RunRecord): Ending | undefined {
   const { status, attempt } = state;
   if (!isEnding(status)) return undefined;
   const { reopened, formerRecords = [] } = noteOf(state);
-  // An earlier release may have reported an ending of a migrated run under the plain hash.
-  const round = reopened || formerRecords.length > 0 ? [reopened?.count ?? 0] : [];
+  const former = formerRecords.at(-1);
+  // A migrated run that has not continued keeps the ID that its last record had.
+  const isAsMigrated = former && state.woken?.atMs === former.atMs && (reopened?.atMs ?? 0) <= former.atMs;
+  const round = reopened || former ? [reopened?.count ?? 0] : [];
   return {
-    reportId: hashJson([spec.runId, spec.createdAtMs, ...round], 24),
+    reportId: hashJson(isAsMigrated ? [former.runId, former.atMs] : [spec.runId, spec.createdAtMs, ...round], 24),
     status,
     version: currentGraph(run).version,
     error: status === "cancelled" && isReplacedRun(run) ? replacedError : state.outcome?.error,
     firstAttempt: reopened?.attempt ?? 1,
     lastAttempt: attempt,
-    afterSeq: reopened?.seq ?? 0,
+    sinceMs: reopened?.atMs ?? spec.createdAtMs,
   };
 }
 

@@ -17,7 +17,7 @@ export const webhookPrefix = "webhook/";
 export interface Stop {
   /** The `webhook-id` of its report. */
   readonly id: string;
-  /** The attempt of the run's latest wake-up at the time, or 1. */
+  /** Starts at 1, and rises with each wake-up and reopening. */
   readonly since: number;
   readonly isPause: boolean;
 }
@@ -47,7 +47,7 @@ export function webhookIndexFields({ tries, nextMs, isPostponed }: Partial<Webho
 /** Returns the stop at which the run is, or undefined if it is at work. It returns `last` itself if the run is still there. */
 export function stopOf({ spec, state }: RunRecord, last: Stop | undefined): Stop | undefined {
   if (!isTerminal(state.status)) return undefined;
-  const [since, isPause] = [state.woken?.attempt ?? 1, state.status === "interrupted"];
+  const [since, isPause] = [(state.woken?.attempt ?? 1) + countReopenings({ state }), state.status === "interrupted"];
   const { reopened, formerRecords = [] } = noteOf(state);
   // The run has been reopened, and has yet to wake.
   if (isPause && reopened && reopened.attempt > state.attempt) return undefined;

@@ -1,15 +1,14 @@
 /** Carries out a log's signals, answers and follow-ups. Each has a derived ID, so repeating it has no effect. */
 
 import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
-import { isHeldRun } from "../../run/chain-links.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
 import { allowsRegion, intersectRules } from "../../run/residency/rule.ts";
 import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
+import { maxUnconsumedBytes, maxUnconsumedMessages } from "../../run/store/wait-store-interface.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { breakpointPrefix, type ChildTry, type CommandEntry } from "../../storage/waits/children/child-log-entries.ts";
@@ -19,11 +18,11 @@ import {
   postponedReason,
 } from "../../storage/waits/children/follow-up-postponement.ts";
 import { sendSignal } from "../../storage/waits/messages/send-signal.ts";
-import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
+import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
 import { readAnswer } from "../../storage/waits/resumes/approver-documents.ts";
 import { inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
-import { maxPendingBytes, maxPendingSignals } from "../../storage/waits/signal-inbox.ts";
-import { answerRunId, buildAnswerOptions } from "./child-run-request.ts";
+import { breakpointId } from "./child-outcomes.ts";
+import { buildAnswerOptions } from "./child-run-request.ts";
 
 type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
 
@@ -57,12 +56,11 @@ async function narrowToParent(host: ChildHost, log: ChildLog, child: ChildTry): 
   if (!parentRule) return;
   const own = await rules.get(childId);
   if (own?.regions.every((region) => allowsRegion(parentRule, region))) return;
-  const first = await host.saver.getRun(childId);
-  if (first) {
-    const latest = await readLatestRun(host.saver, first);
-    const { name, version } = currentGraph(latest);
+  const run = await host.saver.getRun(childId);
+  if (run) {
+    const { name, version } = currentGraph(run);
     const graph = await host.resolveGraph(name, childId, version);
-    host.checkPlaceable?.({ ...latest.spec, graph, residency: intersectRules(own, parentRule)! });
+    host.checkPlaceable?.({ ...run.spec, graph, residency: intersectRules(own, parentRule)! });
   }
   await rules.narrow(childId, undefined, parentRule);
 }
@@ -83,16 +81,16 @@ async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"s
   if (!(await awaitsUnsentSignal(host, log, command))) throw full;
   // The child may have emptied its inbox just before it began to wait.
   if (!(await send())) return;
-  const message = `it awaits a signal, but its inbox is full of others that it has not consumed. The limit is ${maxPendingSignals} signals of ${maxPendingBytes} bytes in total.`;
+  const message = `it awaits a signal, but its inbox is full of others that it has not consumed. The limit is ${maxUnconsumedMessages} signals of ${maxUnconsumedBytes} bytes in total.`;
   await failChild(log, command, { code: "ResourceExhausted", message });
 }
 
-async function awaitsUnsentSignal({ saver, ports }: ChildHost, log: ChildLog, { index }: ChildTry): Promise<boolean> {
-  const first = await saver.getRun(log.idOf({ index }));
-  const run = first && (await readLatestRun(saver, first));
-  const status = run && (await readWaitStatus(saver, run, ports));
-  if (status?.kind !== "waiting" || status.waits.some(({ wait }) => wait.kind !== "signal")) return false;
-  const awaited = new Set(status.waits.map(({ wait }) => wait.signal));
+async function awaitsUnsentSignal({ saver }: ChildHost, log: ChildLog, { index }: ChildTry): Promise<boolean> {
+  const childId = log.idOf({ index });
+  const pause = (await saver.getRun(childId, { omitInput: true }))?.state.pause;
+  const waits = pause && pause.dueMs !== 0 ? pendingWaits(await readWaitingHead(saver, childId)) : [];
+  if (waits.some(({ wait }) => wait.kind !== "signal")) return false;
+  const awaited = new Set(waits.map(({ wait }) => wait.signal));
   const commands = [...log.state.commands.values()];
   return commands.some((each) => each.type === "signal" && each.index === index && awaited.has(each.name));
 }
@@ -103,32 +101,26 @@ async function sendToChild(host: ChildHost, log: ChildLog, command: Command<"sig
   const { memoryScope: _scope, ...sender } = owner;
   const options = { idempotencyKey: command.key, ...sender };
   const payload = await log.readPayload(command.value);
-  const { runId } = await sendSignal(
-    saver,
-    { threadId: log.idOf(command), name: command.name, payload, options },
-    ports,
-  );
-  const waiting = runId !== undefined && (await saver.getRun(runId));
-  if (waiting && (await readWaitStatus(saver, waiting, ports)).kind === "due") await host.wake(waiting);
+  await sendSignal(saver, { threadId: log.idOf(command), name: command.name, payload, options }, ports);
 }
 
 async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"answer">): Promise<void> {
   const { saver } = host;
   const threadId = log.idOf(command);
-  const [first, answering] = await Promise.all([saver.getRun(threadId), saver.getRun(command.answeredIn)]);
-  if (!first) return;
-  const latest = await readLatestRun(saver, first);
-  const { name, version } = currentGraph(latest);
+  const [run, answering] = await Promise.all([saver.getRun(threadId), saver.getRun(command.answeredIn)]);
+  if (!run) return;
+  const { name, version } = currentGraph(run);
   const values = await log.readPayload<object>(command.value);
   const breakpoint = Object.keys(values).find((id) => id.startsWith(breakpointPrefix));
   // The child has been continued already, and may have stopped at another breakpoint.
-  if (breakpoint && breakpoint !== breakpointPrefix + latest.spec.runId) return;
-  const approver = answering && (await readAnswer(saver, answering.spec));
+  const head = breakpoint && run.state.pause && (await saver.head(threadId));
+  if (breakpoint && !(head && breakpoint === breakpointId(run, head))) return;
+  const approver = answering && (await readAnswer(saver, answering));
   const subject = approver?.subject ?? approver?.user ?? approver?.caller;
   try {
     await host.start({
-      ...(command.inherited && (await buildAnswerOptions(host, log, log.state.children[command.index]!, first))),
-      runId: answerRunId(threadId, command.key),
+      ...(command.inherited && (await buildAnswerOptions(host, log, log.state.children[command.index]!, run))),
+      runId: deriveRunId(threadId, `~answer-${command.key}`),
       threadId,
       graph: await host.resolveGraph(name, threadId, version),
       kind: "resume",
@@ -137,14 +129,15 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
       ...(subject && { subject }),
     });
   } catch (thrown) {
-    const isCancelled = AgentmaticError.is(thrown, "FailedPrecondition") && thrown.details.reason === "cancelled";
-    // Another process has admitted the answer, with timeouts computed at a different time.
-    if (!isCancelled && !AgentmaticError.is(thrown, "AlreadyExists")) throw thrown;
+    const reason = AgentmaticError.is(thrown, "FailedPrecondition") && thrown.details.reason;
+    // Another process may have sent the answer, with timeouts computed at a different time.
+    if (reason !== "cancelled" && reason !== "stale-answer" && !AgentmaticError.is(thrown, "AlreadyExists"))
+      throw thrown;
   }
 }
 
 /**
- * Returns true only once the follow-up's run has ended. If another turn overtakes that run, it cancels itself and must
+ * Returns true only once the follow-up's run has paused or ended. If another turn overtakes that run, it cancels itself and must
  * be submitted again.
  */
 async function startFollowUp(host: ChildHost, log: ChildLog, command: Command<"follow-up">): Promise<boolean> {
@@ -153,13 +146,13 @@ async function startFollowUp(host: ChildHost, log: ChildLog, command: Command<"f
   const parent = await saver.getRun(log.parent.runId);
   if (parent?.spec.threadId !== threadId) return true;
   const { runId, run } = await findFollowUp(saver, log, command);
-  if (run) return isTerminal(run.state.status) && !isHeldRun(run);
+  if (run) return isTerminal(run.state.status);
   if (await activeRun(saver, threadId)) return false;
   const head = await saver.get(threadId, "");
   if (await mustPostponeFollowUp(saver, head, ports.clock.wallMs())) return false;
   const input = await log.readEncoded(command.value);
   if (await mustDropFollowUp(saver, head, input)) return true;
-  const { chain: _chain, webhook: _webhook, parent: _parent, ...options } = inheritOptions(parent.spec, "retry");
+  const { webhook: _webhook, parent: _parent, ...options } = inheritOptions(parent.spec, "retry");
   const graph = await host.resolveGraph(parent.spec.graph.name, threadId, undefined);
   await host.start({ ...options, runId, threadId, graph, kind: "input", input, events: [], whenBusy: "hold" });
   return false;
@@ -173,8 +166,7 @@ async function findFollowUp(
 ): Promise<{ readonly runId: string; readonly run: RunRecord | undefined }> {
   for (let tries = 0; ; tries++) {
     const runId = deriveRunId(log.idOf(command), `~follow-up${command.key}${tries > 0 ? `-${tries}` : ""}`);
-    const first = await saver.getRun(runId);
-    const run = first && isHeldRun(first) ? await readLatestRun(saver, first) : first;
+    const run = await saver.getRun(runId);
     if (run?.state.outcome?.error?.details?.reason !== postponedReason) return { runId, run };
   }
 }

@@ -4,6 +4,7 @@ import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
 import { isHaltingError } from "../../run/errors/halting-refusals.ts";
 import { hashJson } from "../../run/request/metadata.ts";
 import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
+import type { ThreadHead } from "../../run/store/thread-claim-types.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { decodeValue, stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import {
@@ -12,7 +13,6 @@ import {
   readInterrupts,
 } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { attributeBudgetError, hasParentTimedOut } from "../../storage/waits/children/child-limits.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
@@ -26,7 +26,7 @@ import { type Child, currentTry } from "../../storage/waits/children/child-log-s
 import { readChildUsage } from "../../storage/waits/children/read-child-usage.ts";
 import { readStricterRule } from "../../storage/waits/children/restricted-results.ts";
 import { readProperty } from "../../util/read-property.ts";
-import { answerRunId, readExtras } from "./child-run-request.ts";
+import { readExtras } from "./child-run-request.ts";
 
 /** Keeps an entry within one document. The parent asks the others once these are answered. */
 const maxQuestions = 20;
@@ -42,12 +42,12 @@ interface OpenQuestion {
 }
 
 export async function buildEndEntry(host: ChildHost, log: ChildLog, child: ChildTry, end: RunEnd): Promise<EndEntry> {
-  const { runId, status } = end;
+  const { runId, attempt, status } = end;
   const values = end.live?.values ?? (end.values ? decodeValue(end.values) : {});
   // A refused child's rule is not passed to its parent: the child has no data, and no worker may be available inside that rule.
   const wasRefused = end.checkpointId === null && end.error?.code === "ResidencyViolation";
   const residency = wasRefused ? undefined : await readStricterRule(host, log, child);
-  const fields = { runId, usage: await readChildUsage(host, log, child, end, values), residency };
+  const fields = { runId, attempt, usage: await readChildUsage(host, log, child, end, values), residency };
   if (status !== "succeeded") return { ...(await buildUnsuccessfulEntry(host, log, child, end, residency)), ...fields };
   try {
     return {
@@ -114,8 +114,7 @@ export async function buildQuestionEntries(
   const open = await readOpenQuestions(saver, paused);
   const findKnown = (id: string) => known.find((question) => question.id === id);
   if (open.length === known.length && open.every(({ id }) => findKnown(id))) return [];
-  const answer = child.lastAnswerKey && (await saver.getRun(answerRunId(log.idOf(child), child.lastAnswerKey)));
-  const error = answer ? answer.state.outcome?.error : undefined;
+  const error = child.lastAnswerKey ? paused.state.outcome?.error : undefined;
   const ownRejection = (id: string) =>
     error?.details?.field === `resume.${id}` ? error.message.replace(`resume.${id}: `, "") : undefined;
   const residency = await readStricterRule(host, log, child);
@@ -147,6 +146,11 @@ async function readOpenQuestions(saver: Saver, paused: RunRecord): Promise<OpenQ
     const schemaOf = (id: string) => raised?.find((each) => each.id === id)?.responseSchema;
     return questions.map(({ id, value }) => ({ id, value, responseSchema: schemaOf(id), rejection: rejected[id] }));
   }
-  if ((await readLatestRun(saver, paused)).spec.runId !== runId) return [];
-  return [{ id: breakpointPrefix + runId, value: { type: "breakpoint", graph: graph.name, threadId } }];
+  if ((await saver.getRun(runId, { omitInput: true }))?.state.revision !== paused.state.revision) return [];
+  return [{ id: breakpointId(paused, head.checkpoint), value: { type: "breakpoint", graph: graph.name, threadId } }];
+}
+
+/** Names one stop at a breakpoint. Before release 0.9 each had a record of its own, whose ID the checkpoint still has. */
+export function breakpointId({ spec, state }: RunRecord, head: Pick<ThreadHead, "runId" | "checkpointId">): string {
+  return breakpointPrefix + (head.runId === spec.runId && state.woken ? head.checkpointId : head.runId);
 }

@@ -1,21 +1,20 @@
 /** Brings the runs of one parent's children in line with its log, and the log in line with the runs. Every step may be repeated. */
 
 import { AgentmaticError, errorValue, fromErrorValue } from "../../errors.ts";
-import { retryRunId } from "../../run/chain-links.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
-import { isTerminal, keyOf, type ResidencyRule, type RunRecord, type RunSpec } from "../../run/run-record.ts";
+import { isTerminal, keyOf, type ResidencyRule, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
 import { stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
 import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
 import { mayRollBack } from "../../storage/checkpoint/read/may-roll-back.ts";
-import { readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { ChildLog } from "../../storage/waits/children/child-log.ts";
 import type { LogEntry } from "../../storage/waits/children/child-log-entries.ts";
 import { type Child, currentTry } from "../../storage/waits/children/child-log-state.ts";
+import { awaitsRetry } from "../../storage/waits/children/child-tries.ts";
 import { findWithdrawal, isForLostCall } from "../../storage/waits/children/late-admissions.ts";
 import { checkParentCanFollow } from "../../storage/waits/children/restricted-results.ts";
 import { executeCommand } from "./child-commands.ts";
@@ -50,7 +49,8 @@ export class ChildReconciler {
   #entries: LogEntry[] = [];
   /** Set by any entry except `admitted`. Those entries wait for the next append, which halves the writes. */
   #mustAppend = false;
-  #admitted: Pick<RunSpec, "runId" | "threadId" | "parent">[] = [];
+  /** The IDs of the children that this pass has admitted. */
+  #admitted: string[] = [];
   /** The positions of the children whose runs have not been read since their admission was logged. */
   readonly #unconfirmed: Set<number> = new Set();
   /** When each admitted child's run was first found missing, by position. */
@@ -174,13 +174,12 @@ export class ChildReconciler {
       ({ type, index }) => type === "answer" && index === child.index,
     );
     if (child.end || log.state.isClosed) return;
-    const first = await host.saver.getRun(childId);
-    if (first && first.spec.parent?.runId !== log.parent.runId)
+    const run = await host.saver.getRun(childId);
+    if (run && run.spec.parent?.runId !== log.parent.runId)
       await this.#fail(child, new AgentmaticError("AlreadyExists", `Another run already has the ID ${childId}.`));
-    else if (first && isForLostCall(first.spec, child)) return await this.#awaitRemoval(child, first);
-    else if (!first || (await host.isInRegion(childId))) {
-      const run = first && (await readLatestRun(host.saver, first));
-      if (run && run.spec.runId !== child.retryOf) await this.#observe(child, run, isAnswerPending);
+    else if (run && isForLostCall(run.spec, child)) return await this.#awaitRemoval(child, run);
+    else if (!run || (await host.isInRegion(childId))) {
+      if (run && !awaitsRetry(child, run)) await this.#observe(child, run, isAnswerPending);
       else if (child.cancelError) await this.#fail(child, fromErrorValue(child.cancelError));
       else if (child.cancelled) await this.#fail(child, new AgentmaticError("Cancelled", "the run was cancelled"));
       else if (child.isAdmitted && !this.#unconfirmed.has(child.index)) return await this.#failIfStillMissing(child);
@@ -227,7 +226,8 @@ export class ChildReconciler {
     }
     if (!child.isAdmitted) this.#add({ type: "admitted", ...currentTry(child) });
     if (child.cancelled) await host.cancel(run);
-    else if (isPaused && !isAnswerPending)
+    // A run that is due may have an answer that it has yet to apply.
+    else if (isPaused && !isAnswerPending && state.pause?.dueMs !== 0)
       for (const entry of await buildQuestionEntries(host, log, child, run)) this.#add(entry);
     await host.recover?.(run);
   }
@@ -238,7 +238,9 @@ export class ChildReconciler {
     if (this.#capacityFor(child) <= 0) return this.#block();
     this.#inFlight.add(childId, this.#queueKeyOf(child), child.start.graph);
     try {
-      await this.#start(child, failed).catch((thrown: unknown) => this.#storeRefused(child, failed, thrown));
+      await this.#start(child, failed).catch((thrown: unknown) =>
+        failed ? Promise.reject(thrown) : this.#storeRefused(child, thrown),
+      );
     } catch (thrown) {
       this.#inFlight.delete(childId);
       const error = AgentmaticError.from(thrown);
@@ -255,19 +257,21 @@ export class ChildReconciler {
     const residency = !submissionId && !detached && (await readExtras(this.#log, child)).residency;
     if (residency) await checkParentCanFollow(this.#host, this.#log, residency);
     if (child.start.submissionId) return await this.#submit(child, request);
-    await this.#logAdmission(child, request, () => this.#host.start(request));
+    await this.#logAdmission(child, () => (failed ? this.#host.retry(failed, request) : this.#host.start(request)));
+    // The log of an earlier release has nothing else to show that the retry has begun.
+    this.#mustAppend ||= failed !== undefined;
     this.#unplaceableSinceMs.delete(child.start.graph);
   }
 
   /** Stores a refused `startChild` child as a failed run, because its parent may never wait for it. Rethrows temporary errors. */
-  async #storeRefused(child: Child, failed: RunRecord | undefined, thrown: unknown): Promise<void> {
+  async #storeRefused(child: Child, thrown: unknown): Promise<void> {
     const { graph: name, version = "unknown", hasHandle } = child.start;
     const error = AgentmaticError.from(thrown);
     const { storeRefused } = this.#host;
     if (!storeRefused || !hasHandle || error.retryAfterMs !== undefined || this.#isTemporary(child, error))
       throw thrown;
-    const request = await this.#buildRequest(child, { name, version }, failed);
-    await this.#logAdmission(child, request, () => storeRefused(request, errorValue(error)));
+    const request = await this.#buildRequest(child, { name, version }, undefined);
+    await this.#logAdmission(child, () => storeRefused(request, errorValue(error)));
   }
 
   async #buildRequest(child: Child, graph: GraphRef, failed: RunRecord | undefined): Promise<BoundRequest> {
@@ -280,12 +284,8 @@ export class ChildReconciler {
     return { ...request, within };
   }
 
-  async #logAdmission(
-    child: Child,
-    { runId, threadId, parent }: BoundRequest,
-    admit: () => Promise<unknown>,
-  ): Promise<void> {
-    this.#admitted.push({ runId: runId!, threadId, parent: parent! });
+  async #logAdmission(child: Child, admit: () => Promise<unknown>): Promise<void> {
+    this.#admitted.push(this.#log.idOf(child));
     await admit();
     this.#entries.push({ type: "admitted", ...currentTry(child) });
   }
@@ -330,10 +330,11 @@ export class ChildReconciler {
     if (this.#admitted.length === 0) return;
     await this.#log.refresh();
     const log = this.#log.isObsolete ? await ChildLog.open(host.saver, this.#log.parent, host.ports) : this.#log;
-    for (const admission of this.#admitted) {
-      const withdrawal = findWithdrawal(log, admission);
-      const run = withdrawal === "cancelled" ? await host.saver.getRun(admission.runId) : undefined;
-      if (run?.spec.parent) await host.cancel(run);
+    for (const childId of this.#admitted) {
+      const child = log.find(childId);
+      const mayBeLate = child && (child.cancelled || (child.end && child.end.status !== "succeeded"));
+      const run = mayBeLate ? await host.saver.getRun(childId) : undefined;
+      if (run?.spec.parent && findWithdrawal(log, run) === "cancelled") await host.cancel(run);
     }
     this.#admitted = [];
   }
@@ -367,7 +368,7 @@ export class ChildReconciler {
       const fields = { runId: this.#log.idOf(child), parentRunId: this.#log.parent.runId, graph, code: error.code };
       this.#host.ports.logger.log("error", "A started child could not run; listChildren shows the reason", fields);
     }
-    this.#add({ ...(await buildFailureEntry(this.#log, currentTry(child), errorValue(error))), runId: child.retryOf });
+    this.#add({ ...(await buildFailureEntry(this.#log, currentTry(child), errorValue(error))), ...child.retryOf });
   }
 
   #add(entry: LogEntry): void {
@@ -393,15 +394,12 @@ export class ChildReconciler {
     const [host, log] = [this.#host, this.#log];
     const current = log.state.children[index];
     if (current?.isAdmitted && !current.end && !current.cancelled && !log.state.isClosed) {
-      const { retryOf } = current;
-      if (!(await host.saver.getRun(retryOf ? retryRunId(retryOf) : log.idOf(current)))) {
-        const failed = retryOf ? await host.saver.getRun(retryOf) : undefined;
-        // Without the run that it retries, the child's thread really has been deleted.
-        if (failed || !retryOf) {
-          // The repeated admission needs the same check.
-          this.#mustAppend = true;
-          return void (await this.#admit({ ...current }, failed));
-        }
+      const run = await host.saver.getRun(log.idOf(current));
+      // Without the run that it retries, the child's thread really has been deleted.
+      if (run ? awaitsRetry(current, run) : !current.retryOf) {
+        // The repeated admission needs the same check.
+        this.#mustAppend = true;
+        return void (await this.#admit({ ...current }, run));
       }
     }
     this.#unconfirmed.delete(index);

@@ -1,14 +1,12 @@
 /** Builds the request that admits, retries or answers a child, with everything that it inherits. */
 
 import { AgentmaticError } from "../../errors.ts";
-import { retryRunId } from "../../run/chain-links.ts";
-import { deriveRunId } from "../../run/derive-run-id.ts";
 import { zoned, zoneOf } from "../../run/ids.ts";
 import { tenantOf } from "../../run/owner.ts";
 import { pickParentOptions } from "../../run/request/child-options.ts";
 import { type ChildOptionName, pickRunOptions, type RunOptions } from "../../run/request/run-options.ts";
 import { allowsRegion, formatRegions } from "../../run/residency/rule.ts";
-import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
+import { noteOf, type ResidencyRule, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
@@ -17,14 +15,13 @@ import { computeChildLimits } from "../../storage/waits/children/child-limits.ts
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import type { ChildExtras } from "../../storage/waits/children/child-log-entries.ts";
 import type { Child } from "../../storage/waits/children/child-log-state.ts";
-import { inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
 
 /** The run options that, by the table of run options, depend on both the parent and the call. The call's own are in `ChildExtras`. */
 type DerivedOptions = Record<ChildOptionName<"both" | "computed"> & keyof RunOptions, unknown>;
 
 /** `failed` is the run to retry. Throws `DeadlineExceeded` if the parent's deadline has passed, or `ResidencyViolation`. */
 export async function buildChildRequest(
-  { saver, ports }: ChildHost,
+  { ports }: ChildHost,
   log: ChildLog,
   child: Child,
   graph: GraphRef,
@@ -36,8 +33,7 @@ export async function buildChildRequest(
   const { residency = origin.residency } = extras;
   // `startChild` skips this check. Its caller gets only the child's ID, and adopts the child's residency rule if it waits later.
   if (!start.hasHandle) checkGraphRule(graph, residency);
-  const chain = failed && inheritOptions(failed.spec, "retry").chain;
-  const times = { nowMs: ports.clock.wallMs(), chainStartedAtMs: chain?.startedAtMs };
+  const times = { nowMs: ports.clock.wallMs(), createdAtMs: failed?.spec.createdAtMs };
   const { deadlineMs, chainLimits } = computeChildLimits(log.state, child, extras, times);
   const context = await readContext(log, child, extras);
   const settings = {
@@ -47,20 +43,18 @@ export async function buildChildRequest(
   const inherited = { ...pickParentOptions(origin), key: queueKey };
   const derived = { priority: start.priority, deadlineMs } satisfies DerivedOptions;
   const threadId = log.idOf(child);
-  const hasState = failed && (await saver.head(threadId))?.checkpointId;
   return {
-    runId: failed ? retryRunId(failed.spec.runId) : threadId,
+    runId: threadId,
     threadId,
     graph: { name: graph.name, version: graph.version },
-    kind: hasState ? "resume" : "input",
-    input: hasState ? encodeValue({ kind: "none" }) : await log.readEncoded(start.input),
+    kind: "input",
+    input: failed?.spec.input ?? (await log.readEncoded(start.input)),
     events: [],
     parent: { ...log.parent, depth, callKey: start.key },
     originPreview,
     context: { ...owner, correlationId, ...(start.trace && { trace: start.trace }) },
     within: residency ? [residency] : [],
     ...(Object.keys(settings).length > 0 && { settings: encodeValue(settings, "context") }),
-    ...(chain && { chain }),
     ...pickRunOptions({ ...extras, ...inherited, ...derived } as RunOptions),
   };
 }
@@ -95,26 +89,21 @@ export async function buildSubmissionRequest(
   };
 }
 
-/** Returns the options of an answer that brings a new context and new limits from the parent. `first` is the child's first run. */
+/** Returns the options of an answer that brings a new context and new limits from the parent. */
 export async function buildAnswerOptions(
-  { saver, ports }: ChildHost,
+  { ports }: ChildHost,
   log: ChildLog,
   child: Child,
-  first: RunRecord,
+  { spec, state }: RunRecord,
 ): Promise<Pick<BoundRequest, "settings" | "deadlineMs">> {
   const extras = await readExtras(log, child);
-  const retry = child.retryOf === undefined ? undefined : await saver.getRun(retryRunId(child.retryOf));
   const { deadlineMs, chainLimits } = computeChildLimits(log.state, child, extras, {
     nowMs: ports.clock.wallMs(),
-    admittedAtMs: (retry ?? first).spec.createdAtMs,
-    chainStartedAtMs: first.spec.createdAtMs,
+    admittedAtMs: (child.retryOf && noteOf(state).reopened?.atMs) ?? spec.createdAtMs,
+    createdAtMs: spec.createdAtMs,
   });
   const settings = encodeValue({ chainLimits, context: await readContext(log, child, extras) }, "context");
   return { settings, ...(deadlineMs && { deadlineMs }) };
-}
-
-export function answerRunId(childId: string, commandKey: string): string {
-  return deriveRunId(childId, `~answer-${commandKey}`);
 }
 
 export async function readExtras(log: ChildLog, { start }: Child): Promise<ChildExtras> {

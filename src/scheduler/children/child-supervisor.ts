@@ -41,7 +41,7 @@ export class ChildSupervisor {
       if (next && next !== own && this.#blocked.delete(next)) void next.sync("log");
       own.onChildEnded(spec, end);
     }
-    if (mayAffectChildren(spec, end)) this.#supervise({ threadId, runId: spec.runId });
+    if (mayAffectChildren(end)) this.#supervise({ threadId, runId: spec.runId });
     for (const supervised of this.#threads.get(threadId)?.values() ?? []) void supervised.sync("parent");
   }
 
@@ -72,7 +72,7 @@ export class ChildSupervisor {
 }
 
 /** Whether the run is waiting for children, or may have ended work that started some in another process. */
-function mayAffectChildren({ chain }: SpecSummary, end: RunEnd | undefined): boolean {
+function mayAffectChildren(end: RunEnd | undefined): boolean {
   if (end?.status === "interrupted") return endInterrupts(end).some(({ wait }) => wait?.kind === "child");
-  return !end || (canRetry(end.status) && (chain !== undefined || end.attempt > 1));
+  return !end || (canRetry(end.status) && (end.attempt > 1 || end.status === "cancelled"));
 }

@@ -3,10 +3,11 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { BackgroundReader } from "../../run/residency/background-reader.ts";
+import type { RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
-import type { RunChain } from "../../storage/waits/chain/run-chain.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { resolveGraphVersion } from "../validation/resolve-graph-version.ts";
+import { reopenChild } from "./reopen-child.ts";
 
 /** The most queued children per queue key. The others wait in their logs, which leaves the queue to other callers. */
 const maxQueuedChildren = 256;
@@ -16,7 +17,6 @@ const queueShare = 0.25;
 /** `accept` starts a run and buffers its events. */
 export function createChildHost(
   coordinator: CoordinatorCore,
-  chain: RunChain,
   accept: (request: BoundRequest) => Promise<unknown>,
 ): ChildHost {
   const { saver, ports, enforcer } = coordinator;
@@ -48,9 +48,19 @@ export function createChildHost(
     async storeRefused(request, refusal) {
       (await coordinator.start({ ...request, refusal })).end.catch(() => undefined);
     },
-    // The recovery sweeper and the timers do this for all runs.
+    // The recovery sweeper and the wake-up job do this for all runs.
     recover: async () => undefined,
-    wake: (run) => chain.wake(run),
-    cancel: async (run) => void (await chain.cancel(run)),
+    async retry(failed, request) {
+      const bind = async (requested: RunSpec) => {
+        const rules = [...(request.within ?? []), ...enforcer.localRules(request.graph.name)];
+        const graphRule = await enforcer.graphRule(request.threadId, request.graph.name, request.graph.version);
+        return await enforcer.bind(requested, [...rules, ...(graphRule ? [graphRule] : [])], (spec) =>
+          coordinator.checkPlaceable(spec),
+        );
+      };
+      const reopened = await reopenChild(coordinator, failed, request, coordinator.id, bind);
+      if (reopened) await coordinator.begin(reopened);
+    },
+    cancel: (run) => coordinator.cancel(run.spec.runId),
   };
 }

@@ -3,20 +3,23 @@
 import { AgentmaticError } from "../../errors.ts";
 import { canRetry } from "../../run/classify-run-end.ts";
 import { isHaltingError } from "../../run/errors/halting-refusals.ts";
-import type { ParentRef } from "../../run/run-record.ts";
+import { isReplacedRun } from "../../run/run-places.ts";
+import { isEnding, type ParentRef, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { isDone } from "../../storage/checkpoint/commit-types.ts";
 import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
-import { readCurrentRun, readLatestRun } from "../../storage/waits/chain/read-chain.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { ChildLog, minCheckIntervalMs } from "../../storage/waits/children/child-log.ts";
 import type { StartEntry } from "../../storage/waits/children/child-log-entries.ts";
 import { currentTry } from "../../storage/waits/children/child-log-state.ts";
+import { readChildWaitDueMs } from "../../storage/waits/children/child-wait-due.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
-import { readWaitStatus } from "../../storage/waits/read-wait-status.ts";
+import { wasReplacedAtPause } from "../../storage/waits/thread-runs/end-replaced-run.ts";
+import { readCurrentRun } from "../../storage/waits/thread-runs/read-current-run.ts";
+import { announceThreadChange } from "../../storage/waits/thread-watchers.ts";
 import { childCheckIntervalMs, maxCheckIntervalMs } from "./child-check-interval.ts";
 import { ChildReconciler, type EndedRun } from "./child-reconciler.ts";
 import type { InFlightChildren } from "./in-flight-children.ts";
@@ -28,7 +31,7 @@ export interface SupervisionListener {
   onReleased(): void;
 }
 
-/** What may have changed: only the log or the queue, also the parent's runs, or anything. */
+/** What may have changed: only the log or the queue, also the parent's run, or anything. */
 export type Change = "log" | "parent" | "all";
 
 const retryMs = 250;
@@ -138,7 +141,7 @@ export class SupervisedParent {
     const wakeDelayMs = await this.#wakeIfDue(checksParent || log.state.isSettled);
     if (log.isObsolete) return await startAgain();
 
-    const isOver = checksParent && !active && log.state.isSettled && wakeDelayMs === undefined;
+    const isOver = checksParent && !(active && !active.state.pause) && log.state.isSettled && wakeDelayMs === undefined;
     if (checksAll && !isOver) {
       const intervalMs = childCheckIntervalMs(log.state, ports);
       await log.setTimer(intervalMs);
@@ -175,9 +178,9 @@ export class SupervisedParent {
         ({ start, cancelled, pendingRetry }) => (!start.detached || start.handleTaskId) && (!cancelled || pendingRetry),
       )
       .map((child) => ({ ...child }));
-    const first = candidates.length > 0 && (await saver.getRun(this.#parent.runId));
-    if (!first) return;
-    const { status, outcome } = (await readLatestRun(saver, first)).state;
+    const run = candidates.length > 0 && (await saver.getRun(this.#parent.runId));
+    if (!run || keepsChildren(run)) return;
+    const { status, outcome } = run.state;
     if (!canRetry(status) || (isHaltingError(outcome?.error) && (await this.#isCurrentWork()))) return;
     const stoppedAt = candidates.some(({ start }) => start.detached)
       ? await saver.get(this.#parent.threadId, "", outcome?.checkpointId || undefined)
@@ -197,9 +200,9 @@ export class SupervisedParent {
   async #cancelHaltedChildren(log: ChildLog): Promise<void> {
     const { saver } = this.#host;
     const halted = log.state.children.filter(({ start, end }) => !start.detached && end?.haltedAtMs !== undefined);
-    const first = halted.length > 0 && (await saver.getRun(this.#parent.runId));
-    if (!first) return;
-    const { status } = (await readLatestRun(saver, first)).state;
+    const parent = halted.length > 0 && (await saver.getRun(this.#parent.runId));
+    if (!parent || keepsChildren(parent)) return;
+    const { status } = parent.state;
     if (status !== "cancelled" && (status !== "failed" || (await this.#isCurrentWork()))) return;
     for (const child of halted) {
       const run = await saver.getRun(log.idOf(child));
@@ -207,7 +210,13 @@ export class SupervisedParent {
     }
   }
 
-  /** Returns when to look again, or undefined if the thread is not waiting for these children. */
+  /**
+   * Brings the due time of a paused run forward to what its children have done. Returns when to look again, or undefined if the thread
+   * is not waiting for these children.
+   *
+   * No wake-up is lost if the run is pausing meanwhile. This pass writes the log and then reads the run, and the attempt commits its
+   * pause and then reads the log, so one of them sees the other. If that attempt dies in between, the log's timer repeats this.
+   */
   async #wakeIfDue(isUrgent: boolean): Promise<number | undefined> {
     const { saver, ports } = this.#host;
     const { threadId, runId } = this.#parent;
@@ -219,14 +228,17 @@ export class SupervisedParent {
     const count = waits.flatMap(({ wait }) => wait.children!).reduce((sum, { indexes }) => sum + indexes.length, 0);
     this.#readWaitsAtMs =
       ports.clock.monotonicMs() + count * waitReadIntervalPerChildMs + waits.length * waitReadIntervalPerTaskMs;
-    const run = waits[0] && (await saver.getRun(waits[0].owner!));
-    if (run?.spec.threadId !== threadId) return undefined;
-    const status = await readWaitStatus(saver, run, ports);
-    if (status.kind === "none" || (status.kind === "woken" && canRetry(status.wakeRun.state.status))) return undefined;
-    if (status.kind === "undecided") return retryMs;
-    if (status.kind === "due") await this.#host.wake(run);
-    const dueMs = status.kind === "waiting" ? status.childrenDueMs : undefined;
-    return (dueMs ?? Number.POSITIVE_INFINITY) - ports.clock.wallMs();
+    if (waits.length === 0) return undefined;
+    // The waits of a migrated run may name an ID that no longer has a record.
+    const run = (await saver.getRun(waits[0]!.owner!, { omitInput: true })) ?? (await readCurrentRun(saver, threadId));
+    if (run?.spec.threadId !== threadId || isEnding(run.state.status)) return undefined;
+    const { pause, revision } = run.state;
+    const dueMs = pause ? Math.ceil(await readChildWaitDueMs(saver, threadId, waits, ports)) : Number.POSITIVE_INFINITY;
+    if (!pause || dueMs >= (pause.dueMs ?? Number.POSITIVE_INFINITY)) return Number.POSITIVE_INFINITY;
+    const state = { ...run.state, revision: revision + 1, pause: { ...pause, dueMs } };
+    if (!(await saver.waits.replaceRun(run, { state }))) return retryMs;
+    announceThreadChange(saver, threadId);
+    return Number.POSITIVE_INFINITY;
   }
 
   /** Timers that are polled delete themselves. */
@@ -262,6 +274,11 @@ export class SupervisedParent {
       });
     return Math.min(retryMs * 2 ** (this.#failures - 1), this.#failures > 10 ? maxCheckIntervalMs : minCheckIntervalMs);
   }
+}
+
+/** Whether the thread's next turn has replaced the parent's question. It may still wait for the parent's children. */
+function keepsChildren(parent: RunRecord): boolean {
+  return wasReplacedAtPause(parent) && !isReplacedRun(parent);
 }
 
 /** Whether the parent stopped before it stored the child's only handle, so that nothing could collect the result. */

@@ -43,7 +43,7 @@ export async function readEndedRun(saver: Saver, run: RunRecord, ending: Ending)
   const { spec } = run;
   const { reportId, status, version } = ending;
   const current = endingOf(run);
-  const isCurrent = current?.lastAttempt === ending.lastAttempt;
+  const isCurrent = current?.reportId === reportId;
   const { error } = isCurrent ? current : ending;
   return {
     reportId,

@@ -18,7 +18,7 @@ import {
   updateReport,
 } from "../../run/store/report-documents.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { onPauseEnded } from "../../storage/waits/thread-runs/end-reports.ts";
+import { onRunReplaced } from "../../storage/waits/thread-runs/end-reports.ts";
 import { backoffDelayMs } from "../../util/backoff.ts";
 import { outsideRequest } from "../../util/outside-request.ts";
 import { Semaphore } from "../../util/semaphore.ts";
@@ -67,7 +67,7 @@ export class RunEndReporter {
     coordinator.onUnassignedRunCancelled((runId) => this.#add(runId, anyone));
     // If this fails, only a crash delays the report.
     coordinator.onWoken(({ spec }) => this.#enqueue(spec.runId, () => registerReport(saver, spec.runId, ports)));
-    this.#stopListening = onPauseEnded(saver, ({ spec }) => this.#enqueue(spec.runId, () => this.#report(spec.runId)));
+    this.#stopListening = onRunReplaced(saver, ({ spec }) => this.#enqueue(spec.runId, () => this.#report(spec.runId)));
   }
 
   /** Polls for the reports that other processes have left. */

@@ -1,5 +1,6 @@
 /** Adds up the stored model calls of a run. See `src/storage/checkpoint/format/stored-timing-spans.ts`. */
 
+import { recordsOf, writerIdsOf } from "../../run/former-records.ts";
 import { noteOf, type RunRecord } from "../../run/run-record.ts";
 import { readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
@@ -8,6 +9,7 @@ import { decodeBody } from "../checkpoint/format/checkpoint-body.ts";
 import {
   type AttemptUsage,
   type StoredTimeline,
+  type TimelineTail,
   timelineTailTicket,
   type UsageWrite,
   usageTaskPrefix,
@@ -21,37 +23,40 @@ export type Usage = Omit<AttemptUsage, "attempt">;
 export interface UsageRange {
   readonly firstAttempt?: number;
   readonly lastAttempt?: number;
-  /** The thread's commit number before `firstAttempt`. It bounds the calls that releases before 0.9 stored under other numbers. */
-  readonly afterSeq?: number;
+  /** When `firstAttempt` was queued. It selects among the former records of a migrated run, which each counted their own attempts. */
+  readonly sinceMs?: number;
 }
 
 /** Reads each commit once, although all attempts of a workflow store their calls on one checkpoint. */
 export async function readUsage(saver: Saver, run: RunRecord, range: UsageRange = {}): Promise<Usage> {
-  const { spec, state, ticket } = run;
-  const { lastAttempt = Number.POSITIVE_INFINITY, afterSeq = 0 } = range;
+  const { spec, state } = run;
+  const { firstAttempt = 1, lastAttempt = Number.POSITIVE_INFINITY } = range;
+  const { sinceMs = firstAttempt > 1 ? Number.POSITIVE_INFINITY : 0 } = range;
   const counter = new UsageCounter();
   if (state.base === undefined) return counter.total();
-  const { formerRecords = [] } = noteOf(state);
-  const subtotal = formerRecords.length > 0 && afterSeq === 0 ? await readSubtotal(saver, spec.runId) : undefined;
-  const firstAttempt = Math.max(range.firstAttempt ?? 1, subtotal ? 2 : 1);
-  const former = formerRecords.filter((record) => record.ticket > (subtotal?.lastTicket ?? 0));
-  const idsByTicket = new Map([...former, { runId: spec.runId, ticket }].map((each) => [each.ticket, each.runId]));
-  const ownIds = new Set([spec.runId, ...formerRecords.map(({ runId }) => runId)]);
-  const countedIds = new Set(idsByTicket.values());
-  for await (const { seq, checkpoint, hollow, writes } of eachCommit(saver, run, ownIds)) {
-    const add = (runId: string | undefined, { usage, spans }: StoredTimeline) => {
-      if (runId === undefined || !countedIds.has(runId)) return;
-      const attempt = runId === spec.runId ? usage?.attempt : undefined;
-      const isInRange = attempt === undefined ? seq > afterSeq : attempt >= firstAttempt && attempt <= lastAttempt;
-      if (isInRange) counter.add(runId, { spans, ...(usage && { usage }) });
-    };
-    const timeline = !hollow && countedIds.has(checkpoint.runId) ? decodeBody(checkpoint).timeline : undefined;
+  const records = recordsOf(run);
+  const subtotal =
+    records.length > 1 && sinceMs <= spec.createdAtMs ? await readSubtotal(saver, spec.runId) : undefined;
+  const counted = records.filter(({ ticket, atMs }) => atMs >= sinceMs && ticket > (subtotal?.lastTicket ?? 0));
+  const countedIds = new Set(counted.map(({ runId }) => runId));
+  const minAttempt = countedIds.has(spec.runId) ? firstAttempt : Math.max(firstAttempt, 2);
+  const add = (runId: string, timeline: StoredTimeline) => {
+    const attempt = runId === spec.runId ? timeline.usage?.attempt : undefined;
+    if (attempt === undefined ? countedIds.has(runId) : attempt >= minAttempt && attempt <= lastAttempt)
+      counter.add(runId, timeline);
+  };
+  const idsByTicket = new Map(records.map(({ ticket, runId }) => [ticket, runId]));
+  const ownIds = new Set(writerIdsOf(run));
+  for await (const { checkpoint, hollow, writes } of eachCommit(saver, run, ownIds)) {
+    const timeline = !hollow && ownIds.has(checkpoint.runId) ? decodeBody(checkpoint).timeline : undefined;
     if (timeline) add(checkpoint.runId, timeline);
     // A copied thread may have the tail of another run with this ticket, but not on a checkpoint where this one stopped.
     const hasTails = ownIds.has(checkpoint.runId) || checkpoint.checkpointId === state.outcome?.checkpointId;
     for (const { taskId, data } of writes) {
       const tailOf = hasTails ? idsByTicket.get(timelineTailTicket(taskId) ?? 0) : undefined;
-      if (tailOf !== undefined) add(tailOf, decodeValue(data) as StoredTimeline);
+      const tail = tailOf === undefined ? undefined : (decodeValue(data) as TimelineTail);
+      // A tail with a status is the run's own, although it has the ticket of the last former record.
+      if (tail) add(tail.status ? spec.runId : tailOf!, tail);
       const usage = taskId.startsWith(usageTaskPrefix) ? (decodeValue(data) as UsageWrite) : undefined;
       if (usage) add(usage.runId, { usage, spans: [] });
     }

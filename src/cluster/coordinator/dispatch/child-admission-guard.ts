@@ -41,21 +41,21 @@ export class ChildAdmissionGuard {
    * The child may also start if a worker has already claimed it, or if this process cannot read the parent's log because of a residency
    * rule or a missing encryption key. Other errors of the store are thrown.
    */
-  async check({ spec, state }: RunRecord): Promise<Withdrawal | undefined> {
-    if (state.status !== "queued" || state.claimSeq !== null) return undefined;
-    if (await this.#options.residencyGuard.parentViolation(spec)) return undefined;
-    return await this.#withdrawals.read(spec);
+  async check(record: RunRecord): Promise<Withdrawal | undefined> {
+    if (record.state.status !== "queued") return undefined;
+    if (await this.#options.residencyGuard.parentViolation(record.spec)) return undefined;
+    return await this.#withdrawals.read(record);
   }
 
   /**
    * Deletes the thread of a child for which `check` returned "deleted". If the queued run is the thread's only run, one atomic write
-   * deletes both. A retried child has earlier runs and may have children of its own, so it needs the full deletion of a thread.
+   * deletes both. A retried child has checkpoints and may have children of its own, so it needs the full deletion of a thread.
    */
   async discard(record: RunSummary): Promise<void> {
     const { saver, ports, auditWriter } = this.#options;
     const { runId, threadId } = record.spec;
     await auditWriter.recordEnd(record, "cancelled");
-    if ((await saver.listRuns({ threadId, limit: 2, omitInput: true })).length > 1)
+    if (record.state.woken || (await saver.listRuns({ threadId, limit: 2, omitInput: true })).length > 1)
       return await deleteChildThread(saver, threadId, ports);
     await deleteRunDocuments(saver, runId);
     await saver.deleteThread(threadId, runId);

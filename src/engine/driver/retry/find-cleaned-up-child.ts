@@ -29,8 +29,8 @@ export async function findCleanedUpChild(
   return undefined;
 }
 
-function isStoppedWithParent({ start, end, cancelled, uncaughtTicket }: Child, isCancelling: boolean): boolean {
+function isStoppedWithParent({ start, end, cancelled, isUncaught }: Child, isCancelling: boolean): boolean {
   if (cancelled === "call" || end?.status === "succeeded") return false;
-  if (cancelled === "cascade" || uncaughtTicket !== undefined || end?.timedOutWithParent) return true;
+  if (cancelled === "cascade" || isUncaught || end?.timedOutWithParent) return true;
   return !end && !start.detached && isCancelling;
 }

@@ -16,7 +16,7 @@ export const maxBodyBytes = 63_000;
 /** Format 1 is the same, but never has a `ctx.submit`. */
 const format = 2;
 const newline = 10;
-/** Leaves room for the suffixes of the child and of its own wake runs. */
+/** Leaves room for the suffixes of the child and of the IDs that are derived from it. */
 const maxParentIdBytes = 170;
 
 export function threadKeyPrefix(threadId: string): DocumentKey {

@@ -5,7 +5,7 @@ import type { ChildExtras, Spend } from "./child-log-entries.ts";
 import type { Child, ChildLogState } from "./child-log-state.ts";
 
 export interface ChildLimits {
-  /** The timeout of each run. */
+  /** The timeout, which restarts at each wake-up. */
   readonly deadlineMs: number | undefined;
   readonly chainLimits: ChainLimits;
 }
@@ -14,7 +14,7 @@ interface ChildTimes {
   readonly nowMs: number;
   /** When the child's current try was admitted, if it has been. */
   readonly admittedAtMs?: number;
-  readonly chainStartedAtMs?: number | undefined;
+  readonly createdAtMs?: number | undefined;
 }
 
 /** Throws `DeadlineExceeded` if the parent's deadline has passed before the child's admission. */
@@ -22,7 +22,7 @@ export function computeChildLimits(
   { spent }: ChildLogState,
   { limits }: Child,
   { timeout = Number.POSITIVE_INFINITY, budget: own }: ChildExtras,
-  { nowMs, admittedAtMs, chainStartedAtMs = nowMs }: ChildTimes,
+  { nowMs, admittedAtMs, createdAtMs = nowMs }: ChildTimes,
 ): ChildLimits {
   const { sharedBudget, expiresAtMs = Number.POSITIVE_INFINITY } = limits;
   const chainEndMs = Math.min(expiresAtMs, (admittedAtMs ?? nowMs) + timeout);
@@ -31,7 +31,7 @@ export function computeChildLimits(
     throw new AgentmaticError("DeadlineExceeded", "The parent's deadline passed before the child could start.", {
       details: { reason: "parent-deadline" },
     });
-  const timeoutMs = toTimeout(chainEndMs - Math.min(nowMs, chainStartedAtMs));
+  const timeoutMs = toTimeout(chainEndMs - Math.min(nowMs, createdAtMs));
   const budget = lowestBudget((kind) => [own?.[kind], shareOf(sharedBudget, spent, kind)]);
   const chainLimits = { ...(timeoutMs && { timeoutMs }), ...(budget && { budget }) };
   return { deadlineMs: toTimeout(Math.min(leftMs, limits.timeoutMs ?? leftMs)), chainLimits };

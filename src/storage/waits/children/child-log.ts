@@ -128,7 +128,7 @@ export class ChildLog {
     return this.#isObsolete;
   }
 
-  /** Returns the ID of the child's first run, which is also that of its thread. */
+  /** Returns the ID of the child's run, which is also that of its thread. */
   idOf({ index }: Pick<Child, "index">): string {
     return this.#idPrefix + index;
   }

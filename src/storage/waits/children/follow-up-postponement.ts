@@ -1,10 +1,10 @@
 /** A follow-up is automatically submitted input, so it must not replace work that someone can still continue. */
 
 import { isObject } from "../../../run/request/field-validators.ts";
-import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
+import { endTimeOf, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
-import { currentRunOf, readLatestRun, readThreadRuns } from "../chain/read-chain.ts";
+import { currentRunOf, readThreadRuns } from "../thread-runs/read-current-run.ts";
 
 /** The `details.reason` of a follow-up run that cancelled itself, and that another will repeat. */
 export const postponedReason = "postponed";
@@ -19,8 +19,8 @@ export async function mustPostponeFollowUp(
 ): Promise<boolean> {
   const run = await readLatestWork(saver, head);
   if (!run) return false;
-  const { spec, state } = run;
-  if (hasFailed(run)) return nowMs < (state.outcome?.atMs ?? spec.createdAtMs) + retryWindowMs;
+  const { state } = run;
+  if (hasFailed(run)) return nowMs < endTimeOf(run) + retryWindowMs;
   return state.status !== "succeeded" && state.status !== "cancelled";
 }
 
@@ -41,12 +41,12 @@ export async function mustDropFollowUp(
 }
 
 async function readLatestWork(saver: Saver, head: StoredCheckpoint | undefined): Promise<RunRecord | undefined> {
-  let run = head && (await saver.getRun(head.checkpoint.runId));
-  if (run?.spec.kind === "update")
-    run = currentRunOf(
-      (await readThreadRuns(saver, run.spec.threadId)).filter(({ state }) => isTerminal(state.status)),
-    );
-  return run && (await readLatestRun(saver, run));
+  if (!head) return undefined;
+  const { runId, threadId } = head.checkpoint;
+  const writer = await saver.getRun(runId);
+  if (writer && writer.spec.kind !== "update") return writer;
+  // The checkpoint of a migrated run may name an ID that no longer has a record.
+  return currentRunOf((await readThreadRuns(saver, threadId)).filter(({ state }) => isTerminal(state.status)));
 }
 
 function hasFailed({ state }: RunRecord): boolean {

@@ -2,7 +2,6 @@ import { type ErrorValue, invalid } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
 import type { RunRecord, RunSpec, RunStatus } from "../../../run/run-record.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { readLatestRun } from "../chain/read-chain.ts";
 import { ChildLog } from "./child-log.ts";
 import type { Child, ChildLogState } from "./child-log-state.ts";
 
@@ -22,7 +21,7 @@ export interface ListedChild {
   readonly detached: boolean;
   /** `pending` until the child is admitted. */
   readonly status: RunStatus | "pending";
-  /** The latest run of the child's chain. Absent before its admission and after its expiry. */
+  /** Absent before the child's admission and after its expiry. */
   readonly run?: RunRecord;
   /** Why a child without a run has ended. */
   readonly error?: ErrorValue;
@@ -35,7 +34,7 @@ export interface ListedChildren {
   readonly next?: string;
 }
 
-/** Lists the children of a run's chain in the order of their start. The caller must check residency first. */
+/** Lists the children of a run in the order of their start. The caller must check residency first. */
 export async function listChildren(
   saver: Saver,
   parent: RunSpec,
@@ -60,16 +59,13 @@ async function describeChild(saver: Saver, log: ChildLog, child: Child, ports: P
   const { start, end } = child;
   const runId = log.idOf(child);
   const fields = { runId, graph: start.graph, detached: start.detached === true };
-  const known = await saver.getRun(end?.runId ?? runId);
-  if (!known?.spec.parent) {
+  const run = await saver.getRun(runId);
+  if (!run?.spec.parent) {
     // The caller has checked only the parent's rule.
     const error =
       end && end.status !== "succeeded" && !end.residency && (await log.readPayload<ErrorValue>(end.result));
     return { ...fields, status: end?.status ?? "pending", childCount: 0, ...(error && { error }) };
   }
-  const [run, own] = await Promise.all([
-    readLatestRun(saver, known),
-    ChildLog.read(saver, { threadId: runId, runId }, ports),
-  ]);
+  const own = await ChildLog.read(saver, { threadId: runId, runId }, ports);
   return { ...fields, status: run.state.status, run, childCount: own.state.children.length };
 }

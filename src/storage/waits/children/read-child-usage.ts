@@ -21,8 +21,8 @@ export async function readChildUsage(
   const { limits, start } = log.state.children[index]!;
   const childId = log.idOf({ index });
   const isAccounted = limits.sharedBudget || start.isCountedByAgent;
-  // A child that ended in its first run has not waited for children of its own.
-  if (!isAccounted && end.runId === childId) return own;
+  // A child that never paused has not waited for children of its own. A cancellation may end a first pause.
+  if (!isAccounted && end.attempt === 1 && end.status !== "cancelled") return own;
   const parts = own ? [own] : isAccounted ? await readNestedAgents(saver, childId) : [];
   const { state } = await ChildLog.read(saver, { threadId: childId, runId: childId }, ports);
   for (const usage of state.uncountedUsage) parts.push(usage);

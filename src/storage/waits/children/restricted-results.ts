@@ -3,7 +3,7 @@
  *
  * 1. The supervisor labels the log entry with the rule, and stores the value apart from the log, which any worker may read.
  * 2. An attempt of the parent whose own rule is wider treats the child as unfinished.
- * 3. Before that attempt is suspended, it narrows the parent's thread. The wake run is admitted under the new rule.
+ * 3. Before that attempt is suspended, it narrows the parent's thread. The parent wakes under the new rule.
  */
 
 import { intersectRules, isWithinRule } from "../../../run/residency/rule.ts";

@@ -12,7 +12,6 @@ import { isWithinRule } from "../../../run/residency/rule.ts";
 import { noteOf, type ResidencyRule, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
-import { storeWebhook } from "../../../run/store/webhook-documents.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { runNotFound, threadBusy } from "../../checkpoint/store-errors.ts";
 import {
@@ -24,6 +23,7 @@ import {
   withOptions,
 } from "../messages/stored-messages.ts";
 import { readWaitingHead } from "../pending-waits.ts";
+import { renewEndReports } from "../thread-runs/end-reports.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
 import { wakeRun } from "../wake-run.ts";
 import { closesQuestions } from "./open-questions.ts";
@@ -239,12 +239,9 @@ class ResumeSender {
     return narrowed;
   }
 
-  async #prepareForMessage({ spec, state }: RunRecord, { options }: StoredResume): Promise<void> {
+  async #prepareForMessage(run: RunRecord, { options }: StoredResume): Promise<void> {
     await this.#host.enforcer.queueCheckFor(this.#resume.spec)?.();
-    const { runId, createdAtMs, webhook } = spec;
-    const url = options?.webhook;
-    if (url !== undefined && webhook === undefined && acceptsMessages(state))
-      await storeWebhook(this.#saver, { runId, url, createdAtMs }, this.#host.ports);
+    if (acceptsMessages(run.state)) await renewEndReports(this.#host, run, options?.webhook);
   }
 
   /** The key is that of an earlier copy of this request, or of a simultaneous answer to the same questions. */

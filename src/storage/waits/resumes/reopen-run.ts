@@ -1,13 +1,12 @@
 import type { Ports } from "../../../ports.ts";
 import { reopenedState, withVersion, wokenState } from "../../../run/lifecycle/pause-transitions.ts";
-import { placesOf } from "../../../run/run-places.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import { activeRun } from "../../../run/store/run-store-interface.ts";
-import { confirmWebhook, storeWebhook } from "../../../run/store/webhook-documents.ts";
 import { keyBypassError } from "../../../run/workflow-key.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { threadBusy } from "../../checkpoint/store-errors.ts";
 import { readPausedRun } from "../thread-runs/end-replaced-run.ts";
+import { renewEndReports } from "../thread-runs/end-reports.ts";
 import { announceThreadChange } from "../thread-watchers.ts";
 import { wakeRun } from "../wake-run.ts";
 
@@ -44,20 +43,15 @@ export async function reopenRun(
   { coordinator, version, messageKey, spec, mayQueue }: ReopenOptions,
 ): Promise<RunRecord | undefined> {
   const { saver, ports } = host;
-  const { runId, threadId, createdAtMs, webhook: url } = spec ?? run.spec;
   checkMayReopen(host, run);
-  const isDeferred = host.hasGate && placesOf(run).length > 0;
-  if (url !== undefined && !isDeferred) await storeWebhook(saver, { runId, url, createdAtMs }, ports);
-  if (!isDeferred) await host.registerReport?.(spec ?? run.spec, saver);
+  await renewEndReports(host, run, spec?.webhook);
   const atMs = ports.clock.wallMs();
   const from = { ...withVersion(run, reopenedState(run, atMs, messageKey), version), revision: run.state.revision };
   const reopened = mayQueue
     ? await wakeRun(saver, run, { coordinator, atMs, from, spec })
     : await saver.waits.replaceRun(run, { state: wokenState(from, coordinator, atMs), spec, active: true });
   if (!reopened) return await checkThreadIsFree(saver, run);
-  announceThreadChange(saver, threadId);
-  // The report of the earlier end may have deleted the webhook meanwhile. The run has been accepted even if this fails.
-  if (!isDeferred) await confirmWebhook(saver, spec ?? run.spec, ports).catch(() => undefined);
+  announceThreadChange(saver, run.spec.threadId);
   return reopened;
 }
 

@@ -12,6 +12,7 @@ import type { RunSummary } from "../../../run/run-summary.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { announceThreadChange } from "../thread-watchers.ts";
 import { wakeRun } from "../wake-run.ts";
+import { expectEndReports } from "./end-reports.ts";
 import { needsCleanup } from "./needs-cleanup.ts";
 import { readCurrentRun } from "./read-current-run.ts";
 
@@ -31,6 +32,7 @@ export async function cancelPausedRun(
   const atMs = ports.clock.wallMs();
   const paused = run.state.pause ? run.state : reopenedState(run, atMs);
   const from = { ...paused, revision: run.state.revision, cancelRequested: true, coordinator };
+  await expectEndReports(saver, run, ports);
   if (await needsCleanup(saver, run)) return await wakeRun(saver, run, { coordinator, atMs, from });
   const outcome = { checkpointId: run.state.outcome?.checkpointId ?? null, error: cancellationErrorOf(run) };
   const state = withEndTime(end({ ...run, state: from }, "cancelled", outcome), spec, atMs);

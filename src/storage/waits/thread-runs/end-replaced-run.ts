@@ -4,14 +4,24 @@ import { replacedError } from "../../../run/run-places.ts";
 import { type RunRecord, withEndTime } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
+import { leaveLinesAround } from "../lines/leave-lines.ts";
 import { announceThreadChange } from "../thread-watchers.ts";
+import { announceReplacedRun, expectEndReports } from "./end-reports.ts";
 
 /**
  * Cancels a paused run whose question new input is about to replace. Call it under the new run's claim, once its input has been
  * validated and before it is committed.
  */
-export async function endReplacedRun(saver: Saver, paused: RunRecord, { clock }: Ports): Promise<void> {
-  const { runId, threadId } = paused.spec;
+export async function endReplacedRun(saver: Saver, paused: RunRecord, ports: Ports): Promise<void> {
+  await expectEndReports(saver, paused, ports);
+  const ended = await leaveLinesAround(saver, ports, [paused], () => storeReplacement(saver, paused, ports));
+  if (!ended) return;
+  announceThreadChange(saver, ended.spec.threadId);
+  announceReplacedRun(saver, ended);
+}
+
+async function storeReplacement(saver: Saver, paused: RunRecord, { clock }: Ports): Promise<RunRecord | undefined> {
+  const { runId } = paused.spec;
   for (
     let run: RunRecord | undefined = paused;
     run?.state.pause;
@@ -19,8 +29,10 @@ export async function endReplacedRun(saver: Saver, paused: RunRecord, { clock }:
   ) {
     const outcome = { checkpointId: run.state.outcome?.checkpointId ?? null, error: replacedError };
     const state = withEndTime(end(run, "cancelled", outcome), run.spec, clock.wallMs());
-    if (await saver.waits.replaceRun(run, { state })) return announceThreadChange(saver, threadId);
+    const ended = await saver.waits.replaceRun(run, { state });
+    if (ended) return ended;
   }
+  return undefined;
 }
 
 /** A thread has at most one paused run, because new input ends the one before it. The record has no input. */

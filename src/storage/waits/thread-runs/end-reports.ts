@@ -1,13 +1,10 @@
 /** Keeps a run's webhook and `onRunEnd` report pending through the changes that no worker makes. */
 
 import type { Ports } from "../../../ports.ts";
-import { placesOf } from "../../../run/run-places.ts";
-import { isEnding, type RunRecord, type RunSpec, type RunState } from "../../../run/run-record.ts";
+import { isEnding, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
 import { expectReport, registerReport, reopenReport } from "../../../run/store/report-documents.ts";
 import { confirmWebhook, expectWebhook } from "../../../run/store/webhook-documents.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { leaveLinesAround } from "../lines/leave-lines.ts";
-import { announceThreadChange } from "../thread-watchers.ts";
 
 const listenersByStore: WeakMap<Saver, Set<(ended: RunRecord) => void>> = new WeakMap();
 
@@ -38,29 +35,19 @@ export async function renewEndReports(
   if (reopens) await reopenReport(saver, run, ports, host.registerReport !== undefined);
 }
 
-/**
- * Stores the end of a paused run, so that it is reported and its permits pass on even if this process dies. Returns undefined if `run`
- * is out of date.
- */
-export async function storeEndOfPause(
-  saver: Saver,
-  run: RunRecord,
-  state: RunState,
-  ports: Ports,
-): Promise<RunRecord | undefined> {
+/** Call this before a paused or halted run is cancelled, so that its end is reported even if this process dies. */
+export async function expectEndReports(saver: Saver, run: RunRecord, ports: Ports): Promise<void> {
+  if (!run.state.pause) return await renewEndReports({ saver, ports }, run);
   await Promise.all([expectWebhook(saver, run, ports), expectReport(saver, run.spec.runId, ports)]);
-  let ended: RunRecord | undefined;
-  await leaveLinesAround(saver, ports, placesOf(run).length > 0 ? [run] : [], async () => {
-    ended = await saver.waits.replaceRun(run, { state });
-  });
-  if (!ended) return undefined;
-  announceThreadChange(saver, run.spec.threadId);
-  for (const listener of listenersByStore.get(saver) ?? []) listener(ended);
-  return ended;
 }
 
-/** Calls `listener` when this process has ended a paused run. Other processes find out by polling. Returns a function that removes it. */
-export function onPauseEnded(saver: Saver, listener: (ended: RunRecord) => void): () => void {
+/** Tells this process that new input has replaced a paused run. Other processes find out by polling. */
+export function announceReplacedRun(saver: Saver, ended: RunRecord): void {
+  for (const listener of listenersByStore.get(saver) ?? []) listener(ended);
+}
+
+/** Returns a function that removes the listener. */
+export function onRunReplaced(saver: Saver, listener: (ended: RunRecord) => void): () => void {
   const listeners = listenersByStore.get(saver) ?? new Set();
   listenersByStore.set(saver, listeners.add(listener));
   return () => void listeners.delete(listener);
