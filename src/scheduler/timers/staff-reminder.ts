@@ -53,7 +53,7 @@ async function remindStaffAfter(
 /** A request moves only to a run with the same owner and residency rule. */
 function buildReminderRequest(run: RunRecord): BoundRequest {
   const { runId, threadId, residency } = run.spec;
-  const { chain: _chain, webhook: _webhook, context, ...options } = inheritOptions(run.spec, "wake");
+  const { webhook: _webhook, context, ...options } = inheritOptions(run.spec, "retry");
   return {
     ...options,
     runId: reminderRunId(runId),

@@ -5,7 +5,7 @@ import { z } from "zod";
 import { Command, createReactAgent, MemorySaver, tool } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
-import { readCurrentRun } from "../../../../src/storage/waits/chain/read-chain.ts";
+import { readCurrentRun } from "../../../../src/storage/waits/thread-runs/read-current-run.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
 import { InProcessCluster } from "../../../integration/features/in-process-cluster.ts";
 import { inApp } from "../../../support/in-app.ts";
