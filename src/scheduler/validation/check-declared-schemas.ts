@@ -19,8 +19,8 @@ import { defaultEntry, indexOfVersion } from "../../run/versions/graph-version-c
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readLastAdmitted } from "../../storage/waits/chain/read-chain.ts";
 import type { OutgoingSignal } from "../../storage/waits/messages/send-signal.ts";
+import { readLastAdmitted } from "../../storage/waits/thread-runs/read-current-run.ts";
 
 /** Throws `InvalidArgument`. The run stores the raw input and parses it again, so that a transform applies once. */
 export async function checkDeclaredInput({ loadedPlans }: CoordinatorCore, request: BoundRequest): Promise<void> {
@@ -56,7 +56,7 @@ function checkAgentInput(plan: Plan, input: unknown): void {
  * Throws `InvalidArgument`. Without the workflow's code, the catalog still has the names of its signals. A thread without a run has no
  * workflow yet, so it takes any signal.
  *
- * @param recipient The latest record of the run that the signal names, if it names one.
+ * @param recipient The run that the signal names, if it names one.
  */
 export async function checkDeclaredSignal(
   coordinator: CoordinatorCore,
@@ -78,7 +78,7 @@ export async function checkDeclaredSignal(
   if (imported) await checkSignalPayload(imported, name, payload);
 }
 
-/** For a store without an index. A thread in a signal loop has too many runs to list for each signal. */
+/** For a store without an index. A long conversation has too many runs to list for each signal. */
 async function readWritingRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
   const active = await activeRun(saver, threadId);
   const runId = active ? undefined : (await saver.head(threadId))?.runId;

@@ -6,10 +6,8 @@ import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-th
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import type { NewRunOptions, SubmitRequest } from "../../run/api/runs-api.ts";
-import { checkChosenRunId } from "../../run/chain-links.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
-import { checkId, newRunId } from "../../run/ids.ts";
-import { tenantOf } from "../../run/owner.ts";
+import { checkId } from "../../run/ids.ts";
 import { checkKinds, checkOneOf } from "../../run/request/field-validators.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
@@ -18,11 +16,8 @@ import { checkSettings } from "../../run/request/run-settings.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
-import { isKeyThread } from "../../run/workflow-key.ts";
 import { checkDeclaredInput } from "../../scheduler/validation/check-declared-schemas.ts";
 import { resolveGraphVersion } from "../../scheduler/validation/resolve-graph-version.ts";
-import type { ChainWebhooks } from "../../scheduler/webhooks/chain-webhooks.ts";
-import { storeReplacementTimer } from "../../scheduler/webhooks/replacement-timer.ts";
 import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
@@ -32,7 +27,12 @@ import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;
   readonly webhooks: Webhooks | undefined;
-  readonly chainWebhooks: ChainWebhooks;
+}
+
+/** The record of the run that a request has started or continued. */
+export interface StartedRun extends RunRecord, Pick<AcceptedRun, "resume"> {
+  /** Returns the end of the attempt that applies the request. */
+  readEnd(): AcceptedRun["end"];
 }
 
 export class RunStarter {
@@ -48,7 +48,7 @@ export class RunStarter {
   async lastRun(threadId: string): Promise<RunRecord | undefined> {
     checkId("threadId", threadId);
     const head = await this.#coordinator.saver.head(threadId);
-    return head?.runId ? await this.#coordinator.saver.getRun(head.runId) : undefined;
+    return head?.runId ? await this.#coordinator.saver.getRun(head.runId, { omitInput: true }) : undefined;
   }
 
   /** Detects a run ID that was passed as a thread ID. Callers confuse the two, because they are equal by default. */
@@ -75,17 +75,16 @@ export class RunStarter {
       | "settings"
       | "within"
       | "subject"
+      | "mustBeOpen"
       | "submitter"
       | "deletionMarkers"
     >,
-  ): Promise<RunRecord> {
+  ): Promise<StartedRun> {
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;
     if (name === undefined) throw await this.#unknownThreadError(runFields.threadId);
     // A thread takes its run's ID by default, so the error then names `runId`, the field that the caller set.
     checkId(runFields.threadId === options.runId ? "runId" : "threadId", runFields.threadId);
-    // A remote runner also sends wake-ups and retries, and has checked the IDs that its own callers chose.
-    if (!options.encoded) checkChosenRunId(options.runId);
     if (version !== undefined) checkId("version", version);
     if (settings !== undefined) checkSettings(settings);
     checkOneOf("whenBusy", options.whenBusy, whenBusyNames);
@@ -115,7 +114,7 @@ export class RunStarter {
     // A schedule's tick has no sender to tell, so it becomes a failed run instead.
     if (request.kind === "input" && !options.encoded && !request.deletionMarkers)
       await checkDeclaredInput(this.#coordinator, request);
-    // A graph that encodes its own requests has checked its submissions, and also sends the wake runs of held input.
+    // A graph that encodes its own requests has checked its submissions.
     if (request.kind === "input" && !options.encoded && request.fromCheckpointId === undefined)
       await this.#refuseWaitingThread(request);
     if (!request.deletionMarkers) return await this.accept(request);
@@ -143,53 +142,13 @@ export class RunStarter {
     if (webhook !== undefined) this.#options.webhooks?.onRunEnded(runId, webhook);
   }
 
-  /** Starts input on a thread whose earlier work may then need a final webhook. */
-  async #startReplacing(request: BoundRequest): Promise<AcceptedRun> {
-    const { ports } = this.#coordinator;
-    const previous = await this.lastRun(request.threadId).catch(() => undefined);
-    if (!previous?.spec.webhook || previous.state.status === "succeeded") return await this.#coordinator.start(request);
-    const { threadId, runId = newRunId(ports.ids, threadId, tenantOf(request.context ?? {})) } = request;
-    checkId("runId", runId);
-    const earlierRunId = previous.spec.runId;
-    const deleteTimer = await storeReplacementTimer(this.#coordinator.saver, { runId, threadId }, earlierRunId, ports);
-    const handle = await this.#coordinator.start({ ...request, runId });
-    void this.#reportIfReplaced(earlierRunId, { created: handle.created, end: handle.end }, deleteTimer);
-    return handle;
-  }
-
-  /** Waits for the new run's end, because input that turns out to be invalid replaces nothing. */
-  async #reportIfReplaced(
-    runId: string,
-    newRun: Pick<AcceptedRun, "created" | "end">,
-    deleteTimer: () => Promise<void>,
-  ): Promise<void> {
-    try {
-      if (!newRun.created) return await deleteTimer();
-      await newRun.end;
-      const replaced = await this.#options.chainWebhooks.storeIfReplaced(runId);
-      if (replaced) this.report(replaced.spec);
-      await deleteTimer();
-    } catch (thrown) {
-      const { code } = AgentmaticError.from(thrown);
-      this.#coordinator.ports.logger.log("warn", "Failed to check whether new input replaced a question", {
-        runId,
-        code,
-      });
-    }
-  }
-
-  async accept(request: BoundRequest): Promise<RunRecord> {
-    // A retry repeats an input that was accepted before, perhaps through `invoke`, which has no such limit.
-    if (!request.chain) checkValueCount("input", request.input);
-    const mayReplaceQuestion =
-      this.#options.webhooks &&
-      request.kind === "input" &&
-      request.threadId !== request.runId &&
-      !isKeyThread(request.threadId);
-    const handle = await (mayReplaceQuestion ? this.#startReplacing(request) : this.#coordinator.start(request));
-    const { record } = handle;
+  async accept(request: BoundRequest): Promise<StartedRun> {
+    checkValueCount("input", request.input);
+    const handle = await this.#coordinator.start(request);
+    const { record, resume } = handle;
+    const started = { ...record, resume, readEnd: () => handle.end };
     // The coordinator that takes the run out of its line reports its end.
-    if (handle.isUntracked) return record;
+    if (handle.isUntracked) return started;
     if (request.events.length > 0) {
       if (handle.created) this.#options.feeds.record(toFeedRun(record.spec), request, handle);
       // This is a duplicate submission. Its unread subscription would block the run through backpressure.
@@ -197,6 +156,6 @@ export class RunStarter {
     }
     const webhook = record.spec.webhook ?? request.webhook;
     if (webhook !== undefined) this.#options.webhooks?.watch(record.spec.runId, webhook, handle.end);
-    return record;
+    return started;
   }
 }

@@ -42,19 +42,14 @@ export async function makePauseHoldThread(saver: Saver, spec: RunSpec): Promise<
 }
 
 /**
- * Checks a run that has found its thread busy. It is `held` if it queues behind a pause, and the thread is `freed` if the run may
- * replace that pause.
+ * Checks a run that has found its thread busy. Returns true if it has freed the thread, because the run may replace its pause.
  *
  * @throws `ThreadBusy` if the run has not asked to be held, and `ResourceExhausted` if the thread holds too many.
  */
-export async function checkBusyThread(
-  saver: Saver,
-  spec: RunSpec,
-  whenBusy: WhenBusy,
-): Promise<"held" | "freed" | "busy"> {
+export async function checkBusyThread(saver: Saver, spec: RunSpec, whenBusy: WhenBusy): Promise<boolean> {
   const found = await readBlockingPause(saver, spec);
   const blocking = found?.paused.active ? found : undefined;
-  if (!blocking && whenBusy !== "hold") return "busy";
+  if (!blocking && whenBusy !== "hold") return false;
   const queued = await countQueuedRuns(saver, spec.threadId);
   // A run that finds others in line joins them.
   const isHeld = spec.kind !== "update" && (whenBusy === "hold" || (whenBusy === "enqueue" && queued > 0));
@@ -63,9 +58,9 @@ export async function checkBusyThread(
     if (spec.kind === "update" || queued > 0 || !asksOnlyForChildren(blocking.step))
       throw waitingError(spec, blocking.wait, blocking.paused.spec.runId);
     await setActive(saver, blocking.paused, false);
-    return "freed";
+    return true;
   }
-  if (queued < maxHeldRuns) return blocking ? "held" : "busy";
+  if (queued < maxHeldRuns) return false;
   const text = `Thread ${spec.threadId} already holds ${queued} queued runs. Cancel some, or submit this run later.`;
   throw new AgentmaticError("ResourceExhausted", text, { details: { limit: "held-runs" } });
 }

@@ -4,7 +4,6 @@ import type { Ports } from "../../../ports.ts";
 import { isHaltedRun } from "../../../run/errors/halting-refusals.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
-import { readLatestRun } from "../../../storage/waits/chain/read-chain.ts";
 import { ChildLog } from "../../../storage/waits/children/child-log.ts";
 import type { Child } from "../../../storage/waits/children/child-log-state.ts";
 import { needsCleanup } from "../../../storage/waits/thread-runs/needs-cleanup.ts";
@@ -19,11 +18,10 @@ export async function findCleanedUpChild(
   // The children of a halted run keep working. Those of any other ended run are about to be cancelled.
   const isCancelling = !isHaltedRun(parent);
   for (const child of log.state.children.filter((child) => isStoppedWithParent(child, isCancelling))) {
-    const first = await saver.getRun(log.idOf(child), { omitInput: true });
-    const latest = first && (await readLatestRun(saver, first));
-    if (!latest || latest.state.status === "succeeded") continue;
-    if (!isHaltedRun(latest) && (await needsCleanup(saver, latest))) return latest;
-    const descendant = await findCleanedUpChild(saver, ports, latest);
+    const run = await saver.getRun(log.idOf(child), { omitInput: true });
+    if (!run || run.state.status === "succeeded") continue;
+    if (!isHaltedRun(run) && (await needsCleanup(saver, run))) return run;
+    const descendant = await findCleanedUpChild(saver, ports, run);
     if (descendant) return descendant;
   }
   return undefined;

@@ -2,18 +2,15 @@
 
 import type { RepairOptions, RepairPreview } from "../../../run/api/repair-api.ts";
 import type { DiscardedCall } from "../../../run/api/retry-api.ts";
-import { linkKindOf } from "../../../run/chain-links.ts";
 import { refuseAfterCleanup, refuseRetry } from "../../../run/errors/retry-refusals.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { encodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import { CommitReader } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
-import type { RetryRequest } from "../../../storage/waits/chain/build-retry-request.ts";
-import { isFailureReplaced, readFirstRecord } from "../../../storage/waits/chain/run-standing.ts";
-import { decodeSettings } from "../../../storage/waits/resumes/inherit-options.ts";
+import type { RetryPlan } from "../../../storage/waits/resumes/retry-run.ts";
+import { isFailureReplaced } from "../../../storage/waits/thread-runs/is-failure-replaced.ts";
 import { START } from "../../graph/execution-plan.ts";
-import type { RetryFromInput } from "../../records/requests/resume-values.ts";
 import { findFailedCall, selectCall } from "./find-failed-call.ts";
 import { listStepCalls, type StepCall } from "./list-step-calls.ts";
 import { planRetry } from "./plan-retry.ts";
@@ -21,25 +18,26 @@ import {
   checkChildrenOfSubgraphs,
   describeCleanup,
   isWorkflowStep,
+  planRetryFrom,
   type RetryStore,
   readFailedStep,
-  withRetryFrom,
+  retryIdOf,
 } from "./prepare-retry.ts";
 
 export interface RepairPlan extends Pick<RepairPreview, "effects" | "discardsWork"> {
-  readonly request: RetryRequest;
+  readonly retry: RetryPlan;
 }
 
 const maxListedNames = 8;
 
-/** Throws a retry's refusal if the run cannot be repaired in this way. `run` is the latest record of its chain. */
+/** Throws a retry's refusal if the run cannot be repaired in this way. */
 export async function planRepair(store: RetryStore, run: RunRecord, options: RepairOptions): Promise<RepairPlan> {
   const { saver } = store;
   if (await isFailureReplaced(saver, run))
     throw refuseRetry("replaced", "newer input for its thread or key has replaced it");
-  const { request, step } = await readFailedStep(saver, run);
+  const step = await readFailedStep(saver, run);
   const calls = step ? await listStepCalls(saver, step) : new Map<string, StepCall>();
-  if (options.action === "restart") return await planRestart(saver, run, request, step, [...calls.values()]);
+  if (options.action === "restart") return await planRestart(saver, run, step, [...calls.values()]);
   const cleanup = await describeCleanup(store, run, step);
   if (cleanup && !options.afterCleanup) throw refuseAfterCleanup(cleanup);
   const notes = cleanup ? ["The cleanup handler has run. A retry does not take back what it has released."] : [];
@@ -47,7 +45,7 @@ export async function planRepair(store: RetryStore, run: RunRecord, options: Rep
   if (!step || !failed) {
     const open = [...calls.values()].filter(({ status, finalFailure }) => status === "failed" && !finalFailure);
     const effects = ["Continues where it stopped, and keeps its finished work.", ...list("Runs again", open), ...notes];
-    return { request, effects, discardsWork: false };
+    return { retry: { continuesHead: step !== undefined }, effects, discardsWork: false };
   }
   if (!isWorkflowStep(step))
     throw refuseRetry("not-a-workflow", `a retry can only replay the failure of "${failed.name}". Restart the run`);
@@ -59,7 +57,7 @@ export async function planRepair(store: RetryStore, run: RunRecord, options: Rep
     throw refuseRetry("needs-siblings", text);
   }
   return {
-    request: withRetryFrom(request, step, choice),
+    retry: planRetryFrom(run, step, choice),
     effects: [...describeDiscarded(discarded), ...notes],
     discardsWork: moved.includes(failed) || discarded.some(isFinished),
   };
@@ -86,12 +84,10 @@ function describeDiscarded(discarded: readonly DiscardedCall[]): string[] {
 async function planRestart(
   saver: Saver,
   run: RunRecord,
-  retry: RetryRequest,
   step: StoredCheckpoint | undefined,
   calls: readonly StepCall[],
 ): Promise<RepairPlan> {
-  const first = await readFirstRecord(saver, run);
-  if (linkKindOf(first.spec) || first.spec.kind !== "input")
+  if (run.spec.kind !== "input")
     throw refuseRetry("no-input", "it has no stored input to start from. Retry it, or start a new run");
   const signals = calls.flatMap(({ signal }) => (signal ? [{ name: signal }] : []));
   const effects = [
@@ -99,32 +95,25 @@ async function planRestart(
     ...list("Finished work that runs again", calls.filter(isFinished)),
     ...list("Signals that must be sent again", signals),
   ];
-  if (retry.kind === "input") return { request: retry, effects, discardsWork: false };
-  // The run has already waited for its start time.
-  const { start, ...settings } = decodeSettings(retry);
-  const request = { ...retry, ...(start && { settings: encodeValue(settings, "settings") }) };
-  return { request: await startFromInput(saver, first, request, step), effects, discardsWork: true };
+  if (!step) return { retry: { continuesHead: false }, effects, discardsWork: false };
+  return { retry: await startFromInput(saver, run, step), effects, discardsWork: true };
 }
 
-/** Makes the request start from the original input. A graph merges input into its state, so it returns to the state before the run. */
-async function startFromInput(
-  saver: Saver,
-  { spec, state }: RunRecord,
-  request: RetryRequest,
-  step: StoredCheckpoint | undefined,
-): Promise<RetryRequest> {
-  const { fromCheckpointId: _unfinishedFork, ...rest } = request;
-  const fresh = { ...rest, kind: "input" as const, input: spec.input };
-  if (step && START in step.checkpoint.values) return { ...fresh, whenBusy: "enqueue" };
-  if (state.base && (await saver.get(spec.threadId, "", state.base))) return { ...fresh, fromCheckpointId: state.base };
+/** A graph merges input into its state, so it returns to the state before the run. */
+async function startFromInput(saver: Saver, run: RunRecord, step: StoredCheckpoint): Promise<RetryPlan> {
+  const { spec, state } = run;
+  const fresh = { id: retryIdOf(run, {}), kind: "input", input: spec.input } as const;
+  if (START in step.checkpoint.values) return { continuesHead: true, instruction: fresh };
+  if (state.base && (await saver.get(spec.threadId, "", state.base)))
+    return { continuesHead: true, instruction: { ...fresh, fromCheckpointId: state.base } };
   const input = state.base ? undefined : await readFirstCheckpoint(saver, spec.threadId);
   if (!input || decodeBody(input.checkpoint).source !== "input")
     throw refuseRetry("no-input", "its first checkpoint is no longer stored. Retry it, or start a new run");
-  const { checkpointId } = input.checkpoint;
+  const { checkpointId: fromCheckpointId } = input.checkpoint;
   // A run that starts from the current checkpoint would keep the results of its calls.
-  const wholeStep: Omit<RetryFromInput, "id" | "checkpointId"> = { from: { name: START } };
-  if (checkpointId === step?.checkpoint.checkpointId) return withRetryFrom(rest, step, wholeStep);
-  return { ...rest, input: encodeValue({ kind: "none" }), fromCheckpointId: checkpointId };
+  if (fromCheckpointId === step.checkpoint.checkpointId) return planRetryFrom(run, step, { from: { name: START } });
+  const instruction = { ...fresh, kind: "resume", input: encodeValue({ kind: "none" }), fromCheckpointId } as const;
+  return { continuesHead: true, instruction };
 }
 
 async function readFirstCheckpoint(saver: Saver, threadId: string): Promise<StoredCheckpoint | undefined> {

@@ -8,14 +8,15 @@ import type { ResumeValues } from "../../../engine/records/requests/resume-value
 import { AgentmaticError } from "../../../errors.ts";
 import { isChildQuestion } from "../../../run/child-ids.ts";
 import { checkId } from "../../../run/ids.ts";
-import { activeRun } from "../../../run/store/run-store-interface.ts";
 import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
-import { findQuestions } from "../../../storage/waits/chain/answer-binding.ts";
 import { ChildLog } from "../../../storage/waits/children/child-log.ts";
 import { breakpointPrefix } from "../../../storage/waits/children/child-log-entries.ts";
-import { raisedWaits } from "../../../storage/waits/pending-waits.ts";
+import { decodeMessages } from "../../../storage/waits/messages/stored-messages.ts";
+import { raisedWaits, readWaitingHead } from "../../../storage/waits/pending-waits.ts";
+import { findQuestions } from "../../../storage/waits/resumes/open-questions.ts";
+import { readResumeAlias } from "../../../storage/waits/resumes/resume-aliases.ts";
 
-/** Throws `FailedPrecondition`, unless the request repeats an answer that was admitted as `runId`. */
+/** Throws `FailedPrecondition`, unless the request repeats an answer that was sent as `runId`. */
 export async function checkChildQuestions(
   coordinator: CoordinatorCore,
   { threadId, runId }: { readonly threadId: string; readonly runId?: string | undefined },
@@ -27,7 +28,7 @@ export async function checkChildQuestions(
     answers.kind === "byId" ? Object.keys(answers.values) : await findOnlyQuestion(coordinator, threadId);
   for (const id of interruptIds.filter(isChildQuestion)) {
     if ((await readQuestionStatus(coordinator, threadId, id)) !== "stale") continue;
-    if (runId !== undefined && (await coordinator.saver.getRun(runId, { omitInput: true }))) return;
+    if (runId !== undefined && (await readResumeAlias(coordinator.saver, runId))) return;
     const text = `resume.${id}: The child run that asked this has already had an answer, or no longer waits for one. See its timeline.`;
     throw new AgentmaticError("FailedPrecondition", text, {
       details: { field: `resume.${id}`, reason: "stale-answer" },
@@ -38,7 +39,7 @@ export async function checkChildQuestions(
 /** Returns the ID of the question that an answer without an ID would reach. The worker refuses that answer unless there is exactly one. */
 async function findOnlyQuestion({ saver, enforcer }: CoordinatorCore, threadId: string): Promise<string[]> {
   if (!enforcer.isInside(await enforcer.threadRule(threadId))) return [];
-  const ids = findQuestions(await saver.get(threadId, ""), undefined);
+  const ids = findQuestions(await readWaitingHead(saver, threadId), undefined);
   return ids.length === 1 ? ids : [];
 }
 
@@ -50,9 +51,11 @@ async function readQuestionStatus(
 ): Promise<"open" | "closed" | "stale"> {
   const { saver, enforcer, ports } = coordinator;
   if (id.startsWith(breakpointPrefix) || !enforcer.isInside(await enforcer.threadRule(threadId))) return "open";
-  const [head, active] = await Promise.all([saver.get(threadId, ""), activeRun(saver, threadId)]);
+  // In the other order, an answer that is consumed between the two reads would go unnoticed.
+  const messages = decodeMessages(await saver.waits.readMail(threadId));
+  const head = await saver.get(threadId, "");
   const isPending = head && pendingInterrupts(head).some((each) => each.id === id);
-  if (!isPending || active?.spec.chain?.questions?.includes(id)) return "closed";
+  if (!isPending || messages.some((each) => each.type === "resume" && each.questions?.includes(id))) return "closed";
   const awaited = raisedWaits(head).flatMap(({ wait }) => wait.children ?? []);
   if (!isChildQuestion(id) || awaited.length === 0) return "open";
   for (const { parentRunId, indexes } of awaited) {

@@ -1,51 +1,59 @@
-/** A rejected answer is no run that could report its failure, so the call that sent it fails. */
+/** A refused answer leaves its run paused, so the call that sent it fails. */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import { type ErrorValue, errorValue } from "../../../errors.ts";
 import type { RunView } from "../../../run/api/runs-api.ts";
-import { isRejectedAnswer } from "../../../run/chain-links.ts";
-import { isStaffApproval } from "../../../run/chat/approval-request.ts";
+import { isAnswerRejection } from "../../../run/classify-run-end.ts";
 import { fromRunErrorValue } from "../../../run/errors/serialize-error-cause.ts";
-import { isTerminal, type RunRecord } from "../../../run/run-record.ts";
-import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { readWaitingHead } from "../../../storage/waits/pending-waits.ts";
+import { readRefusal, readTurn } from "../../../storage/waits/resumes/follow-resume.ts";
+import { namesClosedQuestion } from "../../../storage/waits/resumes/open-questions.ts";
+import { staleAnswerError } from "../../../storage/waits/resumes/refused-answers.ts";
 import { orTimeout } from "../../../util/stream-keepalive.ts";
+import type { StartedRun } from "../run-starter.ts";
 
 /** A valid answer may start hours of work, which reports nothing. A later rejection shows as the run's `rejection`. */
 const maxValidationWaitMs = 2_000;
 
-/** Otherwise says whether the answer is still pending, because no worker has had the time to check it. */
+type Verdict = ErrorValue | "taken" | "pending";
+
+/**
+ * Otherwise says whether the answer is still pending, because no worker has had the time to check it.
+ *
+ * @param interruptIds The interrupts that the answer names.
+ */
 export async function throwIfRejected(
   coordinator: CoordinatorCore,
-  admitted: RunRecord,
+  started: StartedRun,
+  interruptIds: readonly string[] = [],
 ): Promise<Pick<RunView, "isAnswerPending">> {
-  const { runId } = admitted.spec;
-  const awaitVerdict = async () => {
-    if (isTerminal(admitted.state.status)) return admitted;
-    if (await isCertain(coordinator, admitted)) return "taken";
-    const { end } = await coordinator.subscribe(runId, [], undefined, { output: false });
-    const ended = await orTimeout(end, coordinator.ports.timers, maxValidationWaitMs);
-    return ended && !ended.error ? "taken" : await coordinator.saver.getRun(runId);
-  };
   // The answer is stored, so losing sight of it is no failure.
-  const answer = await awaitVerdict().catch(() => undefined);
-  if (answer === "taken") return {};
-  if (answer && isRejectedAnswer(answer)) throw fromRunErrorValue(answer.state.outcome!.error!);
-  // An answer that was queued behind another run may have started only just now.
-  const isChecked =
-    answer && (isTerminal(answer.state.status) || (answer.state.status === "running" && admitted.active));
-  return isChecked ? {} : { isAnswerPending: true };
+  const verdict = await awaitVerdict(coordinator, started, interruptIds).catch((): Verdict => "pending");
+  if (typeof verdict === "object") throw fromRunErrorValue(verdict);
+  return verdict === "pending" ? { isAnswerPending: true } : {};
 }
 
-/** Whether the answer directly follows questions that take any value, from anyone, at this time. */
-async function isCertain({ saver }: CoordinatorCore, { spec, ticket }: RunRecord): Promise<boolean> {
-  const { chain, threadId, createdAtMs } = spec;
-  if (!chain || chain.busyTicket || chain.questions?.length === 0) return false;
-  const asking = await saver.getRun(chain.after, { omitInput: true });
-  if (asking?.ticket !== ticket - 1) return false;
-  const paused = await saver.get(threadId, "", asking.state.outcome?.checkpointId ?? undefined);
-  const questions = (paused?.writes ?? []).filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
-  return !questions.some((question) => {
-    const { race, signal, untilMs = Number.POSITIVE_INFINITY } = question.wait ?? {};
-    const isAnsweredSignal = signal !== undefined && chain.questions?.includes(question.id);
-    return question.checked || isAnsweredSignal || race || untilMs <= createdAtMs || isStaffApproval(question);
-  });
+async function awaitVerdict(
+  { saver, ports }: CoordinatorCore,
+  { resume, readEnd, spec: { runId, threadId }, active }: StartedRun,
+  interruptIds: readonly string[],
+): Promise<Verdict> {
+  const readVerdict = async (key: string) => verdictOf({ error: await readRefusal(saver, threadId, key) });
+  const turn = resume && (resume.isAcceptable || resume.isRepeat) ? await readTurn(saver, resume) : undefined;
+  if (turn === 0 && resume?.isAcceptable) return "taken";
+  if (turn === -1) return await readVerdict(resume!.key);
+  const end = await orTimeout(readEnd(), ports.timers, maxValidationWaitMs);
+  if (end) return verdictOf(end);
+  const isRunning = (await saver.getRun(runId, { omitInput: true }))?.state.status === "running";
+  // A resume that was queued behind other work may have started only just now.
+  if (!resume) return isRunning && active ? "taken" : "pending";
+  const lastTurn = await readTurn(saver, resume);
+  if (lastTurn < 0) return await readVerdict(resume.key);
+  if (namesClosedQuestion(await readWaitingHead(saver, threadId), interruptIds, resume.id))
+    return errorValue(staleAnswerError());
+  return isRunning && lastTurn === 0 && (resume.hasWoken || resume.run.state.pause) ? "taken" : "pending";
+}
+
+function verdictOf({ error }: { readonly error?: ErrorValue | undefined }): Verdict {
+  return error && isAnswerRejection(error) ? error : "taken";
 }

@@ -13,7 +13,7 @@ import { noteOf, type ResidencyRule, type RunRecord, type RunSpec } from "../../
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { runNotFound, threadBusy } from "../../checkpoint/store-errors.ts";
+import { runIdReused, runNotFound, threadBusy } from "../../checkpoint/store-errors.ts";
 import {
   decodeMessages,
   encodeMessage,
@@ -26,7 +26,7 @@ import { readWaitingHead } from "../pending-waits.ts";
 import { renewEndReports } from "../thread-runs/end-reports.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
 import { wakeRun } from "../wake-run.ts";
-import { closesQuestions } from "./open-questions.ts";
+import { closesQuestions, takesAnyAnswer } from "./open-questions.ts";
 import {
   bindToQuestions,
   buildStoredResume,
@@ -77,6 +77,8 @@ export interface SentResume extends Pick<ContinueOptions, "coordinator"> {
   readonly hasWoken: boolean;
   /** Whether it has neither an answer nor a Command, so that a run which ends without it has done what it asks. */
   readonly isPlain: boolean;
+  /** Set if only an earlier resume could make the run refuse it. */
+  readonly isAcceptable?: boolean;
 }
 
 /**
@@ -95,7 +97,7 @@ export async function continueRun(
   try {
     return await retryOnConflict(() => sender.send());
   } catch (thrown) {
-    throw request.runId === undefined ? thrown : annotateAdmissionError(thrown, request.runId);
+    throw annotateAdmissionError(thrown, spec.runId);
   }
 }
 
@@ -152,11 +154,15 @@ class ResumeSender {
   async #sendFirst(target: ResumeTarget): Promise<SentResume> {
     const { request, spec } = this.#resume;
     const { run } = target;
+    const { resumed } = noteOf(run.state);
+    if (resumed?.id === spec.runId)
+      return await this.#wake(run, { id: resumed.id, key: this.#ownKey(run), afterSeq: run.headSeq }, true);
     const address = this.#address(target);
     const { questions = [] } = address;
     if (address.reopens) checkMayReopen(this.#host, run);
     const rival = isAtRest(run) ? undefined : await this.#findRival(run, questions);
-    if (rival && excludesRivals(this.#resume, run)) return await this.#joinRival(run, rival);
+    if (rival && (rival.id === spec.runId || excludesRivals(this.#resume, run)))
+      return await this.#joinRival(run, rival);
     const isFirstAnswer = questions.length > 0 && !rival && !address.reopens;
     this.#options.accept?.(spec, !isFirstAnswer && !(isAtRest(run) && this.#resume.answer));
     const alias =
@@ -168,10 +174,7 @@ class ResumeSender {
   async #repeat(alias: StoredAlias): Promise<SentResume | undefined> {
     const run = await this.#saver.getRun(alias.runId, { omitInput: true });
     if (run?.spec.threadId !== alias.threadId) return void (await deleteResumeAlias(this.#saver, alias));
-    if (alias.inputHash !== this.#resume.spec.inputHash) {
-      const text = `Run ${alias.id} already exists with a different input. Use a new run ID.`;
-      throw new AgentmaticError("AlreadyExists", text, { details: { field: "runId" } });
-    }
+    if (alias.inputHash !== this.#resume.spec.inputHash) throw runIdReused(alias.id);
     if (alias.isSent) return await this.#wake(run, alias, true);
     const head = await readWaitingHead(this.#saver, alias.threadId);
     return { ...(await this.#deliver({ run, head }, alias, true)), isRepeat: true };
@@ -189,7 +192,7 @@ class ResumeSender {
       runId: run.spec.runId,
       threadId,
       inputHash,
-      key: isExclusive ? questionKey(run, questions) : hashJson([id, run.spec.runId, run.state.attempt], 32),
+      key: isExclusive ? questionKey(run, questions) : this.#ownKey(run, reopens),
       sentAtMs,
       attempt: run.state.attempt,
       afterSeq: run.headSeq,
@@ -200,14 +203,20 @@ class ResumeSender {
     };
   }
 
+  /** A resume that fails to reopen its run is withdrawn, which uses up its key. */
+  #ownKey({ spec }: RunRecord, reopens = false): string {
+    return hashJson([this.#resume.spec.runId, spec.runId, reopens && this.#host.ports.ids.next()], 32);
+  }
+
   async #deliver(target: ResumeTarget, address: Address, ignoresLimits: boolean): Promise<SentResume> {
     const { key, runId, threadId, sentAtMs, checkpointId, questions } = address;
     const { ports } = this.#host;
-    const run = await this.#narrowRule(target.run);
-    const reopens = address.reopens && canRetry(run.state.status) && run.state.attempt === address.attempt;
     const binding = { sentAtMs, ...(checkpointId && { checkpointId }), ...(questions && { questions }) };
     const message = await buildStoredResume(this.#saver, this.#resume, target, binding, ports);
-    await this.#prepareForMessage(run, message);
+    const run = await this.#prepareRecord(target.run, message);
+    const reopens = address.reopens && canRetry(run.state.status) && run.state.attempt === address.attempt;
+    await this.#host.enforcer.queueCheckFor(this.#resume.spec)?.();
+    if (acceptsMessages(run.state)) await renewEndReports(this.#host, run, message.options?.webhook);
     const { isDuplicate, status } = await this.#saver.waits.send({
       threadId,
       // Nothing is stored for a named run that has ended.
@@ -223,25 +232,31 @@ class ResumeSender {
     if (status === undefined || status === "succeeded" || canRetry(status)) return await this.#onMissedRun(address);
     // The store has made the same change, unless the run was out of date.
     const due = { ...run, state: receiveMessage(run.state, resumeTopic) ?? run.state };
-    return await this.#markSent(address, await this.#wake(due, address, false));
+    const needsVerdict =
+      !run.state.pause ||
+      !takesAnyAnswer(target.head, questions ?? [], sentAtMs) ||
+      (this.#resume.answer && !questions);
+    return await this.#markSent(address, { ...(await this.#wake(due, address, false)), isAcceptable: !needsVerdict });
   }
 
-  /** A later attempt must not be placed, or claimed in its wake-up, where the resume's rule forbids it. */
-  async #narrowRule(known: RunRecord): Promise<RunRecord> {
-    const { residency } = this.#resume.spec;
-    if (!residency || isWithinRule(known.spec.residency, residency)) return known;
-    const run = await this.#saver.getRun(known.spec.runId);
-    if (run?.state.attempt !== known.state.attempt) throw runChangedError();
-    const { claimableAs: _, ...pause } = run.state.pause ?? { topics: [], scope: "" };
-    const state = { ...run.state, revision: run.state.revision + 1, ...(run.state.pause && { pause }) };
-    const narrowed = await this.#saver.waits.replaceRun(run, { state, spec: { ...run.spec, residency } });
-    if (!narrowed) throw runChangedError();
-    return narrowed;
-  }
-
-  async #prepareForMessage(run: RunRecord, { options }: StoredResume): Promise<void> {
-    await this.#host.enforcer.queueCheckFor(this.#resume.spec)?.();
-    if (acceptsMessages(run.state)) await renewEndReports(this.#host, run, options?.webhook);
+  /** Any process may wake the run once the message is stored. The record must by then say where it may execute, and what to stream. */
+  async #prepareRecord(known: RunRecord, { options }: StoredResume): Promise<RunRecord> {
+    const { residency: rule } = this.#resume.spec;
+    const residency = rule && !isWithinRule(known.spec.residency, rule) ? rule : undefined;
+    const streams = String(options?.streams) === String(known.spec.streams) ? undefined : options?.streams;
+    if (!residency && !streams) return known;
+    const run = await this.#readRun(known.spec.runId, false);
+    if (run.state.attempt !== known.state.attempt || run.state.status !== known.state.status) throw runChangedError();
+    const spec = { ...run.spec, ...(residency && { residency }), ...(streams && { streams }) };
+    const state = { ...run.state, revision: run.state.revision + 1 };
+    // A wake-up must not claim a run with a residency rule (P28).
+    if (residency && state.pause) {
+      const { claimableAs: _, ...pause } = state.pause;
+      state.pause = pause;
+    }
+    const stored = await this.#saver.waits.replaceRun(run, { state, spec });
+    if (!stored) throw runChangedError();
+    return stored;
   }
 
   /** The key is that of an earlier copy of this request, or of a simultaneous answer to the same questions. */
@@ -277,7 +292,8 @@ class ResumeSender {
     const { request, spec } = this.#resume;
     const isEqual =
       rival.input.length === spec.input.length && rival.input.every((byte, at) => byte === spec.input[at]);
-    if (isEqual && request.runId === undefined) return await this.#wake(run, { ...rival, afterSeq: run.headSeq }, true);
+    if (isEqual && (request.runId ?? rival.id) === rival.id)
+      return await this.#wake(run, { ...rival, afterSeq: run.headSeq }, true);
     throw request.whenBusy === "reject" ? threadBusy(spec.threadId, run.spec.runId) : staleAnswerError();
   }
 
@@ -297,7 +313,11 @@ class ResumeSender {
     const reopened = await reopenRun(this.#host, current, { coordinator, version, messageKey: key, spec }).catch(
       (thrown: unknown) => (AgentmaticError.is(thrown, "ThreadBusy") ? withdraw(thrown) : Promise.reject(thrown)),
     );
-    if (reopened) return this.#describe(reopened, address, { isRepeat: false, hasWoken: true });
+    if (reopened)
+      return {
+        ...this.#describe(reopened, address, { isRepeat: false, hasWoken: true }),
+        isAcceptable: !this.#resume.answer,
+      };
     const latest = await this.#readRun(runId);
     if (noteOf(latest.state).reopened?.messageKey === key)
       return this.#describe(latest, address, { isRepeat: true, hasWoken: false });

@@ -2,6 +2,7 @@
 
 import { type ErrorValue, errorValue } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
+import { annotateAcceptedError, mapErrorRunId } from "../../../run/errors/idempotent-retry-advice.ts";
 import type { RunEvent } from "../../../run/events/run-event.ts";
 import { isEnding, type RunRecord } from "../../../run/run-record.ts";
 import type { RunHandle } from "../../../run/runner-interface.ts";
@@ -35,7 +36,12 @@ export async function followResume(
     events: eventsOf(findOwn, () => own ?? first),
     backlog: first?.backlog,
     get end() {
-      end ??= findOwn().then((handle) => follower.withVerdict(handle));
+      end ??= findOwn()
+        .then((handle) => follower.withVerdict(handle))
+        // The caller can repeat its request only under the resume's ID.
+        .catch((thrown: unknown) =>
+          Promise.reject(mapErrorRunId(annotateAcceptedError(thrown, sent.id), () => sent.id)),
+        );
       end.catch(() => undefined);
       return end;
     },

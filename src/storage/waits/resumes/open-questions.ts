@@ -1,7 +1,9 @@
 /** An answer is for the questions that were open when it was sent. Its message names them, and the worker checks that they still are. */
 
+import { isStaffApproval } from "../../../run/chat/approval-request.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
+import { decodeBody } from "../../checkpoint/format/checkpoint-body.ts";
 import {
   needsAnswer,
   pendingInterrupts,
@@ -27,4 +29,30 @@ export function closesQuestions({ state }: Pick<RunRecord, "state">): boolean {
 export function hasDelivered(head: StoredCheckpoint | undefined, resumeId: string): boolean {
   const values = head?.writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
   return values?.some(({ runId }) => runId === resumeId) ?? false;
+}
+
+/** Whether a resume names an interrupt that is not open, and that it has not answered itself. */
+export function namesClosedQuestion(
+  head: StoredCheckpoint | undefined,
+  ids: readonly string[],
+  resumeId: string,
+): boolean {
+  // After a state update, the worker maps the earlier IDs to the new checkpoint.
+  if (!head || decodeBody(head.checkpoint).source === "update" || hasDelivered(head, resumeId)) return false;
+  const open = new Set(pendingInterrupts(head).map(({ id }) => id));
+  return ids.some((id) => !open.has(id));
+}
+
+/** Whether the step's questions take any answer, from anyone, at this time. */
+export function takesAnyAnswer(
+  head: StoredCheckpoint | undefined,
+  answered: readonly string[],
+  nowMs: number,
+): boolean {
+  const questions = (head?.writes ?? []).filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
+  return !questions.some((question) => {
+    const { race, signal, untilMs = Number.POSITIVE_INFINITY } = question.wait ?? {};
+    const isAnsweredSignal = signal !== undefined && answered.includes(question.id);
+    return question.checked || isAnsweredSignal || race || untilMs <= nowMs || isStaffApproval(question);
+  });
 }

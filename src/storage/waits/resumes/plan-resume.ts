@@ -4,7 +4,7 @@ import type { Ports } from "../../../ports.ts";
 import { canRetry } from "../../../run/classify-run-end.ts";
 import { buildRunSpec } from "../../../run/request/build-run-spec.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
-import { isTerminal, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
+import { isTerminal, noteOf, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { pendingInterrupts } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
@@ -15,7 +15,7 @@ import { readCurrentRun } from "../thread-runs/read-current-run.ts";
 import { recordApprover } from "./approver-documents.ts";
 import { isHosted } from "./inherit-context.ts";
 import { decodeSettings, inheritOptions } from "./inherit-options.ts";
-import { closesQuestions, findQuestions } from "./open-questions.ts";
+import { closesQuestions, findQuestions, namesClosedQuestion } from "./open-questions.ts";
 import { mayContinue, type Resume } from "./read-resume.ts";
 import { cancelledError, staleAnswerError } from "./refused-answers.ts";
 
@@ -43,6 +43,9 @@ export async function findResumeTarget(saver: Saver, resume: ResumeRequest): Pro
   if (fromCheckpointId !== undefined && fromCheckpointId !== head?.checkpoint.checkpointId) return undefined;
   const writer = head && (await saver.getRun(head.checkpoint.runId, { omitInput: true }));
   const run = writer?.spec.threadId === threadId && writer.state.pause ? writer : await readCurrentRun(saver, threadId);
+  // The caller has repeated a request after an error that named its generated ID.
+  if (run && noteOf(run.state).resumed?.id === spec.runId) return { run, head };
+  if (request.mustBeOpen && namesClosedQuestion(head, request.mustBeOpen, spec.runId)) throw staleAnswerError();
   if (!run || run.state.status === "succeeded" || !mayContinue(run.spec, spec, resume)) return undefined;
   const { whenBusy } = request;
   if (!isTerminal(run.state.status)) {

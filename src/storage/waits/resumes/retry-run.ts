@@ -10,7 +10,7 @@ import { encodeMessage, resumeTopic, type StoredResume } from "../messages/store
 import { readCurrentRun } from "../thread-runs/read-current-run.ts";
 import { type ReopeningHost, type ReopenOptions, reopenRun } from "./reopen-run.ts";
 
-/** What a retry applies instead of just continuing, such as the calls to discard. */
+/** What a retry applies instead of just continuing, such as the calls to discard. Only simultaneous equal retries share an `id`. */
 export type RetryInstruction = Pick<StoredResume, "id" | "kind" | "input" | "fromCheckpointId">;
 
 export interface RetryPlan {
@@ -64,17 +64,21 @@ export async function retryRun(
   return await reopenRun(host, run, { ...options, messageKey, mayQueue: !continuesHead });
 }
 
-/** Returns the ID of the run's next retry. Equal requests get the same one. */
-export function nextRetryId({ spec, state }: RunRecord, request: string): string {
-  return `retry${(noteOf(state).reopened?.count ?? 0) + 1}-${hashJson([spec.runId, request], 24)}`;
+/** Whether the run's latest retry had the instruction with this ID. */
+export function wasRetriedWith({ state }: RunRecord, instructionId: string): boolean {
+  return noteOf(state).reopened?.messageKey === instructionKey(instructionId);
+}
+
+function instructionKey(id: string): string {
+  return hashJson(id, 32);
 }
 
 async function sendInstruction(
   { saver, ports }: ReopeningHost,
-  { spec: { runId, threadId }, state: { status, outcome, attempt } }: RunRecord,
+  { spec: { runId, threadId }, state: { status, outcome } }: RunRecord,
   instruction: RetryInstruction,
 ): Promise<string> {
-  const [key, atMs] = [hashJson([instruction.id, attempt], 32), ports.clock.wallMs()];
+  const [key, atMs] = [instructionKey(instruction.id), ports.clock.wallMs()];
   const ending = { status, outcome } as NonNullable<StoredResume["ending"]>;
   const data = encodeMessage({ ...instruction, type: "resume", runId, sentAtMs: atMs, ending });
   await saver.waits.send({ threadId, key, topic: resumeTopic, data, atMs, ignoresLimits: true });
