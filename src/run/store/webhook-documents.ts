@@ -7,7 +7,7 @@ import { replacedError } from "../run-places.ts";
 import { isEnding, isTerminal, noteOf, type RunRecord, type RunSpec } from "../run-record.ts";
 import { type IndexFields, updateIndexedValue } from "./document-index.ts";
 import { readDocumentVersion } from "./document-scans-and-updates.ts";
-import type { DocumentStore } from "./document-store-interface.ts";
+import { type DocumentStore, readDocument } from "./document-store-interface.ts";
 import { countReopenings, orphanMs, type PolledReport, reportLeaseMs } from "./idle-reports.ts";
 import type { RunStore } from "./run-store-interface.ts";
 
@@ -59,6 +59,14 @@ export function stopOf({ spec, state }: RunRecord, last: Stop | undefined): Stop
   if (last?.since !== since) return { id, since, isPause };
   const isReplaced = state.outcome?.error?.details?.reason === replacedError.details!.reason;
   return { id: `${id}~${isReplaced ? "replaced" : "cancelled"}`, since, isPause };
+}
+
+/** False for a paused run whose pause has been reported, although it keeps its document. */
+export async function hasUndeliveredWebhook(store: DocumentStore, run: RunRecord): Promise<boolean> {
+  const document = await store.getDocument(webhookPrefix + run.spec.runId);
+  if (!document || !run.state.pause) return document !== undefined;
+  const { tries, stop } = (readDocument(document).value ?? {}) as Partial<Webhook>;
+  return Boolean(tries) || stopOf(run, stop) !== stop;
 }
 
 /** Call this before admitting a run, so that a crash cannot lose its webhook. */

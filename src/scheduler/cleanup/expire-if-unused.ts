@@ -11,6 +11,7 @@ import {
   threadRecordPrefix,
   ttlKey,
 } from "../../run/store/thread-record.ts";
+import { hasUndeliveredWebhook } from "../../run/store/webhook-documents.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import {
   findLinkedDocuments,
@@ -55,5 +56,5 @@ async function isFinished(saver: Saver, thread: ThreadView, beforeMs: number): P
   const runs = (await readThreadRuns(saver, threadId)).sort((a, b) => a.ticket - b.ticket);
   if (runs.some(({ state, active }) => active || state.pause?.dueMs !== undefined)) return false;
   const last = runs.at(-1);
-  return !last || (await saver.getDocument(`webhook/${last.spec.runId}`)) === undefined;
+  return !last || !(await hasUndeliveredWebhook(saver, last));
 }

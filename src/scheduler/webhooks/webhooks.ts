@@ -57,6 +57,7 @@ export interface WebhooksOptions extends WebhookSettings {
   readonly scope?: { includesRun(runId: string): Promise<boolean> };
   readonly enforcer: Pick<ResidencyEnforcer, "isInside" | "ruleOf">;
   readonly ports: Ports;
+  readonly onClose?: () => void;
 }
 
 /** A stop that is due, and the number of attempts that it has had. */
@@ -108,6 +109,7 @@ export class Webhooks implements BackgroundJob {
 
   /** Aborts in-flight deliveries, which other coordinators then retry. */
   async close(): Promise<void> {
+    this.#options.onClose?.();
     this.#deliveries.close();
     this.#closing.abort();
     await this.#due.close();
