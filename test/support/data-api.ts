@@ -10,7 +10,6 @@ import { noMetrics as metrics } from "../../src/run/telemetry/metrics/metrics-in
 import { createDataApi } from "../../src/server/runs-service/data/data-api.ts";
 import { RunReader } from "../../src/server/runs-service/run-reader.ts";
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
-import { RunChain } from "../../src/storage/waits/chain/run-chain.ts";
 
 /** Serves a saver's data without a coordinator, which would start executing the seeded runs. */
 export function openDataApi(
@@ -28,7 +27,6 @@ export function openDataApi(
     processLabel: "the test",
   });
   const reject = () => Promise.reject(new Error("This call needs a coordinator."));
-  const chain = new RunChain({ saver, ports, start: reject, cancelRun: reject, isInRegion: async () => true });
   const waits = { signal: reject };
   return createDataApi({
     waits,
@@ -36,7 +34,7 @@ export function openDataApi(
     enforcer,
     ports,
     callerRule: undefined,
-    reader: new RunReader({ saver, enforcer, explainWait: reject }, { discardResult() {} }, chain),
+    reader: new RunReader({ saver, enforcer, explainWait: reject }, { discardResult() {} }),
   });
 }
 

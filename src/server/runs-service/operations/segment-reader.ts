@@ -61,7 +61,10 @@ export class SegmentReader {
     this.#startSeq = startSeq;
     this.#current = currentSegmentOf(run);
     this.position = { afterSeq: startSeq, number: run.ticket };
-    for (const { runId, ticket: number, atMs: startMs, answer, retried } of recordsOf(run)) {
+    let answer: StoredSegment["answer"];
+    for (const record of recordsOf(run)) {
+      const { runId, ticket: number, atMs: startMs, retried } = record;
+      answer = record.answer ?? answer;
       this.#segments.set(number, { number, startMs, answer, retried, ...(number === run.ticket && { attempt: 1 }) });
       this.#numbersByRecordId.set(runId, number);
     }

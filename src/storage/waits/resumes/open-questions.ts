@@ -10,7 +10,8 @@ import {
   readInterrupts,
   readResumeValues,
 } from "../../checkpoint/format/decode-stored-interrupts.ts";
-import type { StoredCheckpoint } from "../../checkpoint/saver.ts";
+import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
+import { readCurrentRun } from "../thread-runs/read-current-run.ts";
 
 /** Returns the IDs of the interrupts that a resume value names, or else of all open questions. */
 export function findQuestions(head: StoredCheckpoint | undefined, answer: unknown): string[] {
@@ -23,6 +24,20 @@ export function findQuestions(head: StoredCheckpoint | undefined, answer: unknow
 /** Whether the run has been cancelled, or is about to be. */
 export function closesQuestions({ state }: Pick<RunRecord, "state">): boolean {
   return state.status === "cancelled" || (state.cancelRequested && state.status !== "succeeded");
+}
+
+interface ShownInterrupts {
+  readonly interrupts: readonly unknown[];
+}
+
+/** Hides the interrupts of a cancelled run in a view of a thread's latest state. The checkpoint keeps them, but they cannot be answered. */
+export async function withOpenQuestions<
+  State extends ShownInterrupts & { readonly tasks?: readonly ShownInterrupts[] },
+>(saver: Saver, threadId: string, state: State): Promise<State> {
+  const current = state.interrupts.length > 0 ? await readCurrentRun(saver, threadId) : undefined;
+  if (!current || !closesQuestions(current)) return state;
+  const tasks = state.tasks?.map((task) => ({ ...task, interrupts: [] }));
+  return { ...state, interrupts: [], ...(tasks && { tasks }) };
 }
 
 /** Whether the checkpoint already holds the values of the resume with this ID. */

@@ -42,7 +42,7 @@ export async function readLineStats(
   const longest = [...lengths.values()].sort((a, b) => b.count - a.count).slice(0, maxCheckedLines);
   await inBatches(longest, async ({ firstKey }) => {
     const entry = await options.saver.getDocument(firstKey);
-    if (entry) runIds.push(decodeEntry(entry).runId);
+    if (entry) runIds.push(decodeEntry(entry).id);
   });
   const found = new Map<string, { place: Place; record: RunRecord }>();
   await inBatches(runIds, async (runId) => {

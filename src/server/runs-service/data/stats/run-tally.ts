@@ -4,6 +4,7 @@ import type { FailureGroup, WorkflowStats } from "../../../../run/api/run-stats-
 import { errorGroupOf, failureMessageOf } from "../../../../run/errors/error-group.ts";
 import { queuedSinceMs } from "../../../../run/run-places.ts";
 import { endTimeOf, isEnding, type RunRecord } from "../../../../run/run-record.ts";
+import { isHeld } from "../../../../run/store/in-line.ts";
 import { compareCodePoints } from "../../../../storage/checkpoint/code-point-order.ts";
 import type { CountPeriod, RunGroup } from "../../../../storage/checkpoint/search-index-interface.ts";
 
@@ -38,7 +39,7 @@ export class RunTally {
       count: 1,
       interval: Math.floor((endTimeOf(run) - this.#period.sinceMs) / this.#period.intervalMs),
       durationsMs: durationMs === undefined ? [] : [durationMs],
-      oldest: state.status === "queued" ? { id: spec.runId, sinceMs: queuedSinceMs(run) } : undefined,
+      oldest: state.status === "queued" && !isHeld(state) ? { id: spec.runId, sinceMs: queuedSinceMs(run) } : undefined,
     });
   }
 

@@ -1,6 +1,7 @@
 /** The fixture has the stored reports of a run whose first worker was lost during the task `book`. */
 import { readFileSync } from "node:fs";
 import { expect, it } from "vitest";
+import { initialState } from "../../../../../src/run/lifecycle/state-transitions.ts";
 import type { RunRecord, RunStatus } from "../../../../../src/run/run-record.ts";
 import { listTimelineTasks } from "../../../../../src/server/runs-service/operations/read-tasks.ts";
 import type { TaskWrites } from "../../../../../src/storage/checkpoint/saver.ts";
@@ -12,8 +13,8 @@ const writes: TaskWrites[] = JSON.parse(readFileSync(fixture, "utf8")).map((writ
 }));
 
 function list(stored: readonly TaskWrites[], status: RunStatus, attempt: number) {
-  const run = { ticket: 1, state: { status, attempt } } as RunRecord;
-  return listTimelineTasks("", stored, { first: run, latest: run, nowMs: 14_000 });
+  const run = { ticket: 1, spec: { runId: "r" }, state: { ...initialState(null), status, attempt } } as RunRecord;
+  return listTimelineTasks("", stored, { run, nowMs: 14_000 });
 }
 
 it("counts a task's attempts across workers, in whichever order the store returns its reports", () => {
