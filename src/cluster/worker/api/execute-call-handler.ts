@@ -81,7 +81,10 @@ export async function* handleExecuteCall(
       backlog.take(bytesOf(frame));
       // A coordinator receives non-terminal end frames too, and decides what happens to the run.
       if (frame.type === "end" && !dispatched) throwIfUnfinished(frame);
-      yield frame;
+      // A direct caller's refused answer is a failure, although the run is paused again.
+      yield frame.type === "end" && !dispatched && frame.status === "interrupted" && frame.error
+        ? { ...frame, status: "failed" }
+        : frame;
     }
   } finally {
     stopKeepAlive();

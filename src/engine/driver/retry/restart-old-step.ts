@@ -44,7 +44,7 @@ export function checkRestartable({ state }: RunRecord): void {
     );
 }
 
-/** Lists what runs again with a new key, and the children that are cancelled. `runId` is the submitted run's. */
+/** Lists what runs again with a new key, and the children that are cancelled. */
 export async function listRestartedCalls(
   { saver, ports }: { readonly saver: Saver; readonly ports: Ports },
   runId: string,
@@ -65,15 +65,17 @@ export async function restartStep(
   scope: RunScope,
   loop: GraphLoop,
   step: StoredCheckpoint,
+  retryId: string,
   asNode: string | undefined,
 ): Promise<void> {
-  const { saver, ports, runId, submittedRunId = runId } = scope;
-  const read = () => readDiscardedChildren(saver!, ports, submittedRunId, step);
+  const { saver, ports, runId } = scope;
+  const read = () => readDiscardedChildren(saver!, ports, runId, step);
   const children = await asInfrastructureCall(retryStoreCall(ports, read));
   const cancelled = [...children.values()].filter(isCancelledByRestart);
   if (cancelled.length > 0) await scope.childRuns?.cancel?.(cancelled);
   const from = loop.snapshot;
-  const checkpointId = formatCheckpointId(runId, from.step);
+  const checkpointId = formatCheckpointId(retryId, from.step);
+  loop.branchAs(retryId);
   const finishedPaths = new Set(loop.completedTasks().map(({ task }) => task.path));
   const writes = listNodeResults(step)
     .filter((write) => finishedPaths.has(write.path))
