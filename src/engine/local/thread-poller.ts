@@ -3,10 +3,11 @@
  * unfinished runs, so 200 separate pollers would starve the active run of store capacity.
  */
 
-import type { Timers } from "../../ports.ts";
+import { sleep, type Timers } from "../../ports.ts";
 import type { RunRecord } from "../../run/run-record.ts";
-import { activeRun } from "../../run/store/run-store-interface.ts";
+import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { watchThread } from "../../storage/waits/thread-watchers.ts";
 
 const pollMs = 50;
 
@@ -21,12 +22,27 @@ export class ThreadPoller {
     this.#timers = timers;
   }
 
-  /** Returns the thread's active run. It joins a poll in flight, so the result may be slightly stale. */
+  /** Returns the run that holds the thread, which may be paused. It joins a poll in flight, so the result may be slightly stale. */
   active(threadId: string): Promise<RunRecord | undefined> {
-    const poll =
-      this.#polls.get(threadId) ?? activeRun(this.#saver, threadId).finally(() => this.#polls.delete(threadId));
+    const poll = this.#polls.get(threadId) ?? this.#readActive(threadId).finally(() => this.#polls.delete(threadId));
     this.#polls.set(threadId, poll);
     return poll;
+  }
+
+  async #readActive(threadId: string): Promise<RunRecord | undefined> {
+    const statuses = ["queued", "running", "interrupted"] as const;
+    for await (const run of eachRun(this.#saver, { threadId, statuses, limit: maxRunsPerQuery, omitInput: true }))
+      if (run.active) return run;
+    return undefined;
+  }
+
+  /** Waits behind a pause, which can last months. It returns early if one of the thread's runs changes, or a signal aborts. */
+  async pauseLong(threadId: string, delayMs: number, signals: readonly (AbortSignal | undefined)[]): Promise<void> {
+    const changed = new AbortController();
+    const unwatch = watchThread(this.#saver, threadId, () => changed.abort());
+    const pending = signals.filter((signal): signal is AbortSignal => signal?.aborted === false);
+    await sleep(this.#timers, delayMs, AbortSignal.any([changed.signal, ...pending])).catch(() => undefined);
+    unwatch();
   }
 
   /** Waits for the poll interval, or less if the thread is released earlier. */

@@ -9,7 +9,7 @@ export const childOutcomes: readonly ChildOutcome[] = ["unfinished", "succeeded"
 
 /** Selects one page of a run's direct children. */
 export interface ListChildrenRequest {
-  /** Any run of the parent's chain. */
+  /** The parent's ID. */
   readonly runId: string;
   /** Default: all. */
   readonly statuses?: readonly ChildOutcome[] | undefined;

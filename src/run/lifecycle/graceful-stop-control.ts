@@ -2,6 +2,7 @@
 export class RunControl {
   #reason: string | undefined;
   #drained = false;
+  readonly #request: AbortController = new AbortController();
 
   /**
    * Asks the run to stop after its current superstep. The request cannot be withdrawn, and only the first reason is
@@ -9,6 +10,12 @@ export class RunControl {
    */
   requestDrain(reason = "shutdown"): void {
     this.#reason ??= reason;
+    this.#request.abort();
+  }
+
+  /** @internal Aborts at the request, for a caller that is waiting between two attempts. */
+  get drainSignal(): AbortSignal {
+    return this.#request.signal;
   }
 
   get drainRequested(): boolean {

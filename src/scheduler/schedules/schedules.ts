@@ -29,7 +29,7 @@ import { normalizeRunContext } from "../../run/request/normalize-run-context.ts"
 import { checkSettings } from "../../run/request/run-settings.ts";
 import { parseStartTime } from "../../run/request/start-time.ts";
 import type { BackgroundReader } from "../../run/residency/background-reader.ts";
-import type { CallerRule, RunRecord } from "../../run/run-record.ts";
+import { type CallerRule, isEnding, type RunRecord } from "../../run/run-record.ts";
 import { whenBusyNames } from "../../run/runner-interface.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
 import { eachDocument, retryOnConflict } from "../../run/store/document-scans-and-updates.ts";
@@ -65,8 +65,6 @@ export interface SchedulesOptions {
   readonly zones?: () => Promise<readonly string[]>;
   /** Returns the function that submits a due run in place of `runs.submit`, or undefined to skip the tick. */
   readonly prepareTick?: (schedule: StoredDocument, tickId: string) => Promise<SubmitTick | undefined>;
-  /** Whether the work that a run started is unfinished. Without it, `overlap` has no effect. */
-  readonly isUnfinished?: (run: RunRecord) => Promise<boolean>;
   /** Keeps apps of different names from firing each other's schedules. */
   readonly scope?: RunScope;
   /** Stores schedules, but leaves all their ticks to other processes. */
@@ -423,13 +421,13 @@ export class Schedules implements BackgroundJob {
     skippedMs,
     lastRunId,
   }: ScheduleView): Promise<RunRecord | undefined> {
-    const { documents, isUnfinished } = this.#options;
+    const { documents } = this.#options;
     if (overlap !== "skip") return undefined;
     const find = async (runId: string | undefined) => (runId ? await documents.getRun?.(runId) : undefined);
     const previous =
       (await find(skippedMs === undefined ? undefined : scheduledRunId(scheduleId, skippedMs))) ??
       (await find(lastRunId));
-    return previous && (await isUnfinished?.(previous)) ? previous : undefined;
+    return previous && !isEnding(previous.state.status) ? previous : undefined;
   }
 
   async #skipIfOverlapping(entry: DocumentEntry<ScheduleView>): Promise<boolean> {

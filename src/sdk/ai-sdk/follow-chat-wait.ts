@@ -1,11 +1,10 @@
 /** Carries a chat's answer through a durable wait. */
 
-import { anyone, type RunRecord } from "../../run/run-record.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
-import { awaitWakeUp, isDue } from "../../storage/waits/await-wake-up.ts";
+import { awaitNextAttempt, awaitWakeUp, isDue, isPausedAt } from "../../storage/waits/await-wake-up.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
 import { wasReplacedAtPause } from "../../storage/waits/thread-runs/end-replaced-run.ts";
-import { wakeRun } from "../../storage/waits/wake-run.ts";
 import type { OpenThread } from "../state-graph/compiled-graph.ts";
 
 export interface ChatWait {
@@ -29,18 +28,14 @@ export async function followChatWait(
   try {
     let run = await saver.getRun(runId, { omitInput: true });
     if (run?.state.pause && (await sleepsBeyond(thread, run, ports.clock.wallMs() + horizonMs))) return "sleeps-longer";
-    // A run that is due while another holds its thread cannot be woken from here.
-    for (let mayWake = true; run?.state.pause; ) {
-      if (mayWake && isDue(run, ports)) {
-        const woken = await wakeRun(saver, run, { coordinator: cluster ? anyone : null, atMs: ports.clock.wallMs() });
-        mayWake = !woken?.state.pause || !cluster;
-        run = woken ?? (await saver.getRun(runId, { omitInput: true }));
-        if (!run?.state.pause) break;
-      }
-      if (timeout.signal.aborted) return "still-waiting";
+    if (run?.state.pause) {
       const { attempt } = run.state;
-      run = await awaitWakeUp(saver, run, ports, { signal: timeout.signal, untilDue: mayWake });
-      if (run?.state.attempt !== attempt) break;
+      const { signal } = timeout;
+      // Without a cluster, the caller's `join` wakes a run that is due.
+      run = await (cluster
+        ? awaitNextAttempt(thread, run, signal, 0)
+        : awaitWakeUp(saver, run, ports, { signal, untilDue: true }));
+      if (run && isPausedAt(run, attempt) && (cluster || !isDue(run, ports))) return "still-waiting";
     }
     return !run || wasReplacedAtPause(run) ? "replaced" : { runId };
   } finally {

@@ -7,21 +7,17 @@
 import { defaultLeaseMs } from "../../engine/local/local-runner.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { type Ports, sleep, type Timers } from "../../ports.ts";
-import { endedAsHeld } from "../../run/classify-run-end.ts";
+import { isAnswerRejection } from "../../run/classify-run-end.ts";
+import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import type { RunHandle, Runner } from "../../run/runner-interface.ts";
-import { activeRun } from "../../run/store/run-store-interface.ts";
 import type { GraphRef, RunEnd } from "../../run/worker-protocol-types.ts";
-import { HeldRunPoller } from "../../scheduler/held-runs/held-run-poller.ts";
 import { endInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import type { FollowOutcome, FollowPolicy } from "../../storage/waits/chain/follow-policy.ts";
-import type { RunChain } from "../../storage/waits/chain/run-chain.ts";
-import type { HeldRun } from "../../storage/waits/held/held-run-queue.ts";
+import { awaitWakeUp, isAwaitedByCaller, isDue, isPausedAt } from "../../storage/waits/await-wake-up.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
-import type { WaitStatus } from "../../storage/waits/read-wait-status.ts";
-import { buildJoiningWakeRequest } from "../../storage/waits/wake-run-request.ts";
+import { readCurrentRun } from "../../storage/waits/thread-runs/read-current-run.ts";
 import { outsideRequest } from "../../util/outside-request.ts";
 
 export interface LocalRunFollowerOptions {
@@ -29,7 +25,6 @@ export interface LocalRunFollowerOptions {
   readonly saver: Saver;
   readonly runner: Runner;
   readonly ports: Ports;
-  readonly chain: RunChain;
   /** Whether a call of `invoke` or `stream` will follow the run, and hand it over if its caller leaves. */
   readonly hasReader: (runId: string) => boolean;
   /** Throws `ResidencyViolation` if this process may not handle the thread. */
@@ -38,152 +33,135 @@ export interface LocalRunFollowerOptions {
   readonly hostsChildren?: true;
 }
 
-/** How long a due run is left to a chat's response, which starts the wake run itself in order to receive its events. */
+/** How long a due run is left to a chat's response, which wakes the run itself in order to receive its events. */
 const yieldMs = 100;
-/** How often a takeover checks whether the run's own caller has continued it. */
-const takeoverCheckMs = 500;
+/** How often a takeover checks whether the run's own caller has continued it, and the delay after a failure of the store. */
+const recheckMs = 500;
 
 export class LocalRunFollower {
-  readonly heldRuns: HeldRunPoller;
   readonly #options: LocalRunFollowerOptions;
   readonly #backgroundTimers: Timers;
-  /** The paused runs that this object has started and is following. */
-  readonly #followed: Set<string> = new Set();
+  /** By run ID, what stops the following of its latest pause. */
+  readonly #followed: Map<string, AbortController> = new Map();
   /** The runs of other callers that this object is about to take over. */
   readonly #takeovers: Set<string> = new Set();
-  /** The last lease seen on the run that blocks each thread's held runs. */
-  readonly #leases: Map<string, { readonly lease: string; readonly sinceMs: number }> = new Map();
   #isClosed = false;
 
   constructor(options: LocalRunFollowerOptions) {
     this.#options = options;
     this.#backgroundTimers = { after: (ms, run) => options.ports.timers.after(ms, run, { keepAlive: false }) };
-    this.heldRuns = new HeldRunPoller({
-      ...options,
-      onBlocked: (threadId, first) => this.#takeOverRunAhead(threadId, first),
-      onCleared: (threadId) => this.#leases.delete(threadId),
-    });
   }
 
-  /** Follows the run through the waits at which it ends, unless it has a reader by then. That does not keep the process alive. */
+  /** Follows the run through the waits at which it pauses, unless it has a reader by then. That does not keep the process alive. */
   keepFollowing(threadId: string, { end }: Pick<RunHandle, "end">): void {
     const onEnded = (ended: RunEnd) => {
-      this.heldRuns.pollNow(threadId);
-      const isPaused = ended.status === "interrupted" && endInterrupts(ended).some(({ wait }) => wait);
-      if (isPaused || endedAsHeld(ended)) void withoutAmbientRun(() => this.#follow(threadId, ended));
+      const hasWait = ended.status === "interrupted" && endInterrupts(ended).some(({ wait }) => wait);
+      // A run that has refused an answer is back at its pause, which may have a deadline.
+      if (hasWait || ended.dueMs !== undefined || isAnswerRejection(ended.error))
+        void withoutAmbientRun(() => this.#follow(threadId, ended.runId, hasWait));
     };
     end.then(onEnded).catch(() => undefined);
   }
 
-  /** Continues another caller's run if it is due and stays so for a whole lease, which means that its caller has died. */
-  takeOverIfDue(runId: string): void {
-    if (this.#takeovers.has(runId) || this.#isAttended(runId)) return;
-    this.#takeovers.add(runId);
-    outsideRequest(() => this.#takeOver(runId))
-      .catch((thrown: unknown) => this.#warn(runId, AgentmaticError.from(thrown)))
-      .finally(() => this.#takeovers.delete(runId));
+  /** Continues the thread's run if it is due and stays so for a whole lease, which means that its caller has died. */
+  takeOverIfDue(threadId: string): void {
+    outsideRequest(() => this.#takeOver(threadId)).catch((thrown: unknown) => {
+      const { code } = AgentmaticError.from(thrown);
+      this.#options.ports.logger.log("warn", "Failed to check whether a signal's run has a caller", { code });
+    });
   }
 
   /** Stops following. The waits stay in the store. */
   close(): void {
     this.#isClosed = true;
-    for (const runId of this.#followed) this.#options.chain.notify(runId);
+    for (const following of this.#followed.values()) following.abort();
   }
 
-  async #follow(threadId: string, end: RunEnd): Promise<void> {
-    const { chain, hasReader } = this.#options;
-    const { runId } = end;
-    if (this.#isAttended(runId)) return;
-    this.#followed.add(runId);
-    const leaves = () => this.#isClosed || hasReader(runId);
-    let hasTried = false;
-    let mayBeEarly = !endedAsHeld(end);
-    const act = async (outcome: FollowOutcome, hasWaited: boolean): Promise<"done" | "yield"> => {
-      // A start that has failed may still have stored the wake run, which no other process would execute.
-      if (leaves() || !(outcome.kind === "due" || (outcome.kind === "continued" && hasTried))) return "done";
-      if (chain.isFollowed(runId) || (mayBeEarly && !hasWaited)) return "yield";
-      hasTried = true;
-      await this.#wake(outcome.run, outcome.status);
-      return "done";
-    };
+  async #follow(threadId: string, runId: string, hasWait: boolean): Promise<void> {
+    if (this.#isClosed || this.#options.hasReader(runId)) return;
+    const following = new AbortController();
+    this.#followed.get(runId)?.abort();
+    this.#followed.set(runId, following);
     try {
-      if (endedAsHeld(end)) await this.heldRuns.waitForTurn(threadId, runId);
-      while ((await chain.follow(runId, { answers: "ignore", leaves, isBackground: true }, act)) === "yield") {
-        await sleep(this.#backgroundTimers, yieldMs);
-        mayBeEarly = false;
-      }
+      while (!following.signal.aborted && !(await this.#tryToFollow(threadId, runId, hasWait, following.signal)))
+        await sleep(this.#backgroundTimers, recheckMs);
     } catch (thrown) {
       this.#warn(runId, AgentmaticError.from(thrown));
     } finally {
-      this.#followed.delete(runId);
+      if (this.#followed.get(runId) === following) this.#followed.delete(runId);
+    }
+  }
+
+  /** Returns false after a transient failure. */
+  async #tryToFollow(threadId: string, runId: string, hasWait: boolean, signal: AbortSignal): Promise<boolean> {
+    const { saver, ports, hasReader } = this.#options;
+    try {
+      const paused = await saver.getRun(runId, { omitInput: true });
+      if (!paused?.state.pause || !(hasWait || endsByItself(paused))) return true;
+      // A chat's response may not have begun to wait yet.
+      for (let yields = isDue(paused, ports); ; yields = true) {
+        if (yields) await sleep(this.#backgroundTimers, yieldMs);
+        const run = await awaitWakeUp(saver, paused, ports, { signal, keepAlive: false, untilDue: true });
+        if (!run || !isPausedAt(run, paused.state.attempt) || signal.aborted || hasReader(runId)) return true;
+        if (!isAwaitedByCaller(saver, runId)) break;
+      }
+      await this.#wake(threadId, runId);
+      return true;
+    } catch (thrown) {
+      if (!isInfrastructureError(thrown)) throw thrown;
+      return false;
     }
   }
 
   /** The lease keeps the process alive, so that a script which only sends a signal still continues its thread. */
-  async #takeOver(runId: string): Promise<void> {
-    const { chain, graph, ports } = this.#options;
-    const policy: FollowPolicy = { answers: "ignore", leaves: () => true, isBackground: true };
-    const untilMs = ports.clock.monotonicMs() + defaultLeaseMs;
-    const act = async (outcome: FollowOutcome): Promise<"done" | "wait"> => {
-      if (outcome.kind !== "due" || outcome.run.spec.graph.name !== graph.name || this.#isAttended(runId))
-        return "done";
-      if (ports.clock.monotonicMs() < untilMs || chain.isFollowed(runId)) return "wait";
-      await this.#wake(outcome.run, outcome.status);
-      return "done";
-    };
-    while ((await chain.follow(runId, policy, act)) === "wait") await sleep(ports.timers, takeoverCheckMs);
-  }
-
-  /** A held run would otherwise wait for ever behind one whose caller has died. */
-  async #takeOverRunAhead(threadId: string, first: HeldRun): Promise<void> {
-    const { saver } = this.#options;
-    const active = await activeRun(saver, threadId);
-    if (active) return this.#joinIfSilent(active);
-    const waits = pendingWaits(await readWaitingHead(saver, threadId));
-    for (const { owner } of waits) if (owner) this.takeOverIfDue(owner);
-    this.takeOverIfDue(first.runId);
-  }
-
-  /** The runner decides whether the run's process has died. It polls far more often, so it is asked only about a silent run. */
-  #joinIfSilent({ spec: { runId, threadId, graph }, state }: RunRecord): void {
-    const { runner, ports } = this.#options;
-    const [lease, nowMs] = [`${runId} ${state.attempt} ${state.lease}`, ports.clock.monotonicMs()];
-    const seen = this.#leases.get(threadId);
-    if (seen?.lease !== lease) return void this.#leases.set(threadId, { lease, sinceMs: nowMs });
-    if (nowMs - seen.sinceMs < defaultLeaseMs / 2 || graph.name !== this.#options.graph.name) return;
-    if (this.#takeovers.has(runId)) return;
+  async #takeOver(threadId: string): Promise<void> {
+    const { saver, graph, ports, hasReader } = this.#options;
+    const due = await readCurrentRun(saver, threadId);
+    if (!due || !isDue(due, ports) || due.spec.graph.name !== graph.name) return;
+    const { runId } = due.spec;
+    const isAttended = () => this.#isClosed || this.#followed.has(runId) || hasReader(runId);
+    if (this.#takeovers.has(runId) || isAttended()) return;
     this.#takeovers.add(runId);
-    outsideRequest(async () => await (await runner.join?.(runId, []))?.end)
-      .catch((thrown: unknown) => this.#warn(runId, AgentmaticError.from(thrown)))
-      .finally(() => {
-        this.#takeovers.delete(runId);
-        this.heldRuns.pollNow(threadId);
-      });
+    try {
+      const untilMs = ports.clock.monotonicMs() + defaultLeaseMs;
+      while (ports.clock.monotonicMs() < untilMs || isAwaitedByCaller(saver, runId)) {
+        await sleep(ports.timers, recheckMs);
+        const run = await saver.getRun(runId, { omitInput: true }).catch((thrown: unknown) => {
+          if (!isInfrastructureError(thrown)) throw thrown;
+          return due;
+        });
+        if (!run || !isPausedAt(run, due.state.attempt) || isAttended()) return;
+      }
+      await this.#wake(threadId, runId);
+    } catch (thrown) {
+      this.#warn(runId, AgentmaticError.from(thrown));
+    } finally {
+      this.#takeovers.delete(runId);
+    }
   }
 
-  #isAttended(runId: string): boolean {
-    return this.#isClosed || this.#followed.has(runId) || this.#options.hasReader(runId);
-  }
-
-  async #wake(run: RunRecord, status: WaitStatus): Promise<void> {
-    const { runner, graph, saver, hostsChildren } = this.#options;
-    const { runId, threadId } = run.spec;
+  async #wake(threadId: string, runId: string): Promise<void> {
+    const { runner, saver, hostsChildren, checkThread } = this.#options;
+    await checkThread(threadId);
     // Such a run would halt here, so it is left to an app.
     if (!hostsChildren && (await waitsForChildren(saver, threadId))) return;
-    const wakeRun = status.kind === "woken" ? status.wakeRun : undefined;
-    const handle = await runner.start({ ...buildJoiningWakeRequest(run, wakeRun), graph });
+    const handle = await runner.join!(runId, []);
     this.keepFollowing(threadId, handle);
     handle.end.then(
-      // An answer that arrives at the same moment cancels the wake run, and does its work.
-      (end) => end.error && end.status !== "cancelled" && this.#warn(runId, end.error),
+      ({ status, error }) => error && (status === "failed" || status === "dead") && this.#warn(runId, error),
       (thrown: unknown) => this.#warn(runId, AgentmaticError.from(thrown)),
     );
   }
 
   /** No caller is there to see the failure. */
   #warn(runId: string, { code }: { readonly code: string }): void {
-    this.#options.ports.logger.log("warn", "A wake run did not succeed", { runId, code });
+    this.#options.ports.logger.log("warn", "A run without a caller failed to continue after its wait", { runId, code });
   }
+}
+
+/** Whether a time or a signal can end the pause. Every pause also has the topic of resumes. */
+function endsByItself({ state: { pause } }: RunRecord): boolean {
+  return pause !== undefined && (pause.dueMs !== undefined || pause.topics.length > 1);
 }
 
 /** Whether an app, or release 0.6, has left the thread waiting for children. */

@@ -111,7 +111,6 @@ function hasSameOutput(first: Plan, second: Plan): boolean {
  */
 function adaptRunner(runner: Runner, workerParsesContext: () => boolean, isEndUser: boolean): Runner {
   const start: Runner["start"] = async (original, ...rest) => {
-    if (original.chain) return await runner.start(original, ...rest);
     const request = isEndUser ? markEndUserAnswers(original) : original;
     const given = request.settings && (decodeValue(request.settings) as RunSettings);
     checkNoIdentity(given);

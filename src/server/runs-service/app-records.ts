@@ -6,7 +6,6 @@ import { isEnding, type RunRecord } from "../../run/run-record.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
 import { DocumentCollection } from "../../scheduler/documents/document-collection.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import type { RunStanding } from "../../storage/waits/chain/run-standing.ts";
 import { listRuns } from "./operations/list-runs.ts";
 import { runView } from "./response-views.ts";
 
@@ -48,17 +47,13 @@ export function listAbandonedGraphs(
 
 export async function hasUnfinishedRun(saver: Saver, app: string, graphs: readonly string[]): Promise<boolean> {
   let isFound = false;
-  const viewStanding = async (_first: RunRecord, { latest }: RunStanding) => {
-    isFound ||= latest.spec.app === app;
-    return runView(latest);
+  const viewRun = async (run: RunRecord) => {
+    isFound ||= run.spec.app === app;
+    return runView(run);
   };
   for (const graph of graphs)
     if (!isFound)
-      await listRuns(
-        saver,
-        { statuses: ["queued", "running", "interrupted"], graph, limit: sampledRuns },
-        { viewStanding },
-      );
+      await listRuns(saver, { statuses: ["queued", "running", "interrupted"], graph, limit: sampledRuns }, { viewRun });
   return isFound;
 }
 

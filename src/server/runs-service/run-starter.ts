@@ -23,6 +23,7 @@ import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
 import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
+import { continuesWork } from "../../storage/waits/resumes/read-resume.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;
@@ -144,18 +145,28 @@ export class RunStarter {
 
   async accept(request: BoundRequest): Promise<StartedRun> {
     checkValueCount("input", request.input);
-    const handle = await this.#coordinator.start(request);
+    const handle = await (request.events.length > 0 && continuesWork(request)
+      ? this.#startRecorded(request)
+      : this.#coordinator.start(request));
     const { record, resume } = handle;
     const started = { ...record, resume, readEnd: () => handle.end };
     // The coordinator that takes the run out of its line reports its end.
     if (handle.isUntracked) return started;
     if (request.events.length > 0) {
-      if (handle.created) this.#options.feeds.record(toFeedRun(record.spec), request, handle);
-      // This is a duplicate submission. Its unread subscription would block the run through backpressure.
+      if (handle.created && !resume) this.#options.feeds.record(toFeedRun(record), request, handle);
+      // A repeated submission or a resume has its feed already. An unread subscription would block the run through backpressure.
       else await handle.events[Symbol.asyncIterator]().return?.();
     }
     const webhook = record.spec.webhook ?? request.webhook;
     if (webhook !== undefined) this.#options.webhooks?.watch(record.spec.runId, webhook, handle.end);
     return started;
+  }
+
+  /** Records the attempt that applies a resume. A feed cannot use the resume's handle, whose end is the verdict for its sender. */
+  async #startRecorded(request: BoundRequest): Promise<AcceptedRun> {
+    const stopExpecting = this.#options.feeds.expectWakeUps(request.threadId, request.events, pickDelivery(request));
+    const starting = this.#coordinator.start(request);
+    starting.then(({ end }) => end).then(stopExpecting, stopExpecting);
+    return await starting;
   }
 }

@@ -24,6 +24,10 @@ export interface Cursor {
   readonly open?: boolean;
   /** A bit for each task of the root graph whose update the reader received ahead of its commit. */
   readonly early?: bigint | undefined;
+  /** The attempt with which the run woke. The reader has passed the pauses before it. */
+  readonly attempt?: number | undefined;
+  /** In a cursor of a release before 0.9, the ticket of the record that held this part of the run. */
+  readonly formerTicket?: number | undefined;
 }
 
 /** The tasks of a superstep that fit in a cursor. The updates of later ones wait for the commit. */
@@ -45,6 +49,11 @@ export function isAfter(a: Position, b: Position | undefined): boolean {
   if (a.seq !== b.seq) return a.seq > b.seq;
   if (a.kind !== b.kind) return committedKinds.indexOf(a.kind) > committedKinds.indexOf(b.kind);
   return a.nth > b.nth;
+}
+
+/** Returns the position that no event of the commit follows. */
+export function endOfCommit(seq: number): Position {
+  return { seq, kind: "checkpoints", nth: 1 };
 }
 
 /** Assigns positions to committed events in arrival order. */
@@ -94,20 +103,32 @@ export function writeCursor({ position, buffered, open, early, last }: Cursor): 
   return `${committed}${open ? "~" : "@"}${feed}${suffix}.${number}`;
 }
 
-const cursorPattern =
-  /^(?:\d{1,15}:)?(?:0|(\d{1,15})\.([uvc])(\d{1,9}))(?:([~@])([\w-]{1,64}?)(?:-at-(\d{1,15})-(\d{1,15}))?(?:-early-([\da-f]{1,128}))?\.(\d{1,15}))?$/;
+/** Marks the ID of an event that follows a wake-up. */
+export function withAttempt(id: string, attempt: number): string {
+  return attempt > 1 ? `a${attempt}:${id}` : id;
+}
 
-/** Ignores the prefix that names a later run of a chain. Throws `InvalidArgument` if the event ID is malformed. */
+/** Returns the ID after which a stream starts with this attempt, given the thread's commit number before it. */
+export function cursorBefore(attempt: number, afterSeq: number): string {
+  const position = afterSeq > 0 ? endOfCommit(afterSeq) : undefined;
+  return withAttempt(writeCursor({ position }), attempt);
+}
+
+const cursorPattern =
+  /^(?:(a?)(\d{1,15}):)?(?:0|(\d{1,15})\.([uvc])(\d{1,9}))(?:([~@])([\w-]{1,64}?)(?:-at-(\d{1,15})-(\d{1,15}))?(?:-early-([\da-f]{1,128}))?\.(\d{1,15}))?$/;
+
+/** Throws `InvalidArgument` if the event ID is malformed. */
 export function readCursor(field: string, id: string): Cursor {
-  const match = cursorPattern.exec(id);
+  const match = cursorPattern.exec(id.endsWith(":") ? `${id}0` : id);
   if (!match) throw invalid(field, "is not a valid event ID; pass the ID of the last event received");
-  const [, seq, letter, nth, mark, feed, epoch, index, early, number] = match;
+  const [, isAttempt, part, seq, letter, nth, mark, feed, epoch, index, early, number] = match;
   const kind = committedKinds.find((name) => name[0] === letter);
   return {
     position: kind ? { seq: Number(seq), kind, nth: Number(nth) } : undefined,
     ...(feed === undefined ? {} : { buffered: { feed, number: Number(number) }, open: mark === "~" }),
     ...(epoch === undefined ? {} : { last: { epoch: Number(epoch), index: Number(index) } }),
     ...(early === undefined ? {} : { early: BigInt(`0x${early}`) }),
+    ...(part !== undefined && { [isAttempt ? "attempt" : "formerTicket"]: Number(part) }),
   };
 }
 

@@ -5,13 +5,13 @@ import { shutdownError } from "../../run/errors/shutdown-error.ts";
 import type { SubscriptionOptions } from "../../run/events/delivery-options.ts";
 import { type EventKind, hasProvisionalKind } from "../../run/events/run-event.ts";
 import { readSettings } from "../../run/request/run-settings.ts";
-import type { RunSpec } from "../../run/run-record.ts";
+import { isRepeatedAttempt, type RunRecord } from "../../run/run-record.ts";
 import type { RunHandle, RunRequest } from "../../run/runner-interface.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { Cursor } from "./cursor.ts";
 import type { FeedEvent } from "./feed-reader.ts";
-import { type FeedOptions, type FeedRun, type FeedSource, maxReaderWaitMs, RunFeed } from "./run-feed.ts";
+import { type FeedOptions, type FeedRun, type FeedSource, feedDelivery, maxReaderWaitMs, RunFeed } from "./run-feed.ts";
 
 const defaultLingerMs = 30_000;
 /** A feed with a larger result is not kept once it has been read, or each turn of a long thread would leave a copy. */
@@ -40,11 +40,18 @@ interface Entry {
   readonly runId: string;
   readonly kinds: readonly EventKind[];
   readonly feed: RunFeed;
+  /** The attempt for which the feed was created. */
+  readonly attempt: number | undefined;
   /** The feed's share of the total. */
   countedBytes: number;
   /** True until a run that was submitted with `events` ends: its reader may join at any point. */
   recording: boolean;
   cancelExpiry?: () => void;
+}
+
+interface Interest {
+  readonly kinds: readonly EventKind[];
+  readonly delivery?: SubscriptionOptions | undefined;
 }
 
 export class FeedRegistry {
@@ -53,6 +60,8 @@ export class FeedRegistry {
   /** Least recently used first. */
   readonly #entries: Set<Entry> = new Set();
   readonly #byRun: Map<string, readonly Entry[]> = new Map();
+  /** By thread ID, the readers that await a wake-up. */
+  readonly #interests: Map<string, Set<Interest>> = new Map();
   #totalBytes = 0;
   #bytesSinceEviction = 0;
   #closed = false;
@@ -107,9 +116,36 @@ export class FeedRegistry {
     this.#account(this.#create(run, kinds, { handle: { events, end }, delivery: { mergeTokens, packedTokens } }));
   }
 
-  /** Whether a feed has the run's result. */
-  hasResult(runId: string): boolean {
-    return this.#byRun.get(runId)?.some(({ feed }) => feed.hasResult) ?? false;
+  /** Makes `onWoken` record these kinds for a reader that awaits a wake-up on the thread. Returns a function that ends this. */
+  expectWakeUps(threadId: string, kinds: readonly EventKind[], delivery: SubscriptionOptions): () => void {
+    const interest = { kinds, delivery };
+    const interests = this.#interests.get(threadId) ?? new Set();
+    this.#interests.set(threadId, interests.add(interest));
+    return () => {
+      if (interests.delete(interest) && interests.size === 0) this.#interests.delete(threadId);
+    };
+  }
+
+  /** Records the events of a run that has just woken, if anyone may read them. Call it before the attempt is placed. */
+  onWoken(record: RunRecord): void {
+    const { runId, threadId, streams = [] } = record.spec;
+    const interests = [...(this.#interests.get(threadId) ?? [])];
+    // Every submitted run streams `custom` events, which its watchers read without a feed.
+    if (interests.length === 0 && streams.some((kind) => kind !== "custom"))
+      interests.push({ kinds: [...streams, "updates"] });
+    if (interests.length === 0 || this.#closed) return;
+    const run = toFeedRun(record);
+    for (const { kinds, delivery } of interests) {
+      const isRecorded = (entry: Entry) => entry.attempt === run.attempt && canShare(kinds, entry.kinds);
+      if (kinds.length === 0 || this.#byRun.get(runId)?.some(isRecorded)) continue;
+      const handle = this.#source.join(runId, kinds, record.headSeq, { ...delivery, ...feedDelivery });
+      this.#account(this.#create(run, kinds, { handle, delivery }));
+    }
+  }
+
+  /** Returns the latest attempt whose result a feed has, or 0. */
+  endedAttempt(runId: string): number {
+    return Math.max(0, ...(this.#byRun.get(runId) ?? []).map(({ feed }) => feed.endedAttempt ?? 0));
   }
 
   /** Drops the feeds that have the run's result, once the store has turned out to have lost it. */
@@ -122,11 +158,9 @@ export class FeedRegistry {
     for (const entry of this.#entries) this.#remove(entry);
   }
 
-  /** A reader of tokens also shares a feed with more kinds, which may have tokens that the worker has dropped. */
+  /** Prefers the oldest feed, so that a reader passes through the run's attempts in order. */
   #find(run: FeedRun, wanted: readonly EventKind[]): Entry | undefined {
-    const matches = ({ kinds, feed }: Entry) =>
-      feed.belongsTo(run) && isSubset(wanted, kinds) && (hasProvisionalKind(wanted) || isSubset(kinds, wanted));
-    return this.#byRun.get(run.runId)?.find(matches);
+    return this.#byRun.get(run.runId)?.find(({ kinds, feed }) => feed.serves(run) && canShare(wanted, kinds));
   }
 
   #create(run: FeedRun, kinds: readonly EventKind[], origin: Pick<FeedOptions, "handle" | "delivery">): Entry {
@@ -141,7 +175,14 @@ export class FeedRegistry {
       maxBytes: () => (this.#totalBytes > maxTotalBytes ? reducedFeedBytes : maxFeedBytes),
       onGrowth: () => this.#account(entry),
     });
-    const entry: Entry = { runId, kinds, feed, countedBytes: 0, recording: origin.handle !== undefined };
+    const entry: Entry = {
+      runId,
+      kinds,
+      feed,
+      attempt: run.attempt,
+      countedBytes: 0,
+      recording: origin.handle !== undefined,
+    };
     this.#entries.add(entry);
     this.#byRun.set(runId, [...(this.#byRun.get(runId) ?? []), entry]);
     feed.end.then(
@@ -207,9 +248,18 @@ export class FeedRegistry {
   }
 }
 
-export function toFeedRun({ runId, threadId, createdAtMs, inputHash, settings }: RunSpec): FeedRun {
+export function toFeedRun({ spec, state, headSeq }: RunRecord): FeedRun {
+  const { runId, threadId, createdAtMs, inputHash, settings } = spec;
   const { subgraphs = false } = settings ? readSettings(decodeValue(settings)) : {};
-  return { runId, threadId, createdAtMs, inputHash, subgraphs };
+  const run = { runId, threadId, createdAtMs, inputHash, subgraphs };
+  if (!state.woken) return run;
+  const isUnclaimed = state.status === "queued" && !isRepeatedAttempt(state);
+  return { ...run, attempt: state.woken.attempt, wokenSeq: isUnclaimed ? headSeq : (state.claimSeq ?? 0) };
+}
+
+/** A reader of tokens also shares a feed with more kinds, which may have tokens that the worker has dropped. */
+function canShare(wanted: readonly EventKind[], recorded: readonly EventKind[]): boolean {
+  return isSubset(wanted, recorded) && (hasProvisionalKind(wanted) || isSubset(recorded, wanted));
 }
 
 function isSubset(some: readonly EventKind[], all: readonly EventKind[]): boolean {

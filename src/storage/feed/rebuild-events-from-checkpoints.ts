@@ -1,10 +1,12 @@
 /** Rebuilds a run's committed events from its checkpoints, oldest first and one page at a time. */
 
 import type { EventKind, RunEvent } from "../../run/events/run-event.ts";
-import type { RunSpec } from "../../run/run-record.ts";
+import { isWriter } from "../../run/former-records.ts";
+import { noteOf, type RunSpec } from "../../run/run-record.ts";
+import type { RunSummary } from "../../run/run-summary.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { checkpointEvents } from "./checkpoint-events.ts";
-import { isAfter, type Position, PositionCounter } from "./cursor.ts";
+import { endOfCommit, isAfter, type Position, PositionCounter } from "./cursor.ts";
 
 /** The number of commits per store read. */
 const pageSize = 50;
@@ -41,9 +43,9 @@ export async function* rebuildEventsFromCheckpoints(
     const page = await saver.commits({ threadId, afterSeq, limit: pageSize });
     for (const { seq, checkpoint, hollow } of page) {
       if (seq > upTo) return;
-      const isThisRun = checkpoint.runId === runId;
-      // A thread's runs do not interleave, so another run's commit means that this run has no more.
-      if (found && !isThisRun) return;
+      const isThisRun = isWriter({ spec: { runId }, state }, checkpoint.runId);
+      // Another run can commit during a pause, but not during an attempt.
+      if (found && !isThisRun && seq > state.claimSeq) return;
       found ||= isThisRun;
       if (!isThisRun || hollow || (checkpoint.ns !== "" && !subgraphs)) continue;
       const stored = await saver.get(threadId, checkpoint.ns, checkpoint.checkpointId);
@@ -54,6 +56,27 @@ export async function* rebuildEventsFromCheckpoints(
     }
     if (page.length < pageSize) return;
     afterSeq = page.at(-1)!.seq;
+  }
+}
+
+/** Returns the position at which the part of a migrated run begins that release 0.8 stored under this ticket, or a later one. */
+export async function findFormerRecordStart(
+  saver: Saver,
+  { spec: { threadId }, state }: RunSummary,
+  ticket: number | undefined,
+): Promise<Position | undefined> {
+  const records = noteOf(state).formerRecords ?? [];
+  const ids = new Set(
+    records.flatMap((record) => (ticket !== undefined && record.ticket >= ticket ? record.runId : [])),
+  );
+  if (ids.size === 0) return undefined;
+  for (let afterSeq = await firstSeq(saver, threadId, state.base); ; ) {
+    const page = await saver.commits({ threadId, afterSeq, limit: pageSize });
+    for (const { seq, checkpoint } of page) {
+      if (ids.has(checkpoint.runId) || seq > (state.claimSeq ?? 0)) return endOfCommit(seq - 1);
+      afterSeq = seq;
+    }
+    if (page.length < pageSize) return endOfCommit(afterSeq);
   }
 }
 

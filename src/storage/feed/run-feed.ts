@@ -1,6 +1,6 @@
 /**
- * Buffers a run's events for the readers in one process. A reader that falls behind the buffer gets committed events
- * from the store, and a `gap` event in place of the others.
+ * Buffers a run's events until its next pause or its end, for the readers in one process. A reader that falls behind the buffer gets
+ * committed events from the store, and a `gap` event in place of the others.
  */
 
 import type { Ports } from "../../ports.ts";
@@ -42,17 +42,23 @@ export interface FeedRun
   extends Pick<RunSpec, "runId" | "threadId">,
     Partial<Pick<RunSpec, "createdAtMs" | "inputHash">> {
   readonly subgraphs?: boolean;
+  /** A feed that has ended before this attempt does not serve the reader. Default: 1. */
+  readonly attempt?: number;
+  /** The thread's commit number at the run's latest wake-up. No worker replays the provisional events before it. */
+  readonly wokenSeq?: number;
   /** Rejects a whole spec, whose input would stay in memory while the run is queued. Use `toFeedRun`. */
   readonly input?: never;
 }
+
+type RecordedHandle = Pick<RunHandle, "events" | "end">;
 
 export interface FeedOptions {
   readonly source: FeedSource;
   readonly run: FeedRun;
   readonly kinds: readonly EventKind[];
   readonly subgraphs: boolean;
-  /** Set for a newly accepted run, so that the feed has its events from the start. */
-  readonly handle?: Pick<RunHandle, "events" | "end">;
+  /** Set for a run that has just been accepted or woken, so that the feed has its events from there. */
+  readonly handle?: RecordedHandle | Promise<RecordedHandle>;
   /** Applies to the subscription that the feed makes if it has no `handle`, and is the readers' default. */
   readonly delivery?: SubscriptionOptions | undefined;
   /** The buffer's current limit. The newest event is buffered whatever its size. */
@@ -85,7 +91,7 @@ export class RunFeed {
   readonly #closing = new AbortController();
   readonly #reject: (error: unknown) => void;
   #ended = false;
-  #hasResult = false;
+  #endedAttempt: number | undefined;
   /** How many events from before the subscription have yet to be buffered. Readers merge them with the stored ones. */
   #backlog = 0;
   /** True while no worker has accounted for the provisional events between the stored commits. */
@@ -96,6 +102,7 @@ export class RunFeed {
 
   constructor(options: FeedOptions) {
     const { source } = options;
+    this.#buffer.floorSeq = options.run.wokenSeq ?? 0;
     this.#options = options;
     this.#saver = source.saver;
     this.#id = source.ports.ids.next();
@@ -112,16 +119,16 @@ export class RunFeed {
       .then(() => ended.promise)
       .then((end) => {
         resolve(end);
-        this.#hasResult = true;
+        this.#endedAttempt = end.attempt;
         this.#resultBytes = (end.values?.length ?? 0) + (end.interrupts?.length ?? 0);
         options.onGrowth();
       }, reject);
   }
 
-  /** Returns false for a later run that reuses the ID of this feed's run, whose thread was deleted. */
-  belongsTo({ createdAtMs, inputHash }: FeedRun): boolean {
+  /** Returns false for an attempt after the feed's end, and for a later run that reuses the ID of a deleted one. */
+  serves({ createdAtMs, inputHash, attempt = 1 }: FeedRun): boolean {
     const { run } = this.#options;
-    return run.createdAtMs === createdAtMs && run.inputHash === inputHash;
+    return run.createdAtMs === createdAtMs && run.inputHash === inputHash && attempt <= (this.#endedAttempt ?? attempt);
   }
 
   /** Estimated memory that the feed holds. */
@@ -130,7 +137,12 @@ export class RunFeed {
   }
 
   get hasResult(): boolean {
-    return this.#hasResult;
+    return this.#endedAttempt !== undefined;
+  }
+
+  /** The attempt that paused or ended the run, once the feed has its result. */
+  get endedAttempt(): number | undefined {
+    return this.#endedAttempt;
   }
 
   get resultBytes(): number {
@@ -159,7 +171,7 @@ export class RunFeed {
   /** Unsubscribes from the run. Readers get `Unavailable`, which makes them rejoin. */
   close(): void {
     // Creating the error and aborting would cost a short chat turn 2% of its CPU.
-    if (this.#hasResult) return;
+    if (this.hasResult) return;
     const text = `The event stream of run ${this.#options.run.runId} was closed. The run continues; join it again after the last event.`;
     this.#reject(shutdownError(text));
     this.#closing.abort();
@@ -171,8 +183,9 @@ export class RunFeed {
     const { runId, threadId } = run;
     if (handle) {
       this.#placeholderReader = { next: 1, waitBudgetMs: maxReaderWaitMs };
-      handle.end.then(resolve, reject);
-      return handle.events[Symbol.asyncIterator]();
+      const { events, end } = handle instanceof Promise ? await handle : handle;
+      end.then(resolve, reject);
+      return events[Symbol.asyncIterator]();
     }
     const before = (await this.#saver.head(threadId))?.seq ?? 0;
     const { events, end, backlog } = await source.join(runId, kinds, before, { ...delivery, ...feedDelivery });
@@ -290,9 +303,10 @@ export class RunFeed {
       while (this.#backlog > 0 && !this.#ended && !signal?.aborted) await this.#nextChange();
       if (reader.next === 0) {
         const { position, open, early, last } = cursor;
+        const { handle, run } = this.#options;
         // Without a number, this feed cannot tell which tokens followed the reader's last commit, so they start over.
         if (open && !last) yield [await this.#notice("retract", writeCursor({ position, early }))];
-        else if (!position && !last && this.#options.handle) reader.next = 1;
+        else if (!last && handle && (position?.seq ?? 0) <= (run.wokenSeq ?? 0)) reader.next = 1;
       }
       yield* this.#catchUp(reader, kinds, signal);
       while (!signal?.aborted) {
@@ -336,7 +350,7 @@ export class RunFeed {
       const endsStep = reader.position ? event.seq > reader.position.seq : event.kind === "updates";
       if (endsStep && mayReportGap) {
         mayReportGap = false;
-        reader.markGapBeforeStored(this.#lacksReplay, this.#ended);
+        reader.markGapBeforeStored(this.#lacksReplay || event.seq <= (run.wokenSeq ?? 0), this.#ended);
         const gapId = reader.takeGap();
         if (gapId !== undefined) yield [await this.#notice("gap", gapId)];
       }

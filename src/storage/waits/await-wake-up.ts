@@ -3,10 +3,11 @@
 import { type Ports, sleep, type Timers } from "../../ports.ts";
 import { virtualPollIntervalMs } from "../../run/background-job.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
-import type { RunRecord } from "../../run/run-record.ts";
+import { anyone, type RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { watchThread } from "./thread-watchers.ts";
+import { wakeRun } from "./wake-run.ts";
 
 export interface AwaitWakeUpOptions {
   /** Aborting it ends the wait after one more read, so the returned record may still be at the pause. */
@@ -22,6 +23,11 @@ const minCheckMs = 100;
 const maxCheckMs = 5_000;
 /** The caller gets the error after this many reads in a row have failed. The run keeps waiting. */
 const maxFailedChecks = 20;
+/** How long a due run is left to the coordinators, whose wake-up needs fewer writes. */
+const wakerGraceMs = 250;
+
+/** By run ID, how many callers in this process will wake the run themselves. */
+const awaitedRuns: WeakMap<Saver, Map<string, number>> = new WeakMap();
 
 /** Returns the run's record, without its input, once it has left the pause that `run` shows. Returns undefined if it was deleted. */
 export async function awaitWakeUp(
@@ -34,7 +40,9 @@ export async function awaitWakeUp(
   const { attempt } = run.state;
   const timers: Timers = { after: (ms, callback) => ports.timers.after(ms, callback, { keepAlive }) };
   const startedMs = ports.clock.monotonicMs();
+  const countCaller = untilDue && keepAlive ? (change: number) => countCallers(saver, runId, change) : undefined;
   for (let failures = 0; ; ) {
+    countCaller?.(1);
     const changed = new AbortController();
     const onChange = () => changed.abort();
     const unwatch = watchThread(saver, threadId, onChange);
@@ -51,10 +59,52 @@ export async function awaitWakeUp(
         throw thrown;
       await sleep(timers, followDelayMs(ports, startedMs), changed.signal).catch(() => undefined);
     } finally {
+      countCaller?.(-1);
       unwatch();
       signal?.removeEventListener("abort", onChange);
     }
   }
+}
+
+/**
+ * Like `awaitWakeUp`, for a caller on a cluster. Not every coordinator works in the background, so it wakes a run that stays due for
+ * `graceMs`. The caller must then join the run, which makes its coordinator adopt it.
+ */
+export async function awaitNextAttempt(
+  { saver, ports }: { readonly saver: Saver; readonly ports: Ports },
+  paused: RunSummary,
+  signal: AbortSignal | undefined,
+  graceMs: number = wakerGraceMs,
+): Promise<RunRecord | undefined> {
+  const isWaiting = (run: RunRecord | undefined): run is RunRecord =>
+    run !== undefined && isPausedAt(run, paused.state.attempt) && !signal?.aborted;
+  for (let delayMs = graceMs; ; delayMs = Math.min(maxCheckMs, 2 * delayMs + minCheckMs)) {
+    let run = await awaitWakeUp(saver, paused, ports, { signal, untilDue: true });
+    if (isWaiting(run) && delayMs > 0) {
+      const grace = new AbortController();
+      const cancelTimer = ports.timers.after(delayMs, () => grace.abort());
+      const stop = signal ? AbortSignal.any([signal, grace.signal]) : grace.signal;
+      run = await awaitWakeUp(saver, paused, ports, { signal: stop }).finally(cancelTimer);
+    }
+    if (!isWaiting(run)) return run;
+    const woken = await wakeRun(saver, run, { coordinator: anyone, atMs: ports.clock.wallMs() }).catch((thrown) => {
+      if (!isInfrastructureError(thrown)) throw thrown;
+    });
+    if (woken && !woken.state.pause) return woken;
+  }
+}
+
+/** Whether a caller in this process waits for the run to become due, in order to wake it and receive its events. */
+export function isAwaitedByCaller(saver: Saver, runId: string): boolean {
+  return awaitedRuns.get(saver)?.has(runId) ?? false;
+}
+
+function countCallers(saver: Saver, runId: string, change: number): void {
+  const counts = awaitedRuns.get(saver) ?? new Map<string, number>();
+  const count = (counts.get(runId) ?? 0) + change;
+  if (count > 0) counts.set(runId, count);
+  else counts.delete(runId);
+  awaitedRuns.set(saver, counts);
 }
 
 /** Whether the run is at the pause that followed this attempt. */

@@ -4,11 +4,12 @@ import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { visibleOutput } from "../../../engine/state/select-graph-output.ts";
 import { AgentmaticError, type ErrorValue } from "../../../errors.ts";
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
+import { isReplacedRun, replacedError } from "../../../run/run-places.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
 import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { loadProgress } from "../../../storage/checkpoint/format/stored-progress.ts";
 import { decodeOutput } from "../../../storage/checkpoint/read/load-run-result.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
-import type { RunStanding } from "../../../storage/waits/chain/run-standing.ts";
 import { readUnhandledSignals } from "../../../storage/waits/messages/unhandled-signals.ts";
 import { hasEnded, type RunInterrupt, type RunSnapshot } from "../../run-handle/submitted-run.ts";
 
@@ -16,19 +17,21 @@ import { hasEnded, type RunInterrupt, type RunSnapshot } from "../../run-handle/
 export async function readRunSnapshot(
   plan: Plan,
   saver: Saver,
-  { latest, status, error, rejection }: RunStanding,
+  run: RunRecord,
   onlyResult = false,
 ): Promise<{ readonly snapshot: RunSnapshot; readonly report: ProgressReport | undefined }> {
-  const { spec, state } = latest;
+  const { spec, state } = run;
+  const { status } = state;
+  const error = status === "cancelled" && isReplacedRun(run) ? replacedError : state.outcome?.error;
   const checkpointId = state.outcome?.checkpointId ?? undefined;
   const stored = await saver.get(spec.threadId, "", checkpointId);
   const report = stored && (await loadProgress(stored, spec.runId, (id) => saver.get(spec.threadId, "", id)));
   const snapshot: RunSnapshot = {
     status,
     ...(report && { progress: report.value }),
-    interrupts: stored && status === "interrupted" ? listInterrupts(stored, rejection) : [],
+    interrupts: stored && status === "interrupted" ? listInterrupts(stored, error) : [],
     ...(hasEnded(status) && error && { error }),
-    ...(hasEnded(status) && !onlyResult && (await readUnhandledSignals(saver, latest))),
+    ...(hasEnded(status) && !onlyResult && (await readUnhandledSignals(saver, run))),
   };
   if (status !== "succeeded" || checkpointId === undefined) return { snapshot, report };
   if (!stored) throw new AgentmaticError("NotFound", "The run has succeeded, but its output has been pruned since.");

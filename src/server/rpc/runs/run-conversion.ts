@@ -4,6 +4,7 @@ import { create } from "@bufbuild/protobuf";
 import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { RunLine } from "../../../run/api/run-response-types.ts";
 import type {
+  FollowUntil,
   InterruptView,
   JoinedEvent,
   JoinFrame,
