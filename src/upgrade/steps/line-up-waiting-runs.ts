@@ -4,7 +4,7 @@
  */
 
 import { addAncestors } from "../../cluster/coordinator/queue/lines/add-ancestors.ts";
-import { mayExecute, readConcurrencyKey, readPausedRun } from "../../cluster/worker/execution/check-permit.ts";
+import { mayExecute, readConcurrencyKey, readReplaceableRun } from "../../cluster/worker/execution/check-permit.ts";
 import { addNote } from "../../run/lifecycle/state-transitions.ts";
 import { buildLimitPlace, limitPlaceOf, placesOf, startMsOf } from "../../run/run-places.ts";
 import type { Place, RunRecord } from "../../run/run-record.ts";
@@ -46,7 +46,7 @@ async function findPlace({ saver, ports, graphs }: MigrationContext, listed: Run
   const [key] = placesOf(record);
   if (key && !(await readHolders(saver, key.line)).includes(spec.runId)) return undefined;
   const hasBegun = record.state.woken !== undefined && record.state.base !== undefined;
-  if (spec.kind === "input" && !hasBegun && (await readPausedRun(saver, spec))) return undefined;
+  if (spec.kind === "input" && !hasBegun && (await readReplaceableRun(saver, spec))) return undefined;
   const { fromCheckpointId: _from, ...current } = spec;
   const value = await readConcurrencyKey(saver, plan!, hasBegun ? { ...current, kind: "resume" } : spec);
   return value === undefined

@@ -50,7 +50,7 @@ async function question(run: SubmittedRun): Promise<string> {
 const usage = { calls: 1, inputTokens: 10, outputTokens: 2, cost: 0 };
 
 describe("onRunEnd", () => {
-  it("fires once for a chain, and not for its pauses, rejected answers or later readers", async () => {
+  it("fires once for a run, and not for its pauses, rejected answers or later readers", async () => {
     const { app, job, ended } = await startApp();
     const run = await job.submit("ask", { user: "ann", tenant: "acme" });
     await expect(run.answer(await question(run), "no")).rejects.toEqual(errorWith("InvalidArgument"));

@@ -3,7 +3,6 @@
 import { expect, it } from "vitest";
 import { AgentmaticError, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { readRunStanding } from "../../../src/storage/waits/chain/run-standing.ts";
 import { createDeployment } from "./job-apps.ts";
 
 it("gives the cleanup of a replaced run that run's ID", async () => {
@@ -20,26 +19,26 @@ it("gives the cleanup of a replaced run that run's ID", async () => {
   expect(cleaned).toEqual(["old"]);
 });
 
-it("keeps a run cancelled while an answer that lost to the cancellation is queued", async () => {
+it("keeps a run cancelled when an answer loses to the cancellation", async () => {
   const { start, ports, openStore } = createDeployment();
   const [store, statuses] = [openStore(), [] as string[]];
   const { runs } = await start({ job: workflow("job", (_: 0, ctx) => ctx.interrupt("Go?")) }, { store });
   await runs.submit({ graph: "job", runId: "job", input: 0 });
   await ports.advance(1_000);
-  const admit = store.admit.bind(store);
-  store.admit = async (admission) => {
-    store.admit = admit;
+  const send = store.waits.send.bind(store.waits);
+  store.waits.send = async (message) => {
+    store.waits.send = send;
     await runs.cancel("job");
-    const admitted = await admit(admission);
-    statuses.push((await readRunStanding(store, (await store.getRun("job"))!)).status);
-    return admitted;
+    const sent = await send(message);
+    statuses.push((await store.getRun("job"))!.state.status);
+    return sent;
   };
   await ports.settle(Promise.allSettled([runs.resume({ threadId: "job", answer: true })]));
   await ports.advance(1_000);
   expect([...statuses, (await runs.get("job")).status]).toEqual(["cancelled", "cancelled"]);
 });
 
-it("ends no run without its cleanup if a cancellation fails halfway while an answer is queued", async () => {
+it("ends no run without its cleanup if a cancellation fails while an answer is queued", async () => {
   const { start, ports, openStore } = createDeployment();
   const [store, cleaned] = [openStore(), [] as string[]];
   const job = workflow({ name: "job", cleanup: () => cleaned.push("job") }, async (_: 0, ctx) => {
@@ -53,10 +52,10 @@ it("ends no run without its cleanup if a cancellation fails halfway while an ans
     await ports.advance(1_000);
   }
   await ports.settle(runs.resume({ threadId: "job", answer: true }));
-  const admit = store.admit.bind(store);
-  store.admit = () => Promise.reject(new AgentmaticError("Unavailable", "planned"));
+  const updateRun = store.updateRun.bind(store);
+  store.updateRun = () => Promise.reject(new AgentmaticError("Unavailable", "planned"));
   await expect(ports.settle(runs.cancel("job"))).rejects.toThrow();
-  store.admit = admit;
+  store.updateRun = updateRun;
   await ports.advance(10_000);
   expect([(await runs.get("job")).status, cleaned]).toEqual(["interrupted", []]);
 
@@ -65,7 +64,7 @@ it("ends no run without its cleanup if a cancellation fails halfway while an ans
   expect([(await runs.get("job")).status, cleaned]).toEqual(["cancelled", ["job"]]);
 });
 
-it("spares the next run when the cancellation of a withdrawn answer arrives after it", async () => {
+it("spares the next run when a run with a queued answer is cancelled and replaced at once", async () => {
   const { start, ports, openStore } = createDeployment();
   const [store, cleaned] = [openStore(), [] as string[]];
   const job = workflow(
@@ -79,21 +78,18 @@ it("spares the next run when the cancellation of a withdrawn answer arrives afte
   await runs.submit({ graph: "busy", input: 0 });
   await ports.advance(1_000);
   await ports.settle(runs.resume({ threadId, answer: true }));
-  const admit = store.admit.bind(store);
-  store.admit = async (admission) => {
-    store.admit = admit;
+  const updateRun = store.updateRun.bind(store);
+  store.updateRun = async (...args) => {
+    store.updateRun = updateRun;
     await runs.submit({ graph: "job", runId: "new", input: "new" });
-    return await admit(admission);
+    return await updateRun(...args);
   };
   await ports.settle(runs.cancel("old"));
   await ports.advance(10_000);
   expect([cleaned, (await runs.get("new")).status]).toEqual([["old"], "interrupted"]);
 });
 
-it.each([
-  ["its timer", false],
-  ["the scan for stranded runs", true],
-])("completes by %s the cancellation of a run that paused just before its process stopped", async (_by, scans) => {
+it("completes the cancellation of a run that paused just before its process stopped", async () => {
   const { start, ports, openStore } = createDeployment();
   const [store, cleaned] = [openStore(), [] as string[]];
   const job = workflow({ name: "job", cleanup: () => cleaned.push("job") }, (_: 0, ctx) => ctx.interrupt("Go?"));
@@ -101,7 +97,7 @@ it.each([
   const commit = store.commit.bind(store);
   store.commit = async (commits) => {
     if (commits.some(({ finish }) => finish)) {
-      store.admit = () => Promise.reject(new AgentmaticError("Unavailable", "planned"));
+      store.waits.wake = store.waits.replaceRun = () => Promise.reject(new AgentmaticError("Unavailable", "planned"));
       await first.runs.cancel("job");
     }
     return await commit(commits);
@@ -111,10 +107,8 @@ it.each([
   expect(await first.runs.get("job")).toMatchObject({ status: "interrupted", cancelRequested: true });
   await ports.settle(first.close());
 
-  // An app that knows its clock to be virtual does not scan for stranded runs.
-  const timers = { after: (delayMs: number, run: () => void) => ports.timers.after(delayMs, run) };
-  const { runs } = await start({ job }, scans ? { ports: { ...ports, timers } } : {});
-  await ports.advance(scans ? 20_000 : 40_000);
+  const { runs } = await start({ job });
+  await ports.advance(20_000);
   expect([(await runs.get("job")).status, cleaned]).toEqual(["cancelled", ["job"]]);
 });
 

@@ -3,7 +3,6 @@ import { expect, test } from "vitest";
 import { Annotation, entrypoint, Send, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { threadState } from "../../../src/server/runs-service/response-views.ts";
-import { readLatestRun } from "../../../src/storage/waits/chain/read-chain.ts";
 import { generator, pickSeeds } from "../../support/seed.ts";
 import { ChaoticCluster } from "./chaotic-cluster.ts";
 import { Simulator } from "./simulated-cluster.ts";
@@ -92,5 +91,5 @@ test.each(seeds)("a cancellation reaches every descendant, and leaves no timer (
 
   expect({ isQuiet, problems: sim.problems }).toEqual({ isQuiet: true, problems: [] });
   for (const { spec } of runs().filter((run) => run.spec.kind === "input"))
-    expect((await readLatestRun(saver, (await saver.getRun(spec.runId))!)).state.status, spec.runId).toBe("cancelled");
+    expect((await saver.getRun(spec.runId))!.state.status, spec.runId).toBe("cancelled");
 });

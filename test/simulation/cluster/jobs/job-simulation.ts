@@ -8,7 +8,6 @@ import { threadState } from "../../../../src/server/runs-service/response-views.
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { erase, RunExpiry, ThreadExpiry } from "../../../../src/storage/savers.ts";
-import { readRunStanding } from "../../../../src/storage/waits/chain/run-standing.ts";
 import { generator } from "../../../support/seed.ts";
 import { ChaoticCluster } from "../chaotic-cluster.ts";
 import { checkAtRandomMoments } from "../check-at-random-moments.ts";
@@ -208,7 +207,8 @@ export class JobSimulation {
     this.sim.note(`${run.job.id} is retried`);
     this.model.beginRetry(run);
     await this.#call(async (api) => {
-      if ((await this.#readStanding(run))?.status === "failed") await api.retry(run.runId!, { afterCleanup: true });
+      if ((await this.#store.getRun(run.runId!))?.state.status === "failed")
+        await api.retry(run.runId!, { afterCleanup: true });
     });
     run.retry!.acceptedMs = this.sim.nowMs;
   }
@@ -252,16 +252,12 @@ export class JobSimulation {
     for (const run of this.model.runs.values()) {
       const isRequested = run.retry ? run.retry.acceptedMs === undefined : run.acceptedMs === undefined && !run.parent;
       if (run.runId === undefined || run.isGone || isRequested) continue;
-      const standing = await this.#readStanding(run);
-      const isHalted = standing?.status === "failed" && run.job.steps.includes("halt") && isHaltedRun(standing.latest);
-      this.model.observe(run, isHalted ? "interrupted" : standing?.status);
-      if (standing?.status === "interrupted") await this.#answerQuestion(run, standing.latest.spec.threadId);
+      const record = await this.#store.getRun(run.runId!);
+      const status = record?.state.status;
+      const isHalted = status === "failed" && run.job.steps.includes("halt") && isHaltedRun(record!);
+      this.model.observe(run, isHalted ? "interrupted" : status);
+      if (status === "interrupted") await this.#answerQuestion(run, record!.spec.threadId);
     }
-  }
-
-  async #readStanding(run: ModelRun): Promise<Awaited<ReturnType<typeof readRunStanding>> | undefined> {
-    const record = await this.#store.getRun(run.runId!);
-    return record && (await readRunStanding(this.#store, record));
   }
 
   /** Answers each question once, so a run whose answer is lost never ends. */
@@ -279,7 +275,7 @@ export class JobSimulation {
   /** A child that is cancelled in the queue executes nothing, so only its input tells which job it is. */
   #identifyNestedRuns(): void {
     for (const { spec } of this.cluster.world.store.runs.values()) {
-      if (spec.kind !== "input" || spec.chain) continue;
+      if (spec.kind !== "input") continue;
       const job = decodeValue(spec.input) as Job;
       if (this.model.runs.get(job.id)?.parent) this.model.accept(job, spec.runId);
     }

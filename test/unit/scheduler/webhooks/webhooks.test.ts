@@ -9,8 +9,9 @@ import { AgentmaticError, MemorySaver, START, StateGraph } from "../../../../src
 import { systemPorts } from "../../../../src/ports.ts";
 import type { RunResult, RunView } from "../../../../src/run/api/runs-api.ts";
 import { configureOutbound } from "../../../../src/run/globals/outbound/outbound-guard.ts";
+import { initialState } from "../../../../src/run/lifecycle/state-transitions.ts";
+import type { RunRecord } from "../../../../src/run/run-record.ts";
 import { storeWebhook } from "../../../../src/run/store/webhook-documents.ts";
-import { ChainWebhooks } from "../../../../src/scheduler/webhooks/chain-webhooks.ts";
 import { Webhooks, type WebhooksOptions } from "../../../../src/scheduler/webhooks/webhooks.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { VirtualClock } from "../../../../src/testing/virtual-clock.ts";
@@ -46,6 +47,14 @@ interface FakeRun {
   run?: RunView;
 }
 
+function recordOf(runId: string, { status }: RunView): RunRecord {
+  return { spec: { runId, threadId: "t1" }, state: { ...initialState(null), status }, active: true } as RunRecord;
+}
+
+async function readResult({ state }: RunRecord): Promise<RunResult> {
+  return { run: run(state.status), output: { text: "hello" }, interrupts: [] };
+}
+
 function createWebhooks(
   saver: MemorySaver,
   ended: FakeRun,
@@ -53,15 +62,7 @@ function createWebhooks(
   options: Partial<WebhooksOptions> = {},
 ): Webhooks & { add(runId: string, url: string): Promise<void> } {
   const ports = { ...systemPorts, clock, timers: clock };
-  const runs = {
-    get: async () => {
-      if (ended.run) return ended.run;
-      throw new AgentmaticError("NotFound", "no such run");
-    },
-    wait: async (): Promise<RunResult> => {
-      return { run: ended.run!, output: { text: "hello" }, interrupts: [] };
-    },
-  };
+  const runs = { get: async (runId: string) => ended.run && recordOf(runId, ended.run), readResult };
   const enforcer = { isInside: () => true, ruleOf: async () => undefined };
   const add = (runId: string, target: string) => storeWebhook(saver, { runId, url: target }, options.ports ?? ports);
   const hosts = options.network ? {} : { hosts: [new URL(url).host, "silent.example", "hooks.example"] };
@@ -325,9 +326,9 @@ test("an unreadable run does not block the webhooks of other runs", async () => 
   const runs = {
     async get(runId: string) {
       if (runId === "corrupt") throw new AgentmaticError("DataLoss", "corrupt");
-      return run("succeeded");
+      return recordOf(runId, run("succeeded"));
     },
-    wait: async () => ({ run: run("succeeded"), output: null, interrupts: [] }),
+    readResult,
   };
   const webhooks = createWebhooks(saver, {}, clock, { runs });
   webhooks.start();
@@ -399,8 +400,12 @@ test("a run does not report to the URL that another submission left under its ID
   const { runs, saver } = await startCluster(stack, { webhooks: { secret, hosts: [new URL(url).host] } });
   await storeWebhook(saver, { runId: "r1", url, createdAtMs: 1 }, systemPorts);
   await runs.wait((await runs.submit({ graph: "g", runId: "r1" })).runId);
-  const [entry] = await createWebhooks(saver, {}, new VirtualClock()).list();
-  expect(await new ChainWebhooks(saver, systemPorts).route(entry!)).toBe("drop");
+  const clock = new VirtualClock();
+  const webhooks = createWebhooks(saver, {}, clock, { runs: { get: (runId) => saver.getRun(runId), readResult } });
+  webhooks.start();
+  await advanceUntil(clock, async () => (await webhooks.list()).length === 0);
+  await webhooks.close();
+  expect(received).toEqual([]);
 });
 
 test.each(["first", "second"])("of two racing submissions, the accepted one gets the result: %s", async (winner) => {

@@ -17,7 +17,6 @@ const runIds = (count: number, from = 0) =>
 const arrivalOf = (id: string, limit: number): LineEntry => ({
   key: `inline/l/2/${id}`,
   id,
-  runId: id,
   limit,
   position: 0,
 });
