@@ -13,11 +13,13 @@ import {
   readPendingInterrupts,
   type StoredInterrupt,
 } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { readPublishedDetails } from "../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import type { Claim, Commit, RunFinish, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { readChildWaitDueMs } from "../../storage/waits/children/child-wait-due.ts";
 import { encodeRefusal, withOptions } from "../../storage/waits/messages/stored-messages.ts";
 import { hasResumableTask, pendingWaits } from "../../storage/waits/pending-waits.ts";
 import { cancelledError, staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
+import { storeResumeStart } from "../../storage/waits/resumes/resume-aliases.ts";
 import { endReplacedRun, readPausedRun } from "../../storage/waits/thread-runs/end-replaced-run.ts";
 import { asInfrastructureCall } from "../journal/infrastructure-error.ts";
 import type { CommitHooks } from "../journal/store-journal.ts";
@@ -70,6 +72,8 @@ export class CommitCompleter implements CommitHooks {
   async #complete(commit: Commit): Promise<Commit> {
     const { mailbox } = this.#run;
     let { finish } = commit;
+    // A hosted graph's thread catches up with its companion before LangGraph.js has seen the request.
+    if (!finish && !this.#isAccepted && readPublishedDetails(commit.checkpoint!)?.adopted) return commit;
     if (finish && this.isRefusal(finish.outcome.error)) finish = await this.#refuse(commit, finish);
     else {
       await this.#accept(commit);
@@ -100,8 +104,14 @@ export class CommitCompleter implements CommitHooks {
   /** Later attempts no longer find the message, so the record takes over its options and its sender. */
   async #storeResume(): Promise<void> {
     const { saver, ports, record } = this.#run;
-    const { id, answer, options } = this.#assignment.resume!;
+    const { id, answer, options, isQueued } = this.#assignment.resume!;
     const { attempt, woken } = record.state;
+    const began = {
+      attempt: woken!.attempt,
+      afterSeq: this.#head.seq,
+      checkpointId: this.#head.checkpointId ?? undefined,
+    };
+    if (isQueued) await storeResumeStart(saver, id, began, ports);
     const note = { resumed: { id, attempt: woken!.attempt }, ...(answer && { answer }) };
     // If another attempt has taken over, the commit that follows is fenced out.
     for (let run: RunRecord | undefined = record; run?.state.attempt === attempt && run.state.status === "running"; ) {

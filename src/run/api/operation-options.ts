@@ -62,8 +62,8 @@ export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   }),
   get: optionsOf<Runs.GetOptions>({ signal: true }),
   // One object of options may serve both `wait` and `join`.
-  wait: optionsOf<Runs.JoinOptions>({ ...wait, events: internal, mergeTokens: internal, after: internal, awaited: internal }),
-  join: optionsOf<Runs.JoinOptions>({ ...wait, ...delivery, after: true, awaited: true }),
+  wait: optionsOf<Runs.JoinOptions>({ ...wait, events: internal, mergeTokens: internal, after: internal, awaited: internal, upToSeq: internal }),
+  join: optionsOf<Runs.JoinOptions>({ ...wait, ...delivery, after: true, awaited: true, upToSeq: internal }),
   cancel: {},
   retry,
   retryFrom: retry,

@@ -38,6 +38,8 @@ export interface IndexFields {
   readonly dueMs?: number | undefined;
   /** The thread that it is deleted with. */
   readonly threadId?: string | undefined;
+  /** Starts the key of its link, so that a thread's documents can be listed in order. It must not start with a hex digit. */
+  readonly linkOrder?: string | undefined;
 }
 
 export interface IndexedVersion extends IndexFields, Pick<StoredDocument, "key" | "version"> {}
@@ -143,8 +145,12 @@ export async function deleteObsoleteEntries(
 }
 
 /** Yields the entries that link documents to a thread. A document may have changed or gone since. */
-export function eachThreadLink(store: ZonedDocuments, threadId: string): AsyncGenerator<StoredDocument, void> {
-  return eachDocument(storeOf(store, threadId), linkKeyPrefix(threadId), { strict: false });
+export function eachThreadLink(
+  store: ZonedDocuments,
+  threadId: string,
+  orderPrefix = "",
+): AsyncGenerator<StoredDocument, void> {
+  return eachDocument(storeOf(store, threadId), linkKeyPrefix(threadId) + orderPrefix, { strict: false });
 }
 
 /** Throws `DataLoss` if the entry is corrupt. */
@@ -176,10 +182,10 @@ export function zoneStores<Store>(store: Store & Zoned<Store>): Store[] {
 
 type Zoned<Store> = { readonly zones?: ReadonlyMap<string, Store> | undefined };
 
-function entryKeys({ key, version, dueMs, threadId }: IndexedVersion): DocumentKey[] {
+function entryKeys({ key, version, dueMs, threadId, linkOrder = "" }: IndexedVersion): DocumentKey[] {
   const id = () => hashJson([key, version], hashDigits);
   const keys: DocumentKey[] = [];
-  if (threadId !== undefined) keys.push(`${linkKeyPrefix(threadId)}${id()}`);
+  if (threadId !== undefined) keys.push(`${linkKeyPrefix(threadId)}${linkOrder}${id()}`);
   if (dueMs !== undefined) keys.push(`${dueKeyPrefix(key)}${sortableTime(Math.max(0, Math.ceil(dueMs)))}.${id()}`);
   return keys;
 }

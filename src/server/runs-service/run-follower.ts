@@ -15,12 +15,15 @@ import {
   pendingInterrupts,
 } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { runNotFound } from "../../storage/checkpoint/store-errors.ts";
-import { type Cursor, readCursor, withAttempt } from "../../storage/feed/cursor.ts";
+import { type Cursor, readCursor, withAttempt, writeCursor } from "../../storage/feed/cursor.ts";
 import type { FeedEvent } from "../../storage/feed/feed-reader.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { lostEventsError } from "../../storage/feed/lost-events-error.ts";
 import { renumberAttempt } from "../../storage/feed/notices.ts";
-import { findFormerRecordStart } from "../../storage/feed/rebuild-events-from-checkpoints.ts";
+import {
+  findFormerRecordStart,
+  rebuildEventsFromCheckpoints,
+} from "../../storage/feed/rebuild-events-from-checkpoints.ts";
 import type { FeedRun } from "../../storage/feed/run-feed.ts";
 import { awaitNextAttempt, isPausedAt } from "../../storage/waits/await-wake-up.ts";
 import { isServerShutdown, watchDisconnect } from "./detect-disconnect-or-shutdown.ts";
@@ -91,6 +94,8 @@ export class RunFollower {
     const { after, events = defaultEventKinds, mergeTokens } = options;
     const cursor = after === undefined ? { position: undefined } : readCursor("after", after);
     const followed = await this.#open(id);
+    if (options.upToSeq !== undefined)
+      return yield* this.#replay(followed, cursor, { events, upToSeq: options.upToSeq });
     const { spec } = followed.run;
     const stopExpecting = feeds.expectWakeUps(spec.threadId, events, { ...pickDelivery(options), mergeTokens });
     let isDisconnect = true;
@@ -105,6 +110,22 @@ export class RunFollower {
     } finally {
       stopExpecting();
       if (isDisconnect && options.onDisconnect === "cancel" && !isServerShutdown(signal)) await canceller.cancel(spec);
+    }
+  }
+
+  async *#replay(
+    { run, feedRun: { subgraphs = false } }: FollowedRun,
+    cursor: Cursor,
+    { events: kinds, upToSeq: upTo }: Required<Pick<JoinOptions, "events" | "upToSeq">>,
+  ): AsyncGenerator<JoinFrame, void> {
+    const range = { kinds, subgraphs, after: cursor.position, upTo };
+    for await (const { event, position } of rebuildEventsFromCheckpoints(
+      this.#options.coordinator.saver,
+      run.spec,
+      range,
+    )) {
+      const id = withAttempt(writeCursor({ position }), cursor.attempt ?? 1);
+      yield joinedEvent({ event: { ...event, attempt: 1 }, id }, run.spec.correlationId, false);
     }
   }
 

@@ -2,26 +2,41 @@
 
 import { canRetry } from "../../run/classify-run-end.ts";
 import { encodeMessage, resumeTopic, type StoredResume } from "../../storage/waits/messages/stored-messages.ts";
-import { readResumeAlias, writeResumeAlias } from "../../storage/waits/resumes/resume-aliases.ts";
+import { type ResumeAlias, readResumeAlias, writeResumeAlias } from "../../storage/waits/resumes/resume-aliases.ts";
 import type { MigrationContext } from "../migration-step.ts";
 import { type Chain, isResumedByCaller, type OldRecord, submittedRunId } from "./chain-links.ts";
 import { answerOf, firstAttemptsOf, messageKeyOf, needsMessage, optionsOf } from "./fold-chain.ts";
 import type { OldThread } from "./old-thread.ts";
 
 export async function convertResumes(context: MigrationContext, thread: OldThread, chain: Chain): Promise<void> {
-  const { runId } = chain[0]!.spec;
+  const { runId, createdAtMs: runCreatedAtMs, metadata } = chain[0]!.spec;
   const attempts = firstAttemptsOf(chain);
   for (const [index, record] of chain.entries()) {
     if (index === 0) continue;
     if (needsMessage(record, thread.head)) await sendResume(context, thread, runId, record);
-    const reopens = canRetry(chain[index - 1]!.state.status);
-    await storeAlias(context, record, { runId, attempt: attempts[index]! - 1, ...(reopens && { reopens }) });
+    const { status, outcome } = chain[index - 1]!.state;
+    const reopens = canRetry(status);
+    const before = {
+      status: reopens ? status : "interrupted",
+      checkpointId: outcome?.checkpointId ?? undefined,
+      error: reopens ? outcome?.error : undefined,
+      metadata: chain.slice(1).find(isResumedByCaller) === record ? metadata : undefined,
+    } as const;
+    const attempt = attempts[index]! - 1;
+    await storeAlias(context, record, { runId, runCreatedAtMs, attempt, before, ...(reopens && { reopens }) });
   }
 }
 
 /** Without an alias, repeating a rejected answer could answer a later question. */
 export async function convertRejectedAnswer(context: MigrationContext, record: OldRecord): Promise<void> {
-  await storeAlias(context, record, { runId: submittedRunId(record), attempt: 0 });
+  const { spec, state } = record;
+  const run = { runId: submittedRunId(record), runCreatedAtMs: spec.chain?.startedAtMs ?? spec.createdAtMs };
+  await storeAlias(context, record, {
+    ...run,
+    attempt: 0,
+    before: { status: "interrupted" },
+    refusal: state.outcome!.error!,
+  });
 }
 
 async function sendResume(
@@ -53,7 +68,7 @@ async function sendResume(
 async function storeAlias(
   { saver, ports }: MigrationContext,
   record: OldRecord,
-  target: { readonly runId: string; readonly attempt: number; readonly reopens?: true },
+  target: Pick<ResumeAlias, "runId" | "runCreatedAtMs" | "attempt" | "before" | "reopens" | "refusal">,
 ): Promise<void> {
   const { runId: id, threadId, inputHash, metadata, createdAtMs: sentAtMs, chain } = record.spec;
   if (!isResumedByCaller(record) || (await readResumeAlias(saver, id))) return;

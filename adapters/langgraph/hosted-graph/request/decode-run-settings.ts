@@ -4,6 +4,7 @@ import { invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { RunSettings } from "../../../../src/run/request/run-settings.ts";
 import { fromWire, type WireValue } from "../values/wire-values.ts";
+import { latestRequestId } from "./latest-request-id.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 
@@ -82,7 +83,7 @@ export async function decodeRunSettings(run: RuntimeContext): Promise<HostedSett
     throw invalid("startAt", "a LangGraph.js graph cannot be delayed; use a schedule with atMs instead");
   const read = await readHostedSettings(settings, run.claim.record.spec.maxSteps);
   const configurable = {
-    run_id: run.request.id,
+    run_id: latestRequestId(run),
     graph_id: run.plan.name,
     ...omitReservedKeys(read.config.configurable),
     thread_id: threadId,

@@ -27,6 +27,8 @@ export interface RuleLookup {
   readonly zones?: Zones;
   ruleOf(runId: string): Promise<ResidencyRule | undefined>;
   threadRule(threadId: string): Promise<ResidencyRule | undefined>;
+  /** False if no rule of this thread can exclude this process. */
+  canBeExcluded?(threadId: string): boolean;
   graphRule?(id: string, graph: string, version?: string): Promise<ResidencyRule | undefined>;
   declareGraph?(graph: { readonly name: string; readonly residency?: ResidencyRule }): void;
   withDefaultRule?(rule: ResidencyRule | undefined): ResidencyRule | undefined;

@@ -128,6 +128,6 @@ function redactError(thrown: unknown): AgentmaticError {
   );
 }
 
-function redactedErrorValue(code: ErrorCode): ErrorValue {
+export function redactedErrorValue(code: ErrorCode): ErrorValue {
   return { code, message: `${code}: details are only available inside the residency zone` };
 }

@@ -1,19 +1,28 @@
 /** Cancels, rolls back and deletes runs, whether they are delayed or admitted. The caller has authorized that. */
 import { AgentmaticError } from "../../../errors.ts";
+import { runStatuses } from "../../../run/run-record.ts";
+import { notUndoableError } from "../../../storage/retention/deletion/thread-history.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
+import { take } from "../request/paging.ts";
 import { RequestFields } from "../request/request-fields.ts";
+import { isCurrentRequest, readClientRun, recordIdOf, splitRun } from "../runs/client-runs.ts";
 import { type FoundRun, listRuns } from "../runs/find-runs.ts";
-import { followWaits } from "../runs/follow-run.ts";
 import { requestedAtMs } from "../runs/run-views.ts";
+import { waitForRun } from "../runs/wait-for-run.ts";
 import { updateState } from "./update-state.ts";
 
-export async function cancelRun({ runs }: ApiCall, { runId, schedule }: FoundRun): Promise<void> {
+export async function cancelRun(call: ApiCall, found: FoundRun): Promise<void> {
+  const { runs } = call;
+  const { runId, threadId, schedule } = found;
   if (schedule && !schedule.problem) {
     const { input: _input, settings: _settings, webhook: _webhook, ...run } = schedule.run;
     await runs.putSchedule({ scheduleId: schedule.scheduleId, atMs: schedule.atMs!, run, isCancelled: true });
   }
-  const admitted = await runs.cancel(runId).catch(ignoreNotFound);
+  if (found.resume?.stage === "waiting") await call.resumesOf(threadId).withdraw(runId);
+  // The request may have begun in the meantime.
+  const admitted = schedule || found.resume?.stage === "waiting" ? await readClientRun(call, runId) : found;
+  if (admitted && isCurrentRequest(admitted)) await runs.cancel(recordIdOf(admitted)).catch(ignoreNotFound);
   if (schedule && admitted) await runs.deleteSchedule(schedule.scheduleId).catch(ignoreNotFound);
 }
 
@@ -47,18 +56,18 @@ async function stopRuns(call: ApiCall, runs: readonly FoundRun[], exclusive: rea
   const sorted = runs.toSorted((a, b) => requestedAtMs(b) - requestedAtMs(a));
   const unfinished = sorted.filter(({ status }) => status === "queued" || status === "running");
   for (const run of unfinished) await cancelRun(call, run);
-  for (const { runId } of unfinished)
-    await call.runs.wait(runId, { ...followWaits, output: false }).catch(ignoreNotFound);
+  for (const run of unfinished) await waitForRun(call, run, { output: false }).catch(ignoreNotFound);
   return sorted;
 }
 
 async function deleteStoppedRun(call: ApiCall, { threadId, runId, schedule, graph }: FoundRun): Promise<void> {
   if (schedule) await call.runs.deleteSchedule(schedule.scheduleId).catch(ignoreNotFound);
-  if (!(await call.runs.get(runId).catch(ignoreNotFound))) return;
+  const run = await readClientRun(call, runId);
+  if (!run || !(await deleteRequest(call, run))) return;
   const as_node = call.graphs.get(graph.name)?.plan.hosted && "__copy__";
   await call
     .historyOf(threadId)
-    .deleteRun(runId, async (checkpoint_id, ifCheckpointId) =>
+    .deleteRun(recordIdOf(run), async (checkpoint_id, ifCheckpointId) =>
       updateState(
         call,
         await call.data.getThread({ threadId }),
@@ -66,4 +75,18 @@ async function deleteStoppedRun(call: ApiCall, { threadId, runId, schedule, grap
         ifCheckpointId,
       ),
     );
+}
+
+/** The requests of a run share its record and checkpoints. Returns true if this is the last of them, so that those must go too. */
+async function deleteRequest(call: ApiCall, run: FoundRun): Promise<boolean> {
+  const { runId, threadId, resume, successor } = run;
+  if (!resume && !successor) return true;
+  const isCurrent = isCurrentRequest(run);
+  const [latest] = isCurrent ? await take(listRuns(call, { threadId, statuses: runStatuses }), 1) : [];
+  if (latest && recordIdOf(latest) === recordIdOf(run)) throw notUndoableError();
+  const requests = await take(splitRun(call, await call.runs.get(recordIdOf(run))), 2);
+  if (requests.length === 1) return true;
+  const resumes = call.resumesOf(threadId);
+  await (resume ? resumes.delete(runId) : resumes.deleteSubmission(successor!.id));
+  return false;
 }

@@ -23,12 +23,12 @@ import { toStoredId } from "../request/zone-prefixed-ids.ts";
 import {
   type FoundRun,
   listPendingDelayedRuns,
-  listRunRecords,
+  listThreadRuns,
   toDelayedRun,
   waitUntilAdmitted,
 } from "../runs/find-runs.ts";
-import { clientRunId, followWaits } from "../runs/follow-run.ts";
-import { detailsKey, detailsOf } from "../runs/run-views.ts";
+import { detailsKey, detailsOf, isGraphRun } from "../runs/run-views.ts";
+import { refresh } from "../runs/wait-for-run.ts";
 import { findThread, tryCreateThread } from "../thread-records/thread-access.ts";
 import { restartTtl } from "../thread-records/thread-ttl.ts";
 import { isAwaitingChildren } from "../threads/thread-views.ts";
@@ -113,9 +113,7 @@ export async function createRun(
   };
   const storedId = zoned(zoneOf(thread.threadId), runId);
   const run =
-    delaySeconds > 0
-      ? await scheduleRun(call, storedId, bound, atMs)
-      : await call.runs.submit({ ...bound, runId: storedId });
+    delaySeconds > 0 ? await scheduleRun(call, storedId, bound, atMs) : await submitRun(call, storedId, bound);
   if (request.whenBusy === "rollback") await rollBackRuns(call, displaced);
   else for (const delayed of displaced) await cancelRun(call, delayed);
   call.notifier.notify(thread.threadId);
@@ -144,10 +142,10 @@ function planStreaming(
 
 async function nextOrdinal(call: ApiCall, id: string): Promise<number> {
   let distance = 1;
-  for await (const run of listRunRecords(call, { threadId: toStoredId(call, id), limit: 2 })) {
+  for await (const run of listThreadRuns(call, toStoredId(call, id), 2)) {
+    if (!isGraphRun(run)) continue;
     const { ordinal } = detailsOf(run);
-    // A wake run or retry has the position of the run that it continues.
-    if (ordinal !== undefined && clientRunId(run) === run.runId) return ordinal + distance;
+    if (ordinal !== undefined) return ordinal + distance;
     if (++distance > maxOrdinalLookback) break;
   }
   return distance;
@@ -194,6 +192,12 @@ function findAnswered({ interrupts }: ThreadState, resume: unknown): string[] {
   return interrupts.map(({ id }) => id).filter((id) => interrupts.length === 1 || (isObject(resume) && id in resume));
 }
 
+async function submitRun(call: ApiCall, runId: string, request: SubmitRequest): Promise<FoundRun> {
+  const run = await call.runs.submit({ ...request, runId });
+  // A resume is answered with the run that it continues.
+  return run.runId === runId ? run : await refresh(call, { ...run, runId });
+}
+
 async function scheduleRun(call: ApiCall, scheduleId: string, run: SubmitRequest, atMs: number): Promise<FoundRun> {
   // The thread may have moved on by the time the run starts.
   const { resumedFrom: _checkpoint, ...details } = detailsOf(run);
@@ -226,9 +230,9 @@ async function deleteThreadAfterRun(call: ApiCall, run: FoundRun): Promise<void>
   };
   try {
     await waitUntilAdmitted({ ...call, ports: { ...ports, timers } }, run, new AbortController().signal);
-    await runs.wait(run.runId, { output: false }).catch(ignoreNotFound);
+    await runs.wait(run.runId, { output: false, until: "pause" }).catch(ignoreNotFound);
     await sleep(timers, temporaryThreadLingerMs);
-    const ended = await runs.get(run.runId, followWaits).catch(ignoreNotFound);
+    const ended = await runs.get(run.runId).catch(ignoreNotFound);
     if (!ended?.waiting || ended.waiting.reason === "answer") await data.deleteThread({ threadId: run.threadId });
   } catch (thrown) {
     ports.logger.log("warn", "Failed to delete the thread of a stateless run", {

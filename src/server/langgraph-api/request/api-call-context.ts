@@ -5,14 +5,16 @@ import type { RunsApi } from "../../../run/api/runs-api.ts";
 import type { DataApi } from "../../../run/api/thread-search-and-store-api.ts";
 import type { JsonObject } from "../../../run/request/json-types.ts";
 import type { CallerContext } from "../../../run/request/normalize-run-context.ts";
-import type { RunSpec } from "../../../run/run-record.ts";
 import type { ThreadTtl } from "../../../run/store/thread-record.ts";
 import type { UpdateLocation } from "../../../storage/checkpoint/read/find-checkpoint-before-update.ts";
 import type { EmbeddingIndex, StoreTtl } from "../../../storage/long-term-store/long-term-store.ts";
 import type { ThreadHistory } from "../../../storage/retention/deletion/thread-history.ts";
+import type { ResumeHistory } from "../../../storage/waits/resumes/resume-history.ts";
 import type { ServedGraph } from "../graphs/served-graph-inspector.ts";
 import type { RecordStore } from "../record-store.ts";
 import type { Authorizer } from "./authorizer.ts";
+
+export type ThreadResumes = Pick<ResumeHistory, keyof ResumeHistory>;
 
 /** The services, restricted to a caller's tenant, permissions and residency rule. */
 export interface CallerScope {
@@ -32,8 +34,8 @@ export interface CallerScope {
   readonly findCheckpointBeforeUpdate: (update: UpdateLocation) => Promise<string | undefined>;
   /** Checks no access, so pass only a thread that `data` has returned. */
   readonly historyOf: (threadId: string) => Pick<ThreadHistory, "prune" | "deleteRun">;
-  /** Checks no access, so pass only a run that `runs` or `data` has returned with its metadata. */
-  readonly readRunInput: (runId: string) => Promise<Pick<RunSpec, "kind" | "input"> | undefined>;
+  /** Checks no access, so show a resume only with its run from `runs`, and its input only if that run has its metadata. */
+  readonly resumesOf: (threadId: string) => ThreadResumes;
   /** Throws if the caller's token is no longer valid. */
   readonly reauthorize?: (() => Promise<void>) | undefined;
 }

@@ -21,9 +21,9 @@ import {
   type RunAddress,
   waitUntilAdmitted,
 } from "../runs/find-runs.ts";
-import { followWaits } from "../runs/follow-run.ts";
 import { toWireRunsWithInput } from "../runs/pending-inputs.ts";
 import { requestedAtMs, runPath, toWireOutput, toWireRun, wireStatuses } from "../runs/run-views.ts";
+import { waitForRun } from "../runs/wait-for-run.ts";
 import { eventStreamResponse } from "../streams/event-stream-response.ts";
 import { type RunStreamOptions, streamRun } from "../streams/protocol-v1/run-stream.ts";
 import { authorizeThread } from "../thread-records/thread-access.ts";
@@ -71,11 +71,10 @@ export function runRoutes(): Hono<ApiEnv> {
     const query = readQuery(c.req.raw);
     const action = readCancelAction(query);
     const run = await authorizeRun(c.var.call, c.req.param(), "update", { action });
-    const { runs, ports } = c.var.call;
+    const { ports } = c.var.call;
     const cancelled = applyCancelAction(c.var.call, [run], action);
     if (!query.value("wait")) return await keepAliveEmptyResponse(cancelled, c.req.raw, ports.timers, 202);
-    const waitForEnd = () =>
-      runs.wait(run.runId, { ...followWaits, output: false }, c.req.raw.signal).catch(ignoreNotFound);
+    const waitForEnd = () => waitForRun(c.var.call, run, { output: false }, c.req.raw.signal).catch(ignoreNotFound);
     return await keepAliveEmptyResponse(cancelled.then(waitForEnd), c.req.raw, ports.timers);
   });
   runs.delete("/:runId", async (c) => {
@@ -134,7 +133,7 @@ async function waitResponse(
   { onDisconnect }: { onDisconnect: OnDisconnect },
 ): Promise<Response> {
   const result = waitUntilAdmitted(call, run, signal).then(async (isAdmitted) =>
-    isAdmitted ? toWireOutput(call, await call.runs.wait(run.runId, { ...followWaits, onDisconnect }, signal)) : {},
+    isAdmitted ? toWireOutput(call, await waitForRun(call, run, { onDisconnect }, signal)) : {},
   );
   // The output of a functional graph need not be an object.
   const body = result.then((output) => ({ toJSON: () => output }));

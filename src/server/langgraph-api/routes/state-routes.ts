@@ -6,12 +6,13 @@ import type { JsonObject } from "../../../run/request/json-types.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { updateState } from "../actions/update-state.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
-import { ignoreNotFound } from "../request/api-errors.ts";
 import { hasEntries } from "../request/metadata-filters.ts";
 import { readPage, scanPages } from "../request/paging.ts";
 import { type RequestFields, readFields, readQuery } from "../request/request-fields.ts";
+import { readClientRun } from "../runs/client-runs.ts";
 import { detailsKey } from "../runs/run-views.ts";
 import { authorizeThread } from "../thread-records/thread-access.ts";
+import { CheckpointWriters } from "../threads/checkpoint-writers.ts";
 import { readCheckpoint, readWireState, toWireState, type WireState } from "../threads/state-views.ts";
 import { waitForStoppedText } from "../threads/stopped-answers.ts";
 import { hasDelayedRun } from "../threads/thread-views.ts";
@@ -60,12 +61,13 @@ async function readHistory(call: ApiCall, thread: ThreadView, fields: RequestFie
   const history: WireState[] = [];
   const filter = fields.object("metadata") ?? {};
   const runMetadata = new Map<string, JsonObject>();
+  const writers = new CheckpointWriters(call, thread.threadId);
   for await (const state of states) {
-    const runId = state.originalRunId ?? state.runId;
+    const runId = await writers.find(state);
     // Only a filter justifies a read for each run.
     if (Object.keys(filter).length > 0 && runId && !runMetadata.has(runId))
       runMetadata.set(runId, await readRunMetadata(call, thread, runId));
-    const wire = await toWireState(call, thread, state);
+    const wire = await toWireState(call, thread, state, false, writers);
     const metadata = { ...runMetadata.get(runId), ...wire.metadata };
     if (hasEntries(metadata, filter) && history.push({ ...wire, metadata }) === limit) break;
   }
@@ -73,8 +75,8 @@ async function readHistory(call: ApiCall, thread: ThreadView, fields: RequestFie
 }
 
 /** A copied or imported checkpoint names a run of another thread or zone, which the user may not be allowed to read. */
-async function readRunMetadata({ runs }: ApiCall, { threadId }: ThreadView, runId: string): Promise<JsonObject> {
-  const run = zoneOf(runId) === zoneOf(threadId) ? await runs.get(runId).catch(ignoreNotFound) : undefined;
+async function readRunMetadata(call: ApiCall, { threadId }: ThreadView, runId: string): Promise<JsonObject> {
+  const run = zoneOf(runId) === zoneOf(threadId) ? await readClientRun(call, runId) : undefined;
   if (run?.threadId !== threadId) return {};
   const { [detailsKey]: _details, ...metadata } = run.metadata ?? {};
   return metadata;

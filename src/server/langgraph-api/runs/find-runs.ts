@@ -12,14 +12,16 @@ import { addDueTime } from "../request/delayed-run-ids.ts";
 import { scanPages } from "../request/paging.ts";
 import { toPublicId, toStoredId } from "../request/zone-prefixed-ids.ts";
 import { authorizeThread } from "../thread-records/thread-access.ts";
-import { clientRunId, withLatestStatus } from "./follow-run.ts";
+import { type ClientRun, isCurrentRequest, readClientRun, splitRun, splitRuns } from "./client-runs.ts";
 import { detailsOf, isGraphRun, type RunSummary } from "./run-views.ts";
 
-export interface FoundRun extends RunSummary {
+export interface FoundRun extends RunSummary, Pick<ClientRun, "resume" | "successor" | "checkpointId"> {
   /** Set while the run is delayed. */
   readonly schedule?: ScheduleView;
-  /** Receives the last record that a stream of this run has covered. */
-  readonly onStreamed?: (last: RunView) => void;
+  /** The event ID at which its stream starts, if an earlier stream has ended at a pause that the run has since left by itself. */
+  readonly after?: string;
+  /** Receives the result with which a stream of this run has ended, and the event ID at which a further one would start. */
+  readonly onStreamed?: (last: RunView, after: string | undefined) => void;
 }
 
 export interface RunAddress {
@@ -47,52 +49,39 @@ export async function authorizeRun(
   return run;
 }
 
-/** Yields the admitted runs of one thread or of all as clients see them, most recently continued first. */
+/** Yields the admitted runs of one thread or of all that have one of these statuses, newest first. Without a thread, none may have ended. */
 export async function* listRuns(
   call: ApiCall,
   { threadId, statuses }: { threadId: string | undefined; statuses: readonly RunStatus[] },
-): AsyncGenerator<FoundRun, void> {
-  const seen = new Set<string>();
-  for await (const record of listCandidates(call, threadId, statuses)) {
-    const runId = clientRunId(record);
-    if (seen.has(runId)) continue;
-    seen.add(runId);
-    const first = runId === record.runId ? record : await call.runs.get(runId).catch(ignoreNotFound);
-    const run = await withLatestStatus(call, first ?? record);
-    if (statuses.includes(run.status)) yield run;
+): AsyncGenerator<ClientRun, void> {
+  const includesEnded = threadId !== undefined && statuses.some(isTerminal);
+  for await (const run of includesEnded ? listThreadRuns(call, threadId) : listUnfinishedRuns(call, threadId))
+    if (statuses.includes(run.status) && isGraphRun(run)) yield run;
+}
+
+/** Yields all of a thread's admitted runs, including state updates, newest first. `limit` is the size of a page. */
+export function listThreadRuns(call: ApiCall, threadId: string, limit?: number): AsyncGenerator<ClientRun, void> {
+  return splitRuns(call, searchRecords(call, { threadId, ...(limit && { limit }) }), call.resumesOf(threadId).list());
+}
+
+/** Also yields the runs that have paused at a question. */
+async function* listUnfinishedRuns(call: ApiCall, threadId: string | undefined): AsyncGenerator<ClientRun, void> {
+  for await (const record of searchRecords(call, { threadId, statuses: ["queued", "running", "interrupted"] })) {
+    for await (const run of splitRun(call, record)) {
+      yield run;
+      if (isCurrentRequest(run)) break;
+    }
   }
 }
 
-/** The record of a waiting run is `interrupted`, and its wake run's begins as `queued`. */
-async function* listCandidates(
-  call: ApiCall,
-  threadId: string | undefined,
-  statuses: readonly RunStatus[],
-): AsyncGenerator<RunView, void> {
-  if (statuses.every(isTerminal)) return yield* listRunRecords(call, { threadId, statuses });
-  if (threadId !== undefined)
-    return yield* listRunRecords(call, { threadId, statuses: [...statuses, "queued", "interrupted"] });
-  yield* listRunRecords(call, { threadId, statuses: [...statuses, "queued"] });
-  // Most interrupted records were continued long ago, so only those of paused threads are read.
-  const paused = scanPages(async (after) => {
-    const page = await call.data.searchThreads({ statuses: ["interrupted"], after });
-    return [page.threads, page.next];
-  });
-  for await (const thread of paused)
-    yield* listRunRecords(call, { threadId: thread.threadId, statuses: ["interrupted"] });
-}
-
-/** Yields the run records of one thread or of all, newest first. */
-export async function* listRunRecords(
+function searchRecords(
   { data }: ApiCall,
   query: { threadId: string | undefined; statuses?: readonly RunStatus[]; limit?: number },
-  includes: (run: RunView) => boolean = isGraphRun,
 ): AsyncGenerator<RunView, void> {
-  const runs = scanPages(async (after) => {
+  return scanPages(async (after) => {
     const page = await data.searchRuns({ ...query, after });
     return [page.runs, page.next];
   });
-  for await (const run of runs) if (includes(run)) yield run;
 }
 
 export async function listDelayedRuns({ runs }: ApiCall, hints: ScheduleHints): Promise<FoundRun[]> {
@@ -115,7 +104,7 @@ export async function findDelayedThreads(call: ApiCall, threadId?: string): Prom
     if (threadIds.has(delayed.threadId)) continue;
     // A short run can end before its schedule is deleted.
     const isDue = delayed.createdAtMs <= call.ports.clock.wallMs() + maxClockSkewMs;
-    const admitted = isDue ? await call.runs.get(delayed.runId).catch(ignoreNotFound) : undefined;
+    const admitted = isDue ? await readClientRun(call, delayed.runId) : undefined;
     if (!admitted || !isTerminal(admitted.status)) threadIds.add(delayed.threadId);
   }
   return threadIds;
@@ -151,6 +140,5 @@ async function findRun(call: ApiCall, runId: string): Promise<FoundRun | undefin
   const delayed = scheduleId
     ? (await listDelayedRuns(call, { scheduleId })).find((run) => run.runId === runId)
     : undefined;
-  const run = await call.runs.get(runId).catch(ignoreNotFound);
-  return run ? await withLatestStatus(call, run) : delayed;
+  return (await readClientRun(call, runId)) ?? delayed;
 }

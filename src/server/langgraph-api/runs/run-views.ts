@@ -11,7 +11,7 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { toRunError } from "../request/error-responses.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
-import { isQuestion } from "./follow-run.ts";
+import { isQuestion } from "./is-question.ts";
 
 export type RunSummary = Pick<RunView, "runId" | "threadId" | "status" | "createdAtMs" | "metadata"> & {
   readonly graph: { readonly name: string };

@@ -2,6 +2,7 @@ import type { JoinedEvent, JoinFrame } from "../../../run/api/runs-api.ts";
 import { findMessages, toClientValues } from "../graphs/message-conversion.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
+import { recordIdOf } from "../runs/client-runs.ts";
 import type { FoundRun } from "../runs/find-runs.ts";
 
 /**
@@ -24,7 +25,7 @@ export class EarlierMessageReader {
     if (frame.kind === "values") this.#hasState = true;
     if (frame.kind !== "updates" || this.#idsIn(frame.data).length === 0) return [];
     this.#hasState = true;
-    const { threadId, runId } = this.#run;
+    const [{ threadId }, runId] = [this.#run, recordIdOf(this.#run)];
     const checkpointId = await this.#call.findCheckpointBeforeUpdate({ threadId, runId, seq: frame.seq });
     if (!checkpointId) return [];
     const state = await this.#call.runs.getState({ threadId, checkpointId }).catch(ignoreNotFound);

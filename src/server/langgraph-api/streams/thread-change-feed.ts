@@ -8,6 +8,7 @@ import { zoneOf } from "../../../run/ids.ts";
 import { eachRun, maxRunsPerQuery, type RunAndThreadIds } from "../../../run/store/run-store-interface.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import type { SearchHit, SearchIndex } from "../../../storage/checkpoint/search-index-interface.ts";
+import { eachRecentResumeId, readResumeAlias } from "../../../storage/waits/resumes/resume-aliases.ts";
 import { Poller } from "../../../util/poller.ts";
 import type { NewRunNotifier } from "../request/api-call-context.ts";
 
@@ -78,6 +79,7 @@ class StoreWatcher {
   readonly poller: Poller;
   readonly #ports: Ports;
   #seenRunIds: ReadonlySet<string> = new Set();
+  #seenResumeIds: ReadonlySet<string> = new Set();
   #polledAtMs: number;
   #polls = 0;
 
@@ -103,8 +105,11 @@ class StoreWatcher {
   }
 
   async #poll(saver: Saver): Promise<void> {
+    const sinceMs = this.#polledAtMs - lookbackMs;
+    this.#polledAtMs = this.#ports.clock.wallMs();
+    await this.#findResumes(saver, sinceMs);
     if (saver.searchIndex) {
-      await this.#findRecentRuns(saver, saver.searchIndex);
+      await this.#findRecentRuns(saver, saver.searchIndex, sinceMs);
       if (++this.#polls % pollsPerIndexedCheck === 0) await this.#sweep(saver, 1);
     } else {
       await (saver.listLiveRunIds ? this.#findLiveRuns(saver) : this.#findRunningRuns(saver));
@@ -115,9 +120,26 @@ class StoreWatcher {
     }
   }
 
-  async #findRecentRuns(saver: Saver, index: SearchIndex): Promise<void> {
-    const query = { terms: [], sinceMs: this.#polledAtMs - lookbackMs, limit: maxRunsPerQuery };
-    this.#polledAtMs = this.#ports.clock.wallMs();
+  /** A resume has no record, so no listing of runs finds it. */
+  async #findResumes(saver: Saver, sinceMs: number): Promise<void> {
+    const recent = new Set<string>();
+    for await (const id of eachRecentResumeId(saver, sinceMs))
+      if (recent.add(id).size > this.threads.size * (lookbackMs / pollMs)) return this.#notifyAll();
+    const seen = new Set([...recent].filter((id) => this.#seenResumeIds.has(id)));
+    await inBatches(
+      [...recent].filter((id) => !seen.has(id)),
+      async (id) => {
+        const alias = await readResumeAlias(saver, id);
+        if (!alias?.isSent) return;
+        seen.add(id);
+        this.notify(alias.threadId);
+      },
+    );
+    this.#seenResumeIds = seen;
+  }
+
+  async #findRecentRuns(saver: Saver, index: SearchIndex, sinceMs: number): Promise<void> {
+    const query = { terms: [], sinceMs, limit: maxRunsPerQuery };
     const hits: SearchHit[] = [];
     for (let hasMore = true; hasMore; ) {
       // In a busy store with few streams, it is cheaper for each stream to look at its own thread.

@@ -5,11 +5,10 @@ import type { RunView } from "../../../run/api/runs-api.ts";
 import { isTerminal } from "../../../run/run-record.ts";
 import { orTimeout } from "../../../util/stream-keepalive.ts";
 import type { ApiCall } from "../request/api-call-context.ts";
-import { ignoreNotFound } from "../request/api-errors.ts";
 import { toStoredId } from "../request/zone-prefixed-ids.ts";
-import { type FoundRun, listRunRecords } from "../runs/find-runs.ts";
-import { clientRunId, withLatestStatus } from "../runs/follow-run.ts";
-import { failureOf } from "../runs/run-views.ts";
+import type { ClientRun } from "../runs/client-runs.ts";
+import { type FoundRun, listThreadRuns } from "../runs/find-runs.ts";
+import { failureOf, isGraphRun } from "../runs/run-views.ts";
 import { authorizeThread } from "../thread-records/thread-access.ts";
 
 interface WatchOptions {
@@ -17,6 +16,13 @@ interface WatchOptions {
   /** If the latest run has failed, the first batch also has the runs that start within this time. */
   readonly failureGraceMs?: number;
 }
+
+/** Where the stream of a run has ended. */
+interface StreamEnd extends Pick<RunView, "status" | "checkpointId"> {
+  readonly after: string | undefined;
+}
+
+type SeenRuns = Map<string, StreamEnd | undefined>;
 
 const reauthorizeMs = 2_000;
 /** The most finished runs that a new subscriber gets. Each one repeats the thread's state several times. */
@@ -33,12 +39,11 @@ export async function* watchThreadForRuns(
   call: ApiCall,
   id: string,
   signal: AbortSignal,
-  { includes, failureGraceMs = 0 }: WatchOptions = {},
+  { includes = isGraphRun, failureGraceMs = 0 }: WatchOptions = {},
 ): AsyncGenerator<FoundRun[], void> {
   const threadId = toStoredId(call, id);
-  const seen = new Set<string>();
-  const streamedUntilMs = new Map<string, number>();
-  const readRuns = async () => toClientRuns(call, await findNewRuns(call, threadId, seen, includes), streamedUntilMs);
+  const seen: SeenRuns = new Map();
+  const readRuns = () => findNewRuns(call, threadId, seen, includes);
   let hasChanged = true;
   let woken = Promise.withResolvers<void>();
   const wake = () => {
@@ -73,44 +78,32 @@ export async function* watchThreadForRuns(
   }
 }
 
+/** A run that continues after its stream has ended, as when an approval times out or an operator retries it, gets another stream. */
 async function findNewRuns(
   call: ApiCall,
   threadId: string,
-  seen: Set<string>,
-  includes: ((run: RunView) => boolean) | undefined,
-): Promise<RunView[]> {
+  seen: SeenRuns,
+  includes: (run: RunView) => boolean,
+): Promise<FoundRun[]> {
   const isFirst = seen.size === 0;
   const limit = isFirst ? maxReplayedRuns : overlapRuns;
-  const found: RunView[] = [];
+  const found: FoundRun[] = [];
   let old = 0;
   // There is usually one new run, which must not cost a second page.
-  for await (const run of listRunRecords(call, { threadId, limit: limit + 1 }, includes)) {
-    const isSeen = seen.has(run.runId);
-    if (!isSeen) found.push(run);
-    seen.add(run.runId);
+  for await (const run of listThreadRuns(call, threadId, limit + 1)) {
+    if (!includes(run)) continue;
+    const [isSeen, end] = [seen.has(run.runId), seen.get(run.runId)];
+    if (!isSeen || (end && hasContinued(run, end))) {
+      const onStreamed = ({ status, checkpointId }: RunView, after: string | undefined) =>
+        void seen.set(run.runId, { status, ...(checkpointId && { checkpointId }), after });
+      found.push({ ...run, ...(end?.after && { after: end.after }), onStreamed });
+      seen.set(run.runId, undefined);
+    }
     if ((isFirst ? isTerminal(run.status) : isSeen) && ++old === limit) break;
   }
   return found.reverse();
 }
 
-/**
- * Leaves out the wake runs that the stream of their first run covers. One that starts after that stream has ended, as when
- * an approval times out, gets a stream of its own.
- */
-async function toClientRuns(
-  call: ApiCall,
-  records: readonly RunView[],
-  streamedUntilMs: Map<string, number>,
-): Promise<FoundRun[]> {
-  const runs = new Map<string, FoundRun>();
-  for (const record of records) {
-    const id = clientRunId(record);
-    const untilMs = streamedUntilMs.get(id);
-    if (runs.has(id) || record.createdAtMs <= (untilMs ?? -1)) continue;
-    const first = untilMs === undefined && id !== record.runId && (await call.runs.get(id).catch(ignoreNotFound));
-    const onStreamed = ({ createdAtMs }: RunView) => void streamedUntilMs.set(id, createdAtMs);
-    onStreamed(record);
-    runs.set(id, { ...(await withLatestStatus(call, first || record)), onStreamed });
-  }
-  return [...runs.values()];
+function hasContinued({ status, checkpointId, successor }: ClientRun, end: StreamEnd): boolean {
+  return !successor && status !== "cancelled" && (status !== end.status || checkpointId !== end.checkpointId);
 }

@@ -59,7 +59,7 @@ export async function deleteThread({ runs, data }: ApiCall, { threadId }: Thread
   for (let attempt = 1; ; attempt++) {
     const unfinished = await data.searchRuns({ threadId, statuses: ["queued", "running"], limit: 1_000 });
     for (const { runId } of unfinished.runs) await runs.cancel(runId);
-    for (const { runId } of unfinished.runs) await runs.wait(runId, { output: false });
+    for (const { runId } of unfinished.runs) await runs.wait(runId, { output: false, until: "pause" });
     try {
       return await data.deleteThread({ threadId });
     } catch (thrown) {

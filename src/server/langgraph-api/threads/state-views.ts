@@ -2,7 +2,6 @@
 
 import type { TaskView, ThreadState } from "../../../run/api/runs-api.ts";
 import type { ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
-import { baseRunId } from "../../../run/chain-links.ts";
 import type { Json, JsonObject } from "../../../run/request/json-types.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
@@ -11,9 +10,10 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import type { RequestFields } from "../request/request-fields.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
-import { isQuestion } from "../runs/follow-run.ts";
+import { isQuestion } from "../runs/is-question.ts";
 import { isCopyRun } from "../runs/run-views.ts";
 import { graphOfThread } from "../thread-records/thread-access.ts";
+import { CheckpointWriters } from "./checkpoint-writers.ts";
 import { regenerateFields } from "./stopped-answers.ts";
 
 export interface WireState extends Readonly<Record<string, unknown>> {
@@ -54,11 +54,12 @@ export async function toWireState(
   thread: ThreadView,
   state: ThreadState,
   subgraphs = false,
+  writers: CheckpointWriters = new CheckpointWriters(call, thread.threadId),
 ): Promise<WireState> {
   const threadId = toPublicId(call, thread.threadId);
   const graph = graphOfThread(call, thread);
   const { graph_id, assistant_id } = thread.metadata;
-  const runId = state.originalRunId ?? state.runId;
+  const runId = await writers.find(state);
   const tasks = tasksOf(state).map(async ({ ns, error = null, result = null, ...task }) => ({
     ...task,
     path: ["__pregel_pull", task.name],
@@ -77,7 +78,7 @@ export async function toWireState(
       step: toWireStep(state.step, state.tasks !== undefined),
       parents: {},
       thread_id: threadId,
-      ...(runId && !isCopyRun(runId) && { run_id: toPublicId(call, baseRunId(runId)) }),
+      ...(runId && !isCopyRun(runId) && { run_id: toPublicId(call, runId) }),
       graph_id,
       assistant_id,
     },

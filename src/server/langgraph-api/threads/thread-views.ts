@@ -11,7 +11,7 @@ import type { ApiCall } from "../request/api-call-context.ts";
 import { ignoreNotFound } from "../request/api-errors.ts";
 import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { findDelayedThreads } from "../runs/find-runs.ts";
-import { isQuestion } from "../runs/follow-run.ts";
+import { isQuestion } from "../runs/is-question.ts";
 import { graphOfThread } from "../thread-records/thread-access.ts";
 import { tasksOf } from "./state-views.ts";
 

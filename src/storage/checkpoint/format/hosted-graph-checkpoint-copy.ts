@@ -47,7 +47,9 @@ export function isPublished({ versions }: Pick<Checkpoint, "versions">): boolean
   return Object.hasOwn(versions, langgraphDetails);
 }
 
-export function readPublishedDetails(checkpoint: Checkpoint): PublishedDetails | undefined {
+export function readPublishedDetails(
+  checkpoint: Pick<Checkpoint, "versions" | "values">,
+): PublishedDetails | undefined {
   return isPublished(checkpoint) ? (decodeValue(checkpoint.values[langgraphDetails]!) as PublishedDetails) : undefined;
 }
 

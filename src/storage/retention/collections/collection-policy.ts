@@ -57,6 +57,8 @@ export interface ExportReader {
 /** What a document says about itself, beyond its name. */
 export interface DocumentFacts {
   readonly threadId?: string | undefined;
+  /** See `IndexFields`. */
+  readonly linkOrder?: string | undefined;
   /** When `DueDocuments` should handle it. Write such a document with `replaceDocument`, which indexes it. */
   readonly dueMs?: number | undefined;
   /** Whose data it holds, besides the owners of its run or thread. */

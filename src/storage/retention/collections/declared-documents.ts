@@ -40,9 +40,10 @@ export function factsOf(document: StoredDocument): DocumentFacts {
 
 export function indexedVersionOf(document: StoredDocument): IndexedVersion {
   const { key, version } = document;
-  const { dueMs, threadId, scope } = factsOf(document);
+  const { dueMs, threadId, scope, linkOrder } = factsOf(document);
   // Other documents are found by the ID of their thread or run, so they need no link.
-  return { key, version, dueMs, scope, threadId: policyOf(key)?.owner === "tenant" ? threadId : undefined };
+  const hasLink = policyOf(key)?.owner === "tenant" || linkOrder !== undefined;
+  return { key, version, dueMs, scope, linkOrder, threadId: hasLink ? threadId : undefined };
 }
 
 /** Replaces `previous`, updates the indexes and returns the stored document. Throws `Conflict`. */

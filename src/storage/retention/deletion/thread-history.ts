@@ -62,7 +62,7 @@ export class ThreadHistory {
     const own = runs.find(({ spec }) => spec.runId === runId);
     if (!own) return;
     const isLatest = own === runs.find((run) => hasStarted(run) && !isUndo(run));
-    if (isLatest) checkUndoable(own);
+    if (isLatest && isContinuation(own)) throw notUndoableError();
     // The updates that undid later runs hold copies of this run's state.
     const copies = isLatest ? runs.filter((run) => run.ticket > own.ticket && isUndo(run)) : [];
     const rolledBack = await findRolledBack(saver, own, runs);
@@ -174,9 +174,8 @@ export class ThreadHistory {
 }
 
 /** A restored checkpoint has lost its interrupts, and the results of tasks and subgraph steps that finished before them. */
-function checkUndoable(run: RunRecord): void {
-  if (!isContinuation(run)) return;
-  throw new AgentmaticError(
+export function notUndoableError(): AgentmaticError {
+  return new AgentmaticError(
     "FailedPrecondition",
     "This run continued an earlier one, so undoing it could repeat finished steps. It has stopped, and its state is kept. To go back anyway, start a run from an earlier checkpoint.",
   );

@@ -32,6 +32,8 @@ export interface StoredResume extends Pick<RunSpec, "runId" | "input" | "trace" 
   readonly checkpointId?: string;
   /** The IDs of the interrupts that it answers. It is refused unless all of them are still open. */
   readonly questions?: readonly string[];
+  /** Set if the resume has an alias and its run was busy, so that only the run can tell where the resume begins. */
+  readonly isQueued?: true;
   /** Present if the resume changes the run's options. Once it is accepted, these replace all of them. */
   readonly options?: ResumeOptions;
   /** Present for an answer. Once it is accepted, this becomes the `answer` of the run's note. */

@@ -6,10 +6,11 @@ import { annotateAdmissionError } from "../../../run/errors/idempotent-retry-adv
 import { acceptsMessages, receiveMessage, withVersion } from "../../../run/lifecycle/pause-transitions.ts";
 import { namedTenant } from "../../../run/owner.ts";
 import { buildRunSpec } from "../../../run/request/build-run-spec.ts";
+import type { JsonObject } from "../../../run/request/json-types.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import type { ResidencyEnforcer } from "../../../run/residency/residency-enforcer.ts";
 import { isWithinRule } from "../../../run/residency/rule.ts";
-import { noteOf, type ResidencyRule, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
+import { isTerminal, noteOf, type ResidencyRule, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
@@ -26,6 +27,7 @@ import { readWaitingHead } from "../pending-waits.ts";
 import { renewEndReports } from "../thread-runs/end-reports.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
 import { wakeRun } from "../wake-run.ts";
+import { inheritMetadata } from "./inherit-options.ts";
 import { closesQuestions, takesAnyAnswer } from "./open-questions.ts";
 import {
   bindToQuestions,
@@ -44,6 +46,7 @@ import {
   type ResumeAlias,
   readResumeAlias,
   type StoredAlias,
+  showsResumesAsRuns,
   writeResumeAlias,
 } from "./resume-aliases.ts";
 
@@ -165,8 +168,8 @@ class ResumeSender {
       return await this.#joinRival(run, rival);
     const isFirstAnswer = questions.length > 0 && !rival && !address.reopens;
     this.#options.accept?.(spec, !isFirstAnswer && !(isAtRest(run) && this.#resume.answer));
-    const alias =
-      request.runId === undefined ? address : await writeResumeAlias(this.#saver, address, this.#host.ports);
+    const needsAlias = request.runId !== undefined || address.isAnnounced;
+    const alias = needsAlias ? await writeResumeAlias(this.#saver, address, this.#host.ports) : address;
     return await this.#deliver(target, alias, isFirstAnswer || isAtRest(run));
   }
 
@@ -181,7 +184,7 @@ class ResumeSender {
   }
 
   #address(target: ResumeTarget): Address {
-    const { runId: id, threadId, inputHash, metadata, createdAtMs: sentAtMs } = this.#resume.spec;
+    const { runId: id, threadId, inputHash, createdAtMs: sentAtMs } = this.#resume.spec;
     const { run, head } = target;
     const questions = bindToQuestions(this.#resume, target);
     const reopens = canRetry(run.state.status);
@@ -196,7 +199,7 @@ class ResumeSender {
       sentAtMs,
       attempt: run.state.attempt,
       afterSeq: run.headSeq,
-      ...(metadata !== undefined && { metadata }),
+      ...describeForClients(run, this.#resume.request),
       ...(head && !isAhead && { checkpointId: head.checkpoint.checkpointId }),
       ...(questions && { questions }),
       ...(reopens && { reopens }),
@@ -211,7 +214,13 @@ class ResumeSender {
   async #deliver(target: ResumeTarget, address: Address, ignoresLimits: boolean): Promise<SentResume> {
     const { key, runId, threadId, sentAtMs, checkpointId, questions } = address;
     const { ports } = this.#host;
-    const binding = { sentAtMs, ...(checkpointId && { checkpointId }), ...(questions && { questions }) };
+    const isQueued = address.version !== undefined && !address.reopens && !isAtRest(target.run);
+    const binding = {
+      sentAtMs,
+      ...(isQueued && { isQueued }),
+      ...(checkpointId && { checkpointId }),
+      ...(questions && { questions }),
+    };
     const message = await buildStoredResume(this.#saver, this.#resume, target, binding, ports);
     const run = await this.#prepareRecord(target.run, message);
     const reopens = address.reopens && canRetry(run.state.status) && run.state.attempt === address.attempt;
@@ -376,6 +385,25 @@ class ResumeSender {
     if (!run) throw runNotFound(runId);
     return run;
   }
+}
+
+/** Keeps what the record loses once it accepts the resume. Only the LangGraph API shows this. */
+function describeForClients(
+  { spec, state }: RunRecord,
+  request: BoundRequest,
+): Pick<ResumeAlias, "runCreatedAtMs" | "before" | "metadata" | "isAnnounced"> {
+  const { status, outcome } = state;
+  const inherited = spec.metadata === undefined ? undefined : (JSON.parse(spec.metadata) as JsonObject);
+  const metadata = JSON.stringify(inheritMetadata(inherited, request.metadata));
+  const before = {
+    // A busy run takes the resume at its next pause.
+    status: isTerminal(status) ? status : "interrupted",
+    checkpointId: outcome?.checkpointId ?? undefined,
+    error: canRetry(status) ? outcome?.error : undefined,
+    metadata: noteOf(state).resumed ? undefined : spec.metadata,
+  };
+  const isAnnounced = showsResumesAsRuns(spec) || showsResumesAsRuns({ metadata });
+  return { runCreatedAtMs: spec.createdAtMs, before, metadata, ...(isAnnounced && { isAnnounced }) };
 }
 
 /** Whether the run is paused, and has no resume waiting. */

@@ -78,7 +78,10 @@ export function decodeSettings({ settings }: Pick<Options, "settings">): RunSett
 }
 
 /** The LangGraph API describes each request under a reserved key, so its runs always have metadata of their own. */
-function inheritMetadata(inherited: JsonObject | undefined, own: JsonObject | undefined): JsonObject | undefined {
+export function inheritMetadata(
+  inherited: JsonObject | undefined,
+  own: JsonObject | undefined,
+): JsonObject | undefined {
   if (!inherited || (own && !own.__langgraph__)) return own;
   const { __langgraph__: details, ...labels } = inherited;
   const assistantId = (details as JsonObject | undefined)?.assistantId;

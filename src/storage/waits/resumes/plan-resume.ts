@@ -86,7 +86,7 @@ export async function buildStoredResume(
   saver: Saver,
   resume: ResumeRequest,
   { run, head }: ResumeTarget,
-  binding: Pick<StoredResume, "questions" | "checkpointId" | "sentAtMs">,
+  binding: Pick<StoredResume, "questions" | "checkpointId" | "sentAtMs" | "isQueued">,
   ports: Ports,
 ): Promise<StoredResume> {
   const { spec, request, redirects } = resume;

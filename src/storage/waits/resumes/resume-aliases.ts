@@ -1,19 +1,42 @@
 /** A resume has no record. If its caller has chosen a `runId`, a document leads from that ID to the run, and makes a repetition safe. */
 
+import type { ErrorValue } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import type { RunSpec } from "../../../run/run-record.ts";
+import type { RunSpec, RunStatus } from "../../../run/run-record.ts";
 import {
   decodeIndexEntry,
   deleteIndexEntries,
+  dueKeyPrefix,
   eachThreadLink,
+  type IndexFields,
   writeIndexedDocument,
 } from "../../../run/store/document-index.ts";
-import { readVersionedDocument } from "../../../run/store/document-scans-and-updates.ts";
+import { eachDocument, readVersionedDocument, retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import { damagedDocument, type StoredDocument } from "../../../run/store/document-store-interface.ts";
+import { sortableTime } from "../../../run/store/timer-documents.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { StoredResume } from "../messages/stored-messages.ts";
 
-/** `inputHash` and `metadata` are those of the resume's request. */
+/** Where a run begins to apply a resume. */
+export interface ResumeStart {
+  readonly attempt: number;
+  /** The thread's commit number and checkpoint before that attempt. */
+  readonly afterSeq: number;
+  readonly checkpointId?: string | undefined;
+}
+
+/** How the run's previous request ended. */
+export interface EarlierRequest {
+  readonly status: RunStatus;
+  readonly checkpointId?: string | undefined;
+  readonly error?: ErrorValue | undefined;
+  /** Only for the run's submission, whose metadata a resume replaces in the record. */
+  readonly metadata?: string | undefined;
+  /** Set if a client of the LangGraph API has deleted the submission. */
+  readonly isDeleted?: true;
+}
+
+/** `inputHash` is that of the resume's request, and `metadata` what the run has once it has accepted the resume. */
 export interface ResumeAlias
   extends Pick<RunSpec, "runId" | "threadId" | "inputHash" | "metadata">,
     Pick<StoredResume, "id" | "sentAtMs" | "checkpointId" | "questions"> {
@@ -27,6 +50,19 @@ export interface ResumeAlias
   readonly reopens?: true;
   /** Set once the message is stored. Until then, a repeated request sends it. */
   readonly isSent?: true;
+  /** Tells the run from a later one with the same ID. */
+  readonly runCreatedAtMs: number;
+  readonly before: EarlierRequest;
+  /** Set if the LangGraph API's streams on other replicas must find the resume. */
+  readonly isAnnounced?: true;
+  /** Stored by the run if it was busy when the resume was sent. Otherwise it begins with the next attempt. */
+  readonly began?: ResumeStart;
+  /** Why the resume was refused, if its message has no reply that says so. */
+  readonly refusal?: ErrorValue;
+  /** Set if a client of the LangGraph API has cancelled the resume before it began. */
+  readonly isWithdrawn?: true;
+  /** Set if such a client has deleted it. */
+  readonly isDeleted?: true;
 }
 
 /** An alias with the version of its document. */
@@ -34,25 +70,60 @@ export type StoredAlias = ResumeAlias & { readonly version: string };
 
 const prefix = "resume/";
 const format = 1;
+const orderPrefix = "resume.";
+/** Above every time and attempt. Subtracting from it puts the newest link first. */
+const maxOrdinal = 10 ** 13 - 1;
 
 export async function readResumeAlias(saver: Saver, id: string): Promise<StoredAlias | undefined> {
   const document = await saver.getDocument(prefix + id);
   return document && decodeResumeAlias(document);
 }
 
-/** Lists the aliases of the resumes that were sent to a thread, oldest first. */
-export async function listResumeAliases(saver: Saver, threadId: string): Promise<ResumeAlias[]> {
-  const ids = new Set<string>();
-  for await (const entry of eachThreadLink(saver, threadId)) {
-    const { key } = decodeIndexEntry(entry);
-    if (key.startsWith(prefix)) ids.add(key.slice(prefix.length));
+/** Yields the aliases of a thread's resumes, or only of the runs that were created at one time, newest first. */
+export async function* eachResumeAlias(
+  saver: Saver,
+  threadId: string,
+  runCreatedAtMs?: number,
+): AsyncGenerator<ResumeAlias, void> {
+  const seen = new Set<string>();
+  const order = orderPrefix + (runCreatedAtMs === undefined ? "" : descending(runCreatedAtMs));
+  for await (const entry of eachThreadLink(saver, threadId, order)) {
+    const id = decodeIndexEntry(entry).key.slice(prefix.length);
+    const alias = seen.has(id) ? undefined : await readResumeAlias(saver, id);
+    seen.add(id);
+    if (alias?.threadId === threadId) yield alias;
   }
-  const aliases: ResumeAlias[] = [];
-  for (const id of ids) {
+}
+
+/** Yields the ID of each resume of the LangGraph API since a time, on any thread of one store. It may not have been sent yet. */
+export async function* eachRecentResumeId(store: Saver, sinceMs: number): AsyncGenerator<string, void> {
+  const duePrefix = dueKeyPrefix(prefix);
+  for await (const entry of eachDocument(store, duePrefix, { after: duePrefix + sortableTime(sinceMs), strict: false }))
+    yield decodeIndexEntry(entry).key.slice(prefix.length);
+}
+
+/** Whether the metadata is that of a run of the LangGraph API, whose clients see each resume as a run. */
+export function showsResumesAsRuns({ metadata }: Pick<RunSpec, "metadata">): boolean {
+  return metadata?.includes('"__langgraph__":') === true;
+}
+
+/** The time of sending serves as the due time, by which other replicas find a new resume. */
+export function indexFieldsOf(alias: ResumeAlias): IndexFields {
+  const { threadId, runCreatedAtMs, attempt, sentAtMs } = alias;
+  const linkOrder = orderPrefix + [runCreatedAtMs, attempt, sentAtMs].map(descending).join("");
+  return { threadId, linkOrder, dueMs: alias.isAnnounced && sentAtMs };
+}
+
+/** Call this under the run's claim, before the commit that accepts a resume whose message has `isQueued`. */
+export async function storeResumeStart(saver: Saver, id: string, began: ResumeStart, ports: Ports): Promise<void> {
+  await retryOnConflict(async () => {
     const alias = await readResumeAlias(saver, id);
-    if (alias?.threadId === threadId && alias.isSent) aliases.push(alias);
-  }
-  return aliases.sort((a, b) => a.attempt - b.attempt).sort((a, b) => a.sentAtMs - b.sentAtMs);
+    if (alias && alias.began?.attempt !== began.attempt) await writeResumeAlias(saver, { ...alias, began }, ports);
+  });
+}
+
+function descending(ordinal: number): string {
+  return `${String(maxOrdinal - Math.floor(ordinal)).padStart(13, "0")}.`;
 }
 
 /** Stores a new alias, or replaces the version that it was read with. Throws `Conflict`. */
@@ -63,15 +134,16 @@ export async function writeResumeAlias(
 ): Promise<StoredAlias> {
   const value = new TextEncoder().encode(JSON.stringify({ format, ...alias }));
   const write = { key: `${prefix}${alias.id}` as const, version: ids.next(), expected: expected ?? null, value };
-  const fields = { threadId: alias.threadId };
+  const fields = indexFieldsOf(alias);
   const version = await writeIndexedDocument(saver, write, { fields, previous: fields, nowMs: clock.wallMs() });
   return { ...alias, version };
 }
 
 /** Throws `Conflict` if the alias has changed since it was read. */
-export async function deleteResumeAlias(saver: Saver, { id, threadId, version }: StoredAlias): Promise<void> {
+export async function deleteResumeAlias(saver: Saver, alias: StoredAlias): Promise<void> {
+  const { id, version } = alias;
   await saver.deleteDocument(prefix + id, version);
-  await deleteIndexEntries(saver, { key: prefix + id, version, threadId });
+  await deleteIndexEntries(saver, { key: prefix + id, version, ...indexFieldsOf(alias) });
 }
 
 /** Throws `DataLoss` if the document is corrupt. */
