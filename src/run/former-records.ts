@@ -1,5 +1,6 @@
 /** Before release 0.9, each part of a run had an ID of its own. The checkpoints of a migrated run still name those IDs. */
 
+import { invalid } from "../errors.ts";
 import { type FormerRecord, noteOf, type RunRecord, type RunSpec, type RunState } from "./run-record.ts";
 
 interface NotedRun {
@@ -34,4 +35,10 @@ export function lastTicketOf({ state, ticket }: Pick<RunRecord, "state" | "ticke
 /** Returns the ID of the submission or resume that a former record followed. Any other ID stays as it is. */
 export function requestIdOf(recordId: string): string {
   return recordId.replace(/(~wake[1-9]\d*|~retry)+$/, "");
+}
+
+/** Throws `InvalidArgument` for an ID that would be mistaken for that of a former record. */
+export function checkChosenRunId(runId: string | undefined): void {
+  if (typeof runId === "string" && requestIdOf(runId) !== runId)
+    throw invalid("runId", 'must not end in "~retry", or in "~wake" and a number; these endings are reserved');
 }

@@ -14,7 +14,8 @@ const pollMs = 50;
 export class ThreadPoller {
   readonly #saver: Saver;
   readonly #timers: Timers;
-  readonly #polls: Map<string, Promise<RunRecord | undefined>> = new Map();
+  readonly #polls: Map<string, Promise<readonly RunRecord[]>> = new Map();
+  readonly #longPauses: Map<string, Promise<void>> = new Map();
   readonly #pauses: Map<string, { readonly over: Promise<void>; end(): void }> = new Map();
 
   constructor(saver: Saver, timers: Timers) {
@@ -23,26 +24,43 @@ export class ThreadPoller {
   }
 
   /** Returns the run that holds the thread, which may be paused. It joins a poll in flight, so the result may be slightly stale. */
-  active(threadId: string): Promise<RunRecord | undefined> {
-    const poll = this.#polls.get(threadId) ?? this.#readActive(threadId).finally(() => this.#polls.delete(threadId));
+  async active(threadId: string): Promise<RunRecord | undefined> {
+    return (await this.#poll(threadId)).find(({ active }) => active);
+  }
+
+  /** Whether a shared poll finds the run as it was. */
+  async isUnchanged({ spec, state, active }: RunRecord): Promise<boolean> {
+    const current = (await this.#poll(spec.threadId)).find((run) => run.spec.runId === spec.runId);
+    return current?.state.revision === state.revision && current.active === active;
+  }
+
+  #poll(threadId: string): Promise<readonly RunRecord[]> {
+    const poll = this.#polls.get(threadId) ?? this.#list(threadId).finally(() => this.#polls.delete(threadId));
     this.#polls.set(threadId, poll);
     return poll;
   }
 
-  async #readActive(threadId: string): Promise<RunRecord | undefined> {
+  async #list(threadId: string): Promise<readonly RunRecord[]> {
+    const runs: RunRecord[] = [];
     const statuses = ["queued", "running", "interrupted"] as const;
     for await (const run of eachRun(this.#saver, { threadId, statuses, limit: maxRunsPerQuery, omitInput: true }))
-      if (run.active) return run;
-    return undefined;
+      runs.push(run);
+    return runs;
   }
 
-  /** Waits behind a pause, which can last months. It returns early if one of the thread's runs changes, or a signal aborts. */
-  async pauseLong(threadId: string, delayMs: number, signals: readonly (AbortSignal | undefined)[]): Promise<void> {
+  /** Waits behind a paused run, which can hold the thread for months. It returns early if one of the thread's runs changes. */
+  pauseLong(threadId: string, delayMs: number): Promise<void> {
+    const existing = this.#longPauses.get(threadId);
+    if (existing) return existing;
     const changed = new AbortController();
     const unwatch = watchThread(this.#saver, threadId, () => changed.abort());
-    const pending = signals.filter((signal): signal is AbortSignal => signal?.aborted === false);
-    await sleep(this.#timers, delayMs, AbortSignal.any([changed.signal, ...pending])).catch(() => undefined);
-    unwatch();
+    const end = () => {
+      unwatch();
+      this.#longPauses.delete(threadId);
+    };
+    const over = sleep(this.#timers, delayMs, changed.signal).then(end, end);
+    this.#longPauses.set(threadId, over);
+    return over;
   }
 
   /** Waits for the poll interval, or less if the thread is released earlier. */

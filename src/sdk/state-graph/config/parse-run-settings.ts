@@ -3,7 +3,7 @@
 import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { parseWithSchema } from "../../../engine/graph/standard-schema.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
-import { checkChosenRunId } from "../../../run/chain-links.ts";
+import { checkChosenRunId } from "../../../run/former-records.ts";
 import { checkOneOf, checkSignal, isObject } from "../../../run/request/field-validators.ts";
 import { checkSettings, type ResumeSettings, type RunSettings } from "../../../run/request/run-settings.ts";
 import { whenBusyNames } from "../../../run/runner-interface.ts";
