@@ -252,7 +252,8 @@ const deleteRunKeepsCurrentState: ConformanceCase = {
 };
 
 const pausedThreadIsPruned: ConformanceCase = {
-  name: "prunes a thread that a paused run holds, but deletes none of its runs",
+  name: "paused thread is pruned",
+  description: "prunes a thread that a paused run holds, but deletes none of its runs",
   rules: ["P3", "P36"],
   async run({ open }) {
     const saver = await open();
@@ -269,7 +270,8 @@ const pausedThreadIsPruned: ConformanceCase = {
 };
 
 const formerRecordsAreDeleted: ConformanceCase = {
-  name: "deleteRecords keeps the checkpoints of a record, and they go with the run that lists it",
+  name: "former records are deleted",
+  description: "deleteRecords keeps the checkpoints of a record, and they go with the run that lists it",
   rules: ["port"],
   async run({ open }) {
     const saver = await open();
@@ -289,7 +291,7 @@ const formerRecordsAreDeleted: ConformanceCase = {
     equal(await checkpointIds(saver, threadId), before, "checkpoints");
     await finishWithoutCheckpoint(saver, run);
     const ended = await requireRun(saver, run.runId);
-    const state = addNote(ended, { formerRecords: [{ runId: former.runId, ticket: 1 }] }, 0);
+    const state = addNote(ended, { formerRecords: [{ runId: former.runId, ticket: 1, atMs: 0 }] }, 0);
     await saver.waits.replaceRun(ended, { state });
     await saver.deleteRun(run.runId);
     equal(await checkpointIds(saver, threadId), ["c6"], "checkpoints after the run's deletion");

@@ -130,9 +130,9 @@ const operations: Record<string, () => Promise<unknown>> = {
   "search by tenant": () => saver.searchIndex.runs({ ...search, tenantPrefix: "acme/" }),
   "search by metadata": () => saver.searchIndex.runs({ ...search, terms: ["rare"] }),
   "search by status": () => saver.searchIndex.runs({ ...search, statuses: ["dead"] }),
-  "search for failed workflows": () => saver.searchIndex.runs({ ...search, statuses: ["failed"], firstRecords: true }),
+  "search for failed workflows": () => saver.searchIndex.runs({ ...search, statuses: ["failed"] }),
   "search by end": () =>
-    saver.searchIndex.runs({ ...search, statuses: ["succeeded"], firstRecords: true, endedSinceMs: firstMs * 2 }),
+    saver.searchIndex.runs({ ...search, statuses: ["succeeded"], endedSinceMs: firstMs * 2 }),
   "search threads by status": () => saver.searchIndex.threads({ ...search, statuses: ["error"] }),
   "count queued runs": () => saver.searchIndex.countQueued!(firstMs * 2),
   "list threads by metadata": () =>
