@@ -10,6 +10,8 @@ export interface MigrationContext {
    * process to read all of it.
    */
   readonly saver: Saver;
+  /** Set if only some threads are encrypted. `saver` is then the plain one. See `select-saver.ts`. */
+  readonly encryptingSaver?: Saver;
   readonly ports: Ports;
   /** The app's graphs by name. Empty if the command has found no graph module, or if the application itself calls `setup()` on a SQLite file. */
   readonly graphs: ReadonlyMap<string, Plan>;

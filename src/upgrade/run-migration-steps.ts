@@ -2,6 +2,7 @@
 
 import type { MigrationContext, MigrationStep } from "./migration-step.ts";
 import { migrationSteps } from "./migration-steps.ts";
+import { withMainSaver } from "./select-saver.ts";
 
 /** How many records a step has converted, or would convert in a dry run. */
 export interface StepCount {
@@ -20,9 +21,10 @@ export interface RunStepsOptions {
 
 /** Runs every check, and then every step. Returns the count of each step. */
 export async function runMigrationSteps(
-  context: MigrationContext,
+  given: MigrationContext,
   { dryRun = false, onProgress, steps = migrationSteps }: RunStepsOptions = {},
 ): Promise<StepCount[]> {
+  const context = await withMainSaver(given);
   for (const step of steps) await step.check?.(context);
   const counts: StepCount[] = [];
   for (const step of steps) {

@@ -393,6 +393,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/upgrade": {
     folders: [
       "src/storage/store-copy",
+      "src/storage/transfer",
       "src/scheduler",
       "src/cluster/worker",
       "src/cluster/coordinator",

@@ -10,6 +10,7 @@ import { servesVersion } from "../../run/versions/graph-version.ts";
 import { defaultEntry, indexOfVersion, isRetired } from "../../run/versions/graph-version-catalog.ts";
 import type { GraphRef } from "../../run/worker-protocol-types.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { readWriter } from "../../storage/waits/thread-runs/read-writer.ts";
 
 const maxPendingRuns = 100;
 
@@ -76,7 +77,7 @@ async function threadVersion(saver: Saver, name: string, threadId: string): Prom
   let last = pending.toSorted((a, b) => a.ticket - b.ticket).at(-1);
   if (!last) {
     const head = await saver.head(threadId);
-    last = head?.runId ? await saver.getRun(head.runId) : undefined;
+    last = await readWriter(saver, threadId, head?.runId);
   }
   return last?.spec.graph.name === name ? currentGraph(last).version : undefined;
 }

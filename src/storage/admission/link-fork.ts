@@ -10,6 +10,7 @@ import type { Saver } from "../checkpoint/saver.ts";
 import { inheritOptions } from "../waits/resumes/inherit-options.ts";
 import { actsForOwner, mayContinue, readResume } from "../waits/resumes/read-resume.ts";
 import { readCurrentRun } from "../waits/thread-runs/read-current-run.ts";
+import { readWriter } from "../waits/thread-runs/read-writer.ts";
 
 /**
  * Returns the spec with its inherited options and places. Call it after the residency check, because it reads the thread.
@@ -51,6 +52,6 @@ function placesForFork(previous: RunRecord): readonly Place[] | undefined {
 /** An answer at an earlier checkpoint gets the options of the run that paused there. */
 async function readRunAtFork(saver: Saver, spec: RunSpec): Promise<RunSpec | undefined> {
   const stored = await saver.get(spec.threadId, "", spec.fromCheckpointId);
-  const paused = stored && (await saver.getRun(stored.checkpoint.runId, { omitInput: true }))?.spec;
+  const paused = stored && (await readWriter(saver, spec.threadId, stored.checkpoint.runId, { omitInput: true }))?.spec;
   return paused?.threadId === spec.threadId && actsForOwner(paused, spec) ? paused : undefined;
 }

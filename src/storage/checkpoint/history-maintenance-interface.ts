@@ -27,6 +27,8 @@ export interface PruneRequest {
   readonly keepLast?: number;
   /** Prunes only checkpoints committed before this time, in epoch milliseconds. By default, age is ignored. */
   readonly beforeMs?: number;
+  /** @internal Prunes only checkpoints committed after this sequence number. */
+  readonly afterSeq?: number;
   /** Fails with `Conflict` if a checkpoint has been committed since this head. */
   readonly ifHead?: ThreadHead;
 }

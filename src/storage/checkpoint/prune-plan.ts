@@ -39,7 +39,7 @@ export interface PrunePlan {
 export function planPrune(
   rows: readonly HistoryRow[],
   headId: string | null,
-  { keepLast = 1, beforeMs = Number.POSITIVE_INFINITY, ifHead }: Omit<PruneRequest, "threadId">,
+  { keepLast = 1, beforeMs = Number.POSITIVE_INFINITY, afterSeq = 0, ifHead }: Omit<PruneRequest, "threadId">,
 ): PrunePlan {
   if (ifHead && (ifHead.checkpointId !== headId || (rows.at(-1)?.seq ?? 0) > ifHead.seq)) {
     throw new AgentmaticError(
@@ -47,7 +47,11 @@ export function planPrune(
       `ifHead: the thread has changed since commit ${ifHead.seq}. Read its head again and retry.`,
     );
   }
-  return planRemoval(rows, headId, (row, newerInNs) => newerInNs >= keepLast && row.atMs < beforeMs);
+  return planRemoval(
+    rows,
+    headId,
+    (row, newerInNs) => newerInNs >= keepLast && row.atMs < beforeMs && row.seq > afterSeq,
+  );
 }
 
 /** Plans the deletion of a run's checkpoints, except those that are current in their namespace. */

@@ -1,8 +1,10 @@
 /** Adds up the stored model calls of a run. See `src/storage/checkpoint/format/stored-timing-spans.ts`. */
 
+import type { Ids } from "../../ports.ts";
 import { recordsOf, writerIdsOf } from "../../run/former-records.ts";
 import { noteOf, type RunRecord } from "../../run/run-record.ts";
-import { readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
+import { writeDocument } from "../../run/store/collections.ts";
+import { readDocumentVersion, readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { seqBeforeSubgraphs } from "../checkpoint/commit-types.ts";
 import { decodeBody } from "../checkpoint/format/checkpoint-body.ts";
@@ -27,6 +29,16 @@ export interface UsageRange {
   readonly sinceMs?: number;
 }
 
+/** The usage in checkpoints that have been pruned. */
+interface Subtotals {
+  /** The usage up to `lastAttempt`, by the first attempt of each range that can still be asked for. */
+  readonly since?: Readonly<Record<number, Usage>>;
+  readonly lastAttempt?: number;
+  /** Releases before 0.9 stored instead the usage of the records up to a ticket. */
+  readonly usage?: Usage;
+  readonly lastTicket?: number;
+}
+
 /** Reads each commit once, although all attempts of a workflow store their calls on one checkpoint. */
 export async function readUsage(saver: Saver, run: RunRecord, range: UsageRange = {}): Promise<Usage> {
   const { spec, state } = run;
@@ -35,11 +47,11 @@ export async function readUsage(saver: Saver, run: RunRecord, range: UsageRange 
   const counter = new UsageCounter();
   if (state.base === undefined) return counter.total();
   const records = recordsOf(run);
-  const subtotal =
-    records.length > 1 && sinceMs <= spec.createdAtMs ? await readSubtotal(saver, spec.runId) : undefined;
+  const stored = state.woken ? await readSubtotals(saver, spec.runId) : {};
+  const subtotal = selectSubtotal(stored, firstAttempt, lastAttempt, sinceMs <= spec.createdAtMs);
   const counted = records.filter(({ ticket, atMs }) => atMs >= sinceMs && ticket > (subtotal?.lastTicket ?? 0));
   const countedIds = new Set(counted.map(({ runId }) => runId));
-  const minAttempt = countedIds.has(spec.runId) ? firstAttempt : Math.max(firstAttempt, 2);
+  const minAttempt = Math.max(firstAttempt, countedIds.has(spec.runId) ? 1 : 2, (subtotal?.lastAttempt ?? 0) + 1);
   const add = (runId: string, timeline: StoredTimeline) => {
     const attempt = runId === spec.runId ? timeline.usage?.attempt : undefined;
     if (attempt === undefined ? countedIds.has(runId) : attempt >= minAttempt && attempt <= lastAttempt)
@@ -64,12 +76,34 @@ export async function readUsage(saver: Saver, run: RunRecord, range: UsageRange 
   return sumUsage([counter.total(), ...(subtotal ? [subtotal.usage] : [])]);
 }
 
-/** Releases before 0.9 deleted the early records of a long run with their model calls, and kept their sum. */
-async function readSubtotal(saver: Saver, runId: string): Promise<{ lastTicket: number; usage: Usage } | undefined> {
+function selectSubtotal(
+  { since, lastAttempt = 0, usage, lastTicket = 0 }: Subtotals,
+  firstAttempt: number,
+  maxAttempt: number,
+  includesFormerRecords: boolean,
+): { usage: Usage; lastAttempt: number; lastTicket: number } | undefined {
+  const own = lastAttempt <= maxAttempt ? since?.[firstAttempt] : undefined;
+  if (own) return { usage: own, lastAttempt, lastTicket: Number.POSITIVE_INFINITY };
+  return usage && includesFormerRecords ? { usage, lastAttempt: 0, lastTicket } : undefined;
+}
+
+/** Call this before pruning the checkpoints of a paused run, because they hold its model calls. Throws `Conflict`. */
+export async function saveUsageSubtotals(saver: Saver, run: RunRecord, ids: Ids): Promise<void> {
+  const { spec, state } = run;
+  const { reopened, resumed } = noteOf(state);
+  const key = `usage/${spec.runId}` as const;
+  const expected = (await readDocumentVersion(saver, key)) ?? null;
+  const since: Record<number, Usage> = {};
+  const ranges = [{ firstAttempt: 1 }, resumed && { firstAttempt: resumed.attempt }];
+  for (const range of [...ranges, reopened && { firstAttempt: reopened.attempt, sinceMs: reopened.atMs }])
+    if (range) since[range.firstAttempt] = await readUsage(saver, run, range);
+  const value = new TextEncoder().encode(JSON.stringify({ format: 1, lastAttempt: state.attempt, since }));
+  await writeDocument(saver, { key, value, version: ids.next(), expected });
+}
+
+async function readSubtotals(saver: Saver, runId: string): Promise<Subtotals> {
   const document = await saver.getDocument(`usage/${runId}`);
-  if (!document) return undefined;
-  const { lastTicket, usage } = readVersionedDocument(document, 1);
-  return { lastTicket: lastTicket as number, usage: usage as Usage };
+  return document ? readVersionedDocument(document, 1) : {};
 }
 
 async function* eachCommit(saver: Saver, run: RunRecord, ids: ReadonlySet<string>): AsyncGenerator<StoredCommit, void> {

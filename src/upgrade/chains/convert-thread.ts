@@ -121,6 +121,8 @@ async function planPause({ saver, ports }: MigrationContext, thread: OldThread, 
     return await buildPause({ saver, ports, record, mailbox, residency: record.spec.residency }, step);
   });
   const { claimableAs: _claimableAs, ...pause }: Pause = planned ?? {
+    // The next attempt reports the damage.
+    dueMs: 0,
     topics: [resumeTopic],
     scope: scopeOf(record.spec),
     seen: 0,

@@ -1,10 +1,8 @@
 /** Reads a thread's records, of which any number may have been converted, and tells how each of its runs stands. */
 
-import { AgentmaticError } from "../../errors.ts";
 import { isEnding, isTerminal, noteOf } from "../../run/run-record.ts";
 import type { ThreadHead } from "../../run/store/thread-claim-types.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { isEncrypted } from "../../storage/saver-wrappers/encryption/cipher.ts";
 import { readThreadRuns } from "../../storage/waits/thread-runs/read-current-run.ts";
 import {
   type Chain,
@@ -29,20 +27,12 @@ export interface OldThread {
 
 export async function readOldThread(saver: Saver, threadId: string): Promise<OldThread> {
   const [all, head] = await Promise.all([readThreadRuns(saver, threadId), saver.head(threadId)]);
-  for (const record of all) checkIsDecrypted(record);
   const tickets = new Set(all.flatMap(({ state }) => noteOf(state).formerRecords ?? []).map(({ ticket }) => ticket));
   const records = all.filter(({ ticket }) => !tickets.has(ticket)).sort((a, b) => a.ticket - b.ticket);
   const chains = groupIntoChains(records);
   const chained = new Set(chains.flat());
   const strays = records.filter((record) => !chained.has(record) && linkKindOf(record));
   return { threadId, head, records, chains, strays, folded: all.filter(({ ticket }) => tickets.has(ticket)) };
-}
-
-/** A saver without encryption returns ciphertext, which is bound to its record and must not move to another. */
-export function checkIsDecrypted({ spec }: OldRecord): void {
-  if (!spec.settings || !isEncrypted(spec.settings)) return;
-  const text = `Run ${spec.runId} is encrypted. Set AGENTMATIC_ENCRYPTION_KEYS, or call setup() on the saver that encrypted() returns.`;
-  throw new AgentmaticError("FailedPrecondition", text);
 }
 
 /** Returns the chain that has this record. */

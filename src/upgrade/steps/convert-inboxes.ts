@@ -2,7 +2,7 @@
 
 import { documentName } from "../../run/store/collections.ts";
 import { threadKeyPrefix } from "../../run/store/document-index.ts";
-import { deleteIfUnchanged, eachDocumentPage } from "../../run/store/document-scans-and-updates.ts";
+import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
 import { damagedDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { decodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
@@ -16,6 +16,7 @@ import {
 import { convertAll } from "../convert-all.ts";
 import { decodeUnlessCorrupt } from "../decode-unless-corrupt.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
+import { eachOldDocumentPage, rawStoreOf } from "../select-saver.ts";
 import { deleteCollection } from "./delete-collection.ts";
 
 /** `sequence` is a signal's position among those that have not fitted into the inbox's front. */
@@ -34,18 +35,18 @@ const pagePrefix = "signalpage/";
 
 export const convertInboxes: MigrationStep = {
   subject: "inboxes of signals",
-  async *scan({ saver }: MigrationContext): AsyncGenerator<MigrationPage, void> {
-    for await (const page of eachDocumentPage(saver, "signal/", { limit: 100, strict: true })) {
-      const inboxes = page.map((document) => ({ document, inbox: decodeUnlessCorrupt(document, decodeInbox) }));
+  async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
+    for await (const page of eachOldDocumentPage(context, "signal/", 100)) {
+      const inboxes = page.map((old) => ({ ...old, inbox: decodeUnlessCorrupt(old.document, decodeInbox) }));
       const convert = () =>
-        convertAll(inboxes, async ({ document, inbox }) => {
+        convertAll(inboxes, async ({ document, context: { saver }, inbox }) => {
           if (inbox) await sendSignals(saver, documentName(document.key), inbox);
-          // Erasure would not find a corrupt inbox any more, so it goes too.
           await deleteIfUnchanged(saver, document);
         });
       yield { count: page.length, convert };
     }
-    yield* deleteCollection(saver, pagePrefix);
+    // Erasure would not find a corrupt inbox any more, so it goes too.
+    for (const prefix of ["signal/", pagePrefix]) yield* deleteCollection(rawStoreOf(context), prefix);
   },
 };
 

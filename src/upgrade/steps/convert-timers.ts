@@ -3,7 +3,7 @@
  * waits, so only the cancellations and cleanups that these documents ask for have to reach the records, which are not folded yet.
  */
 
-import { deleteIfUnchanged, eachDocumentPage } from "../../run/store/document-scans-and-updates.ts";
+import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
 import { readDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { timerPrefix } from "../../run/store/timer-documents.ts";
 import { storeWebhook } from "../../run/store/webhook-documents.ts";
@@ -15,6 +15,7 @@ import { isReplaced, readChain } from "../chains/old-thread.ts";
 import { convertAll } from "../convert-all.ts";
 import { decodeUnlessCorrupt } from "../decode-unless-corrupt.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
+import { eachOldDocumentPage } from "../select-saver.ts";
 
 interface OldTimer {
   readonly runId?: string;
@@ -26,21 +27,23 @@ interface OldTimer {
 export const convertTimers: MigrationStep = {
   subject: "timers and queues of held input",
   async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
-    const { saver } = context;
-    for await (const page of eachDocumentPage(saver, timerPrefix, { limit: 1_000, strict: true })) {
-      const timers = page.flatMap((document) => {
-        const timer: OldTimer | undefined = decodeUnlessCorrupt(document, readDocument);
-        return timer && isObsolete(timer) ? { document, timer } : [];
+    for await (const page of eachOldDocumentPage(context, timerPrefix, 100)) {
+      const timers = page.flatMap((old) => {
+        const timer: OldTimer | undefined = decodeUnlessCorrupt(old.document, readDocument);
+        return timer && isObsolete(timer) ? { ...old, timer } : [];
       });
       const convert = () =>
-        convertAll(timers, async ({ document, timer }) => {
-          await applyTimer(context, timer);
-          await deleteIfUnchanged(saver, document);
+        convertAll(timers, async ({ document, context: own, timer }) => {
+          await applyTimer(own, timer);
+          await deleteIfUnchanged(own.saver, document);
         });
       yield { count: timers.length, convert };
     }
-    for await (const page of eachDocumentPage(saver, "held/", { limit: 100, strict: true }))
-      yield { count: page.length, convert: () => convertAll(page, (document) => convertHeldRuns(saver, document)) };
+    for await (const page of eachOldDocumentPage(context, "held/", 100))
+      yield {
+        count: page.length,
+        convert: () => convertAll(page, (old) => convertHeldRuns(old.context.saver, old.document)),
+      };
   },
 };
 

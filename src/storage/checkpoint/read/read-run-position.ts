@@ -1,5 +1,6 @@
 /** Reads from the store what a queued run needs from the graph version that continues it. */
 
+import { isWriter } from "../../../run/former-records.ts";
 import { isPlainObject } from "../../../run/request/field-validators.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import type { CatalogEntry } from "../../../run/versions/graph-version-catalog.ts";
@@ -15,7 +16,7 @@ const maxSubgraphsRead = 200;
 /** `source` is the catalog entry of the run's current version, if there is one. */
 export async function readRunPosition(
   saver: Saver,
-  { spec, active }: RunRecord,
+  { spec, state, active }: RunRecord,
   source: CatalogEntry | undefined,
 ): Promise<RunPosition> {
   // A run that waits behind others on its thread has no position yet: they decide where it starts.
@@ -24,7 +25,7 @@ export async function readRunPosition(
   const inSource = (kind: "node" | "channel") => (name: string) =>
     source?.parts?.some((part) => part.kind === kind && part.path === "" && part.name === name);
   const head = await saver.get(spec.threadId, "");
-  const hasCommitted = head?.checkpoint.runId === spec.runId;
+  const hasCommitted = isWriter({ spec, state }, head?.checkpoint.runId);
   if (!hasCommitted && spec.kind === "input") {
     const input = decodeValue(spec.input);
     return {

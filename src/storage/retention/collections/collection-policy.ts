@@ -38,7 +38,7 @@ export interface OwnedPolicy {
   readonly describe: (document: StoredDocument) => DocumentFacts;
   /** For a document whose parts have different owners: returns its value with only the kept parts, if there are any. */
   readonly filter?: (document: StoredDocument, keeps: (owner: Owned) => boolean) => Uint8Array | undefined;
-  /** For `history`: deletes the documents that only these runs need. */
+  /** Deletes the documents that only these runs need. */
   readonly deleteOfRuns?: (saver: Saver, threadId: string, runIds: readonly string[]) => Promise<void>;
   /** Set if a new run may need these documents while its thread is being deleted. Only `deleteOfRuns` then deletes them. */
   readonly isReusable?: true;

@@ -23,6 +23,7 @@ import { decodeChildDocument, logKeyPrefix } from "../../waits/children/child-do
 import { ChildLog } from "../../waits/children/child-log.ts";
 import type { ChildExtras, Payload } from "../../waits/children/child-log-entries.ts";
 import type { StoredMessage } from "../../waits/messages/stored-messages.ts";
+import { decodeResumeAlias } from "../../waits/resumes/resume-aliases.ts";
 import type { ExportReader } from "./collection-policy.ts";
 
 export function exportRun({ spec, state }: RunRecord, reader: ExportReader): object {
@@ -116,6 +117,11 @@ export function exportWebhook(document: StoredDocument, reader: ExportReader): o
 export function exportMessage(message: StoredMessage): object {
   if (message.type === "signal") return { ...pick(message, "id", "name", "payload", "sentAtMs"), ...ownerOf(message) };
   return { ...pick(message, "id", "runId", "sentAtMs"), input: valueToJson(message.input) };
+}
+
+export function exportResumeAlias(document: StoredDocument): object {
+  const { metadata, ...alias } = decodeResumeAlias(document);
+  return { ...pick(alias, "id", "runId", "sentAtMs"), metadata: metadata && JSON.parse(metadata) };
 }
 
 export function exportThreadRecord(document: StoredDocument): object {

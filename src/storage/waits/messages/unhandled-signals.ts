@@ -5,6 +5,7 @@ import { isWriter } from "../../../run/former-records.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
+import { readWriter } from "../thread-runs/read-writer.ts";
 import { decodeMessages, type StoredSignal } from "./stored-messages.ts";
 
 const maxNames = 100;
@@ -39,5 +40,7 @@ async function listSignals(saver: Saver, threadId: string): Promise<StoredSignal
 
 async function wroteLast(saver: Saver, run: RunRecord): Promise<boolean> {
   const writerId = (await saver.head(run.spec.threadId))?.runId;
-  return !writerId || isWriter(run, writerId) || !(await saver.getRun(writerId, { omitInput: true }));
+  return (
+    !writerId || isWriter(run, writerId) || !(await readWriter(saver, run.spec.threadId, writerId, { omitInput: true }))
+  );
 }

@@ -146,6 +146,15 @@ export async function deleteResumeAlias(saver: Saver, alias: StoredAlias): Promi
   await deleteIndexEntries(saver, { key: prefix + id, version, ...indexFieldsOf(alias) });
 }
 
+/** Deletes the aliases of these runs, so that their IDs can be used again. */
+export async function deleteResumeAliases(saver: Saver, threadId: string, runIds: readonly string[]): Promise<void> {
+  for await (const entry of eachThreadLink(saver, threadId)) {
+    const { key } = decodeIndexEntry(entry);
+    const alias = key.startsWith(prefix) ? await readResumeAlias(saver, key.slice(prefix.length)) : undefined;
+    if (alias?.threadId === threadId && runIds.includes(alias.runId)) await deleteResumeAlias(saver, alias);
+  }
+}
+
 /** Throws `DataLoss` if the document is corrupt. */
 export function decodeResumeAlias(document: StoredDocument): StoredAlias {
   const { format: _format, ...alias } = readVersionedDocument(document, format);

@@ -11,6 +11,7 @@ import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { decodeSettings } from "../resumes/inherit-options.ts";
 import { readThreadRuns } from "./read-current-run.ts";
+import { readWriter } from "./read-writer.ts";
 
 /** Lists the thread's runs that were cancelled or timed out. */
 export async function listAbortedRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {
@@ -54,7 +55,7 @@ export async function readCurrentTurn(
   threadId: string,
   writerId: string | null | undefined,
 ): Promise<RunRecord | undefined> {
-  const writer = writerId ? await saver.getRun(writerId) : undefined;
+  const writer = await readWriter(saver, threadId, writerId);
   // The checkpoints of a copied thread name the runs of the original.
   return writer?.spec.threadId === threadId && turnWritesOf(writer.spec) ? writer : undefined;
 }

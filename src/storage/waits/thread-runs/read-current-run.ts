@@ -1,6 +1,7 @@
 /** Finds the run that stands for a thread's work. */
 
 import { AgentmaticError } from "../../../errors.ts";
+import { isWriter } from "../../../run/former-records.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import { isEnding, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
@@ -28,7 +29,7 @@ export async function readPreviousRun(saver: Saver, threadId: string): Promise<R
 export function currentRunOf(runs: readonly RunRecord[], head?: ThreadHead): RunRecord | undefined {
   const ordered = runs.filter(({ spec }) => spec.kind !== "update").sort((a, b) => a.ticket - b.ticket);
   const hasChanged = (run: RunRecord) =>
-    mayChangeThread(run) || (endedWithoutCheckpoint(run) && head?.runId === run.spec.runId);
+    mayChangeThread(run) || (endedWithoutCheckpoint(run) && isWriter(run, head?.runId));
   return (
     ordered.find(({ state }) => state.pause ?? (state.woken && !isEnding(state.status))) ?? ordered.findLast(hasChanged)
   );
