@@ -2,7 +2,9 @@
  * The document that marks a run's webhook as pending. It lasts from the run's admission until its ending is reported, and so covers
  * each of its pauses too. The URL that counts is the one in the run record.
  */
+
 import type { Ports } from "../../ports.ts";
+import { awaitsItsTurn } from "../lifecycle/pause-transitions.ts";
 import { replacedError } from "../run-places.ts";
 import { isEnding, isTerminal, noteOf, type RunRecord, type RunSpec } from "../run-record.ts";
 import { type IndexFields, updateIndexedValue } from "./document-index.ts";
@@ -48,9 +50,8 @@ export function webhookIndexFields({ tries, nextMs, isPostponed }: Partial<Webho
 export function stopOf({ spec, state }: RunRecord, last: Stop | undefined): Stop | undefined {
   if (!isTerminal(state.status)) return undefined;
   const [since, isPause] = [(state.woken?.attempt ?? 1) + countReopenings({ state }), state.status === "interrupted"];
-  const { reopened, formerRecords = [] } = noteOf(state);
-  // The run has been reopened, and has yet to wake.
-  if (isPause && reopened && reopened.attempt > state.attempt) return undefined;
+  const { formerRecords = [] } = noteOf(state);
+  if (awaitsItsTurn(state)) return undefined;
   if (last?.since === since && last.isPause === isPause) return last;
   // The run has refused an answer, and still asks the same.
   if (isPause && last?.isPause && state.outcome?.error) return last;

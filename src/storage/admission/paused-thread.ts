@@ -52,17 +52,23 @@ export async function checkBusyThread(saver: Saver, spec: RunSpec, whenBusy: Whe
   if (!blocking && whenBusy !== "hold") return false;
   const queued = await countQueuedRuns(saver, spec.threadId);
   // A run that finds others in line joins them.
-  const isHeld = spec.kind !== "update" && (whenBusy === "hold" || (whenBusy === "enqueue" && queued > 0));
+  const isHeld =
+    spec.kind !== "update" && (whenBusy === "hold" || (whenBusy === "enqueue" && queued > 0 && spec.kind === "input"));
   if (blocking && !isHeld) {
-    // Only the claim decides whether input may replace the question of a child.
-    if (spec.kind === "update" || queued > 0 || !asksOnlyForChildren(blocking.step))
-      throw waitingError(spec, blocking.wait, blocking.paused.spec.runId);
+    // Freeing the thread would start its held runs first.
+    if (queued > 0 || !mayReplace(spec, blocking)) throw waitingError(spec, blocking.wait, blocking.paused.spec.runId);
     await setActive(saver, blocking.paused, false);
     return true;
   }
   if (queued < maxHeldRuns) return false;
   const text = `Thread ${spec.threadId} already holds ${queued} queued runs. Cancel some, or submit this run later.`;
   throw new AgentmaticError("ResourceExhausted", text, { details: { limit: "held-runs" } });
+}
+
+/** A fork leaves the waiting branch behind. Whether input may replace the question of a child is decided under its claim. */
+function mayReplace({ kind, fromCheckpointId }: RunSpec, { step }: BlockingPause): boolean {
+  if (fromCheckpointId !== undefined && fromCheckpointId !== step.checkpoint.checkpointId) return true;
+  return kind === "resume" || (kind === "input" && asksOnlyForChildren(step));
 }
 
 async function countQueuedRuns(saver: Saver, threadId: string): Promise<number> {

@@ -23,5 +23,5 @@ export function hasRoomFor({ data, ignoresLimits }: OutgoingMessage, count: numb
 
 export function mailIsFull(threadId: string): AgentmaticError {
   const text = `Thread ${threadId} has reached its limit of ${maxUnconsumedMessages} unconsumed signals or ${maxUnconsumedBytes} bytes. Send it again once the run has taken some.`;
-  return new AgentmaticError("ResourceExhausted", text);
+  return new AgentmaticError("ResourceExhausted", text, { details: { limit: "signals" } });
 }

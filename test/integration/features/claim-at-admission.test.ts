@@ -4,7 +4,6 @@ import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { Worker } from "../../../src/cluster/worker/worker.ts";
 import { AgentmaticError, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { wakeRunId } from "../../../src/run/chain-links.ts";
 import { createDeployment } from "./job-apps.ts";
 
 async function deploy(options: object = {}, region?: string) {
@@ -30,7 +29,7 @@ async function deploy(options: object = {}, region?: string) {
   return { app, store, replica, ports, admit, admitNow, claim, started, invoke, stateOf };
 }
 
-it("a submitted run and its wake run need no claim of their own", async () => {
+it("a submitted run and its wake-up need no claim of their own", async () => {
   const { app, ports, claim } = await deploy();
   const run = await app.graphs.waiter.submit(0);
   await ports.advance(1_000);
@@ -39,16 +38,18 @@ it("a submitted run and its wake run need no claim of their own", async () => {
   expect(claim).not.toHaveBeenCalled();
 });
 
-it("a wake run keeps its first attempt if a waiting caller finds it before the response to its admission", async () => {
-  const { app, store, ports, admit, admitNow } = await deploy();
+it("a woken run keeps its attempt if a waiting caller finds it before the response to its wake-up", async () => {
+  const { app, store, ports } = await deploy();
   const run = await app.graphs.waiter.submit(0, { runId: "r1" });
   await ports.advance(1_000);
-  admit.mockImplementationOnce((admission) => admitNow(admission).finally(() => sleep(ports.timers, 50)));
+  const wake = store.waits.wake.bind(store.waits);
+  vi.spyOn(store.waits, "wake").mockImplementationOnce((request) =>
+    wake(request).finally(() => sleep(ports.timers, 50)),
+  );
   const signalling = run.signal("go", 1);
   await ports.advance(10);
   expect(await ports.settle(Promise.all([run.result(), signalling]))).toContain(1);
-  const wakeRun = await store.getRun(wakeRunId("r1"));
-  expect(wakeRun!.state).toMatchObject({ status: "succeeded", attempt: 1 });
+  expect((await store.getRun("r1"))!.state).toMatchObject({ status: "succeeded", attempt: 2, history: [] });
 });
 
 describe("a run that is invoked in an app", () => {

@@ -1,9 +1,10 @@
-/** A woken workflow takes the signals that are already in its inbox without further pauses. */
-import { expect, test, vi } from "vitest";
+/** A woken workflow takes the signals that its thread already has without further pauses. */
+import { expect, test } from "vitest";
 import { z } from "zod";
 import { AgentmaticError, type NodeRunContext, type Saver, workflow } from "../../../src/mod.ts";
-import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
+import { sendSignal } from "../../../src/storage/waits/messages/send-signal.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
+import { listSignalPayloads } from "../../support/signals.ts";
 import { createDeployment } from "./job-apps.ts";
 
 const range = (length: number) => Array.from({ length }, (_, index) => index);
@@ -20,24 +21,25 @@ const defineCollector = (count: number, perRound: number, wait: Wait = (ctx) => 
 
 async function deployWithSignals(payloads: readonly unknown[]) {
   const deployment = createDeployment();
-  const inbox = new SignalInbox(deployment.openStore(), "r", deployment.ports);
-  for (const payload of payloads) await inbox.append("item", payload);
-  return { ...deployment, listLeft: async () => (await inbox.list()).map(({ payload }) => payload) };
+  const store = deployment.openStore();
+  for (const payload of payloads)
+    await sendSignal(store, { threadId: "r", name: "item", payload, options: {} }, deployment.ports);
+  return { ...deployment, listLeft: () => listSignalPayloads(store, "r") };
 }
 
 async function collect(job: ReturnType<typeof defineCollector>, payloads: readonly unknown[]) {
   const { ports, start, openStore, listLeft } = await deployWithSignals(payloads);
   const run = await (await start({ job })).graphs.job.submit([], { runId: "r" });
   const items = await ports.settle(run.result());
-  const pauses = (await openStore().listRuns({ threadId: "r", limit: 1_000 })).length - 1;
+  const pauses = (await openStore().getRun("r"))!.state.attempt - 1;
   return { items, pauses, left: await listLeft() };
 }
 
-test("a backlog costs one pause for every hundred signals, across rounds and pages of the inbox", async () => {
+test("a backlog costs one pause for every hundred signals, across rounds", async () => {
   expect(await collect(defineCollector(210, 20), range(211))).toEqual({ items: range(210), pauses: 3, left: [210] });
 });
 
-test("a wait pauses once the inbox is empty, and then times out", async () => {
+test("a wait pauses once no signal is left, and then times out", async () => {
   const job = defineCollector(3, 3, async (ctx) => (await ctx.waitForSignal("item", { timeoutMs: 5_000 })) ?? "late");
   expect(await collect(job, range(2))).toEqual({ items: [0, 1, "late"], pauses: 2, left: [] });
 });
@@ -52,7 +54,7 @@ test("a wait in a race pauses", async () => {
   expect(await collect(job, range(3))).toEqual({ items: range(3), pauses: 3, left: [] });
 });
 
-test("a signal that no wait awaits yet stores only its recovery timer, and reaches a later wait", async () => {
+test("a signal that no wait awaits yet wakes nothing, and reaches a later wait", async () => {
   const { ports, start, openStore } = createDeployment();
   const store = openStore();
   const job = workflow("job", async (_: number, ctx) => [
@@ -61,9 +63,9 @@ test("a signal that no wait awaits yet stores only its recovery timer, and reach
   ]);
   const run = await (await start({ job }, { store })).graphs.job.submit(0);
   await ports.advance(500);
-  const putDocument = vi.spyOn(store, "putDocument");
   await ports.settle(run.signal("item", 2));
-  expect(putDocument.mock.calls.filter(([{ key }]) => key.startsWith("timer/"))).toHaveLength(1);
+  await ports.advance(500);
+  expect((await store.getRun(run.id))!.state).toMatchObject({ status: "interrupted", attempt: 1 });
   await ports.settle(run.signal("go", 1));
   expect(await ports.settle(run.result())).toEqual([1, 2]);
 });
@@ -93,7 +95,6 @@ function openCuttable(saver: Saver, kind: string): { store: Saver; cutAt(at: num
   return { store, cutAt, isCut: () => writesLeft <= 0 };
 }
 
-// A store of the kind `s3` keeps no receipts, which would also remove a delivered signal from the inbox.
 test.each(["memory", "s3"])("each signal is taken once, whichever write of a %s store fails", async (kind) => {
   const job = defineCollector(5, 2);
   let at = 1;

@@ -1,14 +1,11 @@
 /** Input that is queued behind a durable wait, in virtual time. */
 
-import { expect, test, vi } from "vitest";
+import { expect, test } from "vitest";
 import { Annotation, Command, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
-import { restoreWakeUp } from "../../../src/scheduler/repair/restore-wake-up.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
-import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
-import { ThreadHistory } from "../../../src/storage/retention/deletion/thread-history.ts";
-import { maxHeldRuns } from "../../../src/storage/waits/held/held-run-queue.ts";
+import { maxHeldRuns } from "../../../src/storage/admission/paused-thread.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { inApp } from "../../support/in-app.ts";
@@ -45,19 +42,17 @@ async function setup() {
     await cluster.advance(ms);
     return ((await cluster.settle(runs.getState({ threadId: "t" }))).values as { log: string[] }).log;
   };
-  const documents = (prefix: string) => cluster.world.open().listDocuments({ prefix, limit: 10 });
   await submit("nap");
-  return { cluster, runs, request, submit, get, logAfter, documents, reports, reported: reported.promise };
+  return { cluster, runs, request, submit, get, logAfter, reports, reported: reported.promise };
 }
 
 test("queued runs keep their order through the waits ahead of them", async () => {
-  const { submit, logAfter, documents } = await setup();
+  const { submit, logAfter } = await setup();
   for (const runId of ["b", "nap2", "c"]) await submit(runId);
   await logAfter(napMs + 1_500);
-  // This one arrives while the first wake run is executing.
+  // This one arrives while the first run, woken, is executing.
   await submit("d");
   expect(await logAfter(napMs + 10_000)).toEqual(["nap", "b", "nap2", "c", "d"]);
-  expect(await documents("held/")).toEqual([]);
 });
 
 test("a held run looks queued, and reports its result under its own ID", async () => {
@@ -90,77 +85,70 @@ test.each([
   ["enqueue", ["nap", "b", "late"], undefined],
   ["reject", ["nap", "b"], "ThreadBusy"],
 ] as const)("%s does not overtake a held run whose turn has come", async (whenBusy, log, code) => {
-  const { cluster, submit, get, logAfter } = await setup();
+  const { cluster, submit, logAfter } = await setup();
   await submit("b");
-  await cluster.until(() => cluster.world.store.runs.get("nap~wake1")?.state.status === "succeeded");
-  // Encoded input is checked only under its claim.
-  await submit("late", { whenBusy, encoded: { kind: "input", input: encodeValue({ name: "late" }, "input") } });
-  expect(cluster.world.store.runs.has("b~wake1")).toBe(false);
-  expect(await logAfter(5_000)).toEqual(log);
-  expect((await get("late")).error?.code).toBe(code);
+  await cluster.until(() => cluster.world.store.runs.get("nap")?.state.status === "succeeded");
+  const refusal = await submit("late", { whenBusy }).then(
+    () => undefined,
+    (error) => error.code,
+  );
+  expect([await logAfter(5_000), refusal]).toEqual([log, code]);
 });
 
-test.each(["an answer", "a fork", "a Command"])(
-  "input does not overtake a held run after %s has ended the wait",
-  async (how) => {
-    const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
-    const { graph } = (await inApp({ graph: builder.compile() }, checkpointer, ports)).graphs;
-    const thread = { threadId: "t", onWait: "return" } as const;
-    const invoke = (input: Parameters<typeof graph.invoke>[0], options = {}) =>
-      ports.settle(graph.invoke(input, { ...thread, ...options }));
-    await invoke({ name: "a" });
-    const { checkpointId } = (await checkpointer.head("t"))!;
-    await invoke({ name: "nap" });
-    await ports.settle((await graph.start({ name: "b" }, { ...thread, ...hold }, [])).end);
-    const [wait] = (await graph.getState(thread))!.tasks.flatMap(({ interrupts }) => interrupts);
-    if (how === "an answer") await invoke(new Command({ resume: { [wait!.id]: "now" } }));
-    else if (how === "a fork") await invoke(null, { checkpointId });
-    else await invoke(new Command({ update: { name: "awake" } }));
-    // The held run starts at once, so the input either finds the thread busy or follows it.
-    const late = invoke({ name: "late" }, { whenBusy: "reject" });
-    const code = await late.then(
-      () => undefined,
-      ({ code }) => code,
-    );
-    const expected = code === "ThreadBusy" ? ["b"] : ["b", "late"];
-    await ports.advance(5_000);
-    expect((await graph.getState(thread))?.values.log.slice(-expected.length)).toEqual(expected);
-  },
-);
-
-test("the repair does not revive a cancelled held run whose deletion stopped halfway", async () => {
-  const { cluster, runs, submit, logAfter, documents } = await setup();
-  await submit("b");
-  await cluster.until(() => cluster.world.store.runs.get("nap~wake1")?.state.status === "running");
-  await cluster.settle(runs.cancel("b"));
-  await logAfter(3_000);
-  const [saver, ports] = [cluster.world.open(), virtualPorts()];
-  const deleteRun = saver.deleteRun.bind(saver);
-  vi.spyOn(saver, "deleteRun").mockImplementationOnce(deleteRun).mockRejectedValueOnce(new Error("crash"));
-  const history = new ThreadHistory(saver, "t", ports);
-  await expect(history.deleteRun("b", expect.unreachable)).rejects.toThrow("crash");
-
-  await restoreWakeUp(saver, "b", ports);
-
-  expect(await documents("held/")).toEqual([]);
-  await history.deleteRun("b", expect.unreachable);
-  expect([...cluster.world.store.runs.keys()]).toEqual(["nap", "nap~wake1"]);
-});
-
-test("a run that finds the queue full is refused, and the thread still wakes", async () => {
+test.each(["an answer", "a Command"])("input does not overtake a held run after %s has ended the wait", async (how) => {
   const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
-  const graph = builder.compile({ checkpointer, ports });
+  const { graph } = (await inApp({ graph: builder.compile() }, checkpointer, ports)).graphs;
+  const thread = { threadId: "t", onWait: "return" } as const;
+  const invoke = (input: Parameters<typeof graph.invoke>[0], options = {}) =>
+    ports.settle(graph.invoke(input, { ...thread, ...options }));
+  await invoke({ name: "a" });
+  const { checkpointId } = (await checkpointer.head("t"))!;
+  await invoke({ name: "nap" });
+  await ports.settle(graph.submit({ name: "b" }, { threadId: "t", ...hold }));
+  // A fork cannot overtake it either.
+  await expect(invoke(null, { checkpointId })).rejects.toMatchObject({ code: "ThreadBusy" });
+  const [wait] = (await graph.getState(thread))!.tasks.flatMap(({ interrupts }) => interrupts);
+  if (how === "an answer") await invoke(new Command({ resume: { [wait!.id]: "now" } }));
+  else await invoke(new Command({ update: { name: "awake" } }));
+  // The held run starts at once, so the input either finds the thread busy or follows it.
+  const late = invoke({ name: "late" }, { whenBusy: "reject" });
+  const code = await late.then(
+    () => undefined,
+    ({ code }) => code,
+  );
+  const expected = code === "ThreadBusy" ? ["b"] : ["b", "late"];
+  await ports.advance(5_000);
+  expect((await graph.getState(thread))?.values.log.slice(-expected.length)).toEqual(expected);
+});
+
+test("a fork of a waiting thread replaces the waiting run", async () => {
+  const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+  const { graph } = (await inApp({ graph: builder.compile() }, checkpointer, ports)).graphs;
+  const thread = { threadId: "t", onWait: "return" } as const;
+  await ports.settle(graph.invoke({ name: "a" }, thread));
+  const checkpointId = (await checkpointer.head("t"))!.checkpointId!;
+  await ports.settle(graph.invoke({ name: "nap" }, { ...thread, runId: "nap" }));
+  await ports.settle(graph.invoke({ name: "b" }, { ...thread, checkpointId }));
+  await ports.advance(2 * napMs);
+  expect((await graph.getState(thread))?.values.log).toEqual(["a", "b"]);
+  expect((await checkpointer.getRun("nap"))?.state.status).toBe("cancelled");
+});
+
+test("held runs are outside queue.max, but one that finds its thread full is refused, and the thread still wakes", async () => {
+  const [ports, checkpointer] = [virtualPorts(), new MemorySaver()];
+  const { graph } = (await inApp({ graph: builder.compile() }, checkpointer, ports, { queue: { max: 10 } })).graphs;
   const thread = { threadId: "t", ...hold };
-  const start = async (name: string) => ports.settle((await graph.start({ name }, thread, [])).end);
+  const start = (name: string) => ports.settle(graph.submit({ name }, thread));
   await start("nap");
+  await ports.advance(1_500);
   for (let count = 0; count < maxHeldRuns; count++) await start("held");
   const startMs = ports.clock.wallMs();
 
   await expect(start("extra")).rejects.toMatchObject({ code: "ResourceExhausted" });
   expect(ports.clock.wallMs() - startMs).toBeLessThan(1_000);
   await graph.signal(thread.threadId, "wake");
-  await ports.advance(1_500);
-  expect((await graph.getState({ threadId: "t" }))?.values.log).toEqual(["nap"]);
+  await ports.advance(2_500);
+  expect((await graph.getState({ threadId: "t" }))?.values.log).toEqual(["nap", "held"]);
 });
 
 test("a held run can be cancelled or time out without disturbing the others", async () => {
@@ -179,8 +167,8 @@ test.each([
   ["cancel", ["b"], "succeeded"],
   ["signal", ["nap", "b"], "succeeded"],
   ["interrupt", ["urgent"], "cancelled"],
-])("ending the wait by %s settles the held run and leaves no timer", async (how, log, status) => {
-  const { cluster, runs, submit, get, logAfter, documents } = await setup();
+])("ending the wait by %s settles the held run", async (how, log, status) => {
+  const { cluster, runs, submit, get, logAfter } = await setup();
   await submit("b");
   await logAfter(3_000);
   if (how === "cancel") await cluster.settle(runs.cancel("nap"));
@@ -188,7 +176,6 @@ test.each([
   else await submit("urgent", { whenBusy: "interrupt" });
   expect(await logAfter(4_000)).toEqual(log);
   expect((await get("b")).status).toBe(status);
-  expect([await documents("timer/"), await documents("held/")]).toEqual([[], []]);
 });
 
 test("in one process, queued calls resolve in order, and a restart finds the held runs", async () => {
@@ -201,7 +188,7 @@ test("in one process, queued calls resolve in order, and a restart finds the hel
   expect((await ports.settle(Promise.all(calls))).at(-1)?.log).toEqual(["nap", "nap2", "c"]);
 
   await ports.settle(graph.invoke({ name: "nap3" }, { ...thread, onWait: "return" }));
-  await ports.settle((await ports.settle(graph.start({ name: "d" }, { ...thread, ...hold }, []))).end);
+  await ports.settle(graph.submit({ name: "d" }, { ...thread, ...hold }));
   await start();
   await ports.advance(2 * napMs);
   expect((await graph.getState(thread))?.values.log.slice(3)).toEqual(["nap3", "d"]);

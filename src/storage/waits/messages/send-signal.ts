@@ -38,7 +38,8 @@ export interface OutgoingSignal {
 export async function sendSignal(saver: Saver, signal: OutgoingSignal, ports: Ports): Promise<SignalReceipt> {
   const { threadId, runId, options } = signal;
   checkSignal(signal);
-  const message = buildMessage(signal, ports);
+  const id = ports.ids.next();
+  const message = buildMessage(signal, id, ports.clock.wallMs());
   const { zone, region } = await cachedIdentity(saver, threadId);
   checkZone(zone, "threadId", threadId);
   if (region !== "") await new InputReaders(saver, threadId, ports).check();
@@ -54,8 +55,12 @@ export async function sendSignal(saver: Saver, signal: OutgoingSignal, ports: Po
   if (status && isEnding(status) && !isDuplicate)
     throw new AgentmaticError("FailedPrecondition", "The run has ended, and cannot receive a signal.");
   announceThreadChange(saver, threadId);
-  // A store that has repeated its request may take a signal without a key for its own duplicate.
-  return { duplicate: isDuplicate && options.idempotencyKey !== undefined };
+  // A store that has repeated its request may report the signal as its own duplicate.
+  return { duplicate: isDuplicate && options.idempotencyKey !== undefined && !(await isWaiting(saver, threadId, id)) };
+}
+
+async function isWaiting(saver: Saver, threadId: string, signalId: string): Promise<boolean> {
+  return decodeMessages(await saver.waits.readMail(threadId)).some(({ id }) => id === signalId);
 }
 
 function checkSignal({ threadId, runId, name, options }: OutgoingSignal): void {
@@ -75,12 +80,11 @@ function checkSignal({ threadId, runId, name, options }: OutgoingSignal): void {
   checkName("idempotencyKey", idempotencyKey);
 }
 
-function buildMessage(signal: OutgoingSignal, { clock, ids }: Ports): OutgoingMessage {
+function buildMessage(signal: OutgoingSignal, id: string, atMs: number): OutgoingMessage {
   const { threadId, runId, name, payload = null, options } = signal;
   const bytes = encodeValue(payload, "payload").length;
   if (bytes > maxSignalBytes)
     throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxSignalBytes}; send a reference`);
-  const [id, atMs] = [ids.next(), clock.wallMs()];
   const recipient = runId !== undefined && { runId };
   const data = encodeMessage({ type: "signal", id, name, payload, sentAtMs: atMs, ...ownerOf(options), ...recipient });
   return {

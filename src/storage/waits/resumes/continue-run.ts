@@ -367,8 +367,13 @@ class ResumeSender {
 
   /** A store forgets old keys, so the alias itself must show that the message was stored. If this fails, the key still does. */
   async #markSent(address: Address, sent: SentResume): Promise<SentResume> {
-    if (address.version !== undefined)
-      await writeResumeAlias(this.#saver, { ...address, isSent: true }, this.#host.ports).catch(() => undefined);
+    const mark = (alias: Address | undefined) =>
+      alias?.version === undefined
+        ? undefined
+        : writeResumeAlias(this.#saver, { ...alias, isSent: true }, this.#host.ports);
+    // The run, or a copy of this request, may have changed the alias meanwhile.
+    const markLatest = async () => await mark(await readResumeAlias(this.#saver, address.id));
+    await mark(address)?.catch(() => retryOnConflict(markLatest).catch(() => undefined));
     return sent;
   }
 

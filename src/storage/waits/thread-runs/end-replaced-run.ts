@@ -1,4 +1,5 @@
 import type { Ports } from "../../../ports.ts";
+import { awaitsItsTurn } from "../../../run/lifecycle/pause-transitions.ts";
 import { end } from "../../../run/lifecycle/state-transitions.ts";
 import { replacedError } from "../../../run/run-places.ts";
 import { type RunRecord, withEndTime } from "../../../run/run-record.ts";
@@ -44,7 +45,7 @@ export async function readPausedRun(saver: Saver, threadId: string): Promise<Run
     strict: false,
     limit: maxRunsPerQuery,
   } as const;
-  for await (const run of eachRun(saver, query)) if (run.state.pause) return run;
+  for await (const run of eachRun(saver, query)) if (run.state.pause && !awaitsItsTurn(run.state)) return run;
   return undefined;
 }
 

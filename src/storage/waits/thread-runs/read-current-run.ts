@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { isWriter } from "../../../run/former-records.ts";
 import { zoneOf } from "../../../run/ids.ts";
+import { awaitsItsTurn } from "../../../run/lifecycle/pause-transitions.ts";
 import { isEnding, isTerminal, type RunRecord } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
 import type { ThreadHead } from "../../../run/store/thread-claim-types.ts";
@@ -11,7 +12,8 @@ import type { Saver } from "../../checkpoint/saver.ts";
 /** Returns the run that a resume of the thread would continue. */
 export async function readCurrentRun(saver: Saver, threadId: string): Promise<RunRecord | undefined> {
   const last = await readLastAdmitted(saver, threadId);
-  if (last && last.spec.kind !== "update" && (last.state.pause || hasSucceeded(last))) return last;
+  if (last && last.spec.kind !== "update" && (last.state.pause ? !awaitsItsTurn(last.state) : hasSucceeded(last)))
+    return last;
   const runs = await readThreadRuns(saver, threadId);
   return currentRunOf(runs, runs.some(endedWithoutCheckpoint) ? await saver.head(threadId) : undefined);
 }
@@ -27,7 +29,9 @@ export async function readPreviousRun(saver: Saver, threadId: string): Promise<R
  * skips a run that ended between two attempts.
  */
 export function currentRunOf(runs: readonly RunRecord[], head?: ThreadHead): RunRecord | undefined {
-  const ordered = runs.filter(({ spec }) => spec.kind !== "update").sort((a, b) => a.ticket - b.ticket);
+  const ordered = runs
+    .filter(({ spec, state }) => spec.kind !== "update" && !awaitsItsTurn(state))
+    .sort((a, b) => a.ticket - b.ticket);
   const hasChanged = (run: RunRecord) =>
     mayChangeThread(run) || (endedWithoutCheckpoint(run) && isWriter(run, head?.runId));
   return (

@@ -42,12 +42,12 @@ test("on a busy thread, rejects the retry of a started run but queues the retry 
   await cluster.settle(runs.cancel("c"));
   await expect(cluster.settle(runs.retry("a"))).rejects.toMatchObject({ code: "ThreadBusy" });
   expect(await cluster.settle(runs.retry("c"))).toMatchObject({ runId: "c", status: "queued" });
-  await expect(cluster.settle(runs.get("a~retry"))).rejects.toMatchObject({ code: "NotFound" });
+  expect(cluster.runState("a").status).toBe("failed");
   await cluster.until(() => {
     for (const open of gates.splice(0)) open();
-    return cluster.runState("c~retry").status === "succeeded";
+    return cluster.runState("c").status === "succeeded";
   });
-  expect(cluster.runState("c~retry").status).toBe("succeeded");
+  expect(cluster.runState("c").status).toBe("succeeded");
 });
 
 test("a resume and a state update inherit the thread's residency rule", async () => {

@@ -21,15 +21,15 @@ test.each([
     .addNode("ask", async (_, ctx) => ({ answer: await ctx.interrupt("Refund?") }))
     .addEdge(START, "ask")
     .compile({ checkpointer: saver });
-  await graph.invoke({}, { threadId: "t", tenant: "acme", user: "mia" });
+  await graph.invoke({}, { threadId: "t", runId: "r", tenant: "acme", user: "mia" });
   await graph.invoke(new Command({ resume: "yes" }), { threadId: "t", runId: "answer", ...approver });
-  const { spec } = (await saver.getRun("answer"))!;
+  const run = (await saver.getRun("r"))!;
 
   await erase(saver, { tenant: "globex", user });
-  expect(Object.values((await readAnswer(saver, spec))!)).toContain(user);
+  expect(Object.values((await readAnswer(saver, run))!)).toContain(user);
   expect(await collect(exportPersonalData(saver, subject))).toMatchObject([{ type: "approval", threadId: "t" }]);
   expect(await erase(saver, subject)).toMatchObject({ threads: 0, documents: 1, mentions: [] });
-  expect(await readAnswer(saver, spec)).toEqual({ atMs: spec.createdAtMs });
+  expect(await readAnswer(saver, run)).toEqual({ atMs: expect.any(Number) });
   expect((await graph.getState({ threadId: "t" }))?.values).toEqual({ answer: "yes" });
 });
 
