@@ -5,6 +5,7 @@ import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 
 const saver = await openStore(process.env.STORE!);
+const { waits } = saver;
 const access = saver.formatAccess!;
 let remaining = Number(process.env.KILL_AT);
 
@@ -24,4 +25,10 @@ export const store: Saver = overrideMethods<Saver>(saver, {
   putDocument: killing(saver.putDocument.bind(saver)),
   deleteDocument: killing(saver.deleteDocument.bind(saver)),
   updateRun: killing(saver.updateRun.bind(saver)),
+  deleteRecords: killing(saver.deleteRecords!.bind(saver)),
+  waits: overrideMethods(waits, {
+    send: killing(waits.send.bind(waits)),
+    replaceRun: killing(waits.replaceRun.bind(waits)),
+    replaceMessage: killing(waits.replaceMessage.bind(waits)),
+  }),
 });

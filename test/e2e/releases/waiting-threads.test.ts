@@ -76,7 +76,8 @@ test("threads that release 0.2 left waiting finish under their submitted IDs", a
   await runs.signal({ threadId: "signal", name: "go", payload: "went" });
   await runs.resume({ threadId: "approval", answer: "yes" });
   await runs.cancel("cancelled");
-  await until(() => saver.getRun("deadline~wake2"), { what: "the deadline to pass" });
+  const hasPassed = async () => (await saver.getRun("deadline"))?.state.status === "succeeded";
+  await until(hasPassed, { what: "the deadline to pass" });
 
   const follow = (runId: string) => runs.wait(runId);
   for (const [runId, value] of Object.entries({ sleep: "awake", signal: "went", deadline: "expired", approval: "yes" }))

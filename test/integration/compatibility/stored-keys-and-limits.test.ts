@@ -8,12 +8,12 @@ import { systemPorts } from "../../../src/ports.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { migrateStore } from "../../../src/upgrade/migrate-store.ts";
 import { runMigrationSteps } from "../../../src/upgrade/run-migration-steps.ts";
-import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { migrate } from "../../support/migrate.ts";
 import { checkoutRelease } from "../../support/releases.ts";
 import { createReplica } from "../../support/replica.ts";
+import { stopAfter, stopped } from "../../support/stop-after.ts";
 import { until } from "../../support/wait.ts";
 import { loadPublicApi } from "./checkout.ts";
 import { region } from "./sample-app.ts";
@@ -305,29 +305,13 @@ test("a migration that stops at any write has the same result once it is repeate
   expect(JSON.stringify(results[0])).not.toMatch(/agentmatic-0\.|formerId|quota\//);
 });
 
-const stopped = new Error("The migration has stopped.");
-
-/** Returns a view of the store on which every write fails once `count` have been made. */
-function stopAfter(saver: Saver, count: number): Saver {
-  let left = count;
-  let last: Promise<unknown> = Promise.resolve();
-  // Writes take turns, so that none is still in flight after the failure.
-  const write = <T>(call: () => Promise<T>) => {
-    const result = last.then(() => (left-- > 0 ? call() : Promise.reject(stopped)));
-    last = result;
-    return result;
-  };
-  return overrideMethods<Saver>(saver, {
-    updateRun: (...args) => write(() => saver.updateRun(...args)),
-    putDocument: (...args) => write(() => saver.putDocument(...args)),
-    deleteDocument: (...args) => write(() => saver.deleteDocument(...args)),
-  });
-}
-
 async function readLinesAndRuns(saver: Saver): Promise<unknown> {
   const documents = (await listLinesAndQuotas(saver)).map(({ key, value }) => [key, new TextDecoder().decode(value)]);
   const runs = await saver.listRuns({ statuses: ["queued", "running"], limit: 100 });
-  return [documents, runs.map(({ spec, state }) => [spec.runId, state.revision, state.history])];
+  return [
+    documents,
+    runs.map(({ spec, state }) => [spec.runId, state.history.map(({ atMs: _atMs, ...entry }) => entry)]),
+  ];
 }
 
 async function listLinesAndQuotas(saver: Saver) {

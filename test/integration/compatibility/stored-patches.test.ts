@@ -25,7 +25,7 @@ test("stored patch records, sleep marks and needs keep their meaning", async () 
 
   await using app = open({ patches: ["p"] });
   await app.start();
-  expect((await app.runs.get("parked~wake4")).history.at(-1)?.needs).toEqual(["patch:rounds:p"]);
+  expect((await app.runs.get("parked")).history.at(-1)?.needs).toEqual(["patch:rounds:p"]);
   const finish = async (id: string, signalCount: number) => {
     for (let count = 0; count < signalCount; count++) await app.graphs.rounds.signal(id, "next");
     return await app.graphs.rounds.run(id).result();

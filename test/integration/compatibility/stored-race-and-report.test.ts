@@ -8,7 +8,7 @@ import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { CompiledGraph } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
-import { SignalInbox } from "../../../src/storage/waits/signal-inbox.ts";
+import { sendSignal } from "../../../src/storage/waits/messages/send-signal.ts";
 import { buildAuction, invoice } from "../../fixtures/race-and-report/graphs.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
@@ -16,6 +16,10 @@ import { createProject } from "../../support/project.ts";
 import { until } from "../../support/wait.ts";
 
 const thread = { threadId: "auction" };
+
+function bid(saver: SqliteSaver, name: string): Promise<unknown> {
+  return sendSignal(saver, { ...thread, name, payload: name, options: {} }, systemPorts);
+}
 
 async function openFixture(): Promise<SqliteSaver> {
   const path = join(createProject(), "store.db");
@@ -28,14 +32,14 @@ async function openFixture(): Promise<SqliteSaver> {
 
 test("the older signal wins the stored race, and the other is kept for the next wait", async () => {
   const checkpointer = await openFixture();
-  for (const name of ["bob", "ada"]) await new SignalInbox(checkpointer, "auction", systemPorts).append(name, name);
+  for (const name of ["bob", "ada"]) await bid(checkpointer, name);
   const graph = new CompiledGraph(buildAuction().plan, { checkpointer });
   expect(await graph.invoke(null, thread)).toEqual({ lot: ["bob", "ada"] });
 });
 
 test("the stored channels show a rename", async () => {
   const checkpointer = await openFixture();
-  await new SignalInbox(checkpointer, "auction", systemPorts).append("ada", "ada");
+  await bid(checkpointer, "ada");
   const graph = new CompiledGraph(buildAuction("item").plan, { checkpointer });
   await expect(graph.invoke(null, thread)).rejects.toEqual(errorWith("FailedPrecondition", {}, '"lot"', '"item"'));
 });

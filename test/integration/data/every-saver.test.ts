@@ -22,6 +22,7 @@ import type {
   SearchThreadsRequest,
 } from "../../../src/run/api/thread-search-and-store-api.ts";
 import { end } from "../../../src/run/lifecycle/state-transitions.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import {
   compressed,
   deleteExpiredItems,
@@ -30,7 +31,7 @@ import {
   KeyRing,
   ThreadExpiry,
 } from "../../../src/storage/savers.ts";
-import { buildWakeRequest } from "../../../src/storage/waits/wake-run-request.ts";
+import { cancelPausedRun } from "../../../src/storage/waits/thread-runs/cancel-run.ts";
 import { openDataApi, portsAt, seedRun } from "../../support/data-api.ts";
 import type { Harness, HarnessContext } from "../conformance/harness.ts";
 
@@ -94,13 +95,11 @@ describe.each([
     await graph.invoke({}, { threadId: "t", runId: "first" });
     await graph.invoke(new Command({ resume: true }), { threadId: "t", runId: "answer" });
     const runner = new LocalRunner({ plan: graph.plan, saver, ports: systemPorts });
-    const overtaken = buildWakeRequest((await saver.getRun("first"))!);
-    expect((await (await runner.start(overtaken)).end).status).toBe("cancelled");
-    expect(await threadIds({ statuses: ["interrupted"] })).toEqual(["t"]);
-    const input = { threadId: "t", graph: overtaken.graph, kind: "input", input: overtaken.input, events: [] } as const;
+    const { graph: ref } = (await saver.getRun("first"))!.spec;
+    const input = { threadId: "t", graph: ref, kind: "input", input: encodeValue({}), events: [] } as const;
     expect((await (await runner.start(input, AbortSignal.abort())).end).status).toBe("cancelled");
     expect(await threadIds({ statuses: ["interrupted"] })).toEqual(["t"]);
-    await (await runner.start(buildWakeRequest((await saver.getRun("answer"))!, true))).end;
+    await cancelPausedRun(saver, (await saver.getRun("first"))!, systemPorts, null);
     expect(await threadIds({ statuses: ["idle"] })).toEqual(["t"]);
   });
 

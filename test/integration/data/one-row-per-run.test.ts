@@ -97,7 +97,7 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
     }
     const waiting = await runs.searchRuns({ statuses: ["queued", "interrupted"] });
     expect(waiting.runs.map((run) => run.waiting?.reason)).toEqual(["answer", "thread", "sleep"]);
-    expect(await runs.wait("a~wake1")).toMatchObject({ run: { runId: "a" }, output: "a" });
+    expect(await runs.wait("a")).toMatchObject({ run: { runId: "a" }, output: "a" });
     expect(await runs.getThread({ threadId: "a" })).toMatchObject({ lastRunId: "a" });
 
     // The index must not offer finished runs, or a search would cost in proportion to the history.

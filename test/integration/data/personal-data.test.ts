@@ -2,7 +2,6 @@
 import { expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
 import { InputReaders } from "../../../src/run/residency/input-readers.ts";
-import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
 import { ownedCollections } from "../../../src/storage/retention/collections/declared-documents.ts";
 import {
   deleteThread,
@@ -65,16 +64,11 @@ test.each(sampled(stores, 3))("%s holds exactly the strings that should remain a
   // A worker that dies while it reads a thread's signals leaves its registration behind.
   for (const { tenant, tag } of people)
     await new InputReaders(saver, `${tenant}/${tag}-asleep`, portsAt(Date.now)).register(region);
-  // Run expiry leaves this for a chain that goes on.
+  // Run expiry leaves this for a run that goes on.
   const value = new TextEncoder().encode('{ "format": 1 }');
   for (const { spec } of await saver.listRuns({ threadId: `${people[0]!.tenant}/${people[0]!.tag}-asleep`, limit: 1 }))
     for (const name of ["usage", "report"])
       await saver.putDocument({ key: `${name}/${spec.runId}`, value, version: "1", expected: null });
-  // Only a run whose record lacks its webhook, as those of release 0.2 do, gets a held one.
-  for (const { tenant, tag } of people) {
-    const { runId, createdAtMs, webhook: url } = (await saver.getRun(`${tenant}/${tag}-2`))!.spec;
-    await new DocumentCollection(saver, portsAt(Date.now), "heldwebhook").put(runId, { url, createdAtMs }, null);
-  }
   // A new collection fails here until the application writes to it. Markers exist only during a deletion.
   expect(await usedPrefixes(saver, allPrefixes)).toEqual(
     allPrefixes.filter((prefix) => !/^(deletion|erasure)/.test(prefix)),

@@ -15,7 +15,7 @@ import { startCluster } from "../../server/runs-service/eu-cluster.ts";
 // @ts-expect-error: A write needs a declared collection.
 "undeclared/1" satisfies DocumentKey;
 // @ts-expect-error: Every collection needs a policy.
-({ ...collectionPolicies, signal: undefined }) satisfies typeof collectionPolicies;
+({ ...collectionPolicies, webhook: undefined }) satisfies typeof collectionPolicies;
 // @ts-expect-error: A policy must cover export.
 ({ owner: "run", deletion: "keep", expiry: "keep", describe: () => ({}) }) satisfies CollectionPolicy;
 
@@ -39,7 +39,7 @@ async function createThread(nextMs = Number.MAX_SAFE_INTEGER): Promise<Saver> {
   await graph.signal("t", "unread");
   await seedRun(saver, { runId: "lg/r", threadId: "lg/t", atMs: Date.now() });
   await new DocumentCollection(saver, systemPorts, "schedule").put("s", { nextMs, run: { threadId: "t" } }, null);
-  for (const name of ["webhook", "heldwebhook", "report"] as const)
+  for (const name of ["webhook", "report"] as const)
     await new DocumentCollection(saver, systemPorts, name).put("r", {}, null);
   return saver;
 }
@@ -47,7 +47,8 @@ async function createThread(nextMs = Number.MAX_SAFE_INTEGER): Promise<Saver> {
 async function contentsOf(saver: Saver): Promise<string[]> {
   const pages = await Promise.all(ownedCollections().map(({ prefix }) => saver.listDocuments({ prefix, limit: 10 })));
   const runs = await saver.listRuns({ limit: 10 });
-  return [...pages.flat().map(({ key }) => key), ...runs.map(({ spec }) => spec.runId)].sort();
+  const mail = (await saver.waits.listThreadsWithMail({ limit: 10 })).map((threadId) => `signal/${threadId}`);
+  return [...pages.flat().map(({ key }) => key), ...runs.map(({ spec }) => spec.runId), ...mail].sort();
 }
 
 /** Runs `action` on a new thread once for each of its store calls, which fails together with all later ones. */

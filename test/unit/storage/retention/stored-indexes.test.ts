@@ -7,6 +7,7 @@ import { decodeIndexEntry } from "../../../../src/run/store/document-index.ts";
 import { DueDocuments } from "../../../../src/scheduler/documents/due-documents.ts";
 import { finishThreadDeletions } from "../../../../src/storage/retention/deletion/delete-thread.ts";
 import { deleteThread, erase } from "../../../../src/storage/savers.ts";
+import { runMigrationSteps } from "../../../../src/upgrade/run-migration-steps.ts";
 import { region } from "../../../fixtures/documents/graph.ts";
 
 let saver: MemorySaver;
@@ -45,11 +46,18 @@ test("a stored due-time entry leads to its schedule", async () => {
 test.each([
   ["links", () => deleteThread(saver, "scheduled"), ["schedule/", "due/", "link/"]],
   ["deletion markers", () => finishThreadDeletions(saver, Date.now()), ["thread/", "deletion/"]],
-  ["owners", () => erase(saver, { user: "mia" }), ["evidence/", "item/", "signal/"]],
+  ["owners", () => erase(saver, { user: "mia" }), ["evidence/", "item/"]],
 ])("stored %s lead to what must be deleted", async (_, action, prefixes) => {
   const list = async () =>
     (await Promise.all(prefixes.map((prefix) => saver.listDocuments({ prefix, limit: 1 })))).flat();
   expect(await list()).toHaveLength(prefixes.length);
   await action();
   expect(await list()).toEqual([]);
+});
+
+test("the stored sender of a signal can erase it after the migration", async () => {
+  await runMigrationSteps({ saver, ports: systemPorts, graphs: new Map() });
+  expect(await saver.waits.listThreadsWithMail({ limit: 10 })).toHaveLength(1);
+  await erase(saver, { user: "mia" });
+  expect(await saver.waits.listThreadsWithMail({ limit: 10 })).toEqual([]);
 });

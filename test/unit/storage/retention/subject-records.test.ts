@@ -4,7 +4,7 @@ import { Annotation, InMemoryCache, MemorySaver, type Saver, START, StateGraph }
 import { systemPorts } from "../../../../src/ports.ts";
 import type { Owner } from "../../../../src/run/owner.ts";
 import { type DataSubject, erase, exportPersonalData, RunExpiry } from "../../../../src/storage/savers.ts";
-import { SignalInbox } from "../../../../src/storage/waits/signal-inbox.ts";
+import { readSignals } from "../../../../src/storage/transfer/transfer-signals.ts";
 import { collect } from "../../../support/collect.ts";
 import { openDataApi, portsAt } from "../../../support/data-api.ts";
 import { startCluster } from "../../server/runs-service/eu-cluster.ts";
@@ -88,7 +88,7 @@ test("only a person's own signals are taken from someone else's thread", async (
   for (const sender of [mia, noah]) await graph.signal("t", "note", sender.user, sender);
   expect(await exportAll(saver, mia)).toMatchObject([{ type: "signals", data: [{ payload: "mia" }] }]);
   await erase(saver, mia);
-  expect(await new SignalInbox(saver, "t", systemPorts).list()).toMatchObject([{ payload: "noah" }]);
+  expect(await readSignals(saver, "t")).toMatchObject([{ payload: "noah" }]);
 });
 
 test("a shared thread and its fork stay attributed to an earlier user after run expiry", async () => {

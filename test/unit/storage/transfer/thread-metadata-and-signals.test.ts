@@ -1,9 +1,8 @@
 import { expect, test, vi } from "vitest";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
-import { ThreadRuleStore } from "../../../../src/run/residency/thread-rule-store.ts";
 import { encodeThreadRecord, loadThreadRecord } from "../../../../src/run/store/thread-record.ts";
 import { copyThread, exportThread, importThread } from "../../../../src/storage/transfer/mod.ts";
-import { SignalInbox } from "../../../../src/storage/waits/signal-inbox.ts";
+import { readSignals } from "../../../../src/storage/transfer/transfer-signals.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { untilPause } from "../../../support/until-pause.ts";
 
@@ -40,10 +39,10 @@ test("an imported thread keeps its metadata, signals and wake time", async () =>
 });
 
 test("an import keeps the signals that reached the target first", async () => {
-  const { source, target, ports, imported } = await setUp();
+  const { source, target, imported } = await setUp();
   await imported.signal("t", "go", "second");
   await copyThread(source, "t", { to: target });
-  expect(await new SignalInbox(target, "t", ports).list()).toMatchObject([{ payload: "first" }, { payload: "second" }]);
+  expect(await readSignals(target, "t")).toMatchObject([{ payload: "first" }, { payload: "second" }]);
 });
 
 test.each(["getDocument", "head", "listRuns", "commits"] as const)(
@@ -65,27 +64,32 @@ test.each(["getDocument", "head", "listRuns", "commits"] as const)(
       await untilPause(imported, null, thread);
       await ports.advance(70_000);
       expect((await imported.getState({ threadId: "t" }))?.values).toEqual({ payload: "first" });
-      for (const saver of [source, target]) expect(await new SignalInbox(saver, "t", ports).list()).toEqual([]);
+      for (const saver of [source, target]) expect(await readSignals(saver, "t")).toEqual([]);
     }
   },
 );
 
-test("a failed import leaves no documents", async () => {
+test("a failed import leaves neither metadata nor signals, and can be repeated", async () => {
   const { source, target } = await setUp();
-  vi.spyOn(target, "commit").mockRejectedValue(new AgentmaticError("Unavailable", "down"));
+  vi.spyOn(target, "commit").mockRejectedValueOnce(new AgentmaticError("Unavailable", "down"));
   await expect(copyThread(source, "t", { to: target })).rejects.toMatchObject({ code: "Unavailable" });
-  for (const key of ["thread/t", "signal/t"]) expect(await target.getDocument(key)).toBeUndefined();
+  expect([await target.getDocument("thread/t"), await readSignals(target, "t")]).toEqual([undefined, []]);
+  await copyThread(source, "t", { to: target });
+  expect(await readSignals(target, "t")).toMatchObject([{ payload: "first" }]);
 });
 
-test("signals that a failed import leaves behind keep their residency rule", async () => {
-  const { source, ports } = await setUp();
-  const rule = { regions: ["eu-west-1"] };
-  await new ThreadRuleStore(source, ports.ids).narrow("t", rule);
-  const target = new MemorySaver({ region: "eu-west-1" });
-  await new SignalInbox(target, "t", ports).append("go", "second");
-  vi.spyOn(target, "commit").mockRejectedValue(new AgentmaticError("Unavailable", "down"));
+test.each([0, 1])("an import that fails after %i commits keeps only the target's own signals", async (count) => {
+  const { source, target, imported } = await setUp();
+  await imported.signal("t", "go", "second");
+  vi.spyOn(target, "commit").mockImplementationOnce(async (batch) => {
+    await MemorySaver.prototype.commit.call(
+      target,
+      batch.slice(0, count).map(({ finish: _finish, ...commit }) => commit),
+    );
+    throw new AgentmaticError("Unavailable", "down");
+  });
   await expect(copyThread(source, "t", { to: target })).rejects.toMatchObject({ code: "Unavailable" });
-  expect(await new ThreadRuleStore(target, ports.ids).get("t")).toEqual(rule);
+  expect(await readSignals(target, "t")).toMatchObject([{ payload: "second" }]);
 });
 
 test("a branch inherits its source's metadata", async () => {
