@@ -1,7 +1,6 @@
 /** Which records erasure and export attribute to a person. */
 import { describe, expect, test, vi } from "vitest";
 import { Annotation, InMemoryCache, MemorySaver, type Saver, START, StateGraph } from "../../../../src/mod.ts";
-import { systemPorts } from "../../../../src/ports.ts";
 import type { Owner } from "../../../../src/run/owner.ts";
 import { type DataSubject, erase, exportPersonalData, RunExpiry } from "../../../../src/storage/savers.ts";
 import { readSignals } from "../../../../src/storage/transfer/transfer-signals.ts";
