@@ -15,9 +15,8 @@ import {
   type Tool,
   tool,
 } from "../../../src/mod.ts";
-import { wakeRunId } from "../../../src/run/chain-links.ts";
+import { maxUnconsumedMessages } from "../../../src/run/store/wait-store-interface.ts";
 import { copyThread } from "../../../src/storage/transfer/mod.ts";
-import { maxPendingSignals } from "../../../src/storage/waits/signal-inbox.ts";
 import { checkCrashes, scriptedModel, virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { inApp } from "../../support/in-app.ts";
@@ -167,12 +166,12 @@ describe("deadlines", () => {
     expect(await graph.invoke(null, thread)).toEqual({ log: ["expired"] });
   });
 
-  it("fails the wake run without onTimeout", async () => {
+  it("fails the run without onTimeout", async () => {
     const { startApp, logAfter, checkpointer } = setup((ctx) => ctx.interrupt("ok?", { timeoutMs: 100 }));
     const graph = await startApp();
     await graph.invoke({}, { ...thread, runId: "r" });
     await logAfter(hour);
-    expect((await checkpointer.getRun("r~wake1"))?.state.status).toBe("failed");
+    expect((await checkpointer.getRun("r"))?.state.status).toBe("failed");
   });
 
   it("denies an unanswered tool call, and lets another tool wait", async () => {
@@ -238,7 +237,10 @@ describe("signals", () => {
     await abandonWaits(graph);
     await logAfter(1_000);
     const died = Promise.withResolvers<void>();
-    vi.spyOn(checkpointer, "get").mockImplementationOnce(() => new Promise(() => died.resolve()));
+    const send = checkpointer.waits.send.bind(checkpointer.waits);
+    vi.spyOn(checkpointer.waits, "send").mockImplementationOnce((message) =>
+      send(message).then(() => new Promise(() => died.resolve())),
+    );
     void graph.signal("t", "paid", 5);
     await died.promise;
     await startApp();
@@ -251,15 +253,15 @@ describe("signals", () => {
       parallel(payment).compile({ checkpointer, residency: "eu", region: "eu-west-1" }).signal("t", "paid", 1);
     const [inside, outside] = [new MemorySaver({ region: "eu-west-1" }), new MemorySaver({ region: "us-east-1" })];
     await expect(send(outside)).rejects.toMatchObject({ code: "ResidencyViolation" });
-    expect(await outside.getDocument("signal/t")).toBeUndefined();
+    expect((await outside.waits.readMail("t")).messages).toEqual([]);
     await send(inside);
     expect(await inside.getDocument("residency/t")).toBeDefined();
   });
 
-  it("limits the inbox", async () => {
+  it("limits the size and number of unconsumed signals", async () => {
     const { graph } = setup(payment);
     await expect(graph.signal("t", "paid", "x".repeat(50_000))).rejects.toMatchObject({ code: "InvalidArgument" });
-    await Promise.all(Array.from({ length: maxPendingSignals }, (_, index) => graph.signal("t", "paid", index)));
+    await Promise.all(Array.from({ length: maxUnconsumedMessages }, (_, index) => graph.signal("t", "paid", index)));
     await expect(graph.signal("t", "paid")).rejects.toMatchObject({ code: "ResourceExhausted" });
   });
 });
@@ -280,11 +282,6 @@ it.each(sampled(["sync", "async", "exit"] as const))(
     });
   },
 );
-
-it("keeps wake run IDs short, and in their zone and tenant", () => {
-  expect(wakeRunId(wakeRunId("r"))).toBe("r~wake2");
-  expect(wakeRunId(`eu::acme/${"é".repeat(120)}`)).toMatch(/^eu::acme\/\w{64}~wake1$/);
-});
 
 it("does not require waits or a store in the context that a test passes to a tool", () => {
   expectTypeOf<Extract<keyof Parameters<Tool["execute"]>[1], "sleep" | "waitForSignal" | "store">>().toBeNever();

@@ -330,16 +330,15 @@ describe("held input", () => {
     return { ...context, graph, call, results };
   }
 
-  test("shares one poll per thread, and leaves no queue behind", async () => {
+  test("shares one poll per thread", async () => {
     const countReads = async (count: number) => {
-      const { ports, saver, graph, results, listDocuments } = await hold(count);
-      const reads = vi.spyOn(saver, "getDocument");
+      const { ports, saver, graph, results } = await hold(count);
+      const reads = [vi.spyOn(saver, "getRun"), vi.spyOn(saver, "listRuns")];
       await ports.advance(60_000);
-      const { length } = reads.mock.calls;
+      const { length } = reads.flatMap(({ mock }): unknown[] => mock.calls);
       await graph.signal("t", "go");
       expect(await ports.settle(results)).toEqual(Array.from({ length: count }, (_, index) => `${index}`));
       expect(await ports.runUntilIdle()).toBe(true);
-      expect(await listDocuments("held/")).toEqual([]);
       return length;
     };
     expect(await countReads(20)).toBeLessThan(2 * (await countReads(2)));
@@ -366,7 +365,7 @@ describe("no timer stays stored", () => {
     const abort = new AbortController();
     const result = graph.invoke("", { ...thread, signal: abort.signal });
     await ports.advance(2_000);
-    expect(await listDocuments("timer/")).not.toEqual([]);
+    expect(await listDocuments("timer/")).toEqual([]);
     await graph.signal("t", "go");
     await ports.advance(5_000);
     abort.abort();

@@ -69,7 +69,7 @@ test("over HTTP, only the new route takes `from`", async () => {
   expect((await post("retry-from", {})).status).toBe(400);
   expect((await post("retry-from", { from, confirm }, "tenant:birch")).status).toBe(404);
   expect((await post("retry-from", { from, confirm })).status).toBe(201);
-  expect((await runs.wait("r~retry")).interrupts).toMatchObject([{ value: "Book it?" }]);
+  expect((await runs.wait("r")).interrupts).toMatchObject([{ value: "Book it?" }]);
 });
 
 test("an end user cannot reach the runs API, and a caller who may not read learns no names from a refusal", async () => {

@@ -216,7 +216,7 @@ describe.each(transports)("the runs API, %s", (transport) => {
     const { runId } = await runs.submit({ graph: "fails", runId: id("r5"), context, ...queueOptions });
     expect((await runs.wait(runId)).run).toMatchObject({ status: "failed", error: { code: "NodeFailed" } });
     const retried = await runs.retry(runId);
-    expect((await store.getRun(`${runId}~retry`))?.spec).toMatchObject(queueOptions);
+    expect((await store.getRun(runId))?.spec).toMatchObject(queueOptions);
     expect(retried.runId).toBe(runId);
     const end = await runs.wait(retried.runId);
     // The retry resumes from the failed run's last checkpoint.

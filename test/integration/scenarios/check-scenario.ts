@@ -1,7 +1,6 @@
 /** Plays a scenario, and checks that its insertions changed nothing that the owner relies on. */
 import { expect, onTestFailed } from "vitest";
-import { isRejectedAnswer, submittedRunId } from "../../../src/run/chain-links.ts";
-import { isTerminal } from "../../../src/run/run-record.ts";
+import { isEnding } from "../../../src/run/run-record.ts";
 import { readAnswer } from "../../../src/storage/waits/resumes/approver-documents.ts";
 import { until } from "../../support/wait.ts";
 import { actingFor, context, Deployment, owner, region, staff, tenant } from "./deployment.ts";
@@ -93,21 +92,15 @@ async function checkUsage({ work, saver }: Deployment) {
 }
 
 async function checkRecords(deployment: Deployment, status: string, approver: string) {
-  const haveEnded = async () => (await deployment.storedRuns()).every(({ state }) => isTerminal(state.status));
+  const haveEnded = async () => (await deployment.storedRuns()).every(({ state }) => isEnding(state.status));
   await until(haveEnded, { what: "every run to end" });
-  const runs = (await deployment.storedRuns()).filter((run) => !isRejectedAnswer(run));
-  const { runId } = runs[0]!.spec;
-  for (const { spec } of runs)
-    expect([submittedRunId(spec), spec.caller, spec.user, spec.residency?.regions[0]]).toEqual([
-      runId,
-      tenant,
-      owner,
-      "eu",
-    ]);
-  const { spec, state } = runs.at(-1)!;
-  const latest = (await deployment.replica?.runs.get(runId)) ?? {
+  const [run, ...others] = await deployment.storedRuns();
+  const { spec, state } = run!;
+  expect(others).toEqual([]);
+  expect([spec.caller, spec.user, spec.residency?.regions[0]]).toEqual([tenant, owner, "eu"]);
+  const latest = (await deployment.replica?.runs.get(spec.runId)) ?? {
     ...state,
-    answer: await readAnswer(deployment.saver, spec),
+    answer: await readAnswer(deployment.saver, run!),
   };
   expect([latest.status, latest.answer?.user]).toEqual([
     status,
@@ -124,9 +117,9 @@ async function checkChildren(deployment: Deployment, status: string) {
       .filter(startsChild)
       .map(() => (stage === stages.at(-1) ? status : "succeeded")),
   );
-  const statuses = async () => (await deployment.childChains()).map((chain) => chain.at(-1)!.state.status).sort();
+  const statuses = async () => (await deployment.childRuns()).map(({ state }) => state.status).sort();
   await until(async () => `${await statuses()}` === `${expected.sort()}`, { what: `children that are ${expected}` });
-  for (const { spec } of (await deployment.childChains()).flat())
+  for (const { spec } of await deployment.childRuns())
     expect([spec.caller, spec.user, spec.residency?.regions[0]]).toEqual([tenant, owner, "eu"]);
 }
 
@@ -164,7 +157,7 @@ function countOf({ plan }: Deployment, insertion: InsertionName): number {
 }
 
 async function describeRuns(deployment: Deployment): Promise<string> {
-  const runs = [await deployment.storedRuns(), ...(await deployment.childChains())].flat();
+  const runs = [...(await deployment.storedRuns()), ...(await deployment.childRuns())];
   return runs
     .map(({ spec, state }) => `${spec.runId} ${state.status} ${state.outcome?.error?.message ?? ""}`)
     .join("\n");

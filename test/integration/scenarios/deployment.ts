@@ -7,13 +7,12 @@ import { ClusterConfig, langGraphFetch, parseTokens, serveRuns, tokenAccess } fr
 import { UpstashSaver } from "../../../adapters/redis/upstash.ts";
 import { MemorySaver, type Saver } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
-import { groupIntoChains } from "../../../src/run/chain-links.ts";
 import { ambientRun } from "../../../src/run/residency/ambient-run.ts";
 import type { RunRecord } from "../../../src/run/run-record.ts";
 import { chatHandler } from "../../../src/sdk/ai-sdk/mod.ts";
 import { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
-import { readThreadRuns } from "../../../src/storage/waits/chain/read-chain.ts";
+import { readThreadRuns } from "../../../src/storage/waits/thread-runs/read-current-run.ts";
 import { type RecordingServer, startRecordingServer } from "../../support/recording-server.ts";
 import type { Wire } from "../langgraph-api/test-cluster.ts";
 import { startEdgeWorker, type UpstashSettings } from "./edge-platform.ts";
@@ -117,13 +116,9 @@ export class Deployment {
     return (await readThreadRuns(this.saver, actingFor(owner).threadId)).sort((a, b) => a.ticket - b.ticket);
   }
 
-  /** Returns the records of each child run, at any depth, in admission order. */
-  async childChains(): Promise<RunRecord[][]> {
-    const runs = (await this.saver.listRuns({ limit: 1_000 })).filter(
-      ({ spec }) => spec.threadId !== actingFor(owner).threadId,
-    );
-    const threads = Map.groupBy(runs, ({ spec }) => spec.threadId).values();
-    return [...threads].flatMap(groupIntoChains).filter(([first]) => first!.spec.parent);
+  /** Returns the child runs, at any depth. */
+  async childRuns(): Promise<RunRecord[]> {
+    return (await this.saver.listRuns({ limit: 1_000 })).filter(({ spec }) => spec.parent);
   }
 
   /** Returns the submitted run's ID as the tenant knows it. */

@@ -1,11 +1,10 @@
 /** A run keeps its ID, its signals and its limits from its submission to its expiry, in virtual time. */
 
-import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { z } from "zod";
 import { MemorySaver, workflow } from "../../../../src/mod.ts";
+import { maxUnconsumedMessages } from "../../../../src/run/store/wait-store-interface.ts";
 import { RunExpiry } from "../../../../src/storage/savers.ts";
-import { maxPendingSignals, SignalInbox, signalsFor } from "../../../../src/storage/waits/signal-inbox.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { errorWith, invalidField } from "../../../support/error-matchers.ts";
 import { inApp } from "../../../support/in-app.ts";
@@ -36,17 +35,8 @@ test("expiry keeps a run that waited for longer than the TTL, until the TTL afte
   expect(await sweep()).toBe(0);
   expect(await settle(graphs.nap.run("old").result())).toBe("old");
   await ports.advance(2 * dayMs);
-  expect(await sweep()).toBe(2);
+  expect(await sweep()).toBe(1);
   expect((await settle(runs.list())).runs).toMatchObject([{ runId: "new", status: "succeeded" }]);
-});
-
-test("a run wakes although release 0.6 has left the wake-up of an earlier run with its ID", async () => {
-  const { graphs, saver, settle } = await start({ nap });
-  const run = async () => await settle((await settle(graphs.nap.submit(minuteMs, { runId: "r" }))).result());
-  await run();
-  await saver.deleteRun("r");
-
-  expect(await run()).toBe("r");
 });
 
 test.each(["report~wake1", "report~retry"])("the ID %s is refused", async (runId) => {
@@ -73,7 +63,7 @@ test.each(sampled(["cancelled", "replaced"]))(
     const { graphs, settle } = await start({ confirm });
     const submit = () => settle(graphs.confirm.submit(0, { threadId: "t", whenBusy: "interrupt", delayMs: minuteMs }));
     const first = await submit();
-    for (let sent = 0; sent < maxPendingSignals; sent++) await settle(first.signal("go", "first"));
+    for (let sent = 0; sent < maxUnconsumedMessages; sent++) await settle(first.signal("go", "first"));
     if (how === "cancelled") await settle(first.cancel());
 
     expect(await settle((await submit()).result())).toBeUndefined();
@@ -82,16 +72,6 @@ test.each(sampled(["cancelled", "replaced"]))(
     expect(await settle(third.result())).toBe("third");
   },
 );
-
-test("a stored signal keeps its recipient", async () => {
-  const value = readFileSync(new URL("../../../fixtures/documents/addressed-signal.bin", import.meta.url));
-  const saver = new MemorySaver();
-  await saver.putDocument({ key: "signal/t", version: "1", expected: null, value: new Uint8Array(value) });
-  const inbox = await new SignalInbox(saver, "t", virtualPorts()).read();
-
-  expect(signalsFor("first", inbox).map(({ payload }) => payload)).toEqual(["for first", "for any"]);
-  expect(signalsFor("second", inbox).map(({ payload }) => payload)).toEqual(["for any"]);
-});
 
 test("chainLimits.timeoutMs ends a run that is waiting for a permit", async () => {
   const slow = workflow({ name: "slow", concurrency: 1 }, (_input: number, ctx) =>
