@@ -4,6 +4,7 @@ import { CoordinatorCore } from "../../src/cluster/coordinator/coordinator-core.
 import type { CoordinatorOptions } from "../../src/cluster/coordinator/options.ts";
 import type { AcceptedRun } from "../../src/cluster/coordinator/run-admitter.ts";
 import type { BoundRequest } from "../../src/run/runner-interface.ts";
+import { continuesWork } from "../../src/storage/waits/resumes/read-resume.ts";
 
 export interface AcceptedRunListener {
   /** Without it, every run starts at once. */
@@ -21,8 +22,9 @@ export class RequestCoordinator extends CoordinatorCore {
 
   override async start(request: BoundRequest): Promise<AcceptedRun> {
     const { onUnassigned } = this.#listener;
-    // No client is about to join a child, and its parent spends subrequests on polling while it waits.
-    if (!onUnassigned || request.parent) return await this.startNow(request);
+    // No client is about to join a child, and its parent spends subrequests on polling while it waits. The sender
+    // of a resume waits for its run's verdict.
+    if (!onUnassigned || request.parent || continuesWork(request)) return await this.startNow(request);
     const record = await this.accept(request);
     const { runId } = record.spec;
     onUnassigned(runId);

@@ -9,6 +9,8 @@ import { outsideRequest } from "../../util/outside-request.ts";
 
 /** Runs that are due within this time of each other share a poll. */
 const minPollDelayMs = 25;
+/** The longest delay that every timer accepts. A poll that comes early schedules another. */
+const maxDelayMs = 2 ** 31 - 1;
 /** After a failure, or if a due run's thread was busy, the delay grows from this value. */
 const minRetryMs = 200;
 /** A process outside the store's zone may have to pass a run on, which is slow. So it lets those inside try first. */
@@ -60,12 +62,10 @@ export class RunWaker implements BackgroundJob {
     const { clock, timers } = this.#coordinator.ports;
     const delayMs = Math.max(0, dueMs - clock.wallMs(), this.#lastPollMs + minPollDelayMs - clock.monotonicMs());
     const poll = () => {
-      this.#polling = this.#poll();
+      this.#polling = outsideRequest(() => this.#poll());
     };
     this.#cancelTimer?.();
-    // The longest delay that every timer accepts. A poll that comes early schedules another.
-    const after = () => timers.after(Math.min(Math.ceil(delayMs), 2 ** 31 - 1), poll, { keepAlive: false });
-    this.#cancelTimer = outsideRequest(after);
+    this.#cancelTimer = timers.after(Math.min(Math.ceil(delayMs), maxDelayMs), poll, { keepAlive: false });
   }
 
   async #poll(): Promise<void> {

@@ -65,6 +65,8 @@ export class RunEventStream {
   #replayedSeq = 0;
   /** The last commit delivered for each event kind. */
   readonly #deliveredSeqs: Map<EventKind, number> = new Map();
+  /** For the kinds of which nothing has been delivered, the last commit that a catch-up leaves out. */
+  readonly #skippedSeqs: Map<EventKind, number> = new Map();
   /** A commit has one `updates` event per task, so the latest commit's are counted. */
   #deliveredUpdates = { seq: 0, count: 0 };
   #retractedAttempt = 0;
@@ -98,7 +100,7 @@ export class RunEventStream {
   /** The last commit for which all replayable events are known to have been delivered. */
   get deliveredSeq(): number {
     const seqs = this.replayableKinds.map((kind) => {
-      const seq = this.#deliveredSeqs.get(kind) ?? 0;
+      const seq = this.#deliveredSeqs.get(kind) ?? this.#skippedSeqs.get(kind) ?? 0;
       // A link may break between two updates of one commit.
       return kind === "updates" && seq === this.#deliveredUpdates.seq ? seq - 1 : seq;
     });
@@ -147,6 +149,11 @@ export class RunEventStream {
     for (const kind of kinds) {
       if (!subscribed.has(kind)) this.#deliveredSeqs.set(kind, Math.max(this.#deliveredSeqs.get(kind) ?? 0, afterSeq));
     }
+  }
+
+  /** Subscribers that have named no position get only what follows this wake-up, because a run's history has no limit. */
+  startAtWakeUp(seq: number): void {
+    for (const kind of this.kinds) if (!this.#skippedSeqs.has(kind)) this.#skippedSeqs.set(kind, seq);
   }
 
   /** Adds a subscriber. Its provisional events start with the next dispatch or catch-up. */
@@ -281,7 +288,7 @@ export class RunEventStream {
     const { seq, count } = this.#deliveredUpdates;
     let updatesSeen = 0;
     return committed.filter((event) => {
-      const delivered = this.#deliveredSeqs.get(event.kind) ?? 0;
+      const delivered = this.#deliveredSeqs.get(event.kind) ?? this.#skippedSeqs.get(event.kind) ?? 0;
       const isInPartialCommit = event.kind === "updates" && event.seq === delivered && event.seq === seq;
       return event.seq > delivered || (isInPartialCommit && ++updatesSeen > count);
     });

@@ -1,9 +1,8 @@
 /** Promotes a lagging replica again and again: the store loses its latest writes, while every process keeps its memory. */
 
-import type { DocumentPut } from "../../../src/run/store/document-store-interface.ts";
 import { MemoryMailbox } from "../../../src/storage/checkpoint/memory/memory-mailbox.ts";
 import type { MemoryStore } from "../../../src/storage/checkpoint/memory/shared-memory-store-state.ts";
-import type { Saver, WriteResult } from "../../../src/storage/checkpoint/saver.ts";
+import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { interceptSaver } from "../../support/intercept-saver.ts";
 import type { SimCluster } from "./simulated-cluster.ts";
@@ -63,7 +62,7 @@ export class StoreFailovers {
   /**
    * Replication stops at a random store call, and the replica takes over a few calls later, in mid-operation.
    *
-   * @param isLikePostgres Whether the store has an incarnation, and writes documents in its fenced writes.
+   * @param isLikePostgres Whether the store has an incarnation.
    */
   constructor(world: SimCluster, untilMs: number, isLikePostgres = false) {
     const { sim } = world;
@@ -92,28 +91,8 @@ export class StoreFailovers {
     return this.#lag?.promoted.promise ?? Promise.resolve();
   }
 
-  /** No simulated event falls between a fenced write and its documents. */
   #likePostgres(saver: Saver): Saver {
-    const { documents } = this.#world.store;
-    const put = async (results: readonly WriteResult[], groups: readonly (readonly DocumentPut[])[]) => {
-      for (const document of groups.filter((_, index) => results[index]!.ok).flat())
-        if ((documents.get(document.key)?.version ?? null) === document.expected) await saver.putDocument(document);
-      return results;
-    };
-    return overrideMethods<Saver>(saver, {
-      writesDocuments: true,
-      readIncarnation: async () => String(this.count),
-      commit: async (batch) =>
-        put(
-          await saver.commit(batch),
-          batch.map(({ newDocuments = [] }) => newDocuments),
-        ),
-      putWrites: async (batch) =>
-        put(
-          await saver.putWrites(batch),
-          batch.map(({ replaceDocument }) => (replaceDocument ? [replaceDocument] : [])),
-        ),
-    });
+    return overrideMethods<Saver>(saver, { readIncarnation: async () => String(this.count) });
   }
 
   #stopReplication(): void {

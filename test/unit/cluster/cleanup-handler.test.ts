@@ -33,7 +33,6 @@ async function setup(work: (ctx: NodeContext) => unknown, options = {}) {
   };
   return {
     cluster,
-    coordinator,
     coordinatorProcess,
     follow: () => cluster.settle(runs.get("r")),
     cancel: () => cluster.settle(runs.cancel("r")),
@@ -53,29 +52,42 @@ test("a run that times out in the queue is cleaned up", async () => {
   expect(await finish()).toEqual({ log: ["work", "timeout", "cleaned"], status: "failed" });
 });
 
-test("a dead letter is cleaned up, and stays the outcome of its chain", async () => {
+test("a dead letter is cleaned up before it ends", async () => {
   const { cluster, finish, follow } = await setup(hang, { maxAttempts: 1 });
   // The first attempt committed the input, so only this one counts.
   const { proc } = await cluster.addWorker("w0");
   await cluster.advance(30_000);
   proc.kill();
   await cluster.advance(10_000);
-  expect(await finish()).toEqual({ log: ["work", "work", "failed", "cleaned"], status: "failed" });
+  expect(await finish()).toEqual({ log: ["work", "work", "failed", "cleaned"], status: "dead" });
   expect(await follow()).toMatchObject({ runId: "r", status: "dead" });
 });
 
 test("a dead letter is cleaned up if its coordinator dies first", async () => {
-  const { cluster, finish, coordinator, coordinatorProcess } = await setup(hang, { maxAttempts: 1 });
-  coordinator.onEnded(() => coordinatorProcess.kill());
+  const { cluster, finish, coordinatorProcess } = await setup(hang, { maxAttempts: 1 });
   const { proc } = await cluster.addWorker("w0");
   await cluster.advance(30_000);
   proc.kill();
+  await cluster.until(() => cluster.runState().poison === 1);
+  coordinatorProcess.kill();
   await cluster.advance(40_000);
-  expect([...cluster.world.store.runs.values()].map(({ state }) => state.status)).toEqual(["dead"]);
+  expect(cluster.runState()).toMatchObject({ status: "queued", poison: 1 });
   const successor = new RunsService(cluster.addCoordinator().coordinator);
   successor.startTimers();
-  expect(await finish()).toEqual({ log: ["work", "work", "failed", "cleaned"], status: "failed" });
+  expect(await finish()).toEqual({ log: ["work", "work", "failed", "cleaned"], status: "dead" });
   successor.close();
+});
+
+test("a dead letter whose cleanup keeps losing its worker still ends", async () => {
+  const { cluster } = await setup(hang, { maxAttempts: 1 });
+  for (let losses = 0; losses < 4 && cluster.runState().status !== "dead"; losses++) {
+    const { proc } = await cluster.addWorker("w0");
+    await cluster.until(() => cluster.runState().status === "running");
+    await cluster.advance(1_000);
+    proc.kill();
+    await cluster.advance(10_000);
+  }
+  expect(cluster.runState()).toMatchObject({ status: "dead", poison: 2, outcome: { error: { code: "DeadLettered" } } });
 });
 
 test.each([

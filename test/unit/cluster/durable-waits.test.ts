@@ -40,7 +40,7 @@ test("a sleeping run wakes on the next release, and passes its webhook on", asyn
   await cluster.settle(finalReport.promise, 200_000);
 
   expect(reported).toEqual(["r", "r~wake1"]);
-  expect((await cluster.settle(runs.wait("r~wake1"))).output).toEqual({ log: ["2"] });
+  expect((await cluster.settle(runs.wait("r"))).output).toEqual({ log: ["2"] });
   runs.close();
 });
 
@@ -57,10 +57,10 @@ test("a coordinator outside the region cancels a wait without reading its checkp
   const saver = open();
   const get = vi.spyOn(saver, "get");
   const outside = new RunsService(cluster.addCoordinator({ region: "us-east-1", saver }).coordinator, {});
-  expect(await cluster.settle(outside.cancel("r"))).toMatchObject({ status: "interrupted" });
+  expect(await cluster.settle(outside.cancel("r"))).toMatchObject({ status: "cancelled" });
   await cluster.settle(cluster.sim.sleep(30_000));
 
-  expect(cluster.runState("r~wake1").status).toBe("cancelled");
+  expect(cluster.runState().status).toBe("cancelled");
   expect(get).not.toHaveBeenCalled();
   inside.close();
 });

@@ -47,7 +47,7 @@ async function setup() {
   return { cluster, store: world.store, serve, loseDocuments, succeeded };
 }
 
-test("P33: after a restart, the scan finds every kind of work that nothing will wake", async () => {
+test("P33: after a restart, every kind of paused work continues, even without its timers", async () => {
   const { cluster, serve, loseDocuments, succeeded } = await setup();
   const { runs, proc } = serve();
   for (const kind of ["sleep", "signal", "child", "detached"])
@@ -57,40 +57,40 @@ test("P33: after a restart, the scan finds every kind of work that nothing will 
   await cluster.advance(500);
   await cluster.settle(runs.api.signal({ threadId: "signal", name: "go" }));
   proc.kill();
-  for (const prefix of ["timer/", "held/"]) loseDocuments(prefix);
+  loseDocuments("timer/");
   expect(succeeded()).toEqual(["detached"]);
 
   serve();
   await cluster.advance(60_000);
 
-  const threads = succeeded().map((runId) => runId.replace(/~c\w+-0/, "'s child").replace(/~wake\d/, ""));
+  const threads = succeeded().map((runId) => runId.replace(/~c\w+-0/, "'s child"));
   expect(threads.sort()).toEqual(["child", "child's child", "detached", "detached's child", "held", "signal", "sleep"]);
 });
 
-test("the repair writes nothing for work that has its timers", async () => {
-  const { cluster, store, serve } = await setup();
+test.each(["interrupted", "running"])("P33: a run wakes although a failover takes it back to %s", async (status) => {
+  const { cluster, store, serve, succeeded } = await setup();
   await cluster.settle(serve().runs.submit({ graph: "job", runId: "r", input: "sleep" as never }));
-  await cluster.advance(500);
-  const documents = [...store.documents.values()];
+  await cluster.until(() => cluster.runState().status === status);
+  const rollBack = snapshotStore(store);
+  await cluster.until(() => cluster.runState().woken !== undefined);
+  rollBack();
 
-  await cluster.advance(3_000);
-
-  expect([...store.documents.values()].filter(({ key }) => !key.startsWith("sweep/"))).toEqual(documents);
+  expect(await cluster.until(() => succeeded().length === 1)).toBe(true);
 });
 
-test("the scan pages through many paused runs", async () => {
-  const { cluster, serve, loseDocuments, succeeded } = await setup();
+test("a restarted coordinator wakes more runs than one page holds", async () => {
+  const { cluster, serve, succeeded } = await setup();
   const { runs, proc } = serve();
   const submit = (_: unknown, index: number) =>
     runs.submit({ graph: "job", runId: `r${index}`, input: "sleep" as never });
-  await cluster.settle(Promise.all(Array.from({ length: 60 }, submit)));
+  await cluster.settle(Promise.all(Array.from({ length: 150 }, submit)));
   await cluster.advance(2_000);
   proc.kill();
-  loseDocuments("timer/");
+  await cluster.advance(10_000);
 
   serve();
 
-  expect(await cluster.until(() => succeeded().length === 60)).toBe(true);
+  expect(await cluster.until(() => succeeded().length === 150, 5_000)).toBe(true);
 });
 
 test("a stream whose steps were lost ends with an error, and a new one gets the repeated steps", async () => {

@@ -9,6 +9,7 @@ import { currentGraph, logNames, type RunRecord } from "../../../run/run-record.
 import type { WaitStore, WakeRequest } from "../../../run/store/wait-store-interface.ts";
 import { baseVersion } from "../../../run/versions/graph-version.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import { isChildAdmission } from "../../../storage/waits/children/late-admissions.ts";
 import { announceThreadChange } from "../../../storage/waits/thread-watchers.ts";
 import type { ClusterLimits } from "../queue/cluster-scope/cluster-limits.ts";
 import type { QueueOptions } from "../queue/limits.ts";
@@ -156,8 +157,8 @@ export class WokenRuns {
   #place(tracked: TrackedRun, record: RunRecord): void {
     const { fleet, reconciler } = this.#options;
     if (tracked.phase !== "checking") return;
-    const isPlain = !record.state.cancelRequested && fleet.hasAvailableWorker(currentGraph(record));
-    if (isPlain && !tracked.mustPassGate) reconciler.placer.enqueue(tracked);
+    const needsCheck = record.state.cancelRequested || isChildAdmission(record) || tracked.mustPassGate;
+    if (!needsCheck && fleet.hasAvailableWorker(currentGraph(record))) reconciler.placer.enqueue(tracked);
     else void reconciler.reconcile(tracked, "recovered", undefined, record);
   }
 

@@ -340,6 +340,7 @@ export class TrackedRun {
     this.#attachedMidRun = false;
     this.#dispatchSpan = span;
     this.#placeOn(link);
+    if (state.woken && !hasStarted) this.events.startAtWakeUp(headSeq);
     // An earlier attempt may have made commits whose events never arrived.
     this.events.setBehind(hasStarted || (state.woken !== undefined && this.events.deliveredSeq < headSeq));
     this.events.markDispatched(!hasStarted);

@@ -11,6 +11,7 @@ import { RunsService } from "../../../../src/server/runs-service/runs-service.ts
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { runMigrationSteps } from "../../../../src/upgrade/run-migration-steps.ts";
 import { SimProcess } from "../../../simulation/cluster/simulated-cluster.ts";
+import { interceptSaver } from "../../../support/intercept-saver.ts";
 import { TestCluster } from "../../cluster/test-cluster.ts";
 
 const [eu, us] = ["eu-west-1", "us-east-1"];
@@ -50,30 +51,24 @@ async function setUp() {
 
 function recording(saver: Saver, received: string[]): Saver {
   const asText = (_: string, value: unknown) => (value instanceof Uint8Array ? new TextDecoder().decode(value) : value);
-  return new Proxy(saver, {
-    get(target, name) {
-      const member: unknown = Reflect.get(target, name, target);
-      if (typeof member !== "function") return member;
-      return async (...args: unknown[]) => {
-        const result: unknown = await member.apply(target, args);
-        received.push(`${String(name)} ${JSON.stringify([args, result], asText)}`);
-        return result;
-      };
-    },
+  return interceptSaver(saver, async (method, args, call) => {
+    const result = await call();
+    received.push(`${method} ${JSON.stringify([args, result], asText)}`);
+    return result;
   });
 }
 
 /** The keys that show that each job has looked for work. A new job needs a row, and EU work in the test below. */
 const keysByJob: Record<JobName, string> = {
+  wakeUps: "wake [",
   timers: "timer/",
-  heldRuns: "held/",
+  heldRuns: '"coordinator":"held"',
   schedules: "due/schedule/",
   scheduleMarkers: "sweep/schedule-markers",
   cleanup: "sweep/cleanup",
   threadExpiry: "due/thread/",
   threadRetention: "sweep/threads",
   runRetention: "sweep/runs",
-  waitRepair: '"limit":50,"strict":false',
   webhooks: "due/webhook/",
 };
 

@@ -115,3 +115,23 @@ test("rejects a key shorter than 32 bytes", () => {
     invalidField("AGENTMATIC_AUDIT_KEY"),
   );
 });
+
+test("the record of a run that keeps waking stops growing, but still shows a new region and the end", () => {
+  const wake = (attempt: number, region = "eu-west-1", reason = "interrupted") => [
+    auditEvent("dispatched", { worker: `w${attempt}`, attempt, region }),
+    auditEvent("claimed", { worker: `w${attempt}`, attempt, region }),
+    auditEvent("ended", { worker: `w${attempt}`, attempt, region, reason }),
+  ];
+  let record = appendAuditEvents(emptyRecord(false), allEvents.slice(0, 1));
+  let attempt = 1;
+  for (let count = 0; count < record.entries.length; attempt++) {
+    count = record.entries.length;
+    record = appendAuditEvents(record, wake(attempt));
+  }
+
+  record = appendAuditEvents(record, wake(attempt, "us-east-1", "succeeded"));
+
+  expect(record.entries.slice(-3)).toMatchObject(wake(attempt, "us-east-1", "succeeded"));
+  expect(JSON.stringify(record).length).toBeLessThan(maxDocumentBytes * 0.6);
+  expect(verifyAuditRecord(record)).toBeUndefined();
+});

@@ -5,11 +5,8 @@ import { Annotation, Command, END, MemorySaver, START, StateGraph } from "../../
 import { systemPorts } from "../../../src/ports.ts";
 import type { JoinedEvent, RunView, SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { restrictToPrincipal } from "../../../src/run/auth/principal.ts";
-import { writeDocument } from "../../../src/run/store/collections.ts";
-import { dueTimeOf, encodeTimer } from "../../../src/run/store/timer-documents.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
-import { readCurrentRun } from "../../../src/storage/waits/chain/read-chain.ts";
-import { virtualPorts } from "../../../src/testing/mod.ts";
+import { readCurrentRun } from "../../../src/storage/waits/thread-runs/read-current-run.ts";
 import { errorWith, invalidField } from "../../support/error-matchers.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
@@ -96,8 +93,6 @@ test("work keeps its options, owner and webhook through sleeps, answers and retr
     deadlineMs: 50_000,
   });
   expect(await settle(runs.get("r"))).toEqual(run);
-  expect(await settle(runs.get("r", { records: "waits" }))).toMatchObject({ runId: "r~wake1" });
-  expect(await settle(runs.get("r~wake1"))).toEqual(run);
   expect((await deliveredHooks()).at(-1)).toBe("r succeeded");
 });
 
@@ -107,7 +102,7 @@ test("an answer's own context wins, and new input inherits nothing", async () =>
   await settle(answer("yes", { settings: { context: { customer: "bo" } } }));
   await settle(runs.submit({ graph: "script", threadId: "r", runId: "next", input: { steps: ["work", "ask"] } }));
   await settle(runs.wait("next"));
-  // The first chain has been replaced, so cancelling it must not close the second one's question.
+  // The first run has been replaced, so cancelling it must not close the second one's question.
   await settle(runs.cancel("r"));
   const { run, output } = await settle(answer("fine"));
   expect(output).toMatchObject({ log: ["yes for bo", "fine for undefined"] });
@@ -280,8 +275,8 @@ test("a replaced question is reported although the coordinator of the new input 
   await expect.poll(deliveredHooks, { interval: 2, timeout: 20_000 }).toEqual(["r interrupted", "r cancelled"]);
 });
 
-test.each([false, true])("queued input is rarely reread for its report (coordinator dies: %s)", async (dies) => {
-  const { cluster, webhooks, saver, settle, follow, deliveredHooks } = await start(["ask"]);
+test.each([false, true])("a question is reported once queued input has replaced it (coordinator dies: %s)", async (dies) => {
+  const { cluster, webhooks, settle, follow, deliveredHooks } = await start(["ask"]);
   await follow();
   await deliveredHooks();
   cluster.world.endpoints.get("w0")!.proc.kill();
@@ -290,28 +285,11 @@ test.each([false, true])("queued input is rarely reread for its report (coordina
   service.startTimers();
   const { version } = cluster.plan;
   await settle(service.submit({ graph: "script", version, threadId: "r", input: { steps: ["work"] } }));
-  const timers = () => settle(saver.listDocuments({ prefix: "timer/", limit: 9 }));
-  const firstDueMs = dueTimeOf((await timers())[0]!.key);
   await cluster.advance(50_000);
-  expect((await timers()).map(({ key }) => dueTimeOf(key) - firstDueMs)).toEqual([90_000]);
   if (dies) proc.kill();
   await cluster.addWorker("w0");
   await cluster.advance(dies ? 90_000 : 40_000);
-  expect(await timers()).toEqual([]);
   await expect.poll(deliveredHooks, { interval: 2, timeout: 20_000 }).toEqual(["r interrupted", "r cancelled"]);
-});
-
-test("a cancellation that was left to another region ends a sleep that is due first", async () => {
-  const checkpointer = new MemorySaver({ region: "eu-west-1" });
-  const ports = virtualPorts();
-  const graph = script().compile({ checkpointer, ports, region: "eu-west-1" });
-  const result = graph
-    .invoke({ steps: ["sleep"] }, { threadId: "t", runId: "r", residency: "eu" })
-    .catch((thrown) => thrown);
-  await ports.advance(500);
-  const timer = { runId: "r", threadId: "t", cancel: true, dueMs: ports.clock.wallMs() + 2_000 };
-  await writeDocument(checkpointer, encodeTimer(timer, ports.ids));
-  expect(await ports.settle(result)).toMatchObject({ code: "Cancelled" });
 });
 
 test("in process, a rejected answer leaves no update, and the next one has the context", async () => {
