@@ -101,7 +101,7 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
     expect(await runs.getThread({ threadId: "a" })).toMatchObject({ lastRunId: "a" });
 
     // The index must not offer finished runs, or a search would cost in proportion to the history.
-    const hits = await saver.searchIndex?.runs({ firstRecords: true, statuses: ["interrupted"], terms: [], limit: 99 });
+    const hits = await saver.searchIndex?.runs({ statuses: ["interrupted"], terms: [], limit: 99 });
     for (const finished of ["a", "d", "g", "h", "i"]) expect(hits?.map(({ id }) => id) ?? []).not.toContain(finished);
   }, 90_000);
 
