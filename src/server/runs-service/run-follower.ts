@@ -6,6 +6,7 @@ import type { FollowUntil, JoinFrame, JoinOptions, RunResult, WaitOptions } from
 import { shutdownError } from "../../run/errors/shutdown-error.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
+import { awaitsItsTurn } from "../../run/lifecycle/pause-transitions.ts";
 import { isTerminal } from "../../run/run-record.ts";
 import { type RunSummary, summarizeRun } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
@@ -218,7 +219,10 @@ export class RunFollower {
       : await this.#options.coordinator.saver.get(spec.threadId, "", end.checkpointId!);
     const interrupts = stored ? pendingInterrupts(stored) : endInterrupts(end);
     // An end that was loaded from the store after the wake-up has no interrupts either.
-    return interrupts.some(needsAnswer) || (interrupts.length === 0 && state.attempt === end.attempt);
+    return (
+      interrupts.some(needsAnswer) ||
+      (interrupts.length === 0 && state.attempt === end.attempt && !awaitsItsTurn(state))
+    );
   }
 
   async #hasWokenSince({ runId, attempt }: RunEnd): Promise<boolean> {

@@ -7,6 +7,7 @@ import { AgentmaticError, invalid } from "../../errors.ts";
 import { timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import type { NewRunOptions, SubmitRequest } from "../../run/api/runs-api.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
+import { checkChosenRunId } from "../../run/former-records.ts";
 import { checkId } from "../../run/ids.ts";
 import { checkKinds, checkOneOf } from "../../run/request/field-validators.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
@@ -86,6 +87,7 @@ export class RunStarter {
     if (name === undefined) throw await this.#unknownThreadError(runFields.threadId);
     // A thread takes its run's ID by default, so the error then names `runId`, the field that the caller set.
     checkId(runFields.threadId === options.runId ? "runId" : "threadId", runFields.threadId);
+    checkChosenRunId(options.runId);
     if (version !== undefined) checkId("version", version);
     if (settings !== undefined) checkSettings(settings);
     checkOneOf("whenBusy", options.whenBusy, whenBusyNames);

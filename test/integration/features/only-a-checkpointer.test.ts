@@ -388,7 +388,7 @@ describe("no timer stays stored", () => {
     const agent = createReactAgent({ name: "desk", llm, system, tools: [refund], checkpointer: saver });
     for (const content of ["Refund", "News?"])
       await (await agent.start({ messages: [{ role: "user", content }] }, thread, [], undefined, { chat: true })).end;
-    expect(seen).toHaveLength(1);
+    expect(seen).toEqual([]);
     expect(await listDocuments("timer/")).toEqual([]);
   });
 });

@@ -4,6 +4,7 @@ import type { Plan } from "../../../engine/graph/execution-plan.ts";
 import { visibleOutput } from "../../../engine/state/select-graph-output.ts";
 import { AgentmaticError, type ErrorValue } from "../../../errors.ts";
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
+import { awaitsItsTurn } from "../../../run/lifecycle/pause-transitions.ts";
 import { isReplacedRun, replacedError } from "../../../run/run-places.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
@@ -21,7 +22,7 @@ export async function readRunSnapshot(
   onlyResult = false,
 ): Promise<{ readonly snapshot: RunSnapshot; readonly report: ProgressReport | undefined }> {
   const { spec, state } = run;
-  const { status } = state;
+  const status = awaitsItsTurn(state) ? "queued" : state.status;
   const error = status === "cancelled" && isReplacedRun(run) ? replacedError : state.outcome?.error;
   const checkpointId = state.outcome?.checkpointId ?? undefined;
   const stored = await saver.get(spec.threadId, "", checkpointId);

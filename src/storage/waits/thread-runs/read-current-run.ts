@@ -1,6 +1,7 @@
 /** Finds the run that stands for a thread's work. */
 
 import { AgentmaticError } from "../../../errors.ts";
+import { isAnswerRejection } from "../../../run/classify-run-end.ts";
 import { isWriter } from "../../../run/former-records.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import { awaitsItsTurn } from "../../../run/lifecycle/pause-transitions.ts";
@@ -33,19 +34,35 @@ export function currentRunOf(runs: readonly RunRecord[], head?: ThreadHead): Run
     .filter(({ spec, state }) => spec.kind !== "update" && !awaitsItsTurn(state))
     .sort((a, b) => a.ticket - b.ticket);
   const hasChanged = (run: RunRecord) =>
-    mayChangeThread(run) || (endedWithoutCheckpoint(run) && isWriter(run, head?.runId));
+    mayChangeThread(run) || (endedWithoutCheckpoint(run) && hasCommitted(run, runs, head));
   return (
     ordered.find(({ state }) => state.pause ?? (state.woken && !isEnding(state.status))) ?? ordered.findLast(hasChanged)
   );
 }
 
-/** False for a run that ended before it started, and for input that was never applied. */
+/** False for a run that ended before it started, for input that was never applied, and for a rejected answer. */
 export function mayChangeThread({ spec, state: { status, base, outcome, woken } }: RunRecord): boolean {
   if (!isEnding(status)) return true;
   if (status === "succeeded") return !outcome?.skipped;
   if (base === undefined) return false;
   if (status === "dead" || woken) return true;
-  return Boolean(outcome?.checkpointId) && (outcome?.checkpointId !== base || spec.kind === "resume");
+  if (!outcome?.checkpointId) return false;
+  return outcome.checkpointId !== base || (spec.kind === "resume" && !isAnswerRejection(outcome.error));
+}
+
+/** Compares the checkpoint that the run started from with the one that the next run started from, or else with the thread's head. */
+function hasCommitted(run: RunRecord, runs: readonly RunRecord[], head: ThreadHead | undefined): boolean {
+  const { spec, state, ticket } = run;
+  const later = runs.filter((other) => other.ticket > ticket).sort((a, b) => a.ticket - b.ticket);
+  // After a gap in the tickets, a run that retention has deleted may have made the change.
+  const next = later.find((other, index) => startedFromHead(other) && other.ticket === ticket + index + 1);
+  if (next && spec.fromCheckpointId === undefined) return next.state.base !== state.base;
+  // A fork's base was not the head, so only a later base that is named `RUN.STEP` after the fork shows its commit.
+  return isWriter(run, head?.runId) || later.some((other) => isWriter(run, other.state.base?.replace(/\.[^.]*$/, "")));
+}
+
+function startedFromHead({ spec, state }: RunRecord): boolean {
+  return state.base !== undefined && spec.fromCheckpointId === undefined;
 }
 
 function hasSucceeded(run: RunRecord): boolean {
