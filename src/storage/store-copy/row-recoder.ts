@@ -42,19 +42,26 @@ export class RowRecoder {
     const record = await this.#readRun(stored);
     if (!this.#encryption) return record;
     const { spec, state } = record;
-    const outcome = state.outcome && (await this.#encryption.writeOutcome(spec.runId, state.status, state.outcome));
-    return { ...record, spec: await this.#encryption.writeSpec(spec), state: { ...state, outcome } };
+    return {
+      ...record,
+      spec: await this.#encryption.writeSpec(spec),
+      state: await this.#encryption.writeState(spec.runId, state),
+    };
   }
 
   async #readRun(stored: RunRecord): Promise<RunRecord> {
-    const [isSpecEncrypted, isOutcomeEncrypted] = encryptedValuesOfRun(stored).map(isEncrypted);
-    if (!isSpecEncrypted && !isOutcomeEncrypted) return stored;
+    const [isSpecEncrypted, isOutcomeEncrypted, areNamesEncrypted] = encryptedValuesOfRun(stored).map(isEncrypted);
+    if (!isSpecEncrypted && !isOutcomeEncrypted && !areNamesEncrypted) return stored;
     const encryption = this.#requireKeys(inputLocation(stored.spec));
     const spec = isSpecEncrypted ? (await encryption.readSpec(stored.spec)).spec : stored.spec;
     const outcome = isOutcomeEncrypted
       ? await encryption.readOutcome(spec.runId, stored.state, true)
       : stored.state.outcome;
-    return { ...stored, spec, state: { ...stored.state, outcome } };
+    return {
+      ...stored,
+      spec,
+      state: { ...stored.state, outcome, history: await encryption.readHistory(spec.runId, stored.state) },
+    };
   }
 
   async checkpoint(row: StoreRows["checkpoints"]): Promise<StoreRows["checkpoints"]> {

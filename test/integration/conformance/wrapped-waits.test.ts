@@ -1,8 +1,9 @@
 import { expect, test, vi } from "vitest";
 import { MemorySaver, type Saver } from "../../../src/mod.ts";
+import { addNote } from "../../../src/run/lifecycle/state-transitions.ts";
 import { encrypted, KeyRing } from "../../../src/storage/savers.ts";
-import { admitAndClaim, bytes, requireRun } from "../../../src/testing/conformance/fixtures.ts";
-import { admitAndPause, consume, message, wakeRuns } from "../../../src/testing/conformance/wait-fixtures.ts";
+import { admitAndClaim, bytes, handOffRun, requireRun } from "../../../src/testing/conformance/fixtures.ts";
+import { admitAndPause, consume, message, storeDue, wakeRuns } from "../../../src/testing/conformance/wait-fixtures.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 
 const encrypt = (saver: Saver, id = "a") => encrypted(saver, { keys: KeyRing.parse(`${id}:${btoa(id.repeat(32))}`) });
@@ -33,17 +34,24 @@ test("a run that cannot be decrypted does not hide the others of its wake-up", a
   expect(await wakeRuns(encrypt(store))).toEqual(["readable"]);
 });
 
-test("a replaced spec and a pause's error are stored encrypted, like a field of an older format", async () => {
+test("a replaced spec, a pause's error and the names in answers are stored encrypted, like a field of an older format", async () => {
   const store = new MemorySaver();
   const saver = encrypt(store);
   const run = await requireRun(saver, (await admitAndPause(saver)).runId);
   const spec = { ...run.spec, settings: bytes("secret"), metadata: '"secret"', formerField: { user: "secret" } };
   const outcome = { checkpointId: null, error: { code: "InvalidArgument", message: "secret" } as const };
-  const state = { ...run.state, revision: run.state.revision + 1, outcome };
+  const formerRecords = [{ runId: "old", ticket: 2, atMs: 1, answer: { caller: "secret 1", atMs: 1 } }];
+  const state = { ...addNote(run, { answer: { user: "secret 2", atMs: 2 }, formerRecords }, 0), outcome };
   const replaceRun = vi.spyOn(store.waits, "replaceRun");
   await saver.waits.replaceRun({ ...run, spec } as typeof run, { state, spec });
   const decodeBytes = (_: string, value: unknown) =>
     value instanceof Uint8Array ? new TextDecoder().decode(value) : value;
   expect(JSON.stringify(replaceRun.mock.calls, decodeBytes)).toMatch(/^(?!.*secret).{200}/s);
   expect(await requireRun(saver, spec.runId)).toMatchObject({ spec, state });
+
+  await storeDue(saver, await requireRun(saver, spec.runId));
+  await wakeRuns(saver);
+  const { history } = (await handOffRun(saver, spec.runId)).state;
+  expect(history[0]).toEqual(state.history[0]);
+  expect(JSON.stringify(await store.getRun(spec.runId), decodeBytes)).not.toContain("secret");
 });

@@ -7,7 +7,7 @@
  */
 
 import { AgentmaticError, invalid } from "../../../errors.ts";
-import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../../../run/run-record.ts";
+import type { RunOutcome, RunRecord, RunSpec, RunState, RunStatus } from "../../../run/run-record.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { concatBytes } from "../transform/byte-utils.ts";
 import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";
@@ -105,6 +105,10 @@ export class Compression implements ContentTransform {
       spec.settings ? this.read(spec.settings, settingsLocation(spec)) : undefined,
     ]);
     return { ...record, spec: { ...spec, input, ...(settings && { settings }) } };
+  }
+
+  async writeState(_runId: string, state: RunState): Promise<RunState> {
+    return state;
   }
 
   async writeOutcome(_runId: string, _status: RunStatus, outcome: RunOutcome): Promise<RunOutcome> {

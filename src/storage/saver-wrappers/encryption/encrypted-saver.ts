@@ -21,12 +21,14 @@ import { toHex } from "../transform/byte-utils.ts";
 import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";
 import { TransformedSaver } from "../transform/transformed-saver.ts";
 import {
+  answerNamesLocation,
   errorLocation,
   inputLocation,
   outcomeLocation,
   settingsLocation,
   type ValueLocation,
 } from "../transform/value-location.ts";
+import { openNames, sealedNamesOf, sealNames } from "./answer-names.ts";
 import { Cipher } from "./cipher.ts";
 import { KeyRing } from "./key-ring.ts";
 
@@ -109,7 +111,25 @@ export class Encryption implements ContentTransform {
   async readRecord(record: RunRecord, omitInput?: boolean): Promise<RunRecord> {
     const { spec, isEndSealed } = await this.readSpec(record.spec, omitInput);
     const outcome = await this.readOutcome(spec.runId, record.state, isEndSealed);
-    return { ...record, spec, state: { ...record.state, outcome } };
+    return {
+      ...record,
+      spec,
+      state: { ...record.state, outcome, history: await this.readHistory(spec.runId, record.state) },
+    };
+  }
+
+  async writeState(runId: string, state: RunState): Promise<RunState> {
+    const outcome = state.outcome && (await this.writeOutcome(runId, state.status, state.outcome));
+    const seal = async (names: unknown) => toBase64(await this.write(encodeValue(names), answerNamesLocation(runId)));
+    return { ...state, outcome, history: await sealNames(state.history, seal) };
+  }
+
+  readHistory(runId: string, { history }: RunState): Promise<RunState["history"]> {
+    const location = answerNamesLocation(runId);
+    return openNames(
+      history,
+      async (sealed) => decodeValue(await this.read(decodeCiphertext(sealed, location), location)) as never,
+    );
   }
 
   async readSpec(stored: RunSpec, omitInput = false): Promise<{ spec: RunSpec; isEndSealed: boolean }> {
@@ -235,7 +255,10 @@ export function encryptedValuesOfRun({ spec, state }: RunRecord): Uint8Array[] {
   const outcome = error?.message.startsWith(encryptedErrorPrefix)
     ? error.message.slice(encryptedErrorPrefix.length)
     : seal;
-  return [spec.settings ?? noBytes, outcome ? fromBase64(outcome) : noBytes];
+  return [
+    spec.settings ?? noBytes,
+    ...[outcome, sealedNamesOf(state)].map((text) => (text ? fromBase64(text) : noBytes)),
+  ];
 }
 
 function decodeCiphertext(base64: string | undefined, { title }: ValueLocation): Uint8Array {

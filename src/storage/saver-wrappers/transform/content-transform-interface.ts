@@ -1,4 +1,4 @@
-import type { RunOutcome, RunRecord, RunSpec, RunStatus } from "../../../run/run-record.ts";
+import type { RunOutcome, RunRecord, RunSpec, RunState, RunStatus } from "../../../run/run-record.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import type { BlindTerms } from "./blinded-search-index.ts";
 import type { ValueLocation } from "./value-location.ts";
@@ -13,7 +13,9 @@ export interface ContentTransform {
   read(bytes: Uint8Array, location: ValueLocation): Promise<Uint8Array>;
   writeSpec(spec: RunSpec): Promise<RunSpec>;
   writeOutcome(runId: string, status: RunStatus, outcome: RunOutcome): Promise<RunOutcome>;
-  /** Reverses `writeSpec` and `writeOutcome` together, because the spec may determine how the outcome is verified. */
+  /** Includes `writeOutcome`. */
+  writeState(runId: string, state: RunState): Promise<RunState>;
+  /** Reverses `writeSpec` and `writeState` together, because the spec may determine how the outcome is verified. */
   readRecord(record: RunRecord, omitInput?: boolean): Promise<RunRecord>;
   /**
    * Recomputes the spec's input hash with the key that produced `stored`. Omit it if the transform's hashes never

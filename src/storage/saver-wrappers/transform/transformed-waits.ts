@@ -30,13 +30,13 @@ export function transformedWaits(
       return await inner.send({ ...message, data });
     },
     async replaceRun({ spec: { runId, threadId }, state: { revision } }, { state, spec, active }) {
-      const [outcome, encodedSpec] = await Promise.all([
-        state.outcome && transform.writeOutcome(runId, state.status, state.outcome),
+      const [encodedState, encodedSpec] = await Promise.all([
+        transform.writeState(runId, state),
         spec && transform.writeSpec(spec),
       ]);
       // The caller's record is plaintext, so the store gets only what identifies it.
       const run = { spec: { runId, threadId }, state: { revision } };
-      const stored = await inner.replaceRun(run, { state: { ...state, outcome }, spec: encodedSpec, active });
+      const stored = await inner.replaceRun(run, { state: encodedState, spec: encodedSpec, active });
       return stored && (await transform.readRecord(stored, true));
     },
     readMail: async (threadId) => await decodeMail(transform, threadId, await inner.readMail(threadId)),

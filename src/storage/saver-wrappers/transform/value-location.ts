@@ -93,6 +93,10 @@ export function errorLocation(runId: string, status: RunStatus, { checkpointId, 
   return { names: ["error", runId, status, checkpointId, error?.code ?? null], title: `the error of run ${runId}` };
 }
 
+export function answerNamesLocation(runId: string): ValueLocation {
+  return { names: ["answerer", runId], title: `the names in the answers to run ${runId}` };
+}
+
 function sortedEntries<T>(byName: Readonly<Record<string, T>>): [string, T][] {
   return Object.entries(byName).sort(([a], [b]) => (a < b ? -1 : 1));
 }

@@ -291,7 +291,7 @@ const messagesAreChecked: ConformanceCase = {
   description: "refuses a malformed message, and one for another zone",
   rules: ["port", "P26"],
   async run({ open }) {
-    const waits = waitsOf(await open({ zone: "eu", region: "eu-west-1" }));
+    const { waits } = await open({ zone: "eu", region: "eu-west-1" });
     for (const fault of [{ key: "" }, { key: "a b" }, { topic: "x".repeat(65) }, { data: new Uint8Array() }])
       await rejects(waits.send(message("eu::thread", "a", fault)), "InvalidArgument");
     await rejects(waits.send(message("us::thread", "a")), "ResidencyViolation");
