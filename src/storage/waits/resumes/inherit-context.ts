@@ -13,13 +13,14 @@ type Fields = Readonly<Record<string, unknown>>;
 /** What a hosted graph's nodes can read of their config. `labels` holds the tags and the run's name. */
 type HostedConfig = Readonly<Record<"context" | "configurable" | "metadata" | "labels", Fields>>;
 
-export function inheritContext(paused: Fields | undefined, own: ResumeSettings): Fields | undefined {
+export function inheritContext(paused: Fields | undefined, own: ResumeSettings, isChat: boolean): Fields | undefined {
   const { context, contextOverrides } = own;
   if (!paused) return context;
   if (isHosted(paused) || isHosted(context)) return inheritHostedConfig(paused, context, contextOverrides);
   if (!context) return paused;
   // A new context does not change the call that has paused.
-  const callOptions = callOptionsKey in paused && { [callOptionsKey]: paused[callOptionsKey] };
+  const kept = paused[callOptionsKey] ?? (isChat && "options" in paused ? { ofChat: paused.options } : undefined);
+  const callOptions = kept !== undefined && { [callOptionsKey]: kept };
   return keepIdentity(paused, {
     ...context,
     ...(contextOverrides && { ...paused, ...contextOverrides }),

@@ -148,7 +148,7 @@ test("every member of ctx is in a table above, or is listed here with its reason
     budget deadlineMs scheduledAt residency previous ports streamsMessages checkRegion`;
   const makesCall = `task invoke interrupt sleep waitForSignal race patched continueAsNew runChild startChild waitForChild signalChild
     cancelChild submit`;
-  const isInternal = `constructor callSpan taskAttempt approvals childStatus relayChildQuestions recordId chainLimits host outer isOver
+  const isInternal = `constructor callSpan taskAttempt approvals childStatus relayChildQuestions resumed chainLimits host outer isOver
     isCutOff runFunction part partRetries useContextOf streamPaced`;
   const known = [describesRunOrNode, makesCall, isInternal].flatMap((names) => names.split(/\s+/));
   const tested = Object.keys({ ...members, ...nodeMembers });

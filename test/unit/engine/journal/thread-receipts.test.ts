@@ -20,26 +20,24 @@ const resultOf = (taskId: string, data = "\u0001null"): TaskWrites => ({
 
 test("reads the receipts that release 0.4 stores", () => {
   const fixture = new URL("../../../fixtures/documents/thread-receipts.json", import.meta.url);
-  const { body, writes, delivery } = JSON.parse(readFileSync(fixture, "utf8"));
-  const receipts = new ThreadReceipts("t");
+  const { body, writes } = JSON.parse(readFileSync(fixture, "utf8"));
+  const receipts = new ThreadReceipts();
 
   receipts.load(
     decodeBody({ checkpointId: "c", body: encode(body) }).receipts,
     Object.entries<string>(writes).map(([taskId, data]) => resultOf(taskId, data)),
   );
-  receipts.addDeliveries([delivery]);
 
-  expect(receipts.consumed).toMatchObject({ count: 8, latest: ["0123456789abcdef", "s1", "fedcba9876543210"] });
   expect(receipts.callOf("child")).toBe("call.0");
   expect(["r", "earlier", "other"].map((runId) => receipts.childCallCount(runId))).toEqual([3, 1, 0]);
 });
 
 test("stores no receipt for a call that a replay would repeat", () => {
-  const receipts = new ThreadReceipts("t");
+  const receipts = new ThreadReceipts();
   receipts.addChildCalls([["r", 1]], ["node/0", "node"]);
   receipts.addChildCalls([["r", 2]], ["node"]);
   const countStoredWith = (taskId: string) => {
-    const next = new ThreadReceipts("t");
+    const next = new ThreadReceipts();
     next.load(undefined, receipts.attachTo({ writes: [resultOf(taskId)] }, "c").writes);
     return next.childCallCount("r");
   };
