@@ -57,9 +57,10 @@ function buildStatements(sql: SearchDialect, query: CountQuery): { groups: strin
     (condition) => `${row.fromRecords(condition)} AND ${allOf(group, hasTerm)}`,
   );
   const common = `${spec.graph} AS graph, r.status AS status, ${id} AS id`;
+  const isRejectedResume = `(r.status = 'failed' AND ${row.isSkipped("r")} IS TRUE)`;
   const ended = selectEnded(sql, {
     columns: `${common}, ${endTimeSql(sql)} AS ended_at, ${row.duration("r")} AS duration, NULL AS oldest`,
-    condition: allOf(hasTerm, "r.status NOT IN ('queued', 'running', 'interrupted')"),
+    condition: allOf(hasTerm, "r.status NOT IN ('queued', 'running', 'interrupted')", `NOT ${isRejectedResume}`),
     group,
   });
   const oldest = `CASE WHEN r.status = 'queued' AND NOT ${row.isBehindPause("r")}

@@ -99,10 +99,8 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
     await runs.resume({ threadId: "answered", answer: true });
     await Promise.all([runs.retry("retried"), runs.cancel("stopped")]);
     await Promise.all([reaches("answered", "failed"), reaches("retried", "failed"), reaches("stopped", "cancelled")]);
-    await vi.waitUntil(
-      async () => (await saver.listRuns({ statuses: ["queued", "running"], limit: 1 })).length === 0,
-      30_000,
-    );
+    await expect(runs.resume({ threadId: "woken", answer: true })).rejects.toThrow();
+    expect(await runs.getThread({ threadId: "woken" })).toMatchObject({ status: "idle", lastRunId: "woken" });
 
     const stats = await runs.getStats({ graph: "job", intervals: 2 });
     const counts = { queued: 1, running: 0, interrupted: 2, succeeded: 2, failed: 3, dead: 0, cancelled: 2 };

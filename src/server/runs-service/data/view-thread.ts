@@ -3,6 +3,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import type { ThreadStatus, ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
 import { isPlaceholderRun } from "../../../run/lifecycle/claim-only-runs.ts";
+import { isRejectedResume } from "../../../run/lifecycle/is-rejected-resume.ts";
 import { type RunRecord, workingSinceMs } from "../../../run/run-record.ts";
 import { loadThreadRecord } from "../../../run/store/thread-record.ts";
 import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
@@ -21,8 +22,8 @@ export async function viewThread(
     loadThreadRecord(options.saver, id),
     lastRunId === undefined ? undefined : readIntactRun(options, lastRunId, { omitInput: true }),
   ]);
-  // A refused state update or fork has a record, but has left the thread to the run before it.
-  const isRefused = lastRun?.spec.kind === "update" && lastRun.state.status === "failed";
+  // A refused answer, state update or fork has a record, but has left the thread to the run before it.
+  const isRefused = lastRun?.state.status === "failed" && (lastRun.spec.kind === "update" || isRejectedResume(lastRun));
   const last = (isRefused ? await readCurrentRun(options.saver, id) : undefined)?.spec ?? lastRun?.spec;
   return {
     threadId: id,

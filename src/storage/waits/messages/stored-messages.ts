@@ -42,7 +42,7 @@ export interface StoredResume extends Pick<RunSpec, "runId" | "input" | "trace" 
   readonly ending?: Pick<RunFinish, "status" | "outcome">;
 }
 
-/** The fields of a run's spec that a resume can replace. */
+/** The fields of a run's spec that a resume can replace. Its metadata stays, because users find the run by that. */
 export const resumeOptionNames = [
   "key",
   "priority",
@@ -50,8 +50,6 @@ export const resumeOptionNames = [
   "maxAttempts",
   "deadlineMs",
   "webhook",
-  "metadata",
-  "terms",
   "settings",
   "streams",
   "correlationId",

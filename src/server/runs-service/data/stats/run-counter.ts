@@ -2,6 +2,7 @@
 
 import type { RunStatsRequest } from "../../../../run/api/run-stats-api.ts";
 import { isPlaceholderRun } from "../../../../run/lifecycle/claim-only-runs.ts";
+import { isRejectedResume } from "../../../../run/lifecycle/is-rejected-resume.ts";
 import { isEnding, type RunRecord, runStatuses } from "../../../../run/run-record.ts";
 import { isInLine } from "../../../../run/store/in-line.ts";
 import { eachRun, maxRunsPerQuery } from "../../../../run/store/run-store-interface.ts";
@@ -84,6 +85,7 @@ export class RunCounter {
     const { status } = state;
     const { graph } = this.#request;
     if (isPlaceholderRun(spec) || (graph !== undefined && spec.graph.name !== graph)) return;
+    if (isRejectedResume(record)) return;
     if (isEnding(status) && !this.tally.isInPeriod(record)) return;
     if (!(await isInTenant(this.#options.saver, spec, this.#request.tenant))) return;
     if (!(await mayReadRun(this.#options, this.#request, record))) return;
