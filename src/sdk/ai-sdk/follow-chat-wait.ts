@@ -26,18 +26,15 @@ export async function followChatWait(
   const timeout = new AbortController();
   const cancelTimer = ports.timers.after(maxWaitMs, () => timeout.abort());
   try {
-    let run = await saver.getRun(runId, { omitInput: true });
-    if (run?.state.pause && (await sleepsBeyond(thread, run, ports.clock.wallMs() + horizonMs))) return "sleeps-longer";
-    if (run?.state.pause) {
-      const { attempt } = run.state;
-      const { signal } = timeout;
-      // Without a cluster, the caller's `join` wakes a run that is due.
-      run = await (cluster
-        ? awaitNextAttempt(thread, run, signal, 0)
-        : awaitWakeUp(saver, run, ports, { signal, untilDue: true }));
-      if (run && isPausedAt(run, attempt) && (cluster || !isDue(run, ports))) return "still-waiting";
-    }
-    return !run || wasReplacedAtPause(run) ? "replaced" : { runId };
+    const paused = await saver.getRun(runId, { omitInput: true });
+    if (!paused?.state.pause) return !paused || wasReplacedAtPause(paused) ? "replaced" : { runId };
+    if (await sleepsBeyond(thread, paused, ports.clock.wallMs() + horizonMs)) return "sleeps-longer";
+    // Without a cluster, joining a due run wakes it.
+    const run = await (cluster
+      ? awaitNextAttempt(thread, paused, timeout.signal, 0)
+      : awaitWakeUp(saver, paused, ports, { signal: timeout.signal, untilDue: true }));
+    if (!run || wasReplacedAtPause(run)) return "replaced";
+    return isPausedAt(run, paused.state.attempt) && (cluster || !isDue(run, ports)) ? "still-waiting" : { runId };
   } finally {
     cancelTimer();
   }
