@@ -269,7 +269,7 @@ describe("a backlog", () => {
     for (let n = 0; n < 20; n++) runs.push(await submit({ id: String(n) }));
     const results = runs.slice(0, 5).map((run) => run.result());
     await ports.advance(1_000);
-    expect(await list("report/")).toEqual([]);
+    expect(await list("report/")).toMatchObject([{ key: "report/first" }]);
     expect(await ports.settle(a.graphs.other.invoke(0, { threadId: "o", runId: "o" }))).toBe("free");
     await ports.settle(runs.at(-1)!.cancel());
     await ports.settle(first.signal("go"));

@@ -47,11 +47,12 @@ describe("a permit", () => {
   it.each(["sleep", "signal", "question", "retry", "child"] as const)(
     "lasts through a %s and a restart",
     async (wait) => {
-      const { a, b, ports, seen } = await deploy();
+      const { a, b, ports, seen, start, graphs } = await deploy();
       const { id } = await a.graphs.job.submit({ id: "1", wait });
       await ports.advance(100);
       await b.graphs.job.submit({ id: "2" });
       await ports.settle(a.close());
+      await start(graphs);
       await ports.advance(20_000);
       expect(seen()).toBe("+1");
       const first = b.graphs.job.run(id);

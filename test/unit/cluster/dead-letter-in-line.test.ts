@@ -32,11 +32,12 @@ test.each(cases)("with %j, the next run waits for the cleanup if the coordinator
   };
   let worker = await cluster.addWorker("w0");
   const { runs, coordinator, proc } = serve();
-  if (fate === "dies") coordinator.onEnded(() => proc.kill());
+  if (fate === "dies")
+    coordinator.observe(({ type }) => type === "handoff" && cluster.runState("poison")!.poison > 0 && proc.kill());
   for (const id of ["poison", "next"])
     await cluster.settle(runs.submit({ graph: "job", runId: id, input: id, maxAttempts: 1 }));
   await cluster.advance(2_000);
-  for (let kills = 0; kills < 3 && cluster.runState("poison")?.status !== "dead"; kills++) {
+  for (let kills = 0; kills < 3 && !cluster.runState("poison")?.poison; kills++) {
     worker.proc.kill();
     await cluster.advance(10_000);
     worker = await cluster.addWorker("w0");
