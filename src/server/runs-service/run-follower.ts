@@ -65,7 +65,7 @@ export class RunFollower {
     const { coordinator, reader, canceller } = this.#options;
     const until = untilOf(options);
     // A remote runner knows the run's own ID, and checks the attempt of the result itself.
-    const first = options.encoded && until === "pause" ? undefined : summarizeRun(await reader.record(id));
+    const first = options.encoded && until === "pause" ? undefined : await reader.record(id).then(summarizeRun);
     const runId = first?.spec.runId ?? id;
     const disconnect = watchDisconnect(signal);
     let run = first;

@@ -20,7 +20,10 @@ const app = createApp({
 await app.start();
 if (isFirst) {
   for (const kind of pauseKinds)
-    await app.graphs.pausing.submit({ ...job, kind }, { runId: kind, ...(kind === "delay" && { delayMs: job.pauseMs }) });
+    await app.graphs.pausing.submit(
+      { ...job, kind },
+      { runId: kind, ...(kind === "delay" && { delayMs: job.pauseMs }) },
+    );
   const input = { ...job, kind: "held" };
   await app.runs.submit({ graph: "pausing", runId: "held", threadId: "signal", input, whenBusy: "hold" });
 } else {

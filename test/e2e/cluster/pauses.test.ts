@@ -46,7 +46,10 @@ async function killDuringPauses(cluster: Cluster, startWorkers: StartWorkers): P
   await until(arePaused, { ...waiting, what: "every run to pause" });
   await Promise.all(processes.map((each) => each.kill()));
   await startAll(false);
-  await until(async () => (await listRuns()).every(({ state }) => isEnding(state.status)), { ...waiting, what: "ends" });
+  await until(async () => (await listRuns()).every(({ state }) => isEnding(state.status)), {
+    ...waiting,
+    what: "ends",
+  });
 
   const events = readFileSync(logFile, "utf8").split("\n").slice(0, -1);
   const expected = Object.entries(results).flatMap(([kind, result]) => [`${kind} before`, `${kind} after: ${result}`]);

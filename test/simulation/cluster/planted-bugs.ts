@@ -100,9 +100,9 @@ export const rules: readonly Rule[] = [
     seed: 1,
     changes: [
       {
-        file: "src/engine/driver/native-graph-runtime.ts",
-        from: "const continuing = claim.head.runId === spec.runId;",
-        to: "const continuing = false;",
+        file: "src/engine/driver/attempt-request.ts",
+        from: "isApplied: head.runId === id }",
+        to: "isApplied: false }",
       },
     ],
   },

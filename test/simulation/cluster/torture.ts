@@ -159,7 +159,7 @@ class Torture {
       })
       .addNode("listen", async (s, ctx) => {
         // A signal that arrives during this work is not among those that the claim returned.
-        const { log } = await trackedNode("work", 1_000)(s, ctx);
+        const log = [...(await ctx.task("work", () => trackedNode("work", 1_000)(s, ctx))).log];
         for (const _ of payloads) log.push(`${s.run}:${await ctx.waitForSignal("next")}`);
         return { log };
       })

@@ -178,8 +178,8 @@ test("a waiting parent leaves its permit to its child", async () => {
   const { cluster, first } = await startParent();
   new RunsService(first.coordinator).startTimers();
   const runs = () => [...cluster.world.store.runs.values()].map(({ spec, state }) => `${spec.key} ${state.status}`);
-  await cluster.until(() => runs()[2] === "acme succeeded", 3_000);
-  expect(runs()).toEqual(["acme interrupted", "acme succeeded", "acme succeeded"]);
+  await cluster.until(() => runs()[0] === "acme succeeded", 3_000);
+  expect(runs()).toEqual(["acme succeeded", "acme succeeded"]);
 });
 
 test.each(["coordinator", "cluster"] as const)("parents that continue keep to the limit (scope %s)", async (scope) => {

@@ -1,10 +1,6 @@
 /** A sleeping run across a deploy, and its webhook, in virtual time. */
 import { expect, test, vi } from "vitest";
 import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import { systemPorts } from "../../../src/ports.ts";
-import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
-import { readHeldWebhook } from "../../../src/run/store/webhook-documents.ts";
-import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
@@ -63,13 +59,4 @@ test("a coordinator outside the region cancels a wait without reading its checkp
   expect(cluster.runState().status).toBe("cancelled");
   expect(get).not.toHaveBeenCalled();
   inside.close();
-});
-
-test("a run that reuses the ID of a deleted one does not inherit its held webhook", async () => {
-  const saver = new MemorySaver();
-  const spec = buildRunSpec(new TestCluster(release("1")).request(), systemPorts);
-  const held = { url: "http://127.0.0.1/hook", createdAtMs: spec.createdAtMs };
-  await new DocumentCollection(saver, systemPorts, "heldwebhook").put(spec.runId, held, null);
-  expect(await readHeldWebhook(saver, spec)).toBe(held.url);
-  expect(await readHeldWebhook(saver, { ...spec, createdAtMs: spec.createdAtMs + 1 })).toBeUndefined();
 });

@@ -54,8 +54,14 @@ async function start(steps: Step[], options: Partial<SubmitRequest> = {}) {
     runs.resume({ threadId: "r", answer: value as string, ...more }).then(({ runId }) => runs.wait(runId));
   /** Signing takes real time, so the virtual clock advances in steps. */
   const deliveredHooks = async () => {
-    const pending = () =>
-      cluster.sim.sleep(2_000).then(() => coordinator.saver.listDocuments({ prefix: "webhook/", limit: 1 }));
+    // The webhook of a run that is paused or may be retried stays, but is postponed.
+    const pending = async () => {
+      await cluster.sim.sleep(2_000);
+      const stored = await coordinator.saver.listDocuments({ prefix: "webhook/", limit: 1 });
+      return stored
+        .map(({ value }) => new TextDecoder().decode(value))
+        .filter((text) => !text.includes('"isPostponed":true'));
+    };
     await expect.poll(() => settle(pending()), { interval: 2, timeout: 20_000 }).toEqual([]);
     return hooks.map(({ runId, status }) => `${runId} ${status}`);
   };
@@ -275,22 +281,25 @@ test("a replaced question is reported although the coordinator of the new input 
   await expect.poll(deliveredHooks, { interval: 2, timeout: 20_000 }).toEqual(["r interrupted", "r cancelled"]);
 });
 
-test.each([false, true])("a question is reported once queued input has replaced it (coordinator dies: %s)", async (dies) => {
-  const { cluster, webhooks, settle, follow, deliveredHooks } = await start(["ask"]);
-  await follow();
-  await deliveredHooks();
-  cluster.world.endpoints.get("w0")!.proc.kill();
-  const { coordinator, proc } = cluster.addCoordinator();
-  const service = new RunsService(coordinator, { webhooks });
-  service.startTimers();
-  const { version } = cluster.plan;
-  await settle(service.submit({ graph: "script", version, threadId: "r", input: { steps: ["work"] } }));
-  await cluster.advance(50_000);
-  if (dies) proc.kill();
-  await cluster.addWorker("w0");
-  await cluster.advance(dies ? 90_000 : 40_000);
-  await expect.poll(deliveredHooks, { interval: 2, timeout: 20_000 }).toEqual(["r interrupted", "r cancelled"]);
-});
+test.each([false, true])(
+  "a question is reported once queued input has replaced it (coordinator dies: %s)",
+  async (dies) => {
+    const { cluster, webhooks, settle, follow, deliveredHooks } = await start(["ask"]);
+    await follow();
+    await deliveredHooks();
+    cluster.world.endpoints.get("w0")!.proc.kill();
+    const { coordinator, proc } = cluster.addCoordinator();
+    const service = new RunsService(coordinator, { webhooks });
+    service.startTimers();
+    const { version } = cluster.plan;
+    await settle(service.submit({ graph: "script", version, threadId: "r", input: { steps: ["work"] } }));
+    await cluster.advance(50_000);
+    if (dies) proc.kill();
+    await cluster.addWorker("w0");
+    await cluster.advance(dies ? 90_000 : 40_000);
+    await expect.poll(deliveredHooks, { interval: 2, timeout: 20_000 }).toEqual(["r interrupted", "r cancelled"]);
+  },
+);
 
 test("in process, a rejected answer leaves no update, and the next one has the context", async () => {
   const graph = script().compile({ checkpointer: new MemorySaver() });

@@ -93,14 +93,16 @@ test.each([
 });
 
 test("the feeds of queued runs keep no payloads", async () => {
-  const { addCoordinator, request, fill } = await createCluster();
+  const { cluster, addCoordinator, request, fill } = await createCluster();
   const { coordinator } = addCoordinator();
   const feeds = new FeedRegistry(coordinator);
   const before = await retainedBytes();
   await fill(async (n) => {
     const handle = await coordinator.start({ ...request(n), events: ["values"] });
-    feeds.record(toFeedRun(handle.record.spec), { events: ["values"] }, handle);
+    feeds.record(toFeedRun(handle.record), { events: ["values"] }, handle);
   });
+  // The first recovery sweep is still reading a page of records.
+  await cluster.advance(100);
   expect((await retainedBytes()) - before).toBeLessThan(backlogBytes / 5);
   feeds.close();
 });

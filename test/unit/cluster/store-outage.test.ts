@@ -582,17 +582,14 @@ test("streams a finished run to its end even if the thread's other checkpoints a
   expect(received).toEqual(["one", "two", "three", "end"]);
 });
 
-test("a retry that fails in admission reports the original run ID", async () => {
-  let fault: Fault = () => false;
-  const cluster = faultyCluster(
-    (...call) => fault(...call),
-    (_, { runId }) => runId === "r" && Promise.reject(new Error("no")),
-  );
+test("a retry that the store fails reports the run ID", async () => {
+  const cluster = new TestCluster(stepsGraph(() => Promise.reject(new Error("no"))));
   await cluster.addWorker("w");
-  const runs = new RunsService(cluster.addCoordinator().coordinator);
+  const { coordinator, proc } = cluster.addCoordinator();
+  const runs = new RunsService(coordinator);
   await cluster.settle(runs.submit({ graph: "steps", runId: "r" }));
   await cluster.settle(runs.wait("r"));
-  fault = failOnce("admit");
+  cluster.world.failOnce(proc, "replaceRun");
   await expect(cluster.settle(runs.retry("r"))).rejects.toMatchObject({
     message: expect.not.stringContaining("~"),
     details: { runId: "r" },

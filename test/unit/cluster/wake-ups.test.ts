@@ -23,12 +23,15 @@ function setup(work: (ctx: NodeContext) => unknown = nap, region = "") {
   /** Runs after the store has applied a call. */
   const hooks = { after: (_method: string, _result: unknown): unknown => undefined };
   world.open = () =>
-    interceptSaver(Object.assign(new MemorySaver({ store: world.store, region }), { shared: true }), async (method, _, call) => {
-      const result = await call();
-      calls.push(method);
-      await hooks.after(method, result);
-      return result;
-    });
+    interceptSaver(
+      Object.assign(new MemorySaver({ store: world.store, region }), { shared: true }),
+      async (method, _, call) => {
+        const result = await call();
+        calls.push(method);
+        await hooks.after(method, result);
+        return result;
+      },
+    );
   const serve = (options: Partial<CoordinatorOptions> = {}) => {
     const { coordinator, proc } = cluster.addCoordinator({ region, ...options });
     const runs = new RunsService(coordinator);
@@ -111,7 +114,9 @@ test("more due runs than slots all wake, and none counts as lost", async () => {
   const { cluster, serveWithOwnWorker } = setup((ctx) => ctx.sleep(napMs - ctx.ports.clock.wallMs()));
   const { coordinator } = await serveWithOwnWorker(4);
   const runIds = Array.from({ length: 40 }, (_, index) => `r${index}`);
-  await cluster.settle(Promise.all(runIds.map((runId) => coordinator.start(cluster.request({ runId, threadId: runId })))));
+  await cluster.settle(
+    Promise.all(runIds.map((runId) => coordinator.start(cluster.request({ runId, threadId: runId })))),
+  );
 
   await cluster.advance(napMs + 2_000);
 
@@ -136,53 +141,59 @@ test("a caller that joins while the wake-up's response is on its way does not ma
   expect(await cluster.settle(joined.promise)).toMatchObject({ status: "succeeded", attempt: 2 });
 });
 
-test.each(["a separate worker", "its own worker"])("recovery finds a wake-up for %s whose response was lost", async (kind) => {
-  const { cluster, serve, serveWithOwnWorker, hooks, reaches } = setup();
-  if (kind === "a separate worker") await cluster.addWorker("w0");
-  const { coordinator } = kind === "its own worker" ? await serveWithOwnWorker() : serve();
-  const lose = vi.fn(() => Promise.reject(new Error("connection reset")));
-  hooks.after = (method, result) => hasWoken(method, result) && lose();
-  await cluster.settle(coordinator.start(cluster.request()));
+test.each(["a separate worker", "its own worker"])(
+  "recovery finds a wake-up for %s whose response was lost",
+  async (kind) => {
+    const { cluster, serve, serveWithOwnWorker, hooks, reaches } = setup();
+    if (kind === "a separate worker") await cluster.addWorker("w0");
+    const { coordinator } = kind === "its own worker" ? await serveWithOwnWorker() : serve();
+    const lose = vi.fn(() => Promise.reject(new Error("connection reset")));
+    hooks.after = (method, result) => hasWoken(method, result) && lose();
+    await cluster.settle(coordinator.start(cluster.request()));
 
-  expect(await reaches("succeeded")).toBe(true);
-  expect(lose).toHaveBeenCalledOnce();
-});
+    expect(await reaches("succeeded")).toBe(true);
+    expect(lose).toHaveBeenCalledOnce();
+  },
+);
 
-test.each(["arrives late", "is lost with its worker"])("a run wakes although the end frame of its pause %s", async (fate) => {
-  const { cluster, serve, reaches } = setup(async (ctx) => {
-    ctx.stream("start");
-    return await ctx.waitForSignal("go");
-  });
-  const { proc, worker } = await cluster.addWorker("w0");
-  const release = Promise.withResolvers<void>();
-  async function* holdPause(frames: AsyncIterable<ToCoordinator>) {
-    for await (const frame of frames) {
-      if (frame.type === "end" && frame.status === "interrupted") await release.promise;
-      yield frame;
+test.each(["arrives late", "is lost with its worker"])(
+  "a run wakes although the end frame of its pause %s",
+  async (fate) => {
+    const { cluster, serve, reaches } = setup(async (ctx) => {
+      ctx.stream("start");
+      return await ctx.waitForSignal("go");
+    });
+    const { proc, worker } = await cluster.addWorker("w0");
+    const release = Promise.withResolvers<void>();
+    async function* holdPause(frames: AsyncIterable<ToCoordinator>) {
+      for await (const frame of frames) {
+        if (frame.type === "end" && frame.status === "interrupted") await release.promise;
+        yield frame;
+      }
     }
-  }
-  const link = worker.endpoint.link.bind(worker.endpoint);
-  vi.spyOn(worker.endpoint, "link").mockImplementation((...args) => holdPause(link(...args)));
-  const { coordinator, runs } = serve();
-  const handle = await cluster.settle(coordinator.start(cluster.request({ events: ["custom"] })));
-  const events = collectEvents(handle);
-  await reaches("interrupted");
-  await cluster.settle(runs.api.signal({ threadId: "t", name: "go" }));
-  await reaches("queued");
-  await cluster.advance(100);
-  const joined = coordinator.join("r").then(({ end }) => end);
-  if (fate === "arrives late") release.resolve();
-  else {
-    proc.kill();
-    cluster.cutLinks();
-    await cluster.addWorker("w0");
-  }
+    const link = worker.endpoint.link.bind(worker.endpoint);
+    vi.spyOn(worker.endpoint, "link").mockImplementation((...args) => holdPause(link(...args)));
+    const { coordinator, runs } = serve();
+    const handle = await cluster.settle(coordinator.start(cluster.request({ events: ["custom"] })));
+    const events = collectEvents(handle);
+    await reaches("interrupted");
+    await cluster.settle(runs.api.signal({ threadId: "t", name: "go" }));
+    await reaches("queued");
+    await cluster.advance(100);
+    const joined = coordinator.join("r").then(({ end }) => end);
+    if (fate === "arrives late") release.resolve();
+    else {
+      proc.kill();
+      cluster.cutLinks();
+      await cluster.addWorker("w0");
+    }
 
-  expect(await cluster.settle(joined)).toMatchObject({ status: "succeeded", attempt: 2 });
-  expect((await handle.end).status).toBe(fate === "arrives late" ? "interrupted" : "succeeded");
-  expect(events[0]?.kind).toBe("custom");
-  expect(pastAttempts(cluster.runState())).toEqual([]);
-});
+    expect(await cluster.settle(joined)).toMatchObject({ status: "succeeded", attempt: 2 });
+    expect((await handle.end).status).toBe(fate === "arrives late" ? "interrupted" : "succeeded");
+    expect(events[0]?.kind).toBe("custom");
+    expect(pastAttempts(cluster.runState())).toEqual([]);
+  },
+);
 
 test("a listener that subscribes at the wake-up gets the attempt's first events", async () => {
   const { cluster, serve, reaches } = setup((ctx) => nap(ctx).then(() => ctx.stream("awake")));
@@ -228,7 +239,8 @@ test("input that is held behind a pause is in no sweep and no queue, and starts 
   await cluster.addWorker("w0");
   const { coordinator, runs } = serve({ queue: { max: 1 } });
   await cluster.settle(coordinator.start(cluster.request()).then(({ end }) => end));
-  for (const runId of ["a", "b"]) await cluster.settle(runs.submit({ graph: "job", threadId: "t", runId, whenBusy: "hold" }));
+  for (const runId of ["a", "b"])
+    await cluster.settle(runs.submit({ graph: "job", threadId: "t", runId, whenBusy: "hold" }));
   await cluster.advance(10_000);
   calls.length = 0;
   await cluster.advance(10_000);

@@ -1,12 +1,16 @@
 /** Gives the sender of a resume the events and the end of the attempt that applies it. */
 
-import { type ErrorValue, errorValue } from "../../../errors.ts";
+import { AgentmaticError, type ErrorValue, errorValue } from "../../../errors.ts";
 import { type Ports, sleep } from "../../../ports.ts";
+import { isClosedStoreError } from "../../../run/errors/closed-store-error.ts";
 import { annotateAcceptedError, mapErrorRunId } from "../../../run/errors/idempotent-retry-advice.ts";
+import { isShutdownError } from "../../../run/errors/shutdown-error.ts";
+import { isInfrastructureError } from "../../../run/errors/transient-store-errors.ts";
 import type { RunEvent } from "../../../run/events/run-event.ts";
 import { isEnding, type RunRecord } from "../../../run/run-record.ts";
 import type { RunHandle } from "../../../run/runner-interface.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
+import { type BackoffPolicy, exponentialDelayMs } from "../../../util/backoff.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { runNotFound } from "../../checkpoint/store-errors.ts";
 import { followDelayMs, isDue } from "../await-wake-up.ts";
@@ -14,6 +18,10 @@ import { decodeMessages, decodeRefusal } from "../messages/stored-messages.ts";
 import { wakeRun } from "../wake-run.ts";
 import type { SentResume } from "./continue-run.ts";
 import { cancelledError, staleAnswerError } from "./refused-answers.ts";
+
+/** Together, these cover an outage of about 15 seconds. */
+const maxRetries = 20;
+const backoff: BackoffPolicy = { initialMs: 50, maxMs: 1_000 };
 
 /** Follows the run's current attempt. `woken` is its record if this process has just woken it, and so must begin it. */
 export type JoinAttempt = (woken?: RunRecord) => Promise<RunHandle>;
@@ -89,7 +97,7 @@ class ResumeFollower {
       await handle.events[Symbol.asyncIterator]().return?.();
       const { status } = await handle.end;
       this.#wasNext = false;
-      if (isEnding(status) || (await readTurn(this.#saver, this.#sent)) < 0) return { ...handle, events: noEvents() };
+      if (isEnding(status) || (await this.#readTurn()) < 0) return { ...handle, events: noEvents() };
       mayApply = true;
     }
   }
@@ -98,10 +106,12 @@ class ResumeFollower {
     const end = await handle.end;
     if (this.#wasNext && !end.error && this.#sent.hasWoken) return end;
     const { run, key, isPlain } = this.#sent;
-    const isWaiting = (await readTurn(this.#saver, this.#sent)) >= 0;
+    const isWaiting = (await this.#readTurn()) >= 0;
     if (isWaiting && !isEnding(end.status)) return await this.withVerdict(await this.#followSilently());
     const missed = end.status === "cancelled" ? cancelledError(end.runId) : staleAnswerError();
-    const error = isWaiting ? errorValue(missed) : await readRefusal(this.#saver, run.spec.threadId, key);
+    const error = isWaiting
+      ? errorValue(missed)
+      : await this.#retry(() => readRefusal(this.#saver, run.spec.threadId, key));
     const isMoot =
       isPlain && isEnding(end.status) && ["stale-answer", "cancelled"].includes(String(error?.details?.reason));
     // An attempt that was cancelled or has failed before it could take the resume reports its own end.
@@ -110,6 +120,24 @@ class ResumeFollower {
     if (end.status !== "interrupted") return end;
     const { error: _ofAnotherResume, ...pause } = end;
     return pause;
+  }
+
+  #readTurn(): Promise<number> {
+    return this.#retry(() => readTurn(this.#saver, this.#sent));
+  }
+
+  /** The resume has been accepted, so a short outage of the store must not fail its sender. */
+  async #retry<T>(call: () => Promise<T>): Promise<T> {
+    for (let retries = 0; ; retries++) {
+      try {
+        return await call();
+      } catch (thrown) {
+        const isFinal =
+          !isInfrastructureError(thrown) || isClosedStoreError(thrown) || isShutdownError(AgentmaticError.from(thrown));
+        if (isFinal || retries >= maxRetries) throw thrown;
+      }
+      await sleep(this.#ports.timers, exponentialDelayMs(backoff, retries));
+    }
   }
 
   async #followSilently(): Promise<RunHandle> {
@@ -123,10 +151,10 @@ class ResumeFollower {
     const { run, coordinator } = this.#sent;
     const { clock, timers } = this.#ports;
     for (const startedMs = clock.monotonicMs(); ; ) {
-      const current = await this.#saver.getRun(run.spec.runId, { omitInput: true });
+      const current = await this.#retry(() => this.#saver.getRun(run.spec.runId, { omitInput: true }));
       if (!current) throw runNotFound(run.spec.runId);
-      if (!isDue(current, this.#ports) || (await readTurn(this.#saver, this.#sent)) < 0) return await this.#join();
-      const woken = await wakeRun(this.#saver, current, { coordinator, atMs: clock.wallMs() });
+      if (!isDue(current, this.#ports) || (await this.#readTurn()) < 0) return await this.#retry(() => this.#join());
+      const woken = await this.#retry(() => wakeRun(this.#saver, current, { coordinator, atMs: clock.wallMs() }));
       if (woken?.state.status === "queued") return await this.#join(woken);
       // Another run has the thread.
       if (woken) await sleep(timers, followDelayMs(this.#ports, startedMs));

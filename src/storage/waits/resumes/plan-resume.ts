@@ -53,8 +53,15 @@ export async function findResumeTarget(saver: Saver, resume: ResumeRequest): Pro
     if (whenBusy === "interrupt" || whenBusy === "rollback" || (redirects && !answer)) return undefined;
     if (whenBusy === "reject") throw threadBusy(threadId, run.spec.runId);
   }
-  if (closesQuestions(run) && (answer || run.state.pause)) throw cancelledError(run.spec.runId);
+  if (closesQuestions(run) && (answer || run.state.pause || (!redirects && wasCancelledAtBreakpoint(run, head))))
+    throw cancelledError(run.spec.runId);
   return { run, head };
+}
+
+/** At a breakpoint, continuing is the answer, so a cancellation must rule it out. A retry is still possible. */
+function wasCancelledAtBreakpoint({ state }: RunRecord, head: StoredCheckpoint | undefined): boolean {
+  const { cancelledAtPause = 0, reopened } = noteOf(state);
+  return cancelledAtPause >= (reopened?.attempt ?? 1) && head !== undefined && pendingInterrupts(head).length === 0;
 }
 
 /** Returns the IDs of the interrupts that an answer must find open. Throws `FailedPrecondition` if it is too late for them. */

@@ -4,7 +4,7 @@ import type { ErrorValue } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
 import { isHaltedRun } from "../../../run/errors/halting-refusals.ts";
 import { reopenedState } from "../../../run/lifecycle/pause-transitions.ts";
-import { end } from "../../../run/lifecycle/state-transitions.ts";
+import { addNote, end } from "../../../run/lifecycle/state-transitions.ts";
 import { AuditWriter } from "../../../run/residency/audit/audit-writer.ts";
 import { isReplacedRun, replacedError } from "../../../run/run-places.ts";
 import { type RunRecord, withEndTime } from "../../../run/run-record.ts";
@@ -30,7 +30,9 @@ export async function cancelPausedRun(
 ): Promise<RunRecord | undefined> {
   const { spec } = run;
   const atMs = ports.clock.wallMs();
-  const paused = run.state.pause ? run.state : reopenedState(run, atMs);
+  const paused = run.state.pause
+    ? addNote(run, { cancelledAtPause: run.state.attempt }, atMs)
+    : reopenedState(run, atMs);
   const from = { ...paused, revision: run.state.revision, cancelRequested: true, coordinator };
   await expectEndReports(saver, run, ports);
   if (await needsCleanup(saver, run)) return await wakeRun(saver, run, { coordinator, atMs, from });

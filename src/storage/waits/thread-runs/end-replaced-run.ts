@@ -1,6 +1,7 @@
 import type { Ports } from "../../../ports.ts";
 import { awaitsItsTurn } from "../../../run/lifecycle/pause-transitions.ts";
 import { end } from "../../../run/lifecycle/state-transitions.ts";
+import { AuditWriter } from "../../../run/residency/audit/audit-writer.ts";
 import { replacedError } from "../../../run/run-places.ts";
 import { type RunRecord, withEndTime } from "../../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
@@ -21,15 +22,16 @@ export async function endReplacedRun(saver: Saver, paused: RunRecord, ports: Por
   announceReplacedRun(saver, ended);
 }
 
-async function storeReplacement(saver: Saver, paused: RunRecord, { clock }: Ports): Promise<RunRecord | undefined> {
-  const { runId } = paused.spec;
+async function storeReplacement(saver: Saver, paused: RunRecord, ports: Ports): Promise<RunRecord | undefined> {
+  const { runId, residency } = paused.spec;
   for (
     let run: RunRecord | undefined = paused;
     run?.state.pause;
     run = await saver.getRun(runId, { omitInput: true })
   ) {
     const outcome = { checkpointId: run.state.outcome?.checkpointId ?? null, error: replacedError };
-    const state = withEndTime(end(run, "cancelled", outcome), run.spec, clock.wallMs());
+    const state = withEndTime(end(run, "cancelled", outcome), run.spec, ports.clock.wallMs());
+    if (residency) await AuditWriter.forMaintenance(saver, ports).recordEnd(run, "cancelled");
     const ended = await saver.waits.replaceRun(run, { state });
     if (ended) return ended;
   }
