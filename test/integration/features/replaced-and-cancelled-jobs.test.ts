@@ -97,7 +97,8 @@ it("completes the cancellation of a run that paused just before its process stop
   const commit = store.commit.bind(store);
   store.commit = async (commits) => {
     if (commits.some(({ finish }) => finish)) {
-      store.waits.wake = store.waits.replaceRun = () => Promise.reject(new AgentmaticError("Unavailable", "planned"));
+      const fail = () => Promise.reject(new AgentmaticError("Unavailable", "planned"));
+      Object.assign(store.waits, { wake: fail, replaceRun: fail });
       await first.runs.cancel("job");
     }
     return await commit(commits);
