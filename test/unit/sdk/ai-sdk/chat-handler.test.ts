@@ -14,7 +14,8 @@ import {
   tool,
 } from "../../../../src/mod.ts";
 import { type ChatHandlerOptions, chatHandler, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
-import { readActiveWaits } from "../../../../src/storage/waits/read-wait-status.ts";
+import { pendingWaits } from "../../../../src/storage/waits/pending-waits.ts";
+import { readPausedRun } from "../../../../src/storage/waits/thread-runs/end-replaced-run.ts";
 import {
   type Script,
   type ScriptedModel,
@@ -126,7 +127,7 @@ async function setUpKind(
   const stored = async () => (await TestChat.load(handler)).transcript;
   const activeWaits = async () => {
     const saver = cluster ? (await cluster.bind(graph).openThread("c1")).saver : checkpointer;
-    return await readActiveWaits(saver, "c1", await saver.get("c1", ""));
+    return (await readPausedRun(saver, "c1")) ? pendingWaits(await saver.get("c1", "")) : [];
   };
   return { activeWaits, llm, pay, graph, release, handler, startReplica, stored, chat: await TestChat.load(handler) };
 }
