@@ -48,6 +48,7 @@ export function openResumes(
     hasWoken: async (runId) => (await withId(runId, (history, id) => history.hasWoken(id))) ?? false,
     readInput: (runId) => withId(runId, (history, id) => history.readInput(id)),
     withdraw: (runId) => withId(runId, (history, id) => history.withdraw(id)),
+    stop: (runId, began) => withId(runId, (history, id) => history.stop(id, began)),
     delete: (runId) => withId(runId, (history, id) => history.delete(id)),
     deleteSubmission: (runId) => withId(runId, (history, id) => history.deleteSubmission(id)),
   };

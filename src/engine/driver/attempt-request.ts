@@ -40,7 +40,7 @@ export async function assignAfterWakeUp(
   const { spec, state } = record;
   await mailbox.load();
   refuseOutdatedResumes(mailbox, state);
-  const resume = state.cancelRequested ? undefined : selectResume(mailbox.resumes, claim);
+  const resume = state.cancelRequested ? undefined : await selectResume(saver, mailbox.resumes, claim, ports);
   const hasApplied = () => asInfrastructureCall(retryStoreCall(ports, () => hasAppliedInput(saver, record)));
   if (isReopening(state) && head.runId !== spec.runId && !resume?.questions?.length && !(await hasApplied())) {
     if (resume) mailbox.consume(resume.key);
@@ -79,13 +79,18 @@ function refuseOutdatedResumes(mailbox: Mailbox, state: RunState): void {
 }
 
 /** After a hand-off the run may be past its pause. A resume for another checkpoint then stays until the next pause. */
-function selectResume(
+async function selectResume(
+  saver: Saver,
   [oldest]: readonly Keyed<StoredResume>[],
-  { record: { state }, head }: Claim,
-): Keyed<StoredResume> | undefined {
+  { record: { spec, state }, head }: Claim,
+  ports: Ports,
+): Promise<Keyed<StoredResume> | undefined> {
   if (!oldest || !isRepeatedAttempt(state)) return oldest;
   const isAtPause = oldest.checkpointId === head.checkpointId || head.runId !== oldest.runId;
-  return isAtPause || oldest.key === noteOf(state).reopened?.messageKey ? oldest : undefined;
+  if (isAtPause || oldest.key === noteOf(state).reopened?.messageKey) return oldest;
+  // A hosted graph adopts what its checkpointer has stored meanwhile before it applies the resume.
+  const stored = await asInfrastructureCall(retryStoreCall(ports, () => saver.get(spec.threadId, "")));
+  return stored && readPublishedDetails(stored.checkpoint)?.adopted ? oldest : undefined;
 }
 
 async function hasAppliedInput(saver: Saver, { spec, state }: RunRecord): Promise<boolean> {

@@ -27,6 +27,14 @@ export async function readBlockingPause(saver: Saver, spec: RunSpec): Promise<Bl
   // This spares a long conversation the read of its runs and its state at every message.
   if (writer && writer.spec.kind !== "update" && !writer.state.pause) return undefined;
   const paused = writer?.state.pause ? writer : await readPausedRun(saver, spec.threadId);
+  return await readBlockingWait(saver, spec, paused);
+}
+
+async function readBlockingWait(
+  saver: Saver,
+  spec: RunSpec,
+  paused: RunRecord | undefined,
+): Promise<BlockingPause | undefined> {
   const step = paused && !paused.state.cancelRequested && (await readWaitingHead(saver, spec.threadId));
   if (!step || paused.spec.threadId !== spec.threadId) return undefined;
   const waits = pendingWaits(step);
@@ -37,8 +45,9 @@ export async function readBlockingPause(saver: Saver, spec: RunSpec): Promise<Bl
 
 /** Gives a blocking pause its thread back, so that the new run queues behind it or displaces it, instead of failing under its claim. */
 export async function makePauseHoldThread(saver: Saver, spec: RunSpec): Promise<void> {
-  const blocking = await readBlockingPause(saver, spec);
-  if (blocking && !blocking.paused.active) await setActive(saver, blocking.paused, true);
+  // This delays each message of a chat, so it takes one round trip unless the thread has a paused run.
+  const paused = await readPausedRun(saver, spec.threadId);
+  if (paused && !paused.active && (await readBlockingWait(saver, spec, paused))) await setActive(saver, paused, true);
 }
 
 /**

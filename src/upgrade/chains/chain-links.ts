@@ -18,6 +18,8 @@ interface ChainLink {
   /** The ID of the chain's latest record when this one was admitted. */
   readonly after: string;
   readonly link: LinkKind;
+  /** When the chain's first record was admitted. */
+  readonly startedAtMs?: number;
   /** The chain's latest answer. With `runId`, the names are in that record's approver document. */
   readonly answer?: RunAnswer & { readonly runId?: string };
   /** The IDs of the interrupts that this record answers. */

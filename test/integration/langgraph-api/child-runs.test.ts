@@ -21,7 +21,9 @@ it("queues messages behind a sub-agent by default", async () => {
   let last = "";
   for (const text of ["research tea", "one", "two"]) {
     last = (await runs.create(id, "lead", { input: userInput(text) })).run_id;
-    await until(async () => (await cluster.saver.getRun(last))?.state.outcome, { what: "the run to pause" });
+    const isPaused = async () =>
+      (await cluster.saver.listRuns({ threadId: id, statuses: ["interrupted"], limit: 1 }))[0];
+    await until(isPaused, { what: "the first run to pause" });
   }
   finishSearches();
   await runs.join(id, last);

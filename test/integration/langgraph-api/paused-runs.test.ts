@@ -77,7 +77,6 @@ it("keeps an enqueued run pending while the run ahead sleeps", async () => {
   const first = await runs.create(threadId, "napper", { input: { ms: 3_600_000 } });
   await expect.poll(async () => (await cluster.saver.getRun(first.run_id))?.state.status).toBe("interrupted");
   const { run_id } = await runs.create(threadId, "napper", { input: { ms: 1 }, multitaskStrategy: "enqueue" });
-  await expect.poll(async () => (await cluster.saver.getRun(run_id))?.state.status).toBe("interrupted");
   expect(await runs.list(threadId)).toMatchObject([{ run_id, status: "pending" }, { status: "running" }]);
   await runs.cancel(threadId, first.run_id);
   expect(await runs.join(threadId, run_id)).toEqual({ ms: 1, out: "rested" });

@@ -63,7 +63,7 @@ it.each([
   { details: { assistantId: "a", strategy: "enqueue" }, resume: "yes" },
 ])("shows a queued answer only if it came through this API: $details", async ({ details, resume }) => {
   const input = encodeValue({ kind: "one", value: "yes" });
-  const call: Wire = { graphs: new Map(), readRunInput: async () => ({ kind: "resume", input }) };
+  const call: Wire = { graphs: new Map(), resumesOf: () => ({ readInput: async () => ({ kind: "resume", input }) }) };
   const run: Wire = {
     runId: "r",
     threadId: "t",

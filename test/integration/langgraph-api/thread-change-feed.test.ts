@@ -20,7 +20,7 @@ it.each([
     const stops = Array.from({ length: threads }, (_, index) =>
       notifier.subscribe(`t${index}`, () => notified.push(index)),
     );
-    const reads = (["head", "listRuns", "getRun"] as const).map((name) => vi.spyOn(saver, name));
+    const reads = (["head", "listRuns", "getRun", "getDocument"] as const).map((name) => vi.spyOn(saver, name));
     await poll(20);
     expect(reads.reduce((sum, read) => sum + read.mock.calls.length, 0)).toBeLessThan(100);
 

@@ -70,7 +70,7 @@ it("keeps state and metadata when runs expire, and deletes both when the thread 
   await runs.wait((await runs.resume({ ...thread, answer: "yes" })).runId);
   await run({});
   await runs.wait((await runs.resume({ ...thread, answer: "yes" })).runId);
-  expect(await new RunExpiry(saver, expiry(1)).sweep()).toBe(2);
+  expect(await new RunExpiry(saver, expiry(1)).sweep()).toBe(1);
   expect(await data.getThread(thread)).toMatchObject({ createdAtMs, metadata, status: "idle" });
   expect((await run({})).output).toEqual({ log: ["charge", "ship", "charge", "ship", "charge"] });
   await new ThreadExpiry(saver, { ...expiry(2), expireInterrupted: true }).sweep();

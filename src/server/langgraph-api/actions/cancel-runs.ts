@@ -22,7 +22,10 @@ export async function cancelRun(call: ApiCall, found: FoundRun): Promise<void> {
   if (found.resume?.stage === "waiting") await call.resumesOf(threadId).withdraw(runId);
   // The request may have begun in the meantime.
   const admitted = schedule || found.resume?.stage === "waiting" ? await readClientRun(call, runId) : found;
-  if (admitted && isCurrentRequest(admitted)) await runs.cancel(recordIdOf(admitted)).catch(ignoreNotFound);
+  if (admitted && isCurrentRequest(admitted)) {
+    if (admitted.resume) await call.resumesOf(threadId).stop(runId, admitted.resume.start);
+    await runs.cancel(recordIdOf(admitted)).catch(ignoreNotFound);
+  }
   if (schedule && admitted) await runs.deleteSchedule(schedule.scheduleId).catch(ignoreNotFound);
 }
 

@@ -76,9 +76,10 @@ export function toSubmitRequest(call: ApiCall, draft: RunDraft): SubmitRequest {
     subgraphs,
   });
   // Clients see a waiting thread as busy, so a run that asks for the queue also waits for that. A hosted graph has no waits,
-  // so `hold` and `enqueue` mean the same for it, and `hold` is admitted without a read.
+  // so `hold` and `enqueue` mean the same for it, and `hold` is admitted with fewer reads. An answer is never held.
   const mayBeHeld =
-    fields.string("multitask_strategy") || draft.isAwaitingChildren || (graph.plan.hosted && input !== undefined);
+    !details.isAnswer &&
+    (fields.string("multitask_strategy") || draft.isAwaitingChildren || (graph.plan.hosted && input !== undefined));
   return omitUndefined({
     graph: assistant.graph_id,
     input: input === undefined ? undefined : fromClientInput(graph, input),

@@ -296,12 +296,12 @@ class ResumeSender {
     return resumes.find((other) => other.runId === spec.runId && other.questions?.some((id) => questions.includes(id)));
   }
 
-  /** An equal answer without a `runId` counts as a repetition, as after a double click or a lost response. */
+  /** An equal answer by interrupt ID and without a `runId` counts as a repetition, as after a double click or a lost response. */
   async #joinRival(run: RunRecord, rival: Keyed<StoredResume>): Promise<SentResume> {
-    const { request, spec } = this.#resume;
+    const { request, spec, answer } = this.#resume;
     const isEqual =
       rival.input.length === spec.input.length && rival.input.every((byte, at) => byte === spec.input[at]);
-    if (isEqual && (request.runId ?? rival.id) === rival.id)
+    if (isEqual && (spec.runId === rival.id || (request.runId === undefined && answer?.kind === "byId")))
       return await this.#wake(run, { ...rival, afterSeq: run.headSeq }, true);
     throw request.whenBusy === "reject" ? threadBusy(spec.threadId, run.spec.runId) : staleAnswerError();
   }

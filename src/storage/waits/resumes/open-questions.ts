@@ -2,7 +2,7 @@
 
 import { isStaffApproval } from "../../../run/chat/approval-request.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
-import type { RunRecord } from "../../../run/run-record.ts";
+import { noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { decodeBody } from "../../checkpoint/format/checkpoint-body.ts";
 import {
   needsAnswer,
@@ -21,8 +21,9 @@ export function findQuestions(head: StoredCheckpoint | undefined, answer: unknow
   return (named.length > 0 ? named : pendingInterrupts(head).filter(needsAnswer)).map(({ id }) => id);
 }
 
-/** Whether the run has been cancelled, or is about to be. */
+/** Whether the run has been cancelled, or is about to be. Cancelling one of its resumes only withdraws that answer. */
 export function closesQuestions({ state }: Pick<RunRecord, "state">): boolean {
+  if (state.woken && state.woken.attempt === noteOf(state).withdrawnAttempt) return false;
   return state.status === "cancelled" || (state.cancelRequested && state.status !== "succeeded");
 }
 

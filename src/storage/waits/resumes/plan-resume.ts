@@ -69,7 +69,7 @@ export function bindToQuestions({ answer, request }: ResumeRequest, { run, head 
   const questions = answer && findQuestions(head, answer.values ?? answer.value);
   if (questions?.length !== 0) return questions;
   // As in LangGraph, a caller may deliberately queue an answer behind the input that is going to ask for it.
-  const isAhead = request.whenBusy === "enqueue" && run.spec.kind === "input" && !run.state.woken;
+  const isAhead = request.whenBusy === "enqueue" && (run.spec.kind === "input" || !run.active) && !run.state.woken;
   if (isTerminal(run.state.status) || isAhead) return undefined;
   throw staleAnswerError();
 }

@@ -59,7 +59,7 @@ export interface ResumeAlias
   readonly began?: ResumeStart;
   /** Why the resume was refused, if its message has no reply that says so. */
   readonly refusal?: ErrorValue;
-  /** Set if a client of the LangGraph API has cancelled the resume before it began. */
+  /** Set if a client of the LangGraph API has cancelled the resume before the run accepted it. */
   readonly isWithdrawn?: true;
   /** Set if such a client has deleted it. */
   readonly isDeleted?: true;

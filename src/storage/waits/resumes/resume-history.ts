@@ -2,7 +2,8 @@
 
 import { type ErrorValue, errorValue } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
-import { isEnding, noteOf, type RunRecord } from "../../../run/run-record.ts";
+import { addNote } from "../../../run/lifecycle/state-transitions.ts";
+import { isEnding, isTerminal, noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { decodeMessages, type Keyed, type StoredResume } from "../messages/stored-messages.ts";
@@ -71,11 +72,20 @@ export class ResumeHistory {
   }
 
   /** Removes a waiting resume's message. An attempt that has already read the message still applies it. */
-  async withdraw(id: string): Promise<void> {
-    const message = (await this.#readWaiting()).find((resume) => resume.id === id);
-    if (!message) return;
-    await this.#update(id, (alias) => ({ ...alias, isWithdrawn: true }));
-    await this.#saver.waits.replaceMessage(this.#threadId, message.key, null);
+  withdraw(id: string): Promise<void> {
+    return this.#removeMessage(id, undefined);
+  }
+
+  /** Call this before cancelling the run that has begun a resume, so that its questions can be answered again. */
+  async stop(id: string, began: ResumeStart): Promise<void> {
+    const alias = await readResumeAlias(this.#saver, id);
+    if (alias?.threadId !== this.#threadId) return;
+    for (;;) {
+      const run = await this.#saver.getRun(alias.runId, { omitInput: true });
+      if (!run?.state.woken || isTerminal(run.state.status)) return;
+      const state = addNote(run, { withdrawnAttempt: run.state.woken.attempt }, this.#ports.clock.wallMs());
+      if (await this.#saver.waits.replaceRun(run, { state })) return await this.#removeMessage(id, began);
+    }
   }
 
   /** Deletes what clients saw of a resume. Its alias stays, because it marks where the request before it ended. */
@@ -91,6 +101,13 @@ export class ResumeHistory {
     }));
   }
 
+  async #removeMessage(id: string, began: ResumeStart | undefined): Promise<void> {
+    const message = (await this.#readWaiting()).find((resume) => resume.id === id);
+    if (!message) return;
+    await this.#update(id, (alias) => ({ ...alias, isWithdrawn: true, ...(began && { began }) }));
+    await this.#saver.waits.replaceMessage(this.#threadId, message.key, null);
+  }
+
   async #describe(alias: ResumeAlias, { run, waiting }: RunWithMail): Promise<PastResume | undefined> {
     const { attempt, afterSeq, checkpointId, began } = alias;
     const start = began ?? { attempt: attempt + 1, afterSeq, checkpointId };
@@ -98,7 +115,7 @@ export class ResumeHistory {
     const turn = waiting.findIndex(({ id }) => id === alias.id);
     if (resumed?.id === alias.id) return { ...alias, start, stage: "begun" };
     if (turn < 0) {
-      if (alias.isWithdrawn && !began) return { ...alias, start, stage: "withdrawn" };
+      if (alias.isWithdrawn) return { ...alias, start, stage: began ? "begun" : "withdrawn" };
       const error = alias.refusal ?? (await readRefusal(this.#saver, this.#threadId, alias.key));
       if (error) return { ...alias, start, ...refusedWith(error) };
       return alias.isSent && { ...alias, start, stage: "begun" };

@@ -4,7 +4,7 @@
  */
 
 import { findRollback, type Rollback } from "../../../run/lifecycle/multitask-strategies.ts";
-import type { RunRecord } from "../../../run/run-record.ts";
+import { noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { decodeBody } from "../../checkpoint/format/checkpoint-body.ts";
 import {
   openInterrupts,
@@ -23,8 +23,15 @@ export async function findRollbackPoint(saver: Saver, record: RunRecord): Promis
     const stored = await saver.get(threadId, "", id);
     if (!stored) break;
     const own = decodeBody(stored.checkpoint).wakeUp;
-    const isBreakpoint = !isHead && own !== wakeUp && rollback.runIds.has(stored.checkpoint.runId);
+    const isDisplaced = rollback.runIds.has(stored.checkpoint.runId);
+    const writer = isHead && isDisplaced ? await saver.getRun(stored.checkpoint.runId, { omitInput: true }) : undefined;
+    if (writer) wakeUp = writer.state.woken?.attempt;
+    const isBreakpoint = own !== wakeUp && isDisplaced;
     const kinds = listWaitKinds(stored);
+    // A Command that the run has not committed yet is a pending write under the ID of its resume.
+    const resumed = writer && noteOf(writer.state).resumed;
+    if (kinds.length === 0 && isBreakpoint && resumed && resumed.attempt === wakeUp)
+      return { base: id, runIds: new Set([resumed.id]) };
     if (kinds.length > 0 ? kinds.some((kind) => kind !== "child") : isBreakpoint)
       return { base: id, runIds: listLastDeliveries(stored) };
     // Without a wake-up, the run has paused at most at its last checkpoint.
