@@ -1,7 +1,7 @@
 /** An answer is a message to the run's record (P38). */
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { AgentmaticError, Command, MemorySaver, type Saver, workflow } from "../../../src/mod.ts";
+import { AgentmaticError, Command, interrupt, MemorySaver, type Saver, workflow } from "../../../src/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -10,7 +10,7 @@ const twice = workflow("twice", async (_: number, ctx) => [
   await ctx.interrupt("second", { schema: z.number() }),
 ]);
 const both = workflow("both", (_: number, ctx) =>
-  Promise.all(["left", "right"].map((name) => ctx.task(name, (task) => task.interrupt(name)))),
+  Promise.all(["left", "right"].map((name) => ctx.task(name, () => interrupt(name)))),
 );
 const outcomeOf = (call: Promise<unknown>) =>
   call.then(
