@@ -3,6 +3,7 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { RunResult, RunView, RunWait, WaitOptions } from "../../run/api/runs-api.ts";
+import { awaitsItsTurn } from "../../run/lifecycle/pause-transitions.ts";
 import { redactRun } from "../../run/residency/cross-zone/redacted-runs-api.ts";
 import { isEnding, isTerminal, noteOf, type RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
@@ -103,7 +104,8 @@ export class RunReader {
   }
 
   async #explainWait(record: RunRecord, mayRead: boolean): Promise<RunWait | undefined> {
-    if (record.state.status === "queued") return await this.#coordinator.explainWait(record);
+    if (record.state.status === "queued" || awaitsItsTurn(record.state))
+      return await this.#coordinator.explainWait(record);
     return mayRead ? await describePause(this.#coordinator.saver, record) : undefined;
   }
 }

@@ -80,9 +80,10 @@ function mayReplace({ kind, fromCheckpointId }: RunSpec, { step }: BlockingPause
   return kind === "resume" || (kind === "input" && asksOnlyForChildren(step));
 }
 
+/** Counts the runs that are held, or may yet be. */
 async function countQueuedRuns(saver: Saver, threadId: string): Promise<number> {
   let count = 0;
-  for await (const { active } of liveRuns(saver, threadId, { omitInput: true })) if (!active) count++;
+  for await (const { state } of liveRuns(saver, threadId, { omitInput: true })) if (!state.woken) count++;
   return count;
 }
 

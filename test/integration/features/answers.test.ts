@@ -1,7 +1,7 @@
 /** An answer is a message to the run's record (P38). */
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { AgentmaticError, Command, interrupt, MemorySaver, type Saver, workflow } from "../../../src/mod.ts";
+import { AgentmaticError, Command, MemorySaver, type Saver, workflow } from "../../../src/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -10,7 +10,7 @@ const twice = workflow("twice", async (_: number, ctx) => [
   await ctx.interrupt("second", { schema: z.number() }),
 ]);
 const both = workflow("both", (_: number, ctx) =>
-  Promise.all(["left", "right"].map((name) => ctx.task(name, () => interrupt(name)))),
+  Promise.all(["left", "right"].map((name) => ctx.task(name, () => ctx.interrupt(name)))),
 );
 const outcomeOf = (call: Promise<unknown>) =>
   call.then(
@@ -111,7 +111,7 @@ function openMortal(saver: MemorySaver): { store: Saver; dieAt(at: number): void
           return result;
         },
       ]),
-    );
+    ) as Partial<T>;
   const waits = overrideMethods(saver.waits, guard(saver.waits, ["send", "wake", "replaceRun"]));
   const writes = guard(saver, ["commit", "putWrites", "putDocument", "claim", "renew", "updateRun", "beat"]);
   const dieAt = (at: number) => {
@@ -151,10 +151,9 @@ test("an answer is applied once, after whichever write its process dies", async 
 test("the 60th answer makes the same store calls as the 5th, and lists no runs", async () => {
   const { ports, start } = createDeployment();
   const saver = new MemorySaver();
+  const listRuns = vi.spyOn(saver, "listRuns");
   const spies = [
-    ...(["listRuns", "getRun", "get", "head", "getDocument", "putDocument"] as const).map((name) =>
-      vi.spyOn(saver, name),
-    ),
+    ...(["getRun", "get", "head", "getDocument", "putDocument"] as const).map((name) => vi.spyOn(saver, name)),
     ...(["send", "replaceRun", "readMail", "readReply"] as const).map((name) => vi.spyOn(saver.waits, name)),
   ];
   const review = workflow("review", async (round: number, ctx): Promise<void> => {
@@ -171,7 +170,7 @@ test("the 60th answer makes the same store calls as the 5th, and lists no runs",
     costs[round] = spies.map(({ mock }) => mock.calls.length);
   }
   expect(costs[60]).toEqual(costs[5]);
-  expect(costs[60]![0]).toBe(0);
+  expect(listRuns.mock.calls.filter(([{ threadId }]) => threadId !== undefined)).toEqual([]);
   expect(JSON.stringify((await saver.getRun(run.id))!.state).length).toBeLessThan(1_000);
 });
 

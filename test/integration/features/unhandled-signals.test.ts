@@ -63,10 +63,10 @@ test("the status, onRunEnd, the webhook, the log and the command line name it", 
 test("the sender is told if the run ends while its signal is being stored", async () => {
   const saver = new MemorySaver();
   const { run, finish } = await startLate(saver);
-  const put = saver.putDocument.bind(saver);
-  vi.spyOn(saver, "putDocument").mockImplementation(async (write) => {
-    if (write.key === "signal/c") await finish();
-    await put(write);
+  const send = saver.waits.send.bind(saver.waits);
+  vi.spyOn(saver.waits, "send").mockImplementation(async (message) => {
+    await finish();
+    return await send(message);
   });
   await expect(run.signal("reply")).rejects.toThrow(errorWith("FailedPrecondition"));
 });

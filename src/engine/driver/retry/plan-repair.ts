@@ -50,7 +50,7 @@ export async function planRepair(store: RetryStore, run: RunRecord, options: Rep
   if (!isWorkflowStep(step))
     throw refuseRetry("not-a-workflow", `a retry can only replay the failure of "${failed.name}". Restart the run`);
   const choice = { from: selectCall(calls, failed), siblings: options.siblings ?? "keep", rerunsFailures: true };
-  const { discarded, moved, unclearSiblingCount } = await planRetry(saver, step, choice);
+  const { discarded, moved, unclearSiblingCount } = await planRetry(saver, run, step, choice);
   await checkChildrenOfSubgraphs(store, run, step, moved);
   if (unclearSiblingCount > 0 && !options.siblings) {
     const text = `finished calls without an id followed "${failed.name}", and may not depend on it. Set siblings to "keep" or "rerun"`;

@@ -1,9 +1,11 @@
 /** Sends an answer, or a request to continue, to a thread's current run. See `RunsApi.resume`. */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
+import { servedVersions } from "../../../cluster/placement/served-versions.ts";
 import { encodeRunRequest } from "../../../engine/records/requests/encode-run-request.ts";
 import { type ResumeValues, toResumeValues } from "../../../engine/records/requests/resume-values.ts";
 import type { ResumeRequest, RunView } from "../../../run/api/runs-api.ts";
+import { checkId } from "../../../run/ids.ts";
 import type { CallerRule } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { decodeArgument } from "../../../scheduler/validation/validate-encoded-run.ts";
@@ -24,13 +26,17 @@ export async function resumeThread(
   const answer = encoded ? decodeArgument(encoded) : request.answer;
   const answers: ResumeValues = answer === undefined ? { kind: "none" } : toResumeValues(answer);
   const input = encodeRunRequest(isEndUser ? { answers, isEndUser } : answers, "answer");
-  const previousRun = await coordinator.rejections.watch(starter.lastRun(threadId));
+  checkId("threadId", threadId);
+  // The last run is needed only to choose a graph or a version.
+  const served = options.graph === undefined ? [] : servedVersions(coordinator.workers(), options.graph);
+  const only = options.version === undefined && served.length === 1 && { version: served[0]! };
+  const previousRun = only ? undefined : await coordinator.rejections.watch(starter.lastRun(threadId));
   await checkThreadTenant(coordinator.saver, threadId, request.context ?? {});
   await checkChildQuestions(coordinator, request, answers);
   // A rollback reopens a question.
   const mayReopen = whenBusy === "rollback" || whenBusy === "interrupt";
   const mustBeOpen = answers.kind === "byId" && !mayReopen ? Object.keys(answers.values) : undefined;
-  const started = await starter.start(options, previousRun, {
+  const started = await starter.start({ ...options, ...only }, previousRun, {
     threadId,
     kind: "resume",
     input,
