@@ -1,4 +1,4 @@
-/** Timers and signal inboxes on every store. */
+/** Sleeps, signals and timeouts on every store. */
 import { expect, onTestFinished, test, vi } from "vitest";
 import { ClusterConfig } from "../../../adapters/cluster/mod.ts";
 import { formatAddress } from "../../../adapters/host/network/address.ts";
@@ -28,14 +28,14 @@ async function expectToFinish(checkpointer: Saver, threadId: string, cluster?: C
   await vi.waitFor(
     async () => {
       expect((await graph.getState({ threadId }))?.values).toEqual({ log: [1, "expired"] });
-      expect(await checkpointer.listDocuments({ prefix: "timer/", limit: 1 })).toEqual([]);
+      expect(await checkpointer.listRuns({ statuses: ["interrupted"], limit: 1 })).toEqual([]);
     },
     { timeout: 25_000, interval: 200 },
   );
   await app.close();
 }
 
-test.each([sqlite, postgres, redis, s3])("$name wakes a thread and deletes its timers", async (harness) => {
+test.each([sqlite, postgres, redis, s3])("$name wakes a thread and leaves no pause", async (harness) => {
   const context = await harness.create();
   try {
     await expectToFinish(await context.open(), "t");
@@ -44,7 +44,7 @@ test.each([sqlite, postgres, redis, s3])("$name wakes a thread and deletes its t
   }
 });
 
-test("encrypted zones keep their own signals and timers", async () => {
+test("encrypted zones keep their own signals and pauses", async () => {
   const zones = { eu: new MemorySaver({ zone: "eu" }), us: new MemorySaver({ zone: "us" }) };
   const keys = new KeyRing([{ id: "one", key: new Uint8Array(32).fill(1) }]);
   const us = encrypted(zones.us, { keys });
@@ -56,6 +56,7 @@ test("encrypted zones keep their own signals and timers", async () => {
   onTestFinished(() => cluster.close());
   await builder.compile({ checkpointer: saver }).signal("us::t", "unread", "confidential");
   await expectToFinish(saver, "us::t", cluster);
-  expect(new TextDecoder().decode((await zones.us.getDocument("signal/us::t"))!.value)).not.toContain("confidential");
-  expect(await zones.eu.listDocuments({ prefix: "signal/", limit: 1 })).toEqual([]);
+  const { messages } = await zones.us.waits.readMail("us::t");
+  expect(messages.map(({ data }) => new TextDecoder().decode(data).includes("confidential"))).toEqual([false]);
+  expect(await zones.eu.waits.listThreadsWithMail({ limit: 1 })).toEqual([]);
 });

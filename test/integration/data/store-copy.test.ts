@@ -103,6 +103,7 @@ async function dump(saver: Saver): Promise<object> {
 test("copies pauses, messages, replies and the input behind a paused run", async () => {
   const [sourceUrl, targetUrl, backUrl] = [newSqlite(), await newPostgres(), newSqlite()];
   const source = open(sourceUrl);
+  await source.setup();
   const held = await admitAndClaim(source, { threadId: "t", runId: "paused" });
   // More than a page, in an order that is not that of their keys.
   const sent = Array.from({ length: 120 }, (_, at) => `m${999 - at}`);
@@ -144,8 +145,12 @@ test("moves every kind of record from SQLite to encrypted Postgres and back, and
   await Promise.all([submit("signal"), submit("hang"), before.graphs.parent.submit("sleep", { runId: "parent" })]);
   await before.graphs.job.submit("queued", { runId: "queued", threadId: "hang", user: "mia" });
   await submit("delayed", { delayMs: 6_000 });
-  const listPaused = () => source.listRuns({ statuses: ["interrupted"], limit: 10 });
-  await until(async () => executed.length === 7 && (await listPaused()).length === 4, { what: "the waits" });
+  let paused: readonly string[] = [];
+  const haveAllPaused = async () => {
+    paused = (await source.listRuns({ statuses: ["interrupted"], limit: 10 })).map(({ spec }) => spec.runId);
+    return executed.length === 7 && paused.length === 4;
+  };
+  await until(haveAllPaused, { what: () => `the waits, after ${executed} and the pauses of ${paused}` });
   await until(async () => (await source.get("hang", ""))?.writes.length, { what: "the first task's result" });
   const data = openDataApi(source, { region });
   await data.putItem({ namespace: ["notes"], key: "a", value: { text: "secret" }, embedding: [1, 0.5] });

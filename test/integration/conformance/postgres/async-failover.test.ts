@@ -69,19 +69,18 @@ test("P32: after an asynchronous failover, a parent, a sleep and a finished run 
   const worker = await serveWorker({ listen: "127.0.0.1:0", graphs: [echo, relay, nap, work], store: workerStore! });
   stack.defer(() => worker.close());
 
-  // The failover falls between the wake run and its timer's deletion, and between a final commit and the read of its record.
+  // The failover falls between a wake-up and its dispatch, and between a final commit and the read of its record.
   const heldBack = new Set<string>();
   const afterPromotion = (name: string) => heldBack.add(name) && promoted.promise;
   const delayed = overrideMethods<Saver>(store!, {
-    async admit(admission) {
-      if (admission.spec.runId === "nap~wake1") await lagging.promise;
-      return await store!.admit(admission);
-    },
-    async deleteDocument(key, version) {
-      const timer = await store!.getDocument(key);
-      if (timer && new TextDecoder().decode(timer.value).includes('"nap"')) await afterPromotion("timer");
-      await store!.deleteDocument(key, version);
-    },
+    waits: overrideMethods<Saver["waits"]>(store!.waits, {
+      async wake(request) {
+        await lagging.promise;
+        const woken = await store!.waits.wake(request);
+        if (woken.runs.some(({ record }) => record.spec.runId === "nap")) await afterPromotion("wake-up");
+        return woken;
+      },
+    }),
     async getRun(runId) {
       if (runId === "work" && (await store!.getRun(runId))?.state.status === "succeeded")
         await afterPromotion("record");
@@ -112,7 +111,7 @@ test("P32: after an asynchronous failover, a parent, a sleep and a finished run 
   lagging.resolve();
   await runs.resume({ threadId: "relay", answer: "lost" });
   expect(await outputOf("relay")).toEqual(["first", "lost"]);
-  await until(() => heldBack.size === 2, { what: "the wake run and the final commit" });
+  await until(() => heldBack.size === 2, { what: "the wake-up and the final commit" });
   await primary.stop("SIGQUIT");
   await standbySql`SELECT pg_promote()`;
   proxy.target = new URL(standby.url);

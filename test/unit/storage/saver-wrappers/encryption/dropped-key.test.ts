@@ -7,6 +7,7 @@ import { readCatalog } from "../../../../../src/run/versions/graph-version-catal
 import { listGraphs } from "../../../../../src/server/runs-service/operations/list-graphs.ts";
 import { deleteExpiredItems } from "../../../../../src/storage/long-term-store/delete-expired-items.ts";
 import { encrypted, erase, KeyRing, ThreadExpiry } from "../../../../../src/storage/savers.ts";
+import { message } from "../../../../../src/testing/conformance/wait-fixtures.ts";
 import { virtualPorts } from "../../../../../src/testing/mod.ts";
 import { inApp } from "../../../../support/in-app.ts";
 
@@ -37,12 +38,13 @@ test("a listing fails by default, and fills its page with readable documents if 
 });
 
 test("sweeps skip unreadable documents, and delete the unreadable record of an expired thread", async () => {
-  const { store, saver, ports, graph } = await setUp("signal/a", "heldwebhook/a", "thread/a", "thread/t", "item/a");
+  const { store, saver, ports, graph } = await setUp("approver/a/b", "resume/a", "thread/a", "thread/t", "item/a");
   await graph.invoke({}, { threadId: "t" });
   await graph.signal("unused", "go");
   await ports.clock.advance(2_000);
-  expect(await new ThreadExpiry(saver, { ttlMs: 1_000, ports }).sweep()).toBe(1);
-  for (const key of ["thread/t", "signal/unused"]) expect(await store.getDocument(key)).toBeUndefined();
+  expect(await new ThreadExpiry(saver, { ttlMs: 1_000, ports }).sweep()).toBe(2);
+  expect(await store.getDocument("thread/t")).toBeUndefined();
+  expect(await store.waits.listThreadsWithMail({ limit: 1 })).toEqual([]);
   expect(await deleteExpiredItems(saver, 0)).toBe(0);
 });
 
@@ -70,15 +72,17 @@ test.each(["timer/0.a", "erasure/a"])("erasure deletes and scrubs before it repo
 });
 
 test("erasing a tenant deletes its unreadable runs and documents, and keeps those of others", async () => {
-  const owned = ["schedule/acme/s", "item/acme/a", "item/acme/b", "signal/acme/unused", "webhook/acme/r"];
+  const owned = ["schedule/acme/s", "item/acme/a", "item/acme/b", "webhook/acme/r"];
   const { store, open, saver } = await setUp("item/aaa/a", ...owned);
   await builder.compile({ checkpointer: open("old") }).invoke({}, { threadId: "acme/t" });
+  await open("old").waits.send(message("acme/unused", "a"));
   await expect(erase(saver, { tenant: "acme" })).rejects.toMatchObject({
     code: "FailedPrecondition",
     details: { document: "item/aaa/a" },
   });
   for (const key of owned) expect(await store.getDocument(key)).toBeUndefined();
   expect(await store.threads({ limit: 1 })).toEqual([]);
+  expect(await store.waits.listThreadsWithMail({ limit: 9 })).toEqual([]);
   expect(await erase(saver, { tenant: "aaa" })).toMatchObject({ documents: 1 });
 });
 

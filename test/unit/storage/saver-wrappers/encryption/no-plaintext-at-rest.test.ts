@@ -71,7 +71,7 @@ describe("the files of a store", () => {
     await saver.setup();
     await seedSecretThreads(saver);
     expect(leakedSecrets()).toEqual([]);
-    await expectStoredData(saver, 1);
+    await expectStoredData(saver, 1, { status: "succeeded", outcome: { checkpointId: "done-1.5" } }, "failed-1");
   });
 });
 
@@ -100,7 +100,7 @@ it("an encrypted list that grows by 1 KiB per step uses less than 2 KiB per step
 });
 
 /** Asserts that the store has what `fill` wrote, after `edits` state updates. */
-async function expectStoredData(saver: Saver, edits: number): Promise<void> {
+async function expectStoredData(saver: Saver, edits: number, firstRun: object, failedRunId: string): Promise<void> {
   const graph = buildSecretsGraph(saver);
   const pieces = Array.from({ length: 80 }, () => secret("pieces"));
   const log = [
@@ -111,11 +111,8 @@ async function expectStoredData(saver: Saver, edits: number): Promise<void> {
     ...Array.from({ length: edits - 1 }, () => secret("edited")),
   ];
   expect((await graph.getState({ threadId: "done" }))?.values).toEqual({ text: secret("edited"), log });
-  expect((await saver.getRun("done-1"))?.state).toMatchObject({
-    status: "interrupted",
-    outcome: { checkpointId: "done-1.0" },
-  });
-  const failed = await saver.getRun("failed-2");
+  expect((await saver.getRun("done-1"))?.state).toMatchObject(firstRun);
+  const failed = await saver.getRun(failedRunId);
   expect(failed?.spec).toMatchObject({ caller: secret("caller"), trace: { baggage: secret("baggage") } });
   expect(failed?.state.outcome?.error).toMatchObject({
     code: "NodeFailed",
@@ -137,7 +134,9 @@ describe("data stored by earlier versions", () => {
     const inner = sqlite();
     const saver = compressed(encrypted(inner, { keys: ring(newKey, oldKey) }));
     await saver.setup();
-    await expectStoredData(saver, 2);
+    // These resumes name no earlier run, so each is a run of its own that has replaced the paused one.
+    const firstRun = { status: "cancelled", outcome: { checkpointId: "done-1.0" } };
+    await expectStoredData(saver, 2, firstRun, "failed-2");
     // This run's input hash was made with the old key.
     const { spec } = (await saver.getRun("failed-2"))!;
     const again = { coordinator: null, whenBusy: "reject" } as const;
@@ -147,7 +146,7 @@ describe("data stored by earlier versions", () => {
     const commits = await saver.commits({ threadId: "done", afterSeq: 0, limit: 100 });
     expect(commits).toHaveLength(8);
     await buildSecretsGraph(saver).updateState({ threadId: "done" }, { log: [secret("edited")] }, "fail");
-    await expectStoredData(saver, 3);
+    await expectStoredData(saver, 3, firstRun, "failed-2");
     expect(leakedSecrets()).toEqual([]);
     const without = encrypted(inner, { keys: ring(newKey) }).get("done", "");
     await expect(without).rejects.toMatchObject({ code: "FailedPrecondition" });
