@@ -16,7 +16,7 @@ export interface ChatWait {
 }
 
 /** The run once it has left its pause, or else why the answer does not continue. */
-export type AfterWait = Pick<RunHandle, "runId"> | "still-waiting" | "sleeps-longer" | "replaced";
+export type AfterWait = Pick<RunHandle, "runId"> | "still-waiting" | "sleeps-longer" | "replaced" | "cancelled";
 
 export async function followChatWait(
   thread: OpenThread,
@@ -27,17 +27,22 @@ export async function followChatWait(
   const cancelTimer = ports.timers.after(maxWaitMs, () => timeout.abort());
   try {
     const paused = await saver.getRun(runId, { omitInput: true });
-    if (!paused?.state.pause) return !paused || wasReplacedAtPause(paused) ? "replaced" : { runId };
+    if (!paused?.state.pause) return afterPause(paused);
     if (await sleepsBeyond(thread, paused, ports.clock.wallMs() + horizonMs)) return "sleeps-longer";
     // Without a cluster, joining a due run wakes it.
     const run = await (cluster
       ? awaitNextAttempt(thread, paused, timeout.signal, 0)
       : awaitWakeUp(saver, paused, ports, { signal: timeout.signal, untilDue: true }));
-    if (!run || wasReplacedAtPause(run)) return "replaced";
-    return isPausedAt(run, paused.state.attempt) && (cluster || !isDue(run, ports)) ? "still-waiting" : { runId };
+    const isWaiting = run && isPausedAt(run, paused.state.attempt) && (cluster || !isDue(run, ports));
+    return isWaiting ? "still-waiting" : afterPause(run);
   } finally {
     cancelTimer();
   }
+}
+
+function afterPause(run: RunRecord | undefined): AfterWait {
+  if (!run || wasReplacedAtPause(run)) return "replaced";
+  return run.state.status === "cancelled" ? "cancelled" : { runId: run.spec.runId };
 }
 
 async function sleepsBeyond({ saver }: OpenThread, { spec, state }: RunRecord, limitMs: number): Promise<boolean> {

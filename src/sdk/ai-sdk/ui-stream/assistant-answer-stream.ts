@@ -148,7 +148,7 @@ export class AssistantAnswerStream {
       // Without an end the client reconnects, and the heartbeat shows it that this connection worked.
       if (next === "still-waiting" && outlastsResponse) return yield heartbeat.text;
       // A request for staff outlives its turn, unless a run cancels it.
-      if (next === "replaced" && !this.#awaitsStaff) end = { ...end, status: "cancelled" };
+      if (next === "cancelled" || (next === "replaced" && !this.#awaitsStaff)) end = { ...end, status: "cancelled" };
       runId = typeof next === "string" ? undefined : next.runId;
     }
     const { reconnects, watches, maxWaitMs } = this.#options;
