@@ -19,8 +19,8 @@ import {
 } from "../../storage/waits/children/follow-up-postponement.ts";
 import { sendSignal } from "../../storage/waits/messages/send-signal.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
-import { readAnswer } from "../../storage/waits/resumes/approver-documents.ts";
 import { inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
+import { readLatestAnswer } from "../../storage/waits/resumes/read-latest-answer.ts";
 import { breakpointId } from "./child-outcomes.ts";
 import { buildAnswerOptions } from "./child-run-request.ts";
 
@@ -115,7 +115,7 @@ async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"a
   // The child has been continued already, and may have stopped at another breakpoint.
   const head = breakpoint && run.state.pause && (await saver.head(threadId));
   if (breakpoint && !(head && breakpoint === breakpointId(run, head))) return;
-  const approver = answering && (await readAnswer(saver, answering));
+  const approver = answering && (await readLatestAnswer(saver, answering));
   const subject = approver?.subject ?? approver?.user ?? approver?.caller;
   try {
     await host.start({

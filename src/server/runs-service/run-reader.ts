@@ -13,6 +13,7 @@ import type { FeedRegistry } from "../../storage/feed/feed-registry.ts";
 import { describePause } from "../../storage/waits/describe-pause.ts";
 import { readUnhandledSignals } from "../../storage/waits/messages/unhandled-signals.ts";
 import { readAnswer } from "../../storage/waits/resumes/approver-documents.ts";
+import { readLatestAnswer } from "../../storage/waits/resumes/read-latest-answer.ts";
 import { isFailureReplaced } from "../../storage/waits/thread-runs/is-failure-replaced.ts";
 import { findRun } from "./find-run.ts";
 import { runResult, runView, withOutcome } from "./response-views.ts";
@@ -42,11 +43,13 @@ export class RunReader {
   async viewRun(record: RunRecord): Promise<RunView> {
     const { saver, enforcer } = this.#coordinator;
     const mayRead = await enforcer.mayReadRun(record.spec);
-    // These are optional: the run must stay readable when its checkpoint, other runs or the workers are not.
+    // These are optional: the run must stay readable when its checkpoint, its approver, other runs or the workers are not.
     const waiting = await this.#explainWait(record, mayRead).catch(() => undefined);
     const isReplaced = await isFailureReplaced(saver, record).catch(() => false);
+    const answer = await (mayRead ? readLatestAnswer : readAnswer)(saver, record).catch(() => undefined);
     const view: RunView = {
-      ...(await this.#withAnswer(record)),
+      ...runView(record),
+      ...(answer && { answer }),
       ...(waiting && { waiting }),
       ...(isReplaced && { superseded: "replaced" }),
     };
@@ -94,13 +97,10 @@ export class RunReader {
     }
     const whole = isComplete ? end : await loadRunResult(this.#coordinator.saver, runId, threadId, record.state);
     const result = runResult(record, whole, encoded, output);
-    return noteOf(record.state).answer ? { ...result, run: await this.#withAnswer(record) } : result;
-  }
-
-  async #withAnswer(record: RunSummary): Promise<RunView> {
+    if (!noteOf(record.state).answer) return result;
     // The run must stay readable when its approver's document is not.
     const answer = await readAnswer(this.#coordinator.saver, record).catch(() => undefined);
-    return { ...runView(record), ...(answer && { answer }) };
+    return answer ? { ...result, run: { ...result.run, answer } } : result;
   }
 
   async #explainWait(record: RunRecord, mayRead: boolean): Promise<RunWait | undefined> {

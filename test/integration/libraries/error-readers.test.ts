@@ -145,7 +145,6 @@ async function readEverything(runs: Required<RunsApi>, runId: string): Promise<R
   const { threadId } = await runs.get(runId);
   return {
     get: await runs.get(runId),
-    record: await runs.get(runId, { records: "one" }),
     wait: await runs.wait(runId),
     encodedWait: await runs.wait(runId, { encoded: true }),
     join: await collect(runs.join(runId, { events: ["tasks", "updates", "values", "custom", "checkpoints"] })),

@@ -62,6 +62,23 @@ test("each finished wait keeps its start, duration and approver, whatever was re
   expect(whole.steps.flatMap(({ attempt }) => attempt?.attempt ?? [])).toEqual([1, 1, 1, 1]);
 });
 
+test("a run and its child show who has answered while they are still working on the answer", async () => {
+  const child = workflow("child", async (_input: number, ctx) => {
+    await ctx.interrupt("Pay?");
+    await ctx.task("pay", () => new Promise<void>((done) => ctx.ports.timers.after(minuteMs, done)));
+  });
+  const parent = workflow("parent", (_input: number, ctx) => ctx.runChild(child, 0));
+  const { runs, ports, settle } = await start({ parent, child });
+  await settle(runs.submit({ graph: "parent", runId: "r", input: 0 }).then(() => runs.wait("r")));
+  await settle(runs.resume({ threadId: "r", answer: true, context: { user: "noah" } }));
+  await ports.advance(1_000);
+
+  const { children } = await settle(runs.listChildren({ runId: "r" }));
+
+  expect(await settle(runs.get("r"))).toMatchObject({ status: "running", answer: { user: "noah" } });
+  expect(children).toMatchObject([{ run: { status: "running", answer: { subject: "noah" } } }]);
+});
+
 test("a cancelled pause ends the wait, and is a segment of its own", async () => {
   const { runs, ports, settle, minutes, timeline, outline } = await start({ order });
   await settle(runs.submit({ graph: "order", runId: "r", input: 0 }));
