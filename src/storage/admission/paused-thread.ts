@@ -83,7 +83,8 @@ function mayReplace({ kind, fromCheckpointId }: RunSpec, { step }: BlockingPause
 /** Counts the runs that are held, or may yet be. */
 async function countQueuedRuns(saver: Saver, threadId: string): Promise<number> {
   let count = 0;
-  for await (const { state } of liveRuns(saver, threadId, { omitInput: true })) if (!state.woken) count++;
+  for await (const { state } of liveRuns(saver, threadId, { omitInput: true }))
+    if (!state.woken && !state.pause) count++;
   return count;
 }
 

@@ -107,18 +107,18 @@ it("holds every run that was queued behind a run before it paused", async () => 
   expect((await runs.get(idOf(319))).status).toBe("queued");
 });
 
-describe("a batch of due timers", () => {
+describe("a batch of due runs", () => {
   it.each([
     ["another tenant", { tenant: "small" }],
     ["a higher priority", { tenant: "big", priority: "high" }],
   ] as const)("does not put off the wake-up of %s", async (_, options) => {
-    const { start, ports, openStore } = createDeployment();
-    const [store, size] = [openStore(), 400];
-    const deleteDocument = store.deleteDocument.bind(store);
-    store.deleteDocument = (...args) => sleep(ports.timers, 50).then(() => deleteDocument(...args));
+    const { start, ports } = createDeployment();
+    const size = 400;
     let started = 0;
-    const count = workflow("count", (_: 0, ctx) => ctx.task("count", () => ++started));
-    const { graphs } = await start({ count }, { store });
+    const count = workflow("count", (_: 0, ctx) =>
+      ctx.task("count", () => sleep(ports.timers, 50).then(() => ++started)),
+    );
+    const { graphs } = await start({ count }, { slots: 16 });
     const startAt = ports.clock.wallMs() + 60_000;
     for (let n = 0; n < size; n++) await graphs.count.submit(0, { tenant: "big", startAt });
     const late = await graphs.count.submit(0, { ...options, startAt: startAt + 1 });

@@ -61,7 +61,7 @@ export interface ContinueOptions {
   readonly coordinator: string | null;
   /** May throw to reject the resume before its residency rule narrows the thread's. */
   readonly checkRule?: ((spec: RunSpec) => void) | undefined;
-  /** May throw to reject the resume before it is stored. `isNewWork` is false for the first answer to a question. */
+  /** May throw to reject the resume before it is stored. `spec` has the resume's ID and the run's owner. `isNewWork` is false for the first answer to a question. */
   readonly accept?: ((spec: RunSpec, isNewWork: boolean) => void) | undefined;
 }
 
@@ -167,7 +167,9 @@ class ResumeSender {
     if (rival && (rival.id === spec.runId || excludesRivals(this.#resume, run)))
       return await this.#joinRival(run, rival);
     const isFirstAnswer = questions.length > 0 && !rival && !address.reopens;
-    this.#options.accept?.(spec, !isFirstAnswer && !(isAtRest(run) && this.#resume.answer));
+    const { runId, graph, residency, key = run.spec.key } = spec;
+    const continued = { ...run.spec, runId, graph, ...(residency && { residency }), ...(key !== undefined && { key }) };
+    this.#options.accept?.(continued, !isFirstAnswer && !(isAtRest(run) && this.#resume.answer));
     const needsAlias = request.runId !== undefined || address.isAnnounced;
     const alias = needsAlias ? await writeResumeAlias(this.#saver, address, this.#host.ports) : address;
     return await this.#deliver(target, alias, isFirstAnswer || isAtRest(run));
