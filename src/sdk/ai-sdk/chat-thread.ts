@@ -1,6 +1,8 @@
 import { AgentmaticError } from "../../errors.ts";
+import { sleep, systemPorts } from "../../ports.ts";
 import { ownerOf } from "../../run/owner.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
+import { readPausedRun } from "../../storage/waits/thread-runs/end-replaced-run.ts";
 import { readCurrentRun } from "../../storage/waits/thread-runs/read-current-run.ts";
 import { checkThreadTenant } from "../../storage/waits/thread-tenant.ts";
 import type { CompiledGraph, OpenThread } from "../state-graph/compiled-graph.ts";
@@ -14,6 +16,8 @@ import { type ChatState, splitInterrupts } from "./conversation/chat-state.ts";
 import { ChatStateReader } from "./conversation/chat-state-reader.ts";
 import { readRevision } from "./conversation/history-revision.ts";
 import type { ChatConversation } from "./messages/split-chat-turns.ts";
+
+const heldCheckIntervalMs = 500;
 
 /** Reads one chat from the store on behalf of one request, and holds the parts that start, follow and stop its runs. */
 export class ChatThread {
@@ -80,6 +84,22 @@ export class ChatThread {
   async findFailedRunId(): Promise<string | undefined> {
     const run = await readCurrentRun(this.#thread.saver, this.#threadId);
     return run && !run.state.pause && run.state.outcome?.error ? run.spec.runId : undefined;
+  }
+
+  /** Whether the run is queued behind a pause. Resolves with false once it is next on its thread, or `signal` aborts. */
+  async becomesHeld(runId: string, signal: AbortSignal): Promise<boolean> {
+    const { saver } = this.#thread;
+    try {
+      for (;;) {
+        await sleep(systemPorts.timers, heldCheckIntervalMs, signal);
+        const run = await saver.getRun(runId, { omitInput: true });
+        if (run?.state.status !== "queued" || run.active) return false;
+        if ((await readPausedRun(saver, this.#threadId))?.active) return true;
+      }
+    } catch {
+      // The run's feed reports a store that stays unreachable.
+      return false;
+    }
   }
 
   /** Cancels runs in the given order, whether they are queued, running or paused, and waits until they have ended. */

@@ -125,18 +125,21 @@ export class AssistantAnswerStream {
     const encoder = this.#encoder;
     let end: RunEnd | undefined;
     let { runId } = this.#options;
+    // The message may have raced with another, whose turn then pauses.
+    let mayBeHeld = this.#questionIds !== undefined && runId === this.#options.queuedRunId;
     if (!this.#questionIds) {
       runId = await this.#waitForTurn();
       yield encoder.take() || heartbeat.text;
     }
     while (runId !== undefined) {
-      const ended = yield* this.#thread.feed.read(
-        runId,
-        this.#reading.signal,
-        (event) => this.#encode(event),
-        (texts) => texts.join(""),
-      );
+      const ended: RunEnd | "held" | undefined = yield* this.#read(runId, mayBeHeld);
+      mayBeHeld = false;
       if (this.#isSuperseded) break;
+      if (ended === "held") {
+        runId = await this.#waitForTurn();
+        yield encoder.take() || heartbeat.text;
+        continue;
+      }
       if (!ended) return;
       if (!end || !isAnswerRejection(ended.error)) end = ended;
       const waitMs = await this.#writeResult(end);
@@ -159,6 +162,23 @@ export class AssistantAnswerStream {
     else if (errorText === undefined) encoder.writer.finish(this.#rejectionText);
     else encoder.writer.fail(errorText);
     yield encoder.take() + doneEvent;
+  }
+
+  async *#read(runId: string, mayBeHeld: boolean): AsyncGenerator<string, RunEnd | "held" | undefined> {
+    const reading = new AbortController();
+    const stop = () => reading.abort();
+    const { signal } = this.#reading;
+    if (signal.aborted) return undefined;
+    signal.addEventListener("abort", stop);
+    if (mayBeHeld) void this.#thread.becomesHeld(runId, reading.signal).then((isHeld) => isHeld && stop());
+    try {
+      const encode = (event: RunEvent) => this.#encode(event);
+      const end = yield* this.#thread.feed.read(runId, reading.signal, encode, (texts) => texts.join(""));
+      return end ?? (signal.aborted ? undefined : "held");
+    } finally {
+      signal.removeEventListener("abort", stop);
+      stop();
+    }
   }
 
   /** Only the store can tell whether a call without a result on this stream has finished, has never run, or was cut off. */

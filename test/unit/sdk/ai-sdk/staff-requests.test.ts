@@ -190,7 +190,8 @@ describe.each(["in process", "on workers", "on peers"])("a chat %s", (where) => 
     const responses = [page.sendMessage({ text: "Refund" })];
     await eventually(t.isInInbox).toBe(true);
     responses.push(page.sendMessage({ text: "News?" }));
-    await eventually(async () => (await t.saver.listRuns({ statuses: ["interrupted"], limit: 9 })).length).toBe(2);
+    const statuses = async () => (await t.saver.listRuns({ limit: 9 })).map(({ state }) => state.status).sort();
+    await eventually(statuses).toEqual(isNested ? ["interrupted", "queued"] : ["cancelled", "interrupted"]);
     await t.graph.invoke(new Command({ resume: true }), thread);
     await Promise.all(responses);
     expect(page.transcript).toEqual(

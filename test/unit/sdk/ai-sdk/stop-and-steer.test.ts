@@ -2,7 +2,6 @@
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { AgentmaticError, CompiledGraph, MemorySaver, tool } from "../../../../src/mod.ts";
-import { liveRuns } from "../../../../src/run/store/run-store-interface.ts";
 import { type ChatHandlerOptions, chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
 import { type Script, scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
 import { InProcessCluster } from "../../../integration/features/in-process-cluster.ts";
@@ -72,7 +71,11 @@ async function setUpKind(
     },
     async settle() {
       await Promise.all(responses);
-      await eventually(async () => (await liveRuns(saver, "c1").next()).done).toBe(true);
+      await eventually(async () =>
+        (await saver.listRuns({ threadId: "c1", statuses: ["queued", "running"], limit: 9 })).some(
+          ({ active }) => active,
+        ),
+      ).toBe(false);
     },
   };
 }
