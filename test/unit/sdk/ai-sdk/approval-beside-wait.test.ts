@@ -1,8 +1,10 @@
 /** While a page shows an approval request, a sleep or a child can wake another tool call of the same answer. */
+
 import { describe, expect, it, onTestFinished, vi } from "vitest";
 import { z } from "zod";
 import { type AgentToolContext, CompiledGraph, createReactAgent, MemorySaver, tool } from "../../../../src/mod.ts";
 import { chatHandler } from "../../../../src/sdk/ai-sdk/mod.ts";
+import { decodeMessages } from "../../../../src/storage/waits/messages/stored-messages.ts";
 import { scriptedModel, toolCall } from "../../../../src/testing/model/scripted-model.ts";
 import { InProcessCluster } from "../../../integration/features/in-process-cluster.ts";
 import { TestChat } from "./test-chat.ts";
@@ -33,14 +35,15 @@ describe.each(["in process", "on a cluster"])("an approval %s", (where) => {
     await expect.poll(() => look).toHaveBeenCalled();
     const { saver } = await graph.openThread("c1");
     const countRuns = async () => (await saver.listRuns({ statuses: ["queued", "running"], limit: 9 })).length;
-    return { chat, handler, pay, countRuns };
+    const listMessages = async () => decodeMessages(await saver.waits.readMail("c1")).map(({ type }) => type);
+    return { chat, handler, pay, countRuns, listMessages };
   }
 
   it("is queued behind the woken call", async () => {
     const result = Promise.withResolvers<string>();
-    const { chat, pay, countRuns } = await setUp(() => result.promise);
+    const { chat, pay, listMessages } = await setUp(() => result.promise);
     await chat.decide(true);
-    await expect.poll(countRuns).toBe(2);
+    await expect.poll(listMessages).toContain("resume");
     result.resolve("found");
     await expect.poll(() => chat.transcript[1]).toBe(finished);
     expect(pay).toHaveBeenCalledOnce();
