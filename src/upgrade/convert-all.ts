@@ -1,5 +1,5 @@
-/** Enough to hide the store's latency, and few enough for its connection pool. */
-const concurrency = 16;
+/** Enough to hide the store's latency, and to fill its batches of writes. */
+const concurrency = 64;
 
 /** Converts several items at a time. After an error, it starts no more, and waits for the others so that no write outlives the lease. */
 export async function convertAll<T>(items: Iterable<T>, convert: (item: T) => Promise<unknown>): Promise<void> {

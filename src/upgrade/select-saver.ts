@@ -20,6 +20,8 @@ export interface OldDocument {
   readonly context: MigrationContext;
 }
 
+const decompressingSavers: WeakMap<Saver, Saver> = new WeakMap();
+
 /** An app refuses to start on a store with runs that it cannot read, so whatever an app has left in a mixed store is plain. */
 export async function withMainSaver(context: MigrationContext): Promise<MigrationContext> {
   const raw = rawStoreOf(context);
@@ -65,7 +67,9 @@ export async function* eachOldDocumentPage(
 
 /** Without this, a thread whose waits were compressed would pass for corrupt. */
 function decompressing(saver: Saver): Saver {
-  return transformsOf(saver).includes("compressed") ? saver : compressed(saver, { minBytes: 2 ** 30 });
+  if (transformsOf(saver).includes("compressed")) return saver;
+  if (!decompressingSavers.has(saver)) decompressingSavers.set(saver, compressed(saver, { minBytes: 2 ** 30 }));
+  return decompressingSavers.get(saver)!;
 }
 
 function ignoreDataLoss(thrown: unknown): undefined {

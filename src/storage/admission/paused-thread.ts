@@ -1,6 +1,7 @@
 /** Decides what happens to a new run whose thread has a paused one. */
 
 import { AgentmaticError } from "../../errors.ts";
+import { needsAppError } from "../../run/errors/needs-app-error.ts";
 import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import type { WhenBusy } from "../../run/runner-interface.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";
@@ -55,10 +56,18 @@ export async function makePauseHoldThread(saver: Saver, spec: RunSpec): Promise<
  *
  * @throws `ThreadBusy` if the run has not asked to be held, and `ResourceExhausted` if the thread holds too many.
  */
-export async function checkBusyThread(saver: Saver, spec: RunSpec, whenBusy: WhenBusy): Promise<boolean> {
+export async function checkBusyThread(
+  saver: Saver,
+  spec: RunSpec,
+  whenBusy: WhenBusy,
+  hasOnlyCheckpointer = false,
+): Promise<boolean> {
   const found = await readBlockingPause(saver, spec);
   const blocking = found?.paused.active ? found : undefined;
   if (!blocking && whenBusy !== "hold") return false;
+  // Only an app runs the children, so the run would wait for ever.
+  if (hasOnlyCheckpointer && spec.kind !== "update" && pendingWaits(blocking?.step).some(({ wait }) => wait.children))
+    throw needsAppError("A thread that waits for child runs");
   const queued = await countQueuedRuns(saver, spec.threadId);
   // A run that finds others in line joins them.
   const isHeld =

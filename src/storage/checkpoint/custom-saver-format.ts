@@ -3,6 +3,7 @@
  * the format, so reading it needs no encryption key.
  */
 
+import { AgentmaticError } from "../../errors.ts";
 import { cachedIdentity } from "../../run/store/cached-identity.ts";
 import { writeDocument } from "../../run/store/collections.ts";
 import { zoneStores } from "../../run/store/document-index.ts";
@@ -34,6 +35,7 @@ export async function setUpStore(saver: Saver, options?: SetupOptions): Promise<
  * holds only what this process has written.
  */
 export function checkCustomSaverFormat(saver: Saver): Promise<void> | undefined {
+  if (!saver.waits) return Promise.reject(lacksWaitsError(saver));
   if (!saver.shared || saver.formatAccess || checkedSavers.has(saver)) return undefined;
   const unchecked = zoneStores(saver).filter((store) => !store.formatAccess);
   return Promise.all(unchecked.map(checkZoneStore)).then(() => void checkedSavers.add(saver));
@@ -44,6 +46,7 @@ export function formatAccessOf(store: Saver): FormatAccess {
   return (
     store.formatAccess ?? {
       async open() {
+        if (!store.waits) throw lacksWaitsError(store);
         await store.setup();
         if (await keepsOwnFormat(store)) return storeFormat;
         const format = await readFormat(store);
@@ -66,6 +69,11 @@ async function checkZoneStore(store: Saver): Promise<void> {
   if (format === undefined) await putIfAbsent(store, { key, version: String(storeFormat), value });
   else checkFormat(describe(store), format);
   checkedStoreIds.add(id);
+}
+
+function lacksWaitsError({ kind }: Saver): AgentmaticError {
+  const text = `The ${kind} saver has no "waits", which stores paused runs and their messages. Implement it, and test it with saverCases.`;
+  return new AgentmaticError("FailedPrecondition", text, { details: { reason: "saver-lacks-waits" } });
 }
 
 /** True for a custom saver that forwards its calls to a built-in one. */

@@ -128,8 +128,8 @@ async function planPause({ saver, ports }: MigrationContext, thread: OldThread, 
     seen: 0,
     holdsThread: false,
   };
-  // Input was held only behind a run that blocked it, such as at a request for staff, or on the thread of a key.
-  const isBlocking = pause.holdsThread || isKeyThread(threadId) || thread.chains.some((each) => isHeld(each.at(-1)!));
+  // Input was held only behind a run that blocked it, such as at a request for staff.
+  const isBlocking = pause.holdsThread || thread.chains.some((each) => isHeld(each.at(-1)!));
   // Any other record decides for itself whether it may replace the pause.
   const canHold = live.every(({ spec }) => spec.kind === "input" && !spec.displaces);
   return { ...pause, holdsThread: isBlocking && canHold };

@@ -16,6 +16,7 @@ import {
 
 export interface OldThread {
   readonly threadId: string;
+  /** Not read if all runs have ended. */
   readonly head: ThreadHead | undefined;
   readonly records: readonly OldRecord[];
   readonly chains: readonly Chain[];
@@ -26,10 +27,12 @@ export interface OldThread {
 }
 
 export async function readOldThread(saver: Saver, threadId: string): Promise<OldThread> {
-  const [all, head] = await Promise.all([readThreadRuns(saver, threadId), saver.head(threadId)]);
+  const all = await readThreadRuns(saver, threadId);
   const tickets = new Set(all.flatMap(({ state }) => noteOf(state).formerRecords ?? []).map(({ ticket }) => ticket));
   const records = all.filter(({ ticket }) => !tickets.has(ticket)).sort((a, b) => a.ticket - b.ticket);
   const chains = groupIntoChains(records);
+  const hasUnfinished = chains.some((chain) => !isEnding(currentRecordOf(chain).state.status));
+  const head = hasUnfinished ? await saver.head(threadId) : undefined;
   const chained = new Set(chains.flat());
   const strays = records.filter((record) => !chained.has(record) && linkKindOf(record));
   return { threadId, head, records, chains, strays, folded: all.filter(({ ticket }) => tickets.has(ticket)) };

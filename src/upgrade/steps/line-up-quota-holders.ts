@@ -3,10 +3,12 @@
  * line, and the document is deleted. Only the workflow's code can name that line, because the quota has only a hash of the key.
  */
 
+import { addAncestors } from "../../cluster/coordinator/queue/lines/add-ancestors.ts";
 import { readConcurrencyKey } from "../../cluster/worker/execution/check-permit.ts";
 import { AgentmaticError } from "../../errors.ts";
 import { isHaltedRun } from "../../run/errors/halting-refusals.ts";
-import { buildLimitPlace, limitPlaceOf } from "../../run/run-places.ts";
+import { addNote } from "../../run/lifecycle/state-transitions.ts";
+import { buildLimitPlace, limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, isTerminal, type Place, type RunRecord } from "../../run/run-record.ts";
 import { eachDocument } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
@@ -37,13 +39,14 @@ export const lineUpQuotaHolders: MigrationStep = {
   async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
     const { saver } = context;
     for await (const quota of eachWorkflowQuota(saver)) {
-      const permits: { readonly id: string; readonly place: Place }[] = [];
+      const permits: { readonly id: string; readonly place: Place; readonly holder: RunRecord }[] = [];
       for (const holder of await listHolders(saver, quota)) {
         const place = limitPlaceOf(holder) ?? (await computePlace(context, holder));
         if (place && !(place.releasesAtWaits && isTerminal(holder.state.status)))
-          permits.push({ id: submittedRunId(holder), place });
+          permits.push({ id: submittedRunId(holder), place, holder });
       }
       const convert = async () => {
+        for (const { holder, place } of permits) if (!limitPlaceOf(holder)) await storePlace(context, holder, place);
         // If the key function has changed, one quota's holders belong to several lines.
         for (const group of Map.groupBy(permits, ({ place }) => place.line).values())
           await insertHolders(
@@ -57,6 +60,11 @@ export const lineUpQuotaHolders: MigrationStep = {
     }
   },
 };
+
+async function storePlace({ saver, ports }: MigrationContext, holder: RunRecord, place: Place): Promise<void> {
+  const places = [...placesOf(holder), await addAncestors(saver, holder.spec, place)];
+  await saver.waits.replaceRun(holder, { state: addNote(holder, { places }, ports.clock.wallMs()) });
+}
 
 async function* eachWorkflowQuota(saver: Saver): AsyncGenerator<StoredDocument, void> {
   for await (const document of eachDocument(saver, quotaPrefix, { strict: true }))

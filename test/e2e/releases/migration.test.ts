@@ -20,7 +20,8 @@ import {
   taskWrites,
 } from "../../../src/testing/conformance/fixtures.ts";
 import { loadPublicApi, readFixture } from "../../integration/compatibility/checkout.ts";
-import { createSampleApp, readHistories, region } from "../../integration/compatibility/sample-app.ts";
+import { expectSameHistories } from "../../integration/compatibility/expect-same-histories.ts";
+import { createSampleApp, region } from "../../integration/compatibility/sample-app.ts";
 import { type RawStore, rawStores, type StoreFixture } from "../../integration/compatibility/store-dumps.ts";
 import { bundled } from "../../support/bundle.ts";
 import { errorWith } from "../../support/error-matchers.ts";
@@ -40,6 +41,7 @@ const api = await loadPublicApi(root);
 const lastOldFormat = checkoutRelease("0.8.0");
 const kinds = Object.keys(rawStores);
 const keyList = `k1:${Buffer.alloc(32, 1).toString("base64")}`;
+const sampleKeyList = `test:${Buffer.alloc(32, 7).toString("base64")}`;
 /** Every migration writes the format twice, and takes and deletes its lease. A kill can come before or after each write. */
 const leastMoments = 8;
 
@@ -73,7 +75,7 @@ describe("a migration that is killed at a random write", () => {
       await store.restore(fixture.dump);
       const config = `export * from ${JSON.stringify(join(import.meta.dirname, "killing-config.ts"))};`;
       const cwd = createProject({ "agentmatic.config.mjs": config });
-      const env = { ...store.env, AGENTMATIC_REGION: region };
+      const env = { ...store.env, AGENTMATIC_REGION: region, AGENTMATIC_ENCRYPTION_KEYS: sampleKeyList };
       const moment = 1 + Math.floor(generator(seed * 31 + kinds.indexOf(kind))() * (leastMoments - 2));
       const killing = {
         ...env,
@@ -92,7 +94,7 @@ describe("a migration that is killed at a random write", () => {
       expect(await command(["--stopped"], env)).toMatchObject({ code: 0 });
 
       await saver.setup();
-      expect(await readHistories(api, saver)).toMatchObject(fixture.histories);
+      await expectSameHistories(api, saver, fixture);
       expect(await saver.listDocuments({ prefix: "due/", limit: 10, omitValues: true })).not.toEqual([]);
       const app = createSampleApp(api, saver);
       await app.fanOut.invoke({ log: [] }, { threadId: "in-flight", runId: "in-flight-1" });

@@ -1,4 +1,4 @@
-/** Data written by the release must open and resume, and savers written against the release must keep working. */
+/** Data written by the release must open and resume, and a saver written against the release must be told what it lacks. */
 
 import { compileFunction } from "node:vm";
 import { Command as LangGraphCommand } from "@langchain/langgraph";
@@ -14,11 +14,11 @@ import { migrate } from "../../support/migrate.ts";
 import { previousRelease, releases } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
 import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
+import { expectSameHistories } from "./expect-same-histories.ts";
 import {
   createSampleApp,
   listDocumentFields,
   longLog,
-  readHistories,
   region,
   richValue,
   type SampleApp,
@@ -58,7 +58,8 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
     const store = await rawStores[name]!(cleanup);
     await store.restore(fixture.dump);
     saver = cleanup.adopt(store.open(api), (opened) => opened.close());
-    await migrate(saver);
+    // Only some of the sample's graphs encrypt.
+    await migrate(api.encrypted(saver, { keys: createSampleApp(api, saver).keys }));
   }, 180_000);
   afterAll(() => cleanup.disposeAsync());
 
@@ -77,7 +78,7 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
     });
 
   test("shows the same histories and run records", async () => {
-    expect(await readHistories(api, saver)).toMatchObject(fixture.histories);
+    await expectSameHistories(api, saver, fixture);
   });
 
   test("finds its runs and threads in searches", async () => {
@@ -105,22 +106,30 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
   testInterruptedThreads();
 });
 
-describe.each(releases)("a saver written against %s", (release) => {
+test.each(releases)("a saver written against %s is told to implement waits", async (release) => {
+  const released = {} as Pick<typeof api, "MemorySaver">;
+  compileFunction(readFixture(release, "memory-saver.js.gz"), ["exports", "InstalledError"])(
+    released,
+    api.AgentmaticError,
+  );
+  const custom = Object.assign(new released.MemorySaver({ region }), { kind: "custom", shared: true });
+  for (const use of [() => writeInterruptedThreads(api, custom), () => migrate(custom)])
+    await expect(use()).rejects.toMatchObject({ details: { reason: "saver-lacks-waits" } });
+});
+
+describe("a custom saver", () => {
   beforeAll(async () => {
-    const released = {} as Pick<typeof api, "MemorySaver">;
-    compileFunction(readFixture(release, "memory-saver.js.gz"), ["exports", "InstalledError"])(
-      released,
-      api.AgentmaticError,
-    );
-    saver = Object.assign(new released.MemorySaver({ region }), { kind: "custom", shared: true });
-    // That release stored its runs without a format.
+    const memory = new api.MemorySaver({ region });
+    const identity = { ...(await memory.identity()), format: 1 };
+    saver = Object.assign(memory, { kind: "custom", shared: true, identity: async () => identity });
+    // Earlier releases stored their runs without a format.
     await admitRun(saver);
     await expect(writeInterruptedThreads(api, saver)).rejects.toMatchObject({ details: { reason: "older-format" } });
     await migrate(saver);
     await writeInterruptedThreads(api, saver);
   });
 
-  test("receives documents with the released field names", async () => {
+  test.each(releases)("receives documents with the field names of %s", async (release) => {
     const { documentFields } = JSON.parse(readFixture(release, "sqlite.json.gz")) as StoreFixture;
     expect(await listDocumentFields(saver)).toEqual(expect.arrayContaining(documentFields));
   });

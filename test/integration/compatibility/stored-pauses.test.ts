@@ -37,6 +37,8 @@ interface Situation {
   readonly steps: readonly Step[];
   /** Takes the run to the state in which release 0.8 leaves it. */
   readonly leave: (old: Driver) => Promise<unknown>;
+  /** Continues the run once the worker has no free slot, so that its next record stays queued. */
+  readonly queue?: (old: Driver) => Promise<unknown>;
   readonly finish?: (run: Driver) => Promise<unknown>;
   /** The values of the steps, or undefined if the run is cancelled. */
   readonly result?: readonly unknown[];
@@ -117,6 +119,29 @@ const situations: Record<string, Situation> = {
     },
     result: ["a", "done", "done"],
   },
+  "wake-up-queued": {
+    steps: ["signal"],
+    leave: (old) => old.pauseAt(0),
+    queue: (old) => old.send("a"),
+    result: ["a"],
+  },
+  "answer-queued": {
+    steps: ["ask", "ask"],
+    leave: (old) => old.answer("a").then(() => old.pauseAt(1)),
+    queue: (old) => old.resume("b"),
+    result: ["a", "b"],
+  },
+  "retry-queued": {
+    steps: ["fail"],
+    leave: (old) => old.reach("failed"),
+    queue: (old) => old.retry(),
+    result: ["done"],
+  },
+  "cancelled-queued": {
+    steps: ["sleep"],
+    leave: (old) => old.pauseAt(0),
+    queue: (old) => old.cancel(),
+  },
   failed: {
     steps: ["ask", "fail"],
     leave: (old) => old.answer("a").then(() => old.reach("failed")),
@@ -160,7 +185,9 @@ const situations: Record<string, Situation> = {
     result: ["a", "b"],
   },
 };
-const otherIds = ["held-1", "held-2", "held-3", "replacement"];
+const otherIds = ["held-1", "held-2", "held-3", "replacement", "filler"];
+/** One more than the situations that hang. */
+const slots = 4;
 
 const stores = [
   { kind: "sqlite", isEncrypted: false },
@@ -179,7 +206,7 @@ test.each(stores)(
     const app = await site.start(current);
     const { runs } = await app.runs.list({ limit: 100 });
     expect(runs.map(({ runId }) => runId).sort()).toEqual([...Object.keys(situations), ...otherIds].sort());
-    for (const view of before.filter(({ status }) => status !== "running"))
+    for (const view of before.filter(({ runId }) => !/running|queued|filler/.test(runId)))
       expect(await show(app, view.runId)).toEqual(view);
     await finishRuns(site, app, Object.keys(situations));
     expect(await site.open(current).listRuns({ limit: 100 })).toHaveLength(runs.length);
@@ -218,7 +245,12 @@ test("a migration that stops at any write is finished by the next", { timeout: 9
 describe("a migrated run", () => {
   test("keeps each wait's start and approver, and its approver can be erased", async () => {
     const site = await createSite("sqlite");
-    const readWaits = async (app: App) => (await app.runs.getTimeline({ runId: "finished" })).waits;
+    const readWaits = async (app: App) =>
+      (await app.runs.getTimeline({ runId: "finished" })).segments.map(({ status, startMs, answer }) => ({
+        status,
+        startMs,
+        answer,
+      }));
     const old = await site.start(released);
     await leaveRun(site, old, "finished");
     const waits = await readWaits(old);
@@ -296,7 +328,7 @@ test("a burst of signals keeps its order, in the store and in an export of relea
 
 async function leaveRun(site: Site, old: App, id: string): Promise<void> {
   const { steps, leave } = situations[id]!;
-  await old.graphs.job.submit({ id, steps }, { runId: id, user: "mia", metadata: { id } });
+  await graphOf(old, id).submit({ id, steps }, { runId: id, user: "mia", metadata: { id } });
   await leave(new Driver(old, id, site.log));
 }
 
@@ -305,6 +337,13 @@ async function leaveRuns(site: Site, names: readonly string[]) {
   const old = await site.start(released);
   await Promise.all(names.map((id) => leaveRun(site, old, id)));
   await until(async () => (await old.runs.get("held-2")).status === "cancelled", { what: "the cancellation" });
+  await old.graphs.job.submit({ id: "filler", steps: ["hang"] }, { runId: "filler" });
+  await new Driver(old, "filler", site.log).hang();
+  for (const id of names.filter((each) => situations[each]!.queue)) {
+    const driver = new Driver(old, id, site.log);
+    await situations[id]!.queue!(driver);
+    await driver.reach("queued");
+  }
   const views = await Promise.all([...names, ...otherIds].map((id) => show(old, id)));
   await site.stop();
   return views;
@@ -314,7 +353,7 @@ async function finishRuns(site: Site, app: App, names: readonly string[]): Promi
   for (const id of names) {
     const { finish, result, steps } = situations[id]!;
     await finish?.(new Driver(app, id, site.log));
-    const outcome = app.graphs.job.run(id).result();
+    const outcome = graphOf(app, id).run(id).result();
     if (!result) await expect(outcome, id).rejects.toEqual(errorWith("Cancelled"));
     else {
       expect(await outcome, id).toEqual(result);
@@ -323,8 +362,8 @@ async function finishRuns(site: Site, app: App, names: readonly string[]): Promi
     }
   }
   expect(site.log.filter((line) => line.startsWith("held-"))).toEqual(["held-1 begins 0", "held-3 begins 0"]);
-  expect(site.log.filter((line) => line === "cancelled-later cleans up")).toHaveLength(1);
-  expect(site.log.filter((line) => line === "cancelled cleans up")).toHaveLength(1);
+  const cleanups = names.filter((id) => id.startsWith("cancelled")).map((id) => `${id} cleans up`);
+  expect(site.log.filter((line) => line.endsWith("cleans up")).sort()).toEqual(cleanups.sort());
   const reported = names.filter((id) => !["finished", "cancelled", "replaced"].includes(id)).concat("held-1", "held-3");
   const listEnded = () => site.ends.map(({ runId }) => runId);
   await until(() => reported.every((id) => listEnded().includes(id)), { what: () => `more than ${listEnded()}` });
@@ -364,7 +403,7 @@ class Driver {
   }
 
   send(payload: string, idempotencyKey = payload) {
-    return this.app.graphs.job.run(this.#id).signal("go", payload, { idempotencyKey });
+    return graphOf(this.app, this.#id).run(this.#id).signal("go", payload, { idempotencyKey });
   }
 
   async signal(payload: string): Promise<void> {
@@ -419,14 +458,14 @@ class Driver {
   }
 }
 
-function defineJob(api: Api, log: string[]) {
+function defineJobs(api: Api, log: string[]) {
   const isOld = api !== current;
   const failed = new Set<string>();
   const perform = (id: string, step: Step, ctx: NodeRunContext) => {
     if (step === "signal") return ctx.waitForSignal("go");
     if (step === "ask") return ctx.interrupt("OK?");
     if (step === "sleep") return ctx.sleep(hourMs);
-    return ctx.task({ name: step, retry: false }, async () => {
+    return ctx.task(step, async () => {
       if (isOld && step === "hang") await new Promise(() => log.push(`${id} hangs`));
       if (!isOld || step === "hang" || failed.has(id)) return "done";
       failed.add(id);
@@ -441,8 +480,14 @@ function defineJob(api: Api, log: string[]) {
     }
     return values;
   };
-  const cleanup = ({ id }: { id: string }) => void log.push(`${id} cleans up`);
-  return api.workflow({ name: "job", onCancel: cleanup }, body);
+  const cleanup = (_state: unknown, _info: unknown, { runId }: { runId: string }) =>
+    void log.push(`${runId} cleans up`);
+  return { job: api.workflow("job", body), guarded: api.workflow({ name: "guarded", cleanup }, body) };
+}
+
+/** A cleanup handler would keep the other runs from being retried. */
+function graphOf(app: App, id: string) {
+  return id.startsWith("cancelled") ? app.graphs.guarded : app.graphs.job;
 }
 
 async function createSite(kind: string, isEncrypted = false) {
@@ -461,8 +506,8 @@ async function createSite(kind: string, isEncrypted = false) {
     return isEncrypted ? api.encrypted(saver, { keys: api.KeyRing.parse(`k1:${btoa("k".repeat(32))}`) }) : saver;
   };
   const start = async (api: Api, onRunEnd = (run: EndedRun): unknown => api === current && ends.push(run)) => {
-    const graphs = { job: defineJob(api, log) };
-    const options = { graphs, store: open(api), region, takeoverMs: 900, onRunEnd, logger: { log() {} } };
+    const graphs = defineJobs(api, log);
+    const options = { graphs, store: open(api), region, slots, takeoverMs: 900, onRunEnd, logger: { log() {} } };
     const app = createReplica(options, api.createApp);
     stops.push(() => app.close({ drainMs: 0 }));
     await app.start();

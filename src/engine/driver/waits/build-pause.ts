@@ -5,6 +5,7 @@ import { claimableName, scopeOf } from "../../../run/lifecycle/pause-transitions
 import { placesOf } from "../../../run/run-places.ts";
 import { currentGraph, type ResidencyRule, type RunRecord } from "../../../run/run-record.ts";
 import type { Pause } from "../../../run/store/wait-store-interface.ts";
+import { isKeyThread } from "../../../run/workflow-key.ts";
 import type { Saver, StoredCheckpoint } from "../../../storage/checkpoint/saver.ts";
 import { readChildWaitDueMs } from "../../../storage/waits/children/child-wait-due.ts";
 import { resumeTopic, signalTopic } from "../../../storage/waits/messages/stored-messages.ts";
@@ -46,6 +47,8 @@ export async function buildPause(run: PausingRun, step: Pick<StoredCheckpoint, "
     holdsThread:
       waits.some(blocksInput) ||
       mailbox.resumes.length > 0 ||
+      // The runs that release 0.7 left on a key's thread take their turns there.
+      isKeyThread(record.spec.threadId) ||
       (await callStore(() => mustWaitForStaff(saver, record, step))),
   };
 }

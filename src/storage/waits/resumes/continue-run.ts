@@ -52,6 +52,8 @@ import {
 
 export interface AdmissionHost extends ReopeningHost {
   readonly enforcer: ResidencyEnforcer;
+  /** Set for a graph without an app, which cannot run children. */
+  readonly hasOnlyCheckpointer?: boolean | undefined;
 }
 
 export interface ContinueOptions {
