@@ -31,7 +31,10 @@ import {
   KeyRing,
   ThreadExpiry,
 } from "../../../src/storage/savers.ts";
+import { readBacklog } from "../../../src/storage/search/read-backlog.ts";
 import { cancelPausedRun } from "../../../src/storage/waits/thread-runs/cancel-run.ts";
+import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
+import { admitAndPause, wakeRuns } from "../../../src/testing/conformance/wait-fixtures.ts";
 import { openDataApi, portsAt, seedRun } from "../../support/data-api.ts";
 import type { Harness, HarnessContext } from "../conformance/harness.ts";
 
@@ -57,6 +60,7 @@ describe.each([
 ])("%s", (name) => {
   const [kind, isEncrypted] = name.split(" ");
   let harness: Harness;
+  let plainSaver: Saver;
 
   beforeAll(async () => {
     ({ harness } = await import(`../conformance/${kind}.ts`));
@@ -65,8 +69,8 @@ describe.each([
   beforeEach(async () => {
     nowMs = 1_000;
     context = await harness.create();
-    const plain = await context.open();
-    saver = isEncrypted ? compressed(encrypted(plain, { keys })) : plain;
+    plainSaver = await context.open();
+    saver = isEncrypted ? compressed(encrypted(plainSaver, { keys })) : plainSaver;
     data = openDataApi(saver, { ports });
   }, 60_000);
   afterEach(() => context.dispose(), 60_000);
@@ -170,6 +174,39 @@ describe.each([
     expect(await threadIds({ tenant: "acme" })).toEqual(["acme/t"]);
     expect(await threadIds({ metadata })).toEqual(["empty"]);
     await expect(data.deleteThread({ threadId: "a" })).rejects.toMatchObject({ code: "ThreadBusy" });
+  });
+
+  test("a thread has the status of its paused run, whatever came later, and sorts by its last wake-up", async () => {
+    const outcome = { checkpointId: null };
+    await admitAndPause(saver, { holdsThread: false, dueMs: 0 }, { threadId: "asks", runId: "asks", createdAtMs: 1 });
+    await saver.updateRun(
+      "late",
+      end(await admitRun(saver, { threadId: "asks", runId: "late", createdAtMs: 2 }), "failed", outcome),
+    );
+    await admitAndPause(saver, {}, { threadId: "sleeps", createdAtMs: 3 });
+    await admitRun(saver, { threadId: "sleeps", createdAtMs: 4 });
+    expect(await threadIds({ statuses: ["interrupted"] })).toEqual(["sleeps", "asks"]);
+    expect(await threadIds({ statuses: ["busy", "error", "idle"] })).toEqual([]);
+    expect(await readBacklog(saver, 5)).toEqual(new Map());
+
+    await wakeRuns(saver, { nowMs: 50 });
+    expect(await threadIds({ statuses: ["busy"] })).toEqual(["asks"]);
+    expect([...(await readBacklog(saver, 60)).values()]).toEqual([{ graph: "chat", count: 1, oldestMs: 50 }]);
+    const lister = saver.searchIndex?.lister;
+    if (!lister) return;
+    // With few candidates, a listing sorts them. Otherwise it reads the indexes in order.
+    for (const maxCandidates of [1, 5_000]) {
+      Object.assign(plainSaver.searchIndex!.lister!, { maxCandidates });
+      const first = (isAscending: boolean) =>
+        lister.list(
+          { termSets: [[]], excludedTerms: [], plainIdsOnly: false },
+          { order: { by: "updatedAt", isAscending }, offset: 0, limit: 1 },
+        );
+      expect([await first(false), await first(true)]).toMatchObject([
+        [{ id: "asks", updatedAtMs: 50 }],
+        [{ id: "sleeps" }],
+      ]);
+    }
   });
 
   test("creates, patches and deletes a thread", async () => {
