@@ -12,12 +12,16 @@ import {
 import { isWriter, lastTicketOf, recordsOf } from "../../../run/former-records.ts";
 import { checkBoolean, checkCount } from "../../../run/request/field-validators.ts";
 import type { Json } from "../../../run/request/json-types.ts";
-import { isEnding, type RunRecord } from "../../../run/run-record.ts";
+import { isEnding, pastAttempts, type RunRecord } from "../../../run/run-record.ts";
 import { noHead } from "../../../run/store/thread-claim-types.ts";
 import { toReaderJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/format/decode-channel-values.ts";
 import { logKeyOf } from "../../../storage/checkpoint/format/stored-log-lines.ts";
-import { type ReportedTask, readReportedTask } from "../../../storage/checkpoint/format/stored-task-reports.ts";
+import {
+  type ReportedTask,
+  readReportedTask,
+  type TaskReport,
+} from "../../../storage/checkpoint/format/stored-task-reports.ts";
 import { CommitReader, findEndSeq, isAfterRun } from "../../../storage/checkpoint/read/commit-reader.ts";
 import type { NewCheckpoint, Saver, StoredCommit, TaskWrites } from "../../../storage/checkpoint/saver.ts";
 import { collectWaits, type FoundWait } from "./collect-waits.ts";
@@ -71,7 +75,7 @@ export async function readTasks(saver: Saver, snapshot: RunSnapshot, request: Li
   const collect: Collect = async (commit) => {
     if (commit.seq === start.afterSeq + 1 && isCommitOf(snapshot.run, commit)) first = commit;
     const { ns } = commit.checkpoint;
-    let tasks = collectTasks(ns, commit.writes, snapshot);
+    let tasks = mergeTasks(ns, commit.writes, listExecutions(commit.writes, snapshot.run), snapshot);
     if (snapshot.run.state.woken && (await isDiscarded(ns))) {
       discardedSubgraphs.add(ns.split("|")[0]!);
       tasks = tasks.map((task) => ({ ...task, discarded: true }));
@@ -108,9 +112,13 @@ export async function readTasks(saver: Saver, snapshot: RunSnapshot, request: Li
   };
 }
 
-/** Returns the tasks that the run has executed from one checkpoint, without their content. */
+/** Returns the tasks that the run has executed from one checkpoint, without their content. A task is listed once for each segment. */
 export function listTimelineTasks(ns: string, writes: readonly TaskWrites[], snapshot: RunSnapshot): TimelineTask[] {
-  return collectTasks(ns, writes, snapshot).map(
+  const bySegment = Map.groupBy(listExecutions(writes, snapshot.run), ({ report }) =>
+    segmentKeyOf(report, snapshot.run),
+  );
+  const tasks = [...bySegment.values()].flatMap((executions) => mergeTasks(ns, writes, executions, snapshot));
+  return tasks.map(
     ({
       id: _id,
       logKey: _logKey,
@@ -247,17 +255,35 @@ async function readRunning(
   return running.slice(0, limit).map(toView);
 }
 
-/** Tasks are ordered by their first execution, so that a retry moves none to another page. */
-function collectTasks(ns: string, writes: readonly TaskWrites[], snapshot: RunSnapshot): FoundTask[] {
-  const tickets = new Set(recordsOf(snapshot.run).map(({ ticket }) => ticket));
+/** An attempt begins a segment unless the one before it was handed off. Each former record is one segment. */
+function segmentKeyOf({ ticket, attempt }: TaskReport, run: RunRecord): string {
+  if (ticket !== lastTicketOf(run)) return String(ticket);
+  const handedOff = new Set(pastAttempts(run.state).map((past) => past.attempt));
+  let first = attempt;
+  while (handedOff.has(first - 1)) first--;
+  return `${ticket} ${first}`;
+}
+
+/** Returns the latest report of each of the run's task executions, in order. */
+function listExecutions(writes: readonly TaskWrites[], run: RunRecord): ReportedTask[] {
+  const tickets = new Set(recordsOf(run).map(({ ticket }) => ticket));
   const reported = writes
     .flatMap((write) => readReportedTask(write) ?? [])
     .filter(({ report: { ticket } }) => tickets.has(ticket))
     .sort((a, b) => compareExecutions(a, b) || progressOf(a) - progressOf(b));
-  const executions = reported.filter((task, index) => {
+  return reported.filter((task, index) => {
     const following = reported[index + 1];
     return !following || compareExecutions(task, following) !== 0;
   });
+}
+
+/** Tasks are ordered by their first execution, so that a retry moves none to another page. */
+function mergeTasks(
+  ns: string,
+  writes: readonly TaskWrites[],
+  executions: readonly ReportedTask[],
+  snapshot: RunSnapshot,
+): FoundTask[] {
   const byTask = new Map<string, ReportedTask[]>();
   for (const execution of executions)
     byTask.set(execution.taskId, [...(byTask.get(execution.taskId) ?? []), execution]);

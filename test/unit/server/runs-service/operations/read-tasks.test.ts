@@ -13,7 +13,12 @@ const writes: TaskWrites[] = JSON.parse(readFileSync(fixture, "utf8")).map((writ
 }));
 
 function list(stored: readonly TaskWrites[], status: RunStatus, attempt: number) {
-  const run = { ticket: 1, spec: { runId: "r" }, state: { ...initialState(null), status, attempt } } as RunRecord;
+  const history = [{ attempt: 1, worker: "lost", reason: "lost", atMs: 8_000 }];
+  const run = {
+    ticket: 1,
+    spec: { runId: "r" },
+    state: { ...initialState(null), status, attempt, history },
+  } as unknown as RunRecord;
   return listTimelineTasks("", stored, { run, nowMs: 14_000 });
 }
 

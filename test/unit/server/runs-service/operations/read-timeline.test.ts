@@ -113,6 +113,7 @@ test("a retry keeps the time and message of the failure before it", async () => 
     "declined 2",
     undefined,
   ]);
+  expect(whole.tasks!.map(({ status }) => status)).toEqual(["failed", "failed", "succeeded"]);
   expect((await settle(runs.listTasks({ runId: "r" }))).tasks).toMatchObject([{ status: "succeeded", attempts: 3 }]);
 });
 
