@@ -1,8 +1,10 @@
 /** A run has one document for its webhook and one for `onRunEnd`. They last through its pauses and retries, and survive crashes. */
 
+import { readFileSync } from "node:fs";
 import { expect, it, vi } from "vitest";
 import type { EndedRun } from "../../../adapters/app/mod.ts";
 import { AgentmaticError, type MemorySaver, workflow } from "../../../src/mod.ts";
+import { replaceDocument } from "../../../src/storage/retention/collections/declared-documents.ts";
 import { createDeployment } from "./job-apps.ts";
 
 const webhook = "https://hooks.example/runs";
@@ -112,4 +114,24 @@ it("repeats the report of a failure, with its error and usage, after a retry has
     { status: "failed", error: { cause: { message: "broken" } }, usage: { calls: 1 } },
     { status: "succeeded", usage: { calls: 2 } },
   ]);
+});
+
+it("continues from the stored documents of a paused run", async () => {
+  const { start, ports, openStore } = createDeployment();
+  const { posts, ended, options } = createReceiver();
+  const first = await start({ ask });
+  await first.runs.submit({ graph: "ask", runId: "r", input: 0 });
+  await ports.advance(1_000);
+  await ports.settle(first.close());
+  for (const name of ["report", "webhook"] as const) {
+    const value = new Uint8Array(readFileSync(new URL(`../../fixtures/reports/${name}.json`, import.meta.url)));
+    await replaceDocument(openStore(), undefined, { key: `${name}/r`, version: "1", value }, ports.clock.wallMs());
+  }
+  const { runs } = await start({ ask }, options);
+  await ports.advance(20_000);
+  expect(ended).toMatchObject([{ reportId: "first", error: { message: "broken" }, usage: { cost: 0.5 } }]);
+  await ports.settle(runs.cancel("r"));
+  await ports.advance(20_000);
+  await vi.waitUntil(() => posts.length > 0);
+  expect(posts).toEqual([{ id: "r~cancelled", type: "run.cancelled" }]);
 });
