@@ -4,10 +4,10 @@ import { errorValue } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { isRepeatedAttempt, noteOf, type RunNote, type RunRecord, type RunState } from "../../run/run-record.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
-import { readPublishedDetails } from "../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import type { Claim, Saver } from "../../storage/checkpoint/saver.ts";
 import { encodeRefusal, type Keyed, type StoredResume } from "../../storage/waits/messages/stored-messages.ts";
 import { staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
+import { readLastCheckpoint } from "../../storage/waits/resumes/retry-run.ts";
 import { asInfrastructureCall } from "../journal/infrastructure-error.ts";
 import { retryStoreCall } from "../journal/store-retry.ts";
 import type { AttemptRequest } from "../scope/runtime-context.ts";
@@ -93,14 +93,9 @@ async function selectResume(
   return stored && readPublishedDetails(stored.checkpoint)?.adopted ? oldest : undefined;
 }
 
-async function hasAppliedInput(saver: Saver, { spec, state }: RunRecord): Promise<boolean> {
-  const { threadId, runId, kind, fromCheckpointId } = spec;
+async function hasAppliedInput(saver: Saver, run: RunRecord): Promise<boolean> {
+  const { kind, fromCheckpointId } = run.spec;
   // A resume that is no fork delivers its values once, however often it is applied.
-  if (kind === "resume" && fromCheckpointId === undefined) return noteOf(state).resumed !== undefined;
-  for (const id of [runId, ...(noteOf(state).formerRecords ?? []).map((former) => former.runId)]) {
-    const [newest] = await saver.list({ threadId, runId: id, limit: 1 });
-    // An adopted LangGraph.js checkpoint is older than the run, and does not contain its input.
-    if (newest && !readPublishedDetails(newest.checkpoint)?.adopted) return true;
-  }
-  return false;
+  if (kind === "resume" && fromCheckpointId === undefined) return noteOf(run.state).resumed !== undefined;
+  return (await readLastCheckpoint(saver, run)) !== undefined;
 }

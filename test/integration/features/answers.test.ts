@@ -1,7 +1,17 @@
 /** An answer is a message to the run's record (P38). */
 import { expect, test, vi } from "vitest";
 import { z } from "zod";
-import { AgentmaticError, Command, MemorySaver, type Saver, workflow } from "../../../src/mod.ts";
+import {
+  AgentmaticError,
+  Annotation,
+  Command,
+  MemorySaver,
+  type Saver,
+  START,
+  StateGraph,
+  workflow,
+} from "../../../src/mod.ts";
+import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -188,4 +198,32 @@ test("another tenant cannot answer, and an answer's residency rule becomes the r
   const residency = { regions: ["eu-west-1"] };
   expect(await answer({ tenant: "acme", residency })).toBe("taken");
   expect((await openStore().getRun("r"))!.spec).toMatchObject({ tenant: "acme", residency });
+  await ports.advance(500);
+  await ports.settle(runs.resume({ threadId: "r", answer: 2 }));
+  await ports.settle(runs.wait("r"));
+  await ports.advance(500);
+  expect(await auditRun(openStore(), "r")).toMatchObject({ problems: [] });
+});
+
+test("a refused Command leaves a failed run as it was, with its context", async () => {
+  const { ports, start } = createDeployment();
+  let isBroken = true;
+  const graph = new StateGraph({ seen: Annotation<unknown>() })
+    .addNode("work", (_state, ctx) => {
+      if (isBroken) throw new Error("broken");
+      return { seen: ctx.context };
+    })
+    .addEdge(START, "work")
+    .compile();
+  const { graphs, runs } = await start({ graph });
+  await ports.settle(outcomeOf(graphs.graph.invoke({}, { threadId: "t", runId: "r", context: { from: "owner" } })));
+  const refused = graphs.graph.invoke(new Command({ goto: "nowhere" as never }), {
+    threadId: "t",
+    context: { from: "other" },
+  });
+  expect(await ports.settle(outcomeOf(refused))).toBe("InvalidArgument");
+  expect(await ports.settle(runs.get("r"))).toMatchObject({ status: "failed", error: { code: "NodeFailed" } });
+  isBroken = false;
+  await ports.settle(runs.retry("r"));
+  expect((await ports.settle(runs.wait("r"))).output).toEqual({ seen: { from: "owner" } });
 });

@@ -69,11 +69,7 @@ export async function readAnswer(
 }
 
 /** Returns who has sent a resume, unless it was the run's owner. */
-export async function readApprover(
-  store: DocumentStore,
-  threadId: string,
-  resumeId: string,
-): Promise<RunAnswer | undefined> {
+async function readApprover(store: DocumentStore, threadId: string, resumeId: string): Promise<RunAnswer | undefined> {
   const document = await store.getDocument(approverKey(threadId, resumeId));
   return document && decodeApprover(document).answer;
 }

@@ -13,21 +13,22 @@ import { isWithinRule } from "../../../run/residency/rule.ts";
 import { isTerminal, noteOf, type ResidencyRule, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
+import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { runIdReused, runNotFound, threadBusy } from "../../checkpoint/store-errors.ts";
 import {
   decodeMessages,
   encodeMessage,
   type Keyed,
+  type ResumeOptions,
   resumeTopic,
   type StoredResume,
-  withOptions,
 } from "../messages/stored-messages.ts";
 import { readWaitingHead } from "../pending-waits.ts";
 import { renewEndReports } from "../thread-runs/end-reports.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
 import { wakeRun } from "../wake-run.ts";
-import { inheritMetadata } from "./inherit-options.ts";
+import { decodeSettings, inheritMetadata } from "./inherit-options.ts";
 import { closesQuestions, takesAnyAnswer } from "./open-questions.ts";
 import {
   bindToQuestions,
@@ -180,7 +181,8 @@ class ResumeSender {
   /** Returns undefined if the alias has outlived its run. */
   async #repeat(alias: StoredAlias): Promise<SentResume | undefined> {
     const run = await this.#saver.getRun(alias.runId, { omitInput: true });
-    if (run?.spec.threadId !== alias.threadId) return void (await deleteResumeAlias(this.#saver, alias));
+    if (run?.spec.threadId !== alias.threadId || run.spec.createdAtMs !== alias.runCreatedAtMs)
+      return void (await deleteResumeAlias(this.#saver, alias));
     if (alias.inputHash !== this.#resume.spec.inputHash) throw runIdReused(alias.id);
     if (alias.isSent) return await this.#wake(run, alias, true);
     const head = await readWaitingHead(this.#saver, alias.threadId);
@@ -267,6 +269,7 @@ class ResumeSender {
       const { claimableAs: _, ...pause } = state.pause;
       state.pause = pause;
     }
+    if (residency && !run.spec.residency) await this.#host.enforcer.auditWriter.admitLate(run, residency);
     const stored = await this.#saver.waits.replaceRun(run, { state, spec });
     if (!stored) throw runChangedError();
     return stored;
@@ -314,17 +317,22 @@ class ResumeSender {
     const { key, threadId, runId } = address;
     const { coordinator } = this.#options;
     const { version } = this.#resume.spec.graph;
-    // The old `timeout` and webhook must not apply before the attempt has accepted the resume.
     const whole = message.options && (await this.#readRun(runId, false));
-    const spec = whole && withOptions(whole.spec, message.options);
+    const spec = whole && withLimits(whole.spec, message.options);
     const withdraw = async (error: unknown) => {
       await this.#saver.waits.replaceMessage(threadId, key, null);
       await this.#deleteAlias(address);
       throw error;
     };
     const current = whole ? { ...run, spec: whole.spec } : run;
-    const reopened = await reopenRun(this.#host, current, { coordinator, version, messageKey: key, spec }).catch(
-      (thrown: unknown) => (AgentmaticError.is(thrown, "ThreadBusy") ? withdraw(thrown) : Promise.reject(thrown)),
+    const reopened = await reopenRun(this.#host, current, {
+      coordinator,
+      version,
+      messageKey: key,
+      spec,
+      webhook: message.options?.webhook,
+    }).catch((thrown: unknown) =>
+      AgentmaticError.is(thrown, "ThreadBusy") ? withdraw(thrown) : Promise.reject(thrown),
     );
     if (reopened)
       return {
@@ -413,6 +421,14 @@ function describeForClients(
   };
   const isAnnounced = showsResumesAsRuns(spec) || showsResumesAsRuns({ metadata });
   return { runCreatedAtMs: spec.createdAtMs, before, metadata, ...(isAnnounced && { isAnnounced }) };
+}
+
+/** The limits that may have stopped a run must not stop it again before it has accepted the resume. Other options wait until then. */
+function withLimits({ deadlineMs: _, ...spec }: RunSpec, options: ResumeOptions): RunSpec {
+  const { deadlineMs, maxAttempts } = options;
+  const { chainLimits } = decodeSettings(options);
+  const settings = chainLimits && encodeValue({ ...decodeSettings(spec), chainLimits }, "settings");
+  return { ...spec, maxAttempts, ...(deadlineMs !== undefined && { deadlineMs }), ...(settings && { settings }) };
 }
 
 /** Whether the run is paused, and has no resume waiting. */

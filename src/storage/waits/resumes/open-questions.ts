@@ -42,7 +42,7 @@ export async function withOpenQuestions<
 }
 
 /** Whether the checkpoint already holds the values of the resume with this ID. */
-export function hasDelivered(head: StoredCheckpoint | undefined, resumeId: string): boolean {
+function hasDelivered(head: StoredCheckpoint | undefined, resumeId: string): boolean {
   const values = head?.writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
   return values?.some(({ runId }) => runId === resumeId) ?? false;
 }

@@ -28,6 +28,8 @@ export interface ReopenOptions {
   readonly messageKey?: string | undefined;
   /** Replaces the run's spec. The run must then have been read with its input. */
   readonly spec?: RunSpec | undefined;
+  /** The URL that the message sets, if any. */
+  readonly webhook?: string | undefined;
   /** Set if the run applies input. Other work would continue from the state of the run that it has waited for. */
   readonly mayQueue?: boolean | undefined;
 }
@@ -40,11 +42,11 @@ export interface ReopenOptions {
 export async function reopenRun(
   host: ReopeningHost,
   run: RunRecord,
-  { coordinator, version, messageKey, spec, mayQueue }: ReopenOptions,
+  { coordinator, version, messageKey, spec, webhook, mayQueue }: ReopenOptions,
 ): Promise<RunRecord | undefined> {
   const { saver, ports } = host;
   checkMayReopen(host, run);
-  await renewEndReports(host, run, spec?.webhook);
+  await renewEndReports(host, run, webhook);
   const atMs = ports.clock.wallMs();
   const from = { ...withVersion(run, reopenedState(run, atMs, messageKey), version), revision: run.state.revision };
   const reopened = mayQueue
