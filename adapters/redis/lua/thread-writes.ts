@@ -32,7 +32,9 @@ local function takeThread(head, run, runState, owner, nonce, proposed)
   redis.call('HSET', DATA, 'state:' .. run, encodeList(runState), 'tip', tipOf(head.epoch, nonce, run, head.seq, head.commit))
   redis.call('HINCRBY', DATA, 'lease:' .. run, 1)
 end
-local function claimReply(head) return {head.epoch, head.commit, head.seq, head.checkpoint, head.run, claimMail()} end
+local function claimReply(head, omitsMail)
+  return {head.epoch, head.commit, head.seq, head.checkpoint, head.run, not omitsMail and claimMail()}
+end
 `;
 
 /**
@@ -119,16 +121,16 @@ end
 return {'ok', record(run)}
 `;
 
-/** Claims the thread for its active run. ARGV: run, attempt, nonce, proposed epoch, owner. */
+/** Claims the thread for its active run. ARGV: run, attempt, nonce, proposed epoch, owner, and "omit" to leave out the mail. */
 export const claim: string = `${takeThreadPrelude}
-local run, attempt, nonce, proposed, owner = unpack(ARGV)
+local run, attempt, nonce, proposed, owner, mail = unpack(ARGV)
 local head = readHead()
 local runState = stateOf(run)
 if not runState or head.active ~= run then return {'inactive'} end
 if isTerminal(runState[${field.status}]) then return {'ended', runState[${field.status}]} end
 if runState[${field.attempt}] ~= attempt then return {'attempt', runState[${field.attempt}]} end
 if head.nonce ~= nonce then takeThread(head, run, runState, owner, nonce, tonumber(proposed)) end
-return {'ok', record(run), claimReply(head)}
+return {'ok', record(run), claimReply(head, mail == 'omit')}
 `;
 
 /** Renews a lease and returns the run's cancellation flag. ARGV: epoch, nonce, run. */

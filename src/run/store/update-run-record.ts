@@ -1,6 +1,6 @@
 import { AgentmaticError } from "../../errors.ts";
 import { isTerminal, type RunRecord, type RunState } from "../run-record.ts";
-import type { RunReadOptions, RunStore } from "./run-store-interface.ts";
+import type { RunStore } from "./run-store-interface.ts";
 
 const maxAttempts = 20;
 
@@ -14,10 +14,9 @@ export async function updateRunRecord(
   runId: string,
   decide: (record: RunRecord) => RunState | undefined,
   before?: (record: RunRecord, next: RunState) => Promise<void>,
-  options?: RunReadOptions,
 ): Promise<RunRecord> {
   for (let tries = 0; tries < maxAttempts; tries++) {
-    const record = await store.getRun(runId, options);
+    const record = await store.getRun(runId);
     if (!record) throw new AgentmaticError("NotFound", `Run ${runId} was not found in the store.`);
     if (isTerminal(record.state.status)) return record;
     const next = decide(record);

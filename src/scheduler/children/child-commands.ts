@@ -6,18 +6,20 @@ import { allowsRegion, intersectRules } from "../../run/residency/rule.ts";
 import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
-import { maxUnconsumedBytes, maxUnconsumedMessages } from "../../run/store/wait-store-interface.ts";
+import { maxUnconsumedBytes, maxUnconsumedMessages, minRememberedKeys } from "../../run/store/wait-store-interface.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import type { ChildLog } from "../../storage/waits/children/child-log.ts";
 import { breakpointPrefix, type ChildTry, type CommandEntry } from "../../storage/waits/children/child-log-entries.ts";
+import type { Child } from "../../storage/waits/children/child-log-state.ts";
 import {
   mustDropFollowUp,
   mustPostponeFollowUp,
   postponedReason,
 } from "../../storage/waits/children/follow-up-postponement.ts";
 import { sendSignal } from "../../storage/waits/messages/send-signal.ts";
+import { signalTopic } from "../../storage/waits/messages/stored-messages.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
 import { inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
 import { readLatestAnswer } from "../../storage/waits/resumes/read-latest-answer.ts";
@@ -43,6 +45,18 @@ export async function executeCommand(host: ChildHost, log: ChildLog, command: Co
   }
   await (command.type === "signal" ? forwardSignal(host, log, command) : forwardAnswer(host, log, command));
   return mayBeDropped || !child.cancelError;
+}
+
+/** Repeats the sent signals that a paused child still awaits. In Redis Cluster, its thread can go back in time without the log (P32). */
+export async function resendLostSignals(host: ChildHost, log: ChildLog, child: Child, run: RunRecord): Promise<void> {
+  const { pause } = run.state;
+  if (!pause || pause.dueMs === 0) return;
+  const awaited = (child.sentSignals ?? []).filter(
+    (command) => command.type === "signal" && pause.topics.includes(signalTopic(command.name)),
+  );
+  // A store that has forgotten a signal's key would deliver it twice.
+  if (awaited.length === 0 || (await host.saver.waits.readMail(run.spec.threadId)).seen > minRememberedKeys) return;
+  for (const command of awaited) await executeCommand(host, log, command);
 }
 
 /**

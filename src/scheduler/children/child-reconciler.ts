@@ -17,7 +17,7 @@ import { type Child, currentTry } from "../../storage/waits/children/child-log-s
 import { awaitsRetry } from "../../storage/waits/children/child-tries.ts";
 import { findWithdrawal, isForLostCall } from "../../storage/waits/children/late-admissions.ts";
 import { checkParentCanFollow } from "../../storage/waits/children/restricted-results.ts";
-import { executeCommand } from "./child-commands.ts";
+import { executeCommand, resendLostSignals } from "./child-commands.ts";
 import { buildEndEntry, buildFailureEntry, buildQuestionEntries } from "./child-outcomes.ts";
 import { buildChildRequest, buildSubmissionRequest, readExtras } from "./child-run-request.ts";
 import type { InFlightChildren } from "./in-flight-children.ts";
@@ -179,6 +179,7 @@ export class ChildReconciler {
       await this.#fail(child, new AgentmaticError("AlreadyExists", `Another run already has the ID ${childId}.`));
     else if (run && isForLostCall(run.spec, child)) return await this.#awaitRemoval(child, run);
     else if (!run || (await host.isInRegion(childId))) {
+      if (run && mayRollBack(host.saver)) await resendLostSignals(host, log, child, run);
       if (run && !awaitsRetry(child, run)) await this.#observe(child, run, isAnswerPending);
       else if (child.cancelError) await this.#fail(child, fromErrorValue(child.cancelError));
       else if (child.cancelled) await this.#fail(child, new AgentmaticError("Cancelled", "the run was cancelled"));

@@ -1,12 +1,12 @@
 /** Runs children through a coordinator's ordinary admission, queue and placement. */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
 import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { BackgroundReader } from "../../run/residency/background-reader.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
-import { resolveGraphVersion } from "../validation/resolve-graph-version.ts";
 import { reopenChild } from "./reopen-child.ts";
 
 /** The most queued children per queue key. The others wait in their logs, which leaves the queue to other callers. */

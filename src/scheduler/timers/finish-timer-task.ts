@@ -1,10 +1,10 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
 import { isTerminal, type RunRecord } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import type { TimerTask } from "../../run/store/timer-documents.ts";
 import { deleteRunIfIdle } from "../../storage/retention/deletion/discard-late-tick.ts";
 import { ThreadHistory } from "../../storage/retention/deletion/thread-history.ts";
-import { resolveGraphVersion } from "../validation/resolve-graph-version.ts";
 import { fireStaffReminder } from "./staff-reminder.ts";
 
 /** Does what the process that stored the task may have left undone. Resolves with false if the timer must fire again. */

@@ -1,6 +1,7 @@
 /** Starts the runs of the runs API, together with their event feeds and webhooks. */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
 import type { AcceptedRun } from "../../cluster/coordinator/run-admitter.ts";
 import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
@@ -18,7 +19,6 @@ import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
 import { checkDeclaredInput } from "../../scheduler/validation/check-declared-schemas.ts";
-import { resolveGraphVersion } from "../../scheduler/validation/resolve-graph-version.ts";
 import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";

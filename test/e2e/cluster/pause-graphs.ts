@@ -25,10 +25,10 @@ async function pause(job: PauseJob, ctx: WorkflowContext<PauseJob>): Promise<unk
   if (kind === "question") return await ctx.interrupt("Go?");
   if (kind === "child") return await ctx.runChild(sleeper, pauseMs);
   if (kind !== "retry") return "started";
-  const retry = { maxAttempts: 2, initialIntervalMs: pauseMs, jitter: false };
+  const retryPolicy = { maxAttempts: 2, initialInterval: pauseMs, jitter: false };
   const failOnce = ({ attempt }: { attempt: number }) =>
     attempt === 1 ? Promise.reject(new Error("once")) : "retried";
-  return await ctx.task("flaky", failOnce, { retry });
+  return await ctx.task("flaky", failOnce, { retryPolicy });
 }
 
 export const pausing = workflow(

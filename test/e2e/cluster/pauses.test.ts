@@ -11,7 +11,7 @@ import type { ReplicaOptions } from "./pause-replica.ts";
 import { Cluster, type WorkerProcess } from "./support/cluster.ts";
 
 const graphs = join(import.meta.dirname, "pause-graphs.ts");
-const waiting = { timeoutMs: 120_000, everyMs: 50 };
+const waiting = { timeoutMs: 90_000, everyMs: 50 };
 /** Long enough for all runs to be paused at once on a slow machine. */
 const pauseMs = 15_000;
 

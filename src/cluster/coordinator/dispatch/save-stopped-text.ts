@@ -38,7 +38,7 @@ export async function saveStoppedText(
     if (!isUnreadable(thrown)) throw thrown;
   });
   if (!write) return record;
-  const claim = await saver.claim({ threadId, runId, attempt, owner, nonce: ids.next() });
+  const claim = await saver.claim({ threadId, runId, attempt, owner, nonce: ids.next(), omitMail: true });
   if (claim.head.checkpointId !== write.checkpointId) return claim.record;
   const [result] = await saver.putWrites([{ fence: claim.fence, writes: [write] }]);
   if (!result!.ok && result!.error.retryable) throw result!.error;

@@ -49,8 +49,10 @@ const messagesKeepOrder: ConformanceCase = {
     check(mail.seen >= keys.length, "a count that includes every message");
     equal([await saver.head("thread"), await saver.threads({ limit: 10 })], [undefined, []], "head and threads");
 
-    const claim = await saver.claim(claimRequest(await admitRun(saver, { threadId: "thread" })));
+    const request = claimRequest(await admitRun(saver, { threadId: "thread" }));
+    const claim = await saver.claim(request);
     if (claim.mail) equal(claim.mail, mail, "mail of the claim");
+    equal((await saver.claim({ ...request, omitMail: true })).mail, undefined, "mail of a claim with omitMail");
     equal((await saver.listRuns({ threadId: "thread", limit: 10 })).length, 1, "runs of the thread");
   },
 };

@@ -5,6 +5,7 @@ import { LocalRunner } from "../../../../src/engine/local/local-runner.ts";
 import { AgentmaticError, MemorySaver, type Saver } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import type { RunRequest } from "../../../../src/run/runner-interface.ts";
+import type { Mail } from "../../../../src/run/store/thread-claim-types.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { encodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { overrideMethods } from "../../../../src/util/override-methods.ts";
@@ -27,7 +28,17 @@ class ReadSpy {
   before: (key: string) => unknown = () => undefined;
 
   wrap(saver: Saver): Saver {
+    const readMail = async (threadId: string) => {
+      await this.before("mail");
+      return this.#record(await saver.waits.readMail(threadId));
+    };
     return overrideMethods<Saver>(saver, {
+      waits: overrideMethods(saver.waits, { readMail }),
+      claim: async (request) => {
+        const claim = await saver.claim(request);
+        if (claim.mail) this.#record(claim.mail);
+        return claim;
+      },
       getDocument: async (key) => {
         await this.before(key);
         const document = await saver.getDocument(key);
@@ -41,6 +52,11 @@ class ReadSpy {
         return runs;
       },
     });
+  }
+
+  #record(mail: Mail): Mail {
+    this.fetched += mail.messages.map(({ data }) => new TextDecoder().decode(data)).join();
+    return mail;
   }
 
   delay(delayedKey: string) {
@@ -125,11 +141,11 @@ test("a node gets a signal only under the rule that came with it", async () => {
 });
 
 test.each(["finishes", "dies"])(
-  "a signal is refused until an excluded worker that is reading the inbox %s",
+  "a signal is refused until an excluded worker that is reading the messages %s",
   async (end) => {
     const { cluster, proc, spy, signal } = await startCluster((_region, _name, context) => context.waitForSignal("go"));
     await cluster.advance(10_000);
-    const read = spy.delay("signal/t");
+    const read = spy.delay("mail");
     await signal("open");
     await cluster.until(() => read.hasStarted);
     await signal("allowed", { residency: ["eu", "us"] });

@@ -101,7 +101,7 @@ test("deduplicates events, and keeps the end entry last when an event arrives la
 test("marks a full record and reserves room for the end entry", () => {
   let record = appendAuditEvents(emptyRecord(false), allEvents.slice(0, 1));
   for (let attempt = 1; attempt < 400; attempt++) {
-    record = appendAuditEvents(record, [auditEvent("claimed", { worker: "w".repeat(22), attempt })]);
+    record = appendAuditEvents(record, [auditEvent("handed-off", { worker: "w".repeat(22), attempt })]);
   }
   record = appendAuditEvents(record, [auditEvent("ended", { attempt: 400, reason: "succeeded" })]);
   expect(record.entries.slice(-2).map(({ event }) => event)).toEqual(["full", "ended"]);

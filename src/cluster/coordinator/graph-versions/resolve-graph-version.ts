@@ -1,16 +1,27 @@
 /** Chooses the graph version for a request that names none. */
 
-import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
-import type { WorkerView } from "../../cluster/placement/placement-input-types.ts";
-import { acceptsRuns, servedVersions } from "../../cluster/placement/served-versions.ts";
-import { AgentmaticError } from "../../errors.ts";
-import { zoneOf } from "../../run/ids.ts";
-import { currentGraph } from "../../run/run-record.ts";
-import { servesVersion } from "../../run/versions/graph-version.ts";
-import { defaultEntry, indexOfVersion, isRetired } from "../../run/versions/graph-version-catalog.ts";
-import type { GraphRef } from "../../run/worker-protocol-types.ts";
-import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readWriter } from "../../storage/waits/thread-runs/read-writer.ts";
+import { AgentmaticError } from "../../../errors.ts";
+import { zoneOf } from "../../../run/ids.ts";
+import { currentGraph } from "../../../run/run-record.ts";
+import { servesVersion } from "../../../run/versions/graph-version.ts";
+import {
+  defaultEntry,
+  type GraphCatalog,
+  indexOfVersion,
+  isRetired,
+} from "../../../run/versions/graph-version-catalog.ts";
+import type { GraphRef } from "../../../run/worker-protocol-types.ts";
+import type { Saver } from "../../../storage/checkpoint/saver.ts";
+import { readWriter } from "../../../storage/waits/thread-runs/read-writer.ts";
+import type { WorkerView } from "../../placement/placement-input-types.ts";
+import { acceptsRuns, servedVersions } from "../../placement/served-versions.ts";
+
+/** What a coordinator knows about deployed versions. */
+interface VersionSource {
+  readonly saver: Saver;
+  workers(): readonly WorkerView[];
+  catalog(graphName: string, threadId: string): Promise<GraphCatalog>;
+}
 
 const maxPendingRuns = 100;
 
@@ -24,7 +35,7 @@ const maxPendingRuns = 100;
  * @throws `FailedPrecondition` if the graph was never served, or `Unavailable` if no worker has been reached yet either.
  */
 export async function resolveGraphVersion(
-  coordinator: CoordinatorCore,
+  coordinator: VersionSource,
   name: string,
   threadId: string,
   continues?: string,
