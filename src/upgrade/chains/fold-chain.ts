@@ -8,7 +8,6 @@ import {
   currentGraph,
   endTimeOf,
   type FormerRecord,
-  isEnding,
   isTerminal,
   noteOf,
   type Reopening,
@@ -75,12 +74,9 @@ export function foldSpec(chain: Chain): RunSpec {
   const { cleanup, namedReplay, app, preview, residency, reportsEnd, webhook } = current.spec;
   // A wake-up had the options of the record before it.
   const source = chain.findLast((record) => record.ticket <= current.ticket && linkKindOf(record) !== "wake");
-  const { metadata, terms, ...options } = optionsOf(source ?? current);
-  // A run that has ended keeps the metadata by which it was listed.
-  const labels = isEnding(current.state.status) ? first : { metadata, terms };
-  const fields = { cleanup, namedReplay, app, preview, residency, reportsEnd, webhook, terms: labels.terms };
-  const defined = Object.entries({ ...fields, metadata: labels.metadata }).filter(([, value]) => value !== undefined);
-  return { ...withOptions(first, options), ...Object.fromEntries(defined) };
+  const fields = Object.entries({ cleanup, namedReplay, app, preview, residency, reportsEnd, webhook });
+  const defined = fields.filter(([, value]) => value !== undefined);
+  return { ...withOptions(first, optionsOf(source ?? current)), ...Object.fromEntries(defined) };
 }
 
 /** A paused run's state still lacks its `pause`. */

@@ -5,6 +5,7 @@ import { Command as LangGraphCommand } from "@langchain/langgraph";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
 import { Zones } from "../../../src/run/residency/zones.ts";
+import { setUpStore } from "../../../src/storage/checkpoint/custom-saver-format.ts";
 import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import { copyStore } from "../../../src/storage/store-copy/copy-store.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
@@ -113,7 +114,8 @@ test.each(releases)("a saver written against %s is told to implement waits", asy
     api.AgentmaticError,
   );
   const custom = Object.assign(new released.MemorySaver({ region }), { kind: "custom", shared: true });
-  for (const use of [() => writeInterruptedThreads(api, custom), () => migrate(custom)])
+  const invoke = () => createSampleApp(api, custom).essay.invoke("cats", { threadId: "functional" });
+  for (const use of [invoke, () => setUpStore(custom), () => migrate(custom)])
     await expect(use()).rejects.toMatchObject({ details: { reason: "saver-lacks-waits" } });
 });
 

@@ -8,6 +8,7 @@ import { systemPorts } from "../../../src/ports.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { migrateStore } from "../../../src/upgrade/migrate-store.ts";
 import { runMigrationSteps } from "../../../src/upgrade/run-migration-steps.ts";
+import { collect } from "../../support/collect.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { migrate } from "../../support/migrate.ts";
@@ -314,7 +315,7 @@ test("a burst of signals keeps its order, in the store and in an export of relea
   const driver = new Driver(old, "burst", site.log);
   await driver.pauseAt(0);
   for (const payload of payloads) await old.graphs.job.signal("burst", "go", payload, { idempotencyKey: payload });
-  const lines = await Array.fromAsync(released.exportThread(site.open(released), "burst"));
+  const lines = await collect(released.exportThread(site.open(released), "burst"));
   await site.stop();
 
   await migrate(site.open(current));
