@@ -227,3 +227,17 @@ test("a refused Command leaves a failed run as it was, with its context", async 
   await ports.settle(runs.retry("r"));
   expect((await ports.settle(runs.wait("r"))).output).toEqual({ seen: { from: "owner" } });
 });
+
+test("an answer that narrows its run's residency rule passes the audit", async () => {
+  const { ports, start, openStore } = createDeployment("eu-west-1");
+  const { graphs, runs } = await start({ twice });
+  await graphs.twice.submit(0, { runId: "r", residency: { regions: ["eu"] } });
+  const residency = { regions: ["eu-west-1"] };
+  for (const answer of [1, 2]) {
+    await ports.advance(500);
+    await ports.settle(runs.resume({ threadId: "r", answer, context: { residency } }));
+  }
+  await ports.advance(500);
+  expect(await openStore().getRun("r")).toMatchObject({ spec: { residency }, state: { status: "succeeded" } });
+  expect(await auditRun(openStore(), "r")).toMatchObject({ problems: [] });
+});

@@ -8,7 +8,7 @@ import { isTerminal, noteOf, pastAttempts, type RunRecord, type RunStatus, worki
 import type { DocumentStore } from "../../store/document-store-interface.ts";
 import { eachRun, maxRunsPerQuery, type RunStore } from "../../store/run-store-interface.ts";
 import { type GuardMode, guardModes } from "../outbound/outbound-settings.ts";
-import { allowsRegion, formatRegions } from "../rule.ts";
+import { allowsRegion, formatRegions, isWithinRule } from "../rule.ts";
 import { type AuditEntry, type AuditRecord, claimReason, lateAdmission, verifyAuditRecord } from "./audit-record.ts";
 import { auditRecordPrefix, decodeAuditRecord, loadAuditRecord } from "./audit-record-store.ts";
 
@@ -273,7 +273,8 @@ function findRegionViolations(record: RunRecord | undefined, entries: readonly A
   const regions = entries.findLast(({ event }) => event === "admitted")?.regions;
   if (!regions) return [];
   const problems: AuditProblem[] = [];
-  if (record && entries[0]?.reason !== lateAdmission && record.spec.residency?.regions.join() !== regions.join()) {
+  // An answer or a retry may narrow the rule.
+  if (record && entries[0]?.reason !== lateAdmission && !isWithinRule(record.spec.residency, { regions })) {
     problems.push({
       reason: "rule-changed",
       message: `was admitted under ${formatRegions(regions)}, but its residency rule has since changed`,
