@@ -4,6 +4,7 @@ import { errorValue } from "../../errors.ts";
 import type { Ports } from "../../ports.ts";
 import { isRepeatedAttempt, noteOf, type RunNote, type RunRecord, type RunState } from "../../run/run-record.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
+import { readPublishedDetails } from "../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import type { Claim, Saver } from "../../storage/checkpoint/saver.ts";
 import { encodeRefusal, type Keyed, type StoredResume } from "../../storage/waits/messages/stored-messages.ts";
 import { staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
