@@ -25,9 +25,8 @@ async function pause(job: PauseJob, ctx: WorkflowContext<PauseJob>): Promise<unk
   if (kind === "question") return await ctx.interrupt("Go?");
   if (kind === "child") return await ctx.runChild(sleeper, pauseMs);
   if (kind !== "retry") return "started";
-  const retryPolicy = { maxAttempts: 2, initialInterval: pauseMs, jitter: false };
-  const failOnce = ({ attempt }: { attempt: number }) =>
-    attempt === 1 ? Promise.reject(new Error("once")) : "retried";
+  const retryPolicy = { maxAttempts: 2, initialInterval: pauseMs, jitter: false, pause: true };
+  const failOnce = () => (ctx.retryAttempt === 1 ? Promise.reject(new Error("once")) : Promise.resolve("retried"));
   return await ctx.task("flaky", failOnce, { retryPolicy });
 }
 
