@@ -119,13 +119,14 @@ it("repeats the report of a failure, with its error and usage, after a retry has
 it("continues from the stored documents of a paused run", async () => {
   const { start, ports, openStore } = createDeployment();
   const { posts, ended, options } = createReceiver();
-  const first = await start({ ask });
-  await first.runs.submit({ graph: "ask", runId: "r", input: 0 });
+  const first = await start({ ask }, createReceiver().options);
+  await first.runs.submit({ graph: "ask", runId: "r", input: 0, webhook });
   await ports.advance(1_000);
   await ports.settle(first.close());
   for (const name of ["report", "webhook"] as const) {
     const value = new Uint8Array(readFileSync(new URL(`../../fixtures/reports/${name}.json`, import.meta.url)));
-    await replaceDocument(openStore(), undefined, { key: `${name}/r`, version: "1", value }, ports.clock.wallMs());
+    const [store, key] = [openStore(), `${name}/r` as const];
+    await replaceDocument(store, await store.getDocument(key), { key, version: "1", value }, ports.clock.wallMs());
   }
   const { runs } = await start({ ask }, options);
   await ports.advance(20_000);
