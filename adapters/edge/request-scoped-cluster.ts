@@ -182,7 +182,7 @@ export class RequestScopedCluster {
     );
     this.runner = {
       start: (run, signal) => coordinator.startNow(run, signal),
-      join: (...args) => coordinator.join(...args),
+      join: (runId, events, afterSeq, delivery) => coordinator.join(runId, events, afterSeq, delivery),
       cancel: (runId) => coordinator.cancel(runId),
     };
     this.runs = new RunsService(this.#coordinator, webhooks ? { webhooks } : {});

@@ -19,7 +19,7 @@ export function stopAfter(saver: Saver, count: number): Saver {
     putDocument: (...args) => write(() => saver.putDocument(...args)),
     deleteDocument: (...args) => write(() => saver.deleteDocument(...args)),
     deleteRecords: (...args) => write(() => saver.deleteRecords!(...args)),
-    waits: overrideMethods(waits, {
+    waits: overrideMethods<Saver["waits"]>(waits, {
       send: (...args) => write(() => waits.send(...args)),
       replaceRun: (...args) => write(() => waits.replaceRun(...args)),
       replaceMessage: (...args) => write(() => waits.replaceMessage(...args)),

@@ -16,11 +16,11 @@ import {
 import { readPublishedDetails } from "../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import type { Claim, Commit, RunFinish, StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import { readChildWaitDueMs } from "../../storage/waits/children/child-wait-due.ts";
+import { endReplacedRun, readPausedRun } from "../../storage/waits/end-replaced-run.ts";
 import { encodeRefusal, withOptions } from "../../storage/waits/messages/stored-messages.ts";
 import { hasResumableTask, pendingWaits } from "../../storage/waits/pending-waits.ts";
 import { cancelledError, staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
 import { storeResumeStart } from "../../storage/waits/resumes/resume-aliases.ts";
-import { endReplacedRun, readPausedRun } from "../../storage/waits/thread-runs/end-replaced-run.ts";
 import { asInfrastructureCall } from "../journal/infrastructure-error.ts";
 import type { CommitHooks } from "../journal/store-journal.ts";
 import { retryStoreCall } from "../journal/store-retry.ts";

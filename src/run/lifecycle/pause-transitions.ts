@@ -55,11 +55,6 @@ export function reopenedState(run: RunRecord, atMs: number, messageKey?: string)
   return { ...addNote(run, { reopened }, atMs), status: "interrupted", cancelRequested: false, outcome: null, pause };
 }
 
-/** Whether a reopened run has yet to wake, because another run has its thread. It is then queued, and not at a question or a wait. */
-export function awaitsItsTurn(state: RunState): boolean {
-  return state.pause !== undefined && (noteOf(state).reopened?.attempt ?? 0) > state.attempt;
-}
-
 /** Returns `state`, in which the run's next attempt executes this version of its graph. */
 export function withVersion({ spec }: Pick<RunRecord, "spec">, state: RunState, version: string | undefined): RunState {
   if (version === undefined || version === currentGraph({ spec, state }).version) return state;

@@ -4,9 +4,8 @@
  */
 
 import type { Ports } from "../../ports.ts";
-import { awaitsItsTurn } from "../lifecycle/pause-transitions.ts";
 import { replacedError } from "../run-places.ts";
-import { isEnding, isTerminal, noteOf, type RunRecord, type RunSpec } from "../run-record.ts";
+import { awaitsItsTurn, isEnding, isTerminal, noteOf, type RunRecord, type RunSpec } from "../run-record.ts";
 import { type IndexFields, updateIndexedValue } from "./document-index.ts";
 import { readDocumentVersion } from "./document-scans-and-updates.ts";
 import { type DocumentStore, readDocument } from "./document-store-interface.ts";

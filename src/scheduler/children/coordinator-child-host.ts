@@ -2,10 +2,10 @@
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
-import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { BackgroundReader } from "../../run/residency/background-reader.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
+import { refuseWaitingThread } from "../../storage/admission/refuse-waiting-thread.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { reopenChild } from "./reopen-child.ts";
 

@@ -16,8 +16,8 @@ import { ChildLog, minCheckIntervalMs } from "../../storage/waits/children/child
 import type { StartEntry } from "../../storage/waits/children/child-log-entries.ts";
 import { currentTry } from "../../storage/waits/children/child-log-state.ts";
 import { readChildWaitDueMs } from "../../storage/waits/children/child-wait-due.ts";
+import { wasReplacedAtPause } from "../../storage/waits/end-replaced-run.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
-import { wasReplacedAtPause } from "../../storage/waits/thread-runs/end-replaced-run.ts";
 import { readCurrentRun } from "../../storage/waits/thread-runs/read-current-run.ts";
 import { announceThreadChange } from "../../storage/waits/thread-watchers.ts";
 import { childCheckIntervalMs, maxCheckIntervalMs } from "./child-check-interval.ts";

@@ -2,7 +2,7 @@ import { AgentmaticError } from "../../errors.ts";
 import { sleep, systemPorts } from "../../ports.ts";
 import { ownerOf } from "../../run/owner.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
-import { readPausedRun } from "../../storage/waits/thread-runs/end-replaced-run.ts";
+import { readPausedRun } from "../../storage/waits/end-replaced-run.ts";
 import { readCurrentRun } from "../../storage/waits/thread-runs/read-current-run.ts";
 import { checkThreadTenant } from "../../storage/waits/thread-tenant.ts";
 import type { CompiledGraph, OpenThread } from "../state-graph/compiled-graph.ts";

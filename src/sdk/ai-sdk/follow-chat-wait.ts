@@ -3,8 +3,8 @@
 import type { RunRecord } from "../../run/run-record.ts";
 import type { RunHandle } from "../../run/runner-interface.ts";
 import { awaitNextAttempt, awaitWakeUp, isDue, isPausedAt } from "../../storage/waits/await-wake-up.ts";
+import { wasReplacedAtPause } from "../../storage/waits/end-replaced-run.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
-import { wasReplacedAtPause } from "../../storage/waits/thread-runs/end-replaced-run.ts";
 import type { OpenThread } from "../state-graph/compiled-graph.ts";
 
 export interface ChatWait {

@@ -6,8 +6,7 @@ import type { FollowUntil, JoinFrame, JoinOptions, RunResult, WaitOptions } from
 import { shutdownError } from "../../run/errors/shutdown-error.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
-import { awaitsItsTurn } from "../../run/lifecycle/pause-transitions.ts";
-import { isTerminal } from "../../run/run-record.ts";
+import { awaitsItsTurn, isTerminal } from "../../run/run-record.ts";
 import { type RunSummary, summarizeRun } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import {

@@ -3,9 +3,8 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
 import type { RunResult, RunView, RunWait, WaitOptions } from "../../run/api/runs-api.ts";
-import { awaitsItsTurn } from "../../run/lifecycle/pause-transitions.ts";
 import { redactRun } from "../../run/residency/cross-zone/redacted-runs-api.ts";
-import { isEnding, isTerminal, noteOf, type RunRecord } from "../../run/run-record.ts";
+import { awaitsItsTurn, isEnding, isTerminal, noteOf, type RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";

@@ -3,7 +3,6 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
 import type { AcceptedRun } from "../../cluster/coordinator/run-admitter.ts";
-import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import type { NewRunOptions, SubmitRequest } from "../../run/api/runs-api.ts";
@@ -20,6 +19,7 @@ import type { SpecSummary } from "../../run/run-summary.ts";
 import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
 import { checkDeclaredInput } from "../../scheduler/validation/check-declared-schemas.ts";
 import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
+import { refuseWaitingThread } from "../../storage/admission/refuse-waiting-thread.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";

@@ -6,8 +6,8 @@ import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import type { WhenBusy } from "../../run/runner-interface.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
+import { readPausedRun } from "../waits/end-replaced-run.ts";
 import { blocksInput, pendingWaits, readWaitingHead, type WaitInterrupt } from "../waits/pending-waits.ts";
-import { readPausedRun } from "../waits/thread-runs/end-replaced-run.ts";
 import { findBlockingStaffRequest } from "../waits/thread-runs/staff-requests.ts";
 import { asksOnlyForChildren, waitingError } from "../waits/thread-runs/waiting-thread.ts";
 

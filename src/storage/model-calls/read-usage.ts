@@ -103,7 +103,7 @@ export async function saveUsageSubtotals(saver: Saver, run: RunRecord, ids: Ids)
 
 async function readSubtotals(saver: Saver, runId: string): Promise<Subtotals> {
   const document = await saver.getDocument(`usage/${runId}`);
-  return document ? readVersionedDocument(document, 1) : {};
+  return document ? (readVersionedDocument(document, 1) as Subtotals) : {};
 }
 
 async function* eachCommit(saver: Saver, run: RunRecord, ids: ReadonlySet<string>): AsyncGenerator<StoredCommit, void> {

@@ -29,7 +29,7 @@ export const convertTimers: MigrationStep = {
   async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
     for await (const page of eachOldDocumentPage(context, timerPrefix, 100)) {
       const timers = page.flatMap((old) => {
-        const timer = decodeUnlessCorrupt(old.document, readDocument) as OldTimer | undefined;
+        const timer = decodeUnlessCorrupt(old.document, (document) => readDocument(document) as OldTimer);
         return timer && isObsolete(timer) ? { ...old, timer } : [];
       });
       const convert = () =>

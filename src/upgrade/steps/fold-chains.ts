@@ -12,8 +12,8 @@ import { convertThread, needsConversion } from "../chains/convert-thread.ts";
 import { convertAll } from "../convert-all.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
 import { rawStoreOf, selectSaver } from "../select-saver.ts";
+import { skipAbsentDocuments } from "./absent-documents-saver.ts";
 import { deleteCollection } from "./delete-collection.ts";
-import { skipAbsentDocuments } from "./skip-absent-documents.ts";
 
 export const foldChains: MigrationStep = {
   subject: "records of pauses, wake-ups, answers and retries",

@@ -4,8 +4,8 @@
  */
 
 import type { Ports } from "../../../ports.ts";
-import { awaitsItsTurn } from "../../../run/lifecycle/pause-transitions.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
+import { awaitsItsTurn } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
 import { wakeRun } from "../../../storage/waits/wake-run.ts";
 

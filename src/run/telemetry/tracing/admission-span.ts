@@ -1,15 +1,14 @@
 /** The admission span, which connects the caller's trace to all attempts of a run. */
 import { AgentmaticError } from "../../../errors.ts";
-import type { Admitted } from "../../store/run-store-interface.ts";
 import { isRestricted, toIdAttributes } from "./run-id-attributes.ts";
-import type { AdmissionSpanRequest, Admit, Spans } from "./tracing-interface.ts";
+import type { Accepted, AdmissionSpanRequest, Admit, Spans } from "./tracing-interface.ts";
 
 /** Admits a run inside a span. The run's worker spans are children of that span and may outlive it. */
-export async function admitTraced(
+export async function admitTraced<Result extends Accepted>(
   spans: Spans,
   { graph, threadId, trace, mayHaveResidency }: AdmissionSpanRequest,
-  admit: Admit,
-): Promise<Admitted> {
+  admit: Admit<Result>,
+): Promise<Result> {
   const span = spans.start("agentmatic.run.admit", { "agentmatic.graph": graph }, trace);
   try {
     const admitted = await admit(span.trace ?? trace);

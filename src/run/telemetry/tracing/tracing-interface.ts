@@ -56,11 +56,12 @@ export interface AdmissionSpanRequest {
   readonly mayHaveResidency: () => boolean;
 }
 
-export type Admit = (trace: TraceContext | undefined) => Promise<Admitted>;
+export type Accepted = Pick<Admitted, "record">;
+export type Admit<Result extends Accepted> = (trace: TraceContext | undefined) => Promise<Result>;
 
 export interface Spans {
   /** Calls `admit` with the trace context to store in the run record, so that all attempts join one trace. */
-  admit(request: AdmissionSpanRequest, admit: Admit): Promise<Admitted>;
+  admit<Result extends Accepted>(request: AdmissionSpanRequest, admit: Admit<Result>): Promise<Result>;
   /** Serializes state, arguments and messages for spans. Undefined if content recording is off. */
   readonly content: ContentRecorder | undefined;
   /** The declared regions of the process's spans and log, whether or not content is recorded. */

@@ -7,25 +7,31 @@ import { identityKeyPrefix } from "../../../run/api/reject-identity-keys.ts";
 import { callOptionsKey } from "../../../run/call-options.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import type { ResumeSettings } from "../../../run/request/run-settings.ts";
+import { stringifyTagged } from "../../checkpoint/codec/state-codec.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 
 /** What a hosted graph's nodes can read of their config. `labels` holds the tags and the run's name. */
 type HostedConfig = Readonly<Record<"context" | "configurable" | "metadata" | "labels", Fields>>;
 
-export function inheritContext(paused: Fields | undefined, own: ResumeSettings, isChat: boolean): Fields | undefined {
+export function inheritContext(paused: Fields | undefined, own: ResumeSettings): Fields | undefined {
   const { context, contextOverrides } = own;
   if (!paused) return context;
   if (isHosted(paused) || isHosted(context)) return inheritHostedConfig(paused, context, contextOverrides);
   if (!context) return paused;
   // A new context does not change the call that has paused.
-  const kept = paused[callOptionsKey] ?? (isChat && "options" in paused ? { ofChat: paused.options } : undefined);
+  const losesOptions = "options" in paused && !isEncodedAlike(paused.options, context.options);
+  const kept = paused[callOptionsKey] ?? (losesOptions ? { ofChat: paused.options } : undefined);
   const callOptions = kept !== undefined && { [callOptionsKey]: kept };
   return keepIdentity(paused, {
     ...context,
     ...(contextOverrides && { ...paused, ...contextOverrides }),
     ...callOptions,
   });
+}
+
+function isEncodedAlike(first: unknown, second: unknown): boolean {
+  return stringifyTagged([first], "context") === stringifyTagged([second], "context");
 }
 
 /** A hosted graph's `recursionLimit` is its `maxSteps`, which a resume after a failure does not inherit. */

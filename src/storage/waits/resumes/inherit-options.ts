@@ -53,11 +53,7 @@ function inheritSettings(previous: RunSpec, how: Continuation, own: Options): Ui
   // A run that another entry point submitted has no LangGraph identity to keep, and must not gain the approver's.
   const isOtherUser = previous.user !== undefined && previous.user !== (own.context?.user ?? previous.user);
   const given = isOtherUser ? withoutIdentity(decodeSettings(own)) : decodeSettings(own);
-  const context = inheritContext(
-    how === "answer" ? inherited.context : omitStepLimit(inherited.context),
-    given,
-    stored.chat === true,
-  );
+  const context = inheritContext(how === "answer" ? inherited.context : omitStepLimit(inherited.context), given);
   const set = Object.entries(given).filter(([name, value]) => value !== undefined && name !== "contextOverrides");
   const { lineValues } = stored;
   const settings = {

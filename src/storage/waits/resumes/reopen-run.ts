@@ -5,7 +5,7 @@ import { activeRun } from "../../../run/store/run-store-interface.ts";
 import { keyBypassError } from "../../../run/workflow-key.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { threadBusy } from "../../checkpoint/store-errors.ts";
-import { readPausedRun } from "../thread-runs/end-replaced-run.ts";
+import { readPausedRun } from "../end-replaced-run.ts";
 import { renewEndReports } from "../thread-runs/end-reports.ts";
 import { announceThreadChange } from "../thread-watchers.ts";
 import { wakeRun } from "../wake-run.ts";

@@ -14,8 +14,8 @@ import {
   tool,
 } from "../../../../src/mod.ts";
 import { type ChatHandlerOptions, chatHandler, toolContext } from "../../../../src/sdk/ai-sdk/mod.ts";
+import { readPausedRun } from "../../../../src/storage/waits/end-replaced-run.ts";
 import { pendingWaits } from "../../../../src/storage/waits/pending-waits.ts";
-import { readPausedRun } from "../../../../src/storage/waits/thread-runs/end-replaced-run.ts";
 import {
   type Script,
   type ScriptedModel,

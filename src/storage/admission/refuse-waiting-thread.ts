@@ -1,12 +1,12 @@
-import type { AgentmaticError } from "../../../errors.ts";
-import type { Ports } from "../../../ports.ts";
-import { buildRunSpec } from "../../../run/request/build-run-spec.ts";
-import type { BoundRequest } from "../../../run/runner-interface.ts";
-import { activeRun } from "../../../run/store/run-store-interface.ts";
-import { readBlockingPause } from "../../../storage/admission/paused-thread.ts";
-import type { Saver } from "../../../storage/checkpoint/saver.ts";
-import { asksOnlyForChildren, waitingError } from "../../../storage/waits/thread-runs/waiting-thread.ts";
-import { checkThreadTenant } from "../../../storage/waits/thread-tenant.ts";
+import type { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
+import { buildRunSpec } from "../../run/request/build-run-spec.ts";
+import type { BoundRequest } from "../../run/runner-interface.ts";
+import { activeRun } from "../../run/store/run-store-interface.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { asksOnlyForChildren, waitingError } from "../waits/thread-runs/waiting-thread.ts";
+import { checkThreadTenant } from "../waits/thread-tenant.ts";
+import { readBlockingPause } from "./paused-thread.ts";
 
 /**
  * Throws the `ThreadBusy` with which a submitted run would fail under its claim, because its caller may never read that result.

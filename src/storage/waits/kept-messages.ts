@@ -3,15 +3,15 @@
  * conversation. The run records are their only copy, and so they are encrypted and erased like any other input.
  */
 
-import { isFollowUpRun } from "../../../run/child-ids.ts";
-import { isObject } from "../../../run/request/field-validators.ts";
-import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
-import { decodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
-import { decodeSettings } from "../resumes/inherit-options.ts";
-import { readThreadRuns } from "./read-current-run.ts";
-import { readWriter } from "./read-writer.ts";
+import { isFollowUpRun } from "../../run/child-ids.ts";
+import { isObject } from "../../run/request/field-validators.ts";
+import type { RunRecord, RunSpec } from "../../run/run-record.ts";
+import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import { decodeValue } from "../checkpoint/codec/state-codec.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { decodeSettings } from "./resumes/inherit-options.ts";
+import { readThreadRuns } from "./thread-runs/read-current-run.ts";
+import { readWriter } from "./thread-runs/read-writer.ts";
 
 /** Lists the thread's runs that were cancelled or timed out. */
 export async function listAbortedRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {

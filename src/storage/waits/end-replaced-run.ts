@@ -1,14 +1,13 @@
-import type { Ports } from "../../../ports.ts";
-import { awaitsItsTurn } from "../../../run/lifecycle/pause-transitions.ts";
-import { end } from "../../../run/lifecycle/state-transitions.ts";
-import { AuditWriter } from "../../../run/residency/audit/audit-writer.ts";
-import { replacedError } from "../../../run/run-places.ts";
-import { type RunRecord, withEndTime } from "../../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
-import type { Saver } from "../../checkpoint/saver.ts";
-import { leaveLinesAround } from "../lines/leave-lines.ts";
-import { announceThreadChange } from "../thread-watchers.ts";
-import { announceReplacedRun, expectEndReports } from "./end-reports.ts";
+import type { Ports } from "../../ports.ts";
+import { end } from "../../run/lifecycle/state-transitions.ts";
+import { AuditWriter } from "../../run/residency/audit/audit-writer.ts";
+import { replacedError } from "../../run/run-places.ts";
+import { awaitsItsTurn, type RunRecord, withEndTime } from "../../run/run-record.ts";
+import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import type { Saver } from "../checkpoint/saver.ts";
+import { leaveLinesAround } from "./lines/leave-lines.ts";
+import { announceReplacedRun, expectEndReports } from "./thread-runs/end-reports.ts";
+import { announceThreadChange } from "./thread-watchers.ts";
 
 /**
  * Cancels a paused run whose question new input is about to replace. Call it under the new run's claim, once its input has been
