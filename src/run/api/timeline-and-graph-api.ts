@@ -167,7 +167,7 @@ export interface InspectionApi {
    */
   getModelCall?(request: ModelCallRequest, signal?: AbortSignal): Promise<ModelCall>;
   /**
-   * Lists the `ctx.task` calls that workers have executed for a run's chain, with their results, and a workflow's input. A task
+   * Lists the `ctx.task` calls that workers have executed for a run, with their results, and a workflow's input. A task
    * appears when it ends, or once it has run for a second.
    *
    * @throws `NotFound` for an unknown run, or `ResidencyViolation` outside the run's regions.

@@ -560,7 +560,7 @@ export const RunSettingsSchema: GenMessage<RunSettings> = /*@__PURE__*/
   messageDesc(file_agentmatic_v1_service, 8);
 
 /**
- * Limits on a submitted run together with its wake runs, answers and retries. An absent field means no limit.
+ * Limits on a whole run, through its waits, answers and retries. An absent field means no limit.
  *
  * @generated from message agentmatic.v1.ChainLimits
  */
@@ -1485,7 +1485,7 @@ export const CallSelectorSchema: GenMessage<CallSelector> = /*@__PURE__*/
  */
 export type RetryFromRequest = Message<"agentmatic.v1.RetryFromRequest"> & {
   /**
-   * Any run of the chain.
+   * The ID of the run, or of one of its resumes.
    *
    * @generated from field: string run_id = 1;
    */
@@ -1540,7 +1540,7 @@ export const RetryFromResponseSchema: GenMessage<RetryFromResponse> = /*@__PURE_
  */
 export type PreviewRetryRequest = Message<"agentmatic.v1.PreviewRetryRequest"> & {
   /**
-   * Any run of the chain.
+   * The ID of the run, or of one of its resumes.
    *
    * @generated from field: string run_id = 1;
    */
@@ -4858,7 +4858,7 @@ export const LogLineSchema: GenMessage<LogLine> = /*@__PURE__*/
  */
 export type ListTasksRequest = Message<"agentmatic.v1.ListTasksRequest"> & {
   /**
-   * Any run of the chain.
+   * The ID of the run, or of one of its resumes.
    *
    * @generated from field: string run_id = 1;
    */
@@ -5214,7 +5214,7 @@ export const TimelineWaitSchema: GenMessage<TimelineWait> = /*@__PURE__*/
  */
 export type ListChildrenRequest = Message<"agentmatic.v1.ListChildrenRequest"> & {
   /**
-   * Any run of the parent's chain.
+   * The ID of the parent.
    *
    * @generated from field: string run_id = 1;
    */
@@ -6070,7 +6070,7 @@ export const RunService: GenService<{
     output: typeof GetModelCallResponseSchema;
   },
   /**
-   * Lists the tasks of a run's chain with their results, and a workflow's input.
+   * Lists a run's tasks with their results, and a workflow's input.
    *
    * @generated from rpc agentmatic.v1.RunService.ListTasks
    */
