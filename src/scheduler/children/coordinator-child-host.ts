@@ -5,8 +5,8 @@ import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/re
 import { BackgroundReader } from "../../run/residency/background-reader.ts";
 import type { RunSpec } from "../../run/run-record.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
-import { refuseWaitingThread } from "../../storage/admission/refuse-waiting-thread.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
+import { refuseWaitingThread } from "../../storage/waits/refuse-waiting-thread.ts";
 import { reopenChild } from "./reopen-child.ts";
 
 /** The most queued children per queue key. The others wait in their logs, which leaves the queue to other callers. */

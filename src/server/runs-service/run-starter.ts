@@ -19,10 +19,10 @@ import type { SpecSummary } from "../../run/run-summary.ts";
 import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
 import { checkDeclaredInput } from "../../scheduler/validation/check-declared-schemas.ts";
 import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
-import { refuseWaitingThread } from "../../storage/admission/refuse-waiting-thread.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
+import { refuseWaitingThread } from "../../storage/waits/refuse-waiting-thread.ts";
 import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 import { continuesWork } from "../../storage/waits/resumes/read-resume.ts";
 

@@ -27,7 +27,7 @@ async function pause(job: PauseJob, ctx: WorkflowContext<PauseJob>): Promise<unk
   if (kind !== "retry") return "started";
   const retryPolicy = { maxAttempts: 2, initialInterval: pauseMs, jitter: false, pause: true };
   const failOnce = () => (ctx.retryAttempt === 1 ? Promise.reject(new Error("once")) : Promise.resolve("retried"));
-  return await ctx.task("flaky", failOnce, { retryPolicy });
+  return await ctx.task({ name: "flaky", retryPolicy }, failOnce);
 }
 
 export const pausing = workflow(

@@ -3,7 +3,7 @@
 import { describe, expect, it } from "vitest";
 import { workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
-import { maxHeldRuns } from "../../../src/storage/admission/paused-thread.ts";
+import { maxHeldRuns } from "../../../src/storage/waits/paused-thread.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
 

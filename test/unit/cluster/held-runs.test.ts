@@ -5,7 +5,7 @@ import { Annotation, Command, MemorySaver, START, StateGraph } from "../../../sr
 import { sleep } from "../../../src/ports.ts";
 import type { SubmitRequest } from "../../../src/run/api/runs-api.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
-import { maxHeldRuns } from "../../../src/storage/admission/paused-thread.ts";
+import { maxHeldRuns } from "../../../src/storage/waits/paused-thread.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { collect } from "../../support/collect.ts";
 import { inApp } from "../../support/in-app.ts";

@@ -6,10 +6,10 @@ import type { RunRecord, RunSpec } from "../../run/run-record.ts";
 import type { WhenBusy } from "../../run/runner-interface.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
-import { readPausedRun } from "../waits/end-replaced-run.ts";
-import { blocksInput, pendingWaits, readWaitingHead, type WaitInterrupt } from "../waits/pending-waits.ts";
-import { findBlockingStaffRequest } from "../waits/thread-runs/staff-requests.ts";
-import { asksOnlyForChildren, waitingError } from "../waits/thread-runs/waiting-thread.ts";
+import { readPausedRun } from "./end-replaced-run.ts";
+import { blocksInput, pendingWaits, readWaitingHead, type WaitInterrupt } from "./pending-waits.ts";
+import { findBlockingStaffRequest } from "./thread-runs/staff-requests.ts";
+import { asksOnlyForChildren, waitingError } from "./thread-runs/waiting-thread.ts";
 
 /** Admission enforces this on a thread that is known to wait. Any number of runs can be accepted behind one that pauses only later. */
 export const maxHeldRuns = 500;

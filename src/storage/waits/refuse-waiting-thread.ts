@@ -4,9 +4,9 @@ import { buildRunSpec } from "../../run/request/build-run-spec.ts";
 import type { BoundRequest } from "../../run/runner-interface.ts";
 import { activeRun } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { asksOnlyForChildren, waitingError } from "../waits/thread-runs/waiting-thread.ts";
-import { checkThreadTenant } from "../waits/thread-tenant.ts";
 import { readBlockingPause } from "./paused-thread.ts";
+import { asksOnlyForChildren, waitingError } from "./thread-runs/waiting-thread.ts";
+import { checkThreadTenant } from "./thread-tenant.ts";
 
 /**
  * Throws the `ThreadBusy` with which a submitted run would fail under its claim, because its caller may never read that result.
