@@ -337,6 +337,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/storage/waits",
       "src/run/residency",
       "src/cluster/coordinator",
+      "src/cluster/placement",
       "src/engine",
       "src/engine/graph",
       "src/storage/checkpoint",

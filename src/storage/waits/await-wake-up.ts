@@ -117,7 +117,11 @@ export function isDue({ state }: RunSummary, { clock }: Pick<Ports, "clock">): b
 }
 
 /** Returns the time until the next check of a follower that began at the monotonic `startedMs`. `dueMs` is wall time. */
-export function followDelayMs({ clock, timers }: Ports, startedMs: number, dueMs = Number.POSITIVE_INFINITY): number {
+export function followDelayMs(
+  { clock, timers }: Ports,
+  startedMs: number,
+  dueMs: number = Number.POSITIVE_INFINITY,
+): number {
   const limitMs = timers.virtual ? virtualPollIntervalMs : maxCheckMs;
   const nowMs = clock.wallMs();
   const backoffMs = minCheckMs + (clock.monotonicMs() - startedMs) / 10;

@@ -1,4 +1,4 @@
-/** Ends the pause of one particular run. Each function returns the stored record, or undefined if `run` is out of date. */
+/** Ends the pause of one particular run. */
 
 import { dueState, wokenState } from "../../run/lifecycle/pause-transitions.ts";
 import type { RunRecord, RunSpec, RunState } from "../../run/run-record.ts";
@@ -14,7 +14,10 @@ export interface WakeOptions {
   readonly spec?: RunSpec | undefined;
 }
 
-/** Queues the run's next attempt, whether or not it is due. If another run holds its thread, it stays paused and becomes due. */
+/**
+ * Queues the run's next attempt, whether or not it is due. If another run holds its thread, it stays paused and becomes due. Returns the
+ * stored record, or undefined if `run` is out of date.
+ */
 export async function wakeRun(saver: Saver, run: RunRecord, options: WakeOptions): Promise<RunRecord | undefined> {
   const { coordinator, atMs, spec } = options;
   const paused = { ...(options.from ?? run.state), revision: run.state.revision };
@@ -22,9 +25,4 @@ export async function wakeRun(saver: Saver, run: RunRecord, options: WakeOptions
   const stored = woken ?? (await saver.waits.replaceRun(run, { state: dueState(paused), spec }));
   if (stored) announceThreadChange(saver, run.spec.threadId);
   return stored;
-}
-
-/** Leaves the wake-up to any process that may execute the run. */
-export async function makeDue(saver: Saver, run: RunRecord): Promise<RunRecord | undefined> {
-  return run.state.pause?.dueMs === 0 ? run : await saver.waits.replaceRun(run, { state: dueState(run.state) });
 }
