@@ -120,7 +120,7 @@ export class RequestScopedCluster {
   readonly region: string;
   readonly saver: Saver;
   /** Starts runs at once, for a caller that reads their events in this request. */
-  readonly runner: Required<Pick<Runner, "start" | "join" | "cancel">>;
+  readonly runner: Required<Pick<Runner, "start" | "join" | "onWoken" | "cancel">>;
   readonly #worker: TimeLimitedWorker | undefined;
   readonly #ports: Ports;
   readonly #store: Saver;
@@ -183,6 +183,7 @@ export class RequestScopedCluster {
     this.runner = {
       start: (run, signal) => coordinator.startNow(run, signal),
       join: (runId, events, afterSeq, delivery) => coordinator.join(runId, events, afterSeq, delivery),
+      onWoken: (listener) => coordinator.onWoken(listener),
       cancel: (runId) => coordinator.cancel(runId),
     };
     this.runs = new RunsService(this.#coordinator, webhooks ? { webhooks } : {});
