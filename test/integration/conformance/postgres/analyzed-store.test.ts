@@ -131,8 +131,7 @@ const operations: Record<string, () => Promise<unknown>> = {
   "search by metadata": () => saver.searchIndex.runs({ ...search, terms: ["rare"] }),
   "search by status": () => saver.searchIndex.runs({ ...search, statuses: ["dead"] }),
   "search for failed workflows": () => saver.searchIndex.runs({ ...search, statuses: ["failed"] }),
-  "search by end": () =>
-    saver.searchIndex.runs({ ...search, statuses: ["succeeded"], endedSinceMs: firstMs * 2 }),
+  "search by end": () => saver.searchIndex.runs({ ...search, statuses: ["succeeded"], endedSinceMs: firstMs * 2 }),
   "search threads by status": () => saver.searchIndex.threads({ ...search, statuses: ["error"] }),
   "count queued runs": () => saver.searchIndex.countQueued!(firstMs * 2),
   "list threads by metadata": () =>
