@@ -19,7 +19,7 @@ import {
 import type { PruneRequest } from "../../../src/storage/checkpoint/saver.ts";
 import { checkIdle } from "../../../src/storage/checkpoint/store-errors.ts";
 import type { Parameter } from "../connection/retrying-client.ts";
-import { byteArray, intArray, textArray } from "../sql/array-literals.ts";
+import { byteArray, intArray } from "../sql/array-literals.ts";
 import { headSnapshotFields, indexFields, removeFields, writtenFields } from "../sql/prune.ts";
 import { bytes, json, nameRow, nameRows, type Row } from "../sql/rows.ts";
 import type { StoreContext } from "../store-context.ts";
@@ -69,11 +69,6 @@ export async function deleteRun(store: StoreContext, runId: string): Promise<voi
     // A busy thread does not matter if another caller has already deleted the run.
     if (!(AgentmaticError.is(error, "ThreadBusy") && (await isDeleted()))) throw error;
   }
-}
-
-export async function deleteRecords(store: StoreContext, threadId: string, runIds: readonly string[]): Promise<void> {
-  await store.checkIds({ threadId });
-  await store.client.run(store.statements.deleteRecords, [threadId, textArray(runIds)]);
 }
 
 /** The state of a thread's head when a prune was planned. It never recurs, because a reset increments the epoch. */

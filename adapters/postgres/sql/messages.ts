@@ -24,6 +24,8 @@ export interface MessageStatements {
   readonly readReply: string;
   readonly replaceMessage: string;
   readonly eraseMessage: string;
+  /** Takes an array of threads and one of keys. */
+  readonly eraseMessages: string;
   readonly listThreadsWithMail: string;
 }
 
@@ -38,6 +40,10 @@ export function messageStatements(schema: string): MessageStatements {
     eraseMessage: `UPDATE ${schema}.messages g SET data = NULL, reply = NULL,
         consumed_seq = coalesce(g.consumed_seq, (SELECT h.seq FROM ${schema}.threads h WHERE h.thread_id = $1))
       WHERE ${byKey}`,
+    eraseMessages: `UPDATE ${schema}.messages g SET data = NULL, reply = NULL,
+        consumed_seq = coalesce(g.consumed_seq, (SELECT h.seq FROM ${schema}.threads h WHERE h.thread_id = g.thread_id))
+      WHERE g.ctid = ANY (ARRAY(SELECT m.ctid FROM unnest($1::text[], $2::text[]) e (thread_id, key) CROSS JOIN LATERAL (
+        SELECT t.ctid FROM ${schema}.messages t WHERE t.thread_id = e.thread_id AND t.key = e.key LIMIT 1) m))`,
     listThreadsWithMail: `SELECT DISTINCT g.thread_id FROM ${schema}.messages g WHERE g.thread_id > $1 AND g.data IS NOT NULL
       ORDER BY g.thread_id LIMIT $2::bigint`,
   };

@@ -19,8 +19,9 @@ export function pruneStatements(schema: string): PruneStatements {
       SELECT * FROM ${schema}.checkpoints WHERE thread_id = $1 AND seq = u.seq LIMIT 1) k`,
     remove: remove(schema),
     deleteRecords: `WITH deleted_runs AS (
-        DELETE FROM ${schema}.runs d WHERE d.run_id = ANY ($2::text[]) AND d.thread_id || '' = $1
-          AND d.status NOT IN ('queued', 'running') AND d.pause_scope IS NULL RETURNING d.run_id
+        DELETE FROM ${schema}.runs d WHERE d.run_id = ANY ($2::text[])
+          AND (d.thread_id, d.run_id) IN (SELECT * FROM unnest($1::text[], $2::text[]))
+          AND d.status || '' NOT IN ('queued', 'running') AND d.pause_scope IS NULL RETURNING d.run_id
       ) ${deleteSpecsSql(schema)}`,
   };
 }

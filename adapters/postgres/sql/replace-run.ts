@@ -78,3 +78,23 @@ export function replaceRun(schema: string, withSpec: boolean): string {
     FROM (SELECT verdict FROM verdicts UNION ALL SELECT 'again' FROM locked WHERE NOT is_kept) v
     LEFT JOIN accepted j ON true LEFT JOIN written r ON true LEFT JOIN stored_spec s ON true`;
 }
+
+/**
+ * Replaces the spec and state of runs that hold no thread and have no pause, with states that have ended. It takes an array for each of the
+ * thread, run, spec, input and expected revision, and then for each state column. Returns the records that it has replaced.
+ */
+export function replaceEndedRuns(schema: string): string {
+  const names = ["thread_id", "run_id", "spec", "input", "expected", ...stateColumns.map(([name]) => name)];
+  return `WITH written AS (
+      UPDATE ${schema}.runs r SET ${stateColumns.map(([name, type]) => `${name} = e.${name}::${type}`).join(", ")}
+      FROM unnest(${names.map((_, at) => `$${at + 1}::text[]`).join(", ")}) e (${names.join(", ")})
+      WHERE r.run_id = ANY ($2::text[]) AND r.run_id = e.run_id AND r.thread_id || '' = e.thread_id AND r.revision = e.expected::bigint
+        AND r.status || '' NOT IN ${unfinishedStatuses} AND r.pause_scope IS NULL
+      RETURNING r.*, e.spec AS new_spec, e.input AS new_input
+    ), specs AS (
+      UPDATE ${schema}.specs s SET spec = r.new_spec::bytea, input = r.new_input::bytea FROM written r
+      WHERE s.run_id = ANY ($2::text[]) AND s.run_id = r.run_id RETURNING s.run_id, s.spec
+    )
+    SELECT ${recordColumns("s", "none")}, false, (SELECT h.seq FROM ${schema}.threads h WHERE h.thread_id = r.thread_id)
+    FROM written r JOIN specs s USING (run_id)`;
+}

@@ -66,14 +66,16 @@ export async function restoreSignal(
  */
 export async function restoreConsumedKeys(saver: Saver, threadId: string, list: SignalList): Promise<void> {
   const unconsumed = new Set(listUnconsumed(list).map(({ key }) => key));
+  let present: Keyed<StoredSignal>[] | undefined;
   for (const key of list.keys.filter((key) => !unconsumed.has(key))) {
-    await restoreSignal(saver, threadId, { type: "signal", id: key, name: "", payload: null, sentAtMs: 0, key });
-    if (await isStandIn(saver, threadId, key)) await saver.waits.replaceMessage(threadId, key, null);
+    const standIn = { type: "signal", id: key, name: "", payload: null, sentAtMs: 0, key } as const;
+    if (!(await restoreSignal(saver, threadId, standIn))) {
+      // An earlier call may have stopped before it removed its stand-in.
+      present ??= await readSignals(saver, threadId);
+      if (!present.some((signal) => signal.key === key && signal.name === "")) continue;
+    }
+    await saver.waits.replaceMessage(threadId, key, null);
   }
-}
-
-async function isStandIn(saver: Saver, threadId: string, key: string): Promise<boolean> {
-  return (await readSignals(saver, threadId)).some((signal) => signal.key === key && signal.name === "");
 }
 
 /** Adds an imported thread's signals ahead of those that reached the target first. It can be repeated. */

@@ -13,7 +13,7 @@ import {
   restoreSignal,
   type SignalList,
 } from "../../storage/transfer/transfer-signals.ts";
-import { convertAll } from "../convert-all.ts";
+import { concurrencyOf, convertAll } from "../convert-all.ts";
 import { decodeUnlessCorrupt } from "../decode-unless-corrupt.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
 import { eachOldDocumentPage, rawStoreOf } from "../select-saver.ts";
@@ -36,13 +36,17 @@ const pagePrefix = "signalpage/";
 export const convertInboxes: MigrationStep = {
   subject: "inboxes of signals",
   async *scan(context: MigrationContext): AsyncGenerator<MigrationPage, void> {
-    for await (const page of eachOldDocumentPage(context, "signal/", 100)) {
+    for await (const page of eachOldDocumentPage(context, "signal/", 500)) {
       const inboxes = page.map((old) => ({ ...old, inbox: decodeUnlessCorrupt(old.document, decodeInbox) }));
       const convert = () =>
-        convertAll(inboxes, async ({ document, context: { saver }, inbox }) => {
-          if (inbox) await sendSignals(saver, documentName(document.key), inbox);
-          await deleteIfUnchanged(saver, document);
-        });
+        convertAll(
+          inboxes,
+          async ({ document, context: { saver }, inbox }) => {
+            if (inbox) await sendSignals(saver, documentName(document.key), inbox);
+            await deleteIfUnchanged(saver, document);
+          },
+          concurrencyOf(context.saver),
+        );
       yield { count: page.length, convert };
     }
     // Erasure would not find a corrupt inbox any more, so it goes too.

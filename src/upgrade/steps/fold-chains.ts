@@ -9,7 +9,7 @@ import { isEncrypted } from "../../storage/saver-wrappers/encryption/cipher.ts";
 import { eachPage } from "../../util/each-page.ts";
 import { linkKindOf } from "../chains/chain-links.ts";
 import { convertThread, needsConversion } from "../chains/convert-thread.ts";
-import { convertAll } from "../convert-all.ts";
+import { concurrencyOf, convertAll } from "../convert-all.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";
 import { rawStoreOf, selectSaver } from "../select-saver.ts";
 import { skipAbsentDocuments } from "./absent-documents-saver.ts";
@@ -24,7 +24,10 @@ export const foldChains: MigrationStep = {
       if (!store.deleteRecords && records.some(linkKindOf)) throw cannotDeleteError(store);
       const threadIds = new Set(records.map(({ spec }) => spec.threadId));
       const fast = { ...own, saver: withKnownKeys(own.saver) };
-      return { count: records.length, convert: () => convertAll(threadIds, (id) => convertThread(fast, id)) };
+      return {
+        count: records.length,
+        convert: () => convertAll(threadIds, (id) => convertThread(fast, id), concurrencyOf(store)),
+      };
     };
     // An encrypted record hides its link, so those are listed again with the keys.
     let encrypted: MigrationContext | undefined;

@@ -33,7 +33,7 @@ const api = await loadPublicApi(root);
 const { openDataApi }: typeof dataApi = await importFrom(root, "test/support/data-api.ts");
 const resume = (value: unknown) => new api.Command({ resume: value });
 const published = { log: [...longLog, "draft", "publish"], value: richValue, verdict: "yes, sure, not notified" };
-let saver: Saver;
+let saver: Saver = new api.MemorySaver();
 let app: SampleApp;
 
 beforeEach(() => {
@@ -114,7 +114,8 @@ test.each(releases)("a saver written against %s is told to implement waits", asy
     api.AgentmaticError,
   );
   const custom = Object.assign(new released.MemorySaver({ region }), { kind: "custom", shared: true });
-  const invoke = () => createSampleApp(api, custom).essay.invoke("cats", { threadId: "functional" });
+  const invoke = async () =>
+    api.entrypoint({ name: "echo", checkpointer: custom }, (text: string) => text).invoke("hi", { threadId: "t" });
   for (const use of [invoke, () => setUpStore(custom), () => migrate(custom)])
     await expect(use()).rejects.toMatchObject({ details: { reason: "saver-lacks-waits" } });
 });
