@@ -69,6 +69,12 @@ export async function resolveGraphVersion(
   };
 }
 
+/** Returns the graph's version if the workers serve just one, so that no run has to be read to choose it. */
+export function onlyServedVersion(coordinator: VersionSource, name: string): string | undefined {
+  const served = servedVersions(coordinator.workers(), name);
+  return served.length === 1 ? served[0] : undefined;
+}
+
 /** Zones are deployed separately. If the zone does not serve the graph, admission reports that. */
 function preferZone(workers: readonly WorkerView[], name: string, zone: string): readonly WorkerView[] {
   const inZone = workers.filter(

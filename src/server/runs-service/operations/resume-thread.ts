@@ -1,7 +1,7 @@
 /** Sends an answer, or a request to continue, to a thread's current run. See `RunsApi.resume`. */
 
 import type { CoordinatorCore } from "../../../cluster/coordinator/coordinator-core.ts";
-import { servedVersions } from "../../../cluster/placement/served-versions.ts";
+import { onlyServedVersion } from "../../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
 import { encodeRunRequest } from "../../../engine/records/requests/encode-run-request.ts";
 import { type ResumeValues, toResumeValues } from "../../../engine/records/requests/resume-values.ts";
 import type { ResumeRequest, RunView } from "../../../run/api/runs-api.ts";
@@ -28,15 +28,15 @@ export async function resumeThread(
   const input = encodeRunRequest(isEndUser ? { answers, isEndUser } : answers, "answer");
   checkId("threadId", threadId);
   // The last run is needed only to choose a graph or a version.
-  const served = options.graph === undefined ? [] : servedVersions(coordinator.workers(), options.graph);
-  const only = options.version === undefined && served.length === 1 && { version: served[0]! };
-  const previousRun = only ? undefined : await coordinator.rejections.watch(starter.lastRun(threadId));
+  const version = options.graph && (options.version ?? onlyServedVersion(coordinator, options.graph));
+  const chosen = version ? { version } : undefined;
+  const previousRun = chosen ? undefined : await coordinator.rejections.watch(starter.lastRun(threadId));
   await checkThreadTenant(coordinator.saver, threadId, request.context ?? {});
   await checkChildQuestions(coordinator, request, answers);
   // A rollback reopens a question.
   const mayReopen = whenBusy === "rollback" || whenBusy === "interrupt";
   const mustBeOpen = answers.kind === "byId" && !mayReopen ? Object.keys(answers.values) : undefined;
-  const started = await starter.start({ ...options, ...only }, previousRun, {
+  const started = await starter.start({ ...options, ...chosen }, previousRun, {
     threadId,
     kind: "resume",
     input,
