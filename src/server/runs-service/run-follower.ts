@@ -6,7 +6,7 @@ import type { FollowUntil, JoinFrame, JoinOptions, RunResult, WaitOptions } from
 import { shutdownError } from "../../run/errors/shutdown-error.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
 import type { EventKind } from "../../run/events/run-event.ts";
-import { awaitsItsTurn, isTerminal } from "../../run/run-record.ts";
+import { awaitsItsTurn, isPausedElsewhere, isTerminal } from "../../run/run-record.ts";
 import { type RunSummary, summarizeRun } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import {
@@ -202,6 +202,7 @@ export class RunFollower {
     if (end.status === "succeeded" || until === "pause") return false;
     if (end.status !== "interrupted") return await this.#hasWokenSince(end);
     const run = await this.#read(end.runId);
+    if (isPausedElsewhere(run.state)) return false;
     const isAtPause = isPausedAt(run, end.attempt);
     const isAnswered = !isAtPause || run.state.pause?.dueMs === 0;
     if ((until === "question" || !isAnswered) && (await this.#needsPerson(run, end))) return false;

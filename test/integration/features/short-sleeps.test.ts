@@ -23,7 +23,8 @@ async function countPauses(job: ReturnType<typeof define>, options: object = {})
   const { ports, start, openStore } = createDeployment();
   const { graphs } = await start({ job });
   await ports.settle(graphs.job.invoke(0, { threadId: "t", ...options }));
-  return (await openStore().listRuns({ threadId: "t", limit: 100 })).length - 1;
+  const [run] = await openStore().listRuns({ threadId: "t", limit: 1 });
+  return run!.state.attempt - 1;
 }
 
 describe("the number of pauses", () => {

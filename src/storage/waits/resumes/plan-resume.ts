@@ -4,7 +4,7 @@ import type { Ports } from "../../../ports.ts";
 import { canRetry } from "../../../run/classify-run-end.ts";
 import { buildRunSpec } from "../../../run/request/build-run-spec.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
-import { isTerminal, noteOf, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
+import { isPausedElsewhere, isTerminal, noteOf, type RunRecord, type RunSpec } from "../../../run/run-record.ts";
 import type { BoundRequest } from "../../../run/runner-interface.ts";
 import { pendingInterrupts } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
@@ -47,6 +47,7 @@ export async function findResumeTarget(saver: Saver, resume: ResumeRequest): Pro
   if (run && noteOf(run.state).resumed?.id === spec.runId) return { run, head };
   if (request.mustBeOpen && namesClosedQuestion(head, request.mustBeOpen, spec.runId)) throw staleAnswerError();
   if (!run || run.state.status === "succeeded" || !mayContinue(run.spec, spec, resume)) return undefined;
+  if (isPausedElsewhere(run.state)) return undefined;
   const { whenBusy } = request;
   if (!isTerminal(run.state.status)) {
     // Like new input, these do not depend on whether the run pauses again.
