@@ -25,6 +25,8 @@ export const jobIntervalsMs = {
   wakeUps: 15_000,
   timers: 15_000,
   heldRuns: 60_000,
+  /** The time between two pages. A longer pause follows each complete scan. */
+  childScan: 10_000,
   schedules: 10_000,
   webhooks: 10_000,
   /** Once a minute, because the TTLs of single threads are set in minutes. */
@@ -71,6 +73,7 @@ const previewPolicies: Readonly<Record<AnyJobName, "own" | "off">> = {
   wakeUps: "own",
   timers: "own",
   heldRuns: "own",
+  childScan: "own",
   webhooks: "own",
   recovery: "own",
   runEndReports: "own",

@@ -13,6 +13,7 @@ const minimumRoles = {
   wakeUps: "application",
   timers: "application",
   heldRuns: "application",
+  childScan: "application",
   schedules: "recovery",
   scheduleMarkers: "recovery",
   cleanup: "server",

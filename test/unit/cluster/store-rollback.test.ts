@@ -10,15 +10,16 @@ import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
-import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";
+import { documentsTag, snapshotShard, snapshotStore } from "../../simulation/cluster/store-failovers.ts";
 import { collect } from "../../support/collect.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
-const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(5_000).then(() => text));
+/** A slow child outlasts the time for which its parent waits without pausing. */
+const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(text === "slow" ? 20_000 : 5_000).then(() => text));
 const job = entrypoint("job", async (kind: string, ctx) => {
   if (kind === "sleep") await ctx.sleep(5_000);
   if (kind === "signal") await ctx.waitForSignal("go");
-  if (kind === "child") await ctx.runChild(echo, kind);
+  if (kind === "child" || kind === "slow") await ctx.runChild(echo, kind);
   if (kind === "detached") await ctx.startChild(echo, kind, { detached: true });
   return kind;
 });
@@ -65,6 +66,47 @@ test("P33: after a restart, every kind of paused work continues, even without it
 
   const threads = succeeded().map((runId) => runId.replace(/~c\w+-0/, "'s child"));
   expect(threads.sort()).toEqual(["child", "child's child", "detached", "detached's child", "held", "signal", "sleep"]);
+});
+
+test("P33: a parent wakes although its child log's timer is lost, and the process that saw its child end has died", async () => {
+  const { cluster, store, serve, loseDocuments, succeeded } = await setup();
+  const { runs, proc } = serve();
+  // These fill the scan's first pages.
+  const parents = Array.from({ length: 25 }, (_, index) => `r${index}`);
+  await cluster.settle(
+    Promise.all(parents.map((runId) => runs.submit({ graph: "job", runId, input: "slow" as never }))),
+  );
+  await cluster.advance(10_000);
+  const rollBack = snapshotShard(store, (threadId) => threadId === documentsTag || parents.includes(threadId));
+  await cluster.until(() => succeeded().length === 50);
+  proc.kill();
+  rollBack();
+  loseDocuments("timer/");
+  expect(cluster.runState("r0").status).toBe("interrupted");
+
+  serve();
+
+  expect(await cluster.until(() => succeeded().length === 50, 120_000)).toBe(true);
+});
+
+test.each([
+  ["is settled", []],
+  ["is lost too", ["child/"]],
+])("P33: a parent whose thread alone goes back wakes if its child log %s", async (_, lost) => {
+  const { cluster, store, serve, loseDocuments, succeeded } = await setup();
+  await cluster.settle(serve().runs.submit({ graph: "job", runId: "r", input: "slow" as never }));
+  await cluster.advance(10_000);
+  const rollBack = snapshotShard(store, (threadId) => threadId === "r");
+  await cluster.until(() => succeeded().length === 2);
+  await cluster.advance(120_000);
+  rollBack();
+  for (const prefix of lost) loseDocuments(prefix);
+  expect(cluster.runState().status).toBe("interrupted");
+
+  await cluster.advance(120_000);
+
+  expect(cluster.runState().status).toBe("succeeded");
+  expect(store.runs.size).toBe(2);
 });
 
 test.each(["interrupted", "running"])("P33: a run wakes although a failover takes it back to %s", async (status) => {

@@ -215,12 +215,6 @@ export class ChildLog {
     this.timers.set(timer.key, timer.version);
   }
 
-  /** Like `setTimer`, but leaves a stored timer as it is. */
-  async setTimerIfMissing(intervalMs: number): Promise<void> {
-    const timer = this.#nextTimer(intervalMs);
-    if ((await readDocumentVersion(this.#store, timer.key)) === undefined) await putIfAbsent(this.#store, timer);
-  }
-
   /**
    * Deletes the log, starting with its first document. A concurrent writer finds that document gone, and deletes its
    * own additions.

@@ -63,6 +63,7 @@ const keysByJob: Record<JobName, string> = {
   wakeUps: "wake [",
   timers: "timer/",
   heldRuns: '"coordinator":"held"',
+  childScan: '"limit":50,"strict":false',
   schedules: "due/schedule/",
   scheduleMarkers: "sweep/schedule-markers",
   cleanup: "sweep/cleanup",
