@@ -1,9 +1,12 @@
 /** A run and its resumes share one record, but clients see one run per request. The store has a zone, and the caller a tenant. */
 import * as langgraph from "@langchain/langgraph";
-import { afterAll, describe, expect, it, vi } from "vitest";
+import { afterAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { Annotation, interrupt, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { expectWarnings } from "../../support/warnings.ts";
 import { collect, isRunEnd, startCluster, subscribe, type Wire } from "./test-cluster.ts";
+
+expectWarnings("Run failed");
 
 const log = { reducer: (a: string[], b: string[]) => [...a, ...b], default: (): string[] => [] };
 const gates = new Map<string, PromiseWithResolvers<void>>();
@@ -121,6 +124,7 @@ describe.each(["hosted", "native"])("a %s graph", (graph) => {
   it("ends a queued resume that is cancelled, and takes another answer to its question", async () => {
     const [id] = await pause(graph);
     const claims = Promise.withResolvers<void>();
+    onTestFinished(() => claims.resolve());
     const { claim } = MemorySaver.prototype;
     using _claim = vi.spyOn(MemorySaver.prototype, "claim").mockImplementation(async (request) => {
       await claims.promise;
@@ -128,8 +132,15 @@ describe.each(["hosted", "native"])("a %s graph", (graph) => {
     });
     const { run_id } = await runs.create(id, graph, answer("x"));
     expect(await statuses(id)).toEqual(["pending", "success"]);
-    await runs.cancel(id, run_id, true);
+    // The cancellation waits for the worker, which is held before its claim.
+    const cancelled = runs.cancel(id, run_id, true);
+    const isCancelStored = async () => {
+      const [run] = await cluster.saver.listRuns({ threadId: `eu::acme/${id}`, limit: 1 });
+      return run?.state.cancelRequested || run?.state.status === "cancelled";
+    };
+    await expect.poll(isCancelStored, eventually).toBe(true);
     claims.resolve();
+    await cancelled;
     expect(await statuses(id)).toEqual(["interrupted", "success"]);
     expect(await runs.wait(id, graph, answer("b"))).toMatchObject({ log: ["a", "b"] });
     expect(await statuses(id)).toEqual(["success", "interrupted", "success"]);
@@ -147,8 +158,7 @@ describe.each(["hosted", "native"])("a %s graph", (graph) => {
 
   it("fails a refused answer, and leaves its question open", async () => {
     const [id] = await pause(graph);
-    const command =
-      graph === "hosted" ? { resume: { ["1".repeat(32)]: "b" } } : { resume: "b", update: { unknown: 1 } };
+    const command = { resume: { [graph === "hosted" ? "1".repeat(32) : "c.0||other!0"]: "b" } };
     expect(await runs.wait(id, graph, { command, raiseError: false })).toHaveProperty("__error__");
     expect(await runs.wait(id, graph, answer("b"))).toMatchObject({ log: ["a", "b"] });
     expect(await statuses(id)).toEqual(["success", "error", "success"]);
@@ -229,7 +239,10 @@ it("follows a resume through a sleep, and ends one that a sleeping run refuses",
       eventually,
     )
     .toBe("interrupted");
-  const refused = await runs.wait(sleeping, "napper", { command: { update: { unknown: 1 } }, raiseError: false });
+  const refused = await runs.wait(sleeping, "napper", {
+    command: { resume: { "c.0||other!0": "b" } },
+    raiseError: false,
+  });
   expect(refused).toHaveProperty("__error__");
   expect(await statuses(sleeping)).toEqual(["error", "running", "success"]);
 });
