@@ -8,13 +8,13 @@ import { maxRunsPerQuery, type RunQuery } from "../../../src/run/store/run-store
 import type { RunChange, RunRevision } from "../../../src/run/store/wait-store-interface.ts";
 import { compareCodePoints } from "../../../src/storage/checkpoint/code-point-order.ts";
 import { runSpecToJson } from "../../../src/storage/checkpoint/codec/run-spec-json.ts";
-import { listRuns, replaceRun, stateParameters, toWholeRecord, waitParameters } from "../operations/runs.ts";
+import { Batcher } from "../batching/batcher.ts";
+import { ReadBatcher } from "../batching/read-batcher.ts";
 import { byteLiteral, textArray } from "../sql/array-literals.ts";
 import { encodeJson } from "../sql/rows.ts";
 import { nameRecordRow, toRecord } from "../sql/run-record-columns.ts";
 import type { StoreContext } from "../store-context.ts";
-import { Batcher } from "./batcher.ts";
-import { ReadBatcher } from "./read-batcher.ts";
+import { listRuns, replaceRun, stateParameters, toWholeRecord, waitParameters } from "./runs.ts";
 
 /** A row of a statement's parameters, whose first two are the thread's ID, and a run's ID or a message's key. */
 type Entry = readonly [threadId: string, id: string, ...(string | null)[]];
