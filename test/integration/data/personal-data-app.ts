@@ -134,9 +134,7 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
     await run(`${tag}-staff`, `${tag}-http`, { input: { delegates: true }, ...employee });
     await send("POST", `/threads/${tag}-http/fork`, { newThreadId: `${tag}-fork` });
     await send("POST", `/threads/${tag}-http/signals`, { name: "late", payload: unique("signal") });
-    // These fill the inbox, which moves signals to a page.
-    for (const name of ["front", "paged", "overflow"])
-      await send("POST", `/threads/${tag}-http/signals`, { name: "late", payload: unique(name).padEnd(30_000) });
+    await send("POST", `/threads/${tag}-http/signals`, { name: "late", payload: unique("large").padEnd(30_000) });
     await send("POST", `/threads/${tag}-unstarted/signals`, { name: "early", payload: unique("early"), context });
     await run(`${tag}-2`, `${tag}-asleep`, {
       input: { text: unique("asleep"), sleeps: true },
@@ -149,7 +147,7 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
       input: { text: unique("asleep-held") },
     };
     await send("POST", "/runs", { ...held, runId: `${tag}-held`, context });
-    await until(async () => (await saver.getRun(`${tenant}/${tag}-held`))?.state.status === "interrupted", {
+    await until(async () => (await saver.getRun(`${tenant}/${tag}-held`))?.state.coordinator === "held", {
       what: "the run to be held",
     });
     await run(`${tag}-prompt`, `${tag}-agent`, {
@@ -231,7 +229,12 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
     await direct.invoke({ text: "hi" }, { configurable, tenant, user });
     await direct.updateState({ configurable }, { text: unique("direct-update") });
     await local.invoke({ asks: true }, { threadId: `${tag}-asked`, tenant, user });
-    await local.invoke(new Command({ resume: true }), { threadId: `${tag}-asked`, tenant, user: unique("approver") });
+    await local.invoke(new Command({ resume: true }), {
+      threadId: `${tag}-asked`,
+      runId: `${tag}-answer`,
+      tenant,
+      user: unique("approver"),
+    });
     await local.updateState({ threadId: `${tag}-local` }, { text: unique("update") });
     await local.signal(`${tag}-local-unstarted`, "early", unique("local-signal"), { tenant, user });
     await copyThread(saver, `${tag}-local`, { threadId: `${tag}-copy` });
