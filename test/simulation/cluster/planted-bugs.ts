@@ -205,13 +205,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P36",
     invariant: "a pause is due at once if a message has arrived since the attempt read them",
-    seed: 1,
+    seed: 45,
     changes: [{ file: pauses, from: "pause.topics.length > 0 && messageCount > seen;", to: "false;" }],
   },
   {
     name: "P37",
     invariant: "a run is recovered if the response to its wake-up is lost",
-    seed: 1,
+    seed: 12,
     changes: [
       {
         file: "src/cluster/coordinator/dispatch/dispatcher.ts",

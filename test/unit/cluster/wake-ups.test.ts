@@ -7,6 +7,7 @@ import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
 import { anyone, pastAttempts } from "../../../src/run/run-record.ts";
 import type { RunEnd, ToCoordinator } from "../../../src/run/worker-protocol-types.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
+import { decodeValue, encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { interceptSaver } from "../../support/intercept-saver.ts";
 import { collectEvents, listChannel, TestCluster } from "./test-cluster.ts";
 
@@ -250,4 +251,17 @@ test("input that is held behind a pause is in no sweep and no queue, and starts 
   await cluster.settle(runs.api.signal({ threadId: "t", name: "go" }));
 
   expect(await reaches("succeeded", "b", 500)).toBe(true);
+});
+
+test("a worker with a private memory store takes an answer", async () => {
+  const { cluster } = setup((ctx) => ctx.interrupt("ok?"));
+  await cluster.addWorker("w0", { saver: new MemorySaver() });
+  const { coordinator } = cluster.addCoordinator({ saver: new MemorySaver() });
+  const run = (fields = {}) => cluster.settle(coordinator.start(cluster.request(fields)).then(({ end }) => end));
+  expect(await run()).toMatchObject({ status: "interrupted" });
+
+  const end = await run({ runId: "answer", kind: "resume", input: encodeValue({ kind: "one", value: "yes" }) });
+
+  expect([end.status, end.error]).toEqual(["succeeded", undefined]);
+  expect(decodeValue(end.values!)).toEqual({ log: ["yes"] });
 });
