@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
 import { InputReaders } from "../../../src/run/residency/input-readers.ts";
+import { storeTimerTask } from "../../../src/run/store/timer-documents.ts";
 import { ownedCollections } from "../../../src/storage/retention/collections/declared-documents.ts";
 import {
   deleteThread,
@@ -69,6 +70,11 @@ test.each(sampled(stores, 3))("%s holds exactly the strings that should remain a
   for (const { spec } of await saver.listRuns({ threadId: `${people[0]!.tenant}/${people[0]!.tag}-asleep`, limit: 1 }))
     for (const name of ["usage", "report"])
       await saver.putDocument({ key: `${name}/${spec.runId}`, value, version: "1", expected: null });
+  // A process that dies between the two writes of an operation leaves a timer.
+  for (const { tenant, tag } of people) {
+    const run = { runId: `${tenant}/${tag}-2`, threadId: `${tenant}/${tag}-asleep` };
+    await storeTimerTask(saver, run, { kind: "discard", createdAtMs: 0 }, portsAt(Date.now));
+  }
   // A new collection fails here until the application writes to it. Markers exist only during a deletion.
   expect(await usedPrefixes(saver, allPrefixes)).toEqual(
     allPrefixes.filter((prefix) => !/^(deletion|erasure)/.test(prefix)),
