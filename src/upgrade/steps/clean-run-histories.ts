@@ -3,7 +3,7 @@
  * those patches now.
  */
 
-import { type AttemptRecord, type Place, type RunRecord, runStatuses } from "../../run/run-record.ts";
+import { type AttemptRecord, type Place, type RunNote, type RunRecord, runStatuses } from "../../run/run-record.ts";
 import { maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import { eachPage } from "../../util/each-page.ts";
 import { convertAll } from "../convert-all.ts";
@@ -34,7 +34,7 @@ export const cleanRunHistories: MigrationStep = {
   },
 };
 
-function cleanEntry(entry: AttemptRecord): AttemptRecord[] {
+function cleanEntry(entry: AttemptRecord & RunNote): (AttemptRecord & RunNote)[] {
   const { needs: _needs, ...rest } = entry;
   const needs = entry.needs?.filter((need) => !releaseNeed.test(need)) ?? [];
   // Release 0.8 began the history of a run in a line with an entry that only carried the need.
