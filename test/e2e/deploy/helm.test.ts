@@ -211,8 +211,10 @@ it("adds servers that reach the workers and stay in their region", async () => {
     region: "eu-west-1",
   });
   expect(env.map(({ name }) => name)).toEqual(
-    expect.arrayContaining(["AGENTMATIC_STORE", "AGENTMATIC_TOKENS", "AGENTMATIC_TOKEN"]),
+    expect.arrayContaining(["AGENTMATIC_STORE", "AGENTMATIC_TOKENS", "AGENTMATIC_TOKEN_FILE"]),
   );
+  // A variable would keep the old token after a rotation.
+  expect(env.map(({ name }) => name)).not.toContain("AGENTMATIC_TOKEN");
 });
 
 it("passes the sign-in settings to the server, and none by default", () => {

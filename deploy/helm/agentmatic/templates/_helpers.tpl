@@ -100,8 +100,8 @@ topologySpreadConstraints:
 {{- end }}
 
 {{- /*
-The token that servers and peers send. The kubelet updates the file when the Secret changes, but not the variable, which
-is for images of earlier releases. A token in the env value replaces both.
+The token that servers and peers send. The kubelet updates the file when the Secret changes. A token in the env value
+replaces it.
 */}}
 {{- define "agentmatic.outgoingTokenEnv" -}}
 {{- $isReplaced := false }}
@@ -110,8 +110,6 @@ is for images of earlier releases. A token in the env value replaces both.
 {{- end }}
 {{- if and .Values.tokensSecret (not $isReplaced) -}}
 - { name: AGENTMATIC_TOKEN_FILE, value: /access/token }
-- name: AGENTMATIC_TOKEN
-  valueFrom: { secretKeyRef: { name: {{ quote .Values.tokensSecret }}, key: token } }
 {{- end }}
 {{- end }}
 

@@ -17,12 +17,6 @@
 - op: add
   path: /spec/template/spec/containers/0/env/-
   value: { name: AGENTMATIC_TOKEN_FILE, value: /access/token }
-# Images of earlier releases read only this variable.
-- op: add
-  path: /spec/template/spec/containers/0/env/-
-  value:
-    name: AGENTMATIC_TOKEN
-    valueFrom: { secretKeyRef: { name: agentmatic-tokens, key: token } }
 - op: replace
   path: /spec/template/spec/containers/0/args
   value:
