@@ -9,8 +9,7 @@ import type { Claim, Saver } from "../../storage/checkpoint/saver.ts";
 import { encodeRefusal, type Keyed, type StoredResume } from "../../storage/waits/messages/stored-messages.ts";
 import { staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
 import { readLastCheckpoint } from "../../storage/waits/resumes/retry-run.ts";
-import { asInfrastructureCall } from "../journal/infrastructure-error.ts";
-import { retryStoreCall } from "../journal/store-retry.ts";
+import { callStore } from "../journal/infrastructure-error.ts";
 import type { AttemptRequest } from "../scope/runtime-context.ts";
 import type { Mailbox } from "./waits/mailbox.ts";
 
@@ -42,7 +41,7 @@ export async function assignAfterWakeUp(
   await mailbox.load();
   refuseOutdatedResumes(mailbox, state);
   const resume = state.cancelRequested ? undefined : await selectResume(saver, mailbox.resumes, claim, ports);
-  const hasApplied = () => asInfrastructureCall(retryStoreCall(ports, () => hasAppliedInput(saver, record)));
+  const hasApplied = () => callStore(ports, () => hasAppliedInput(saver, record));
   if (isReopening(state) && head.runId !== spec.runId && !resume?.questions?.length && !(await hasApplied())) {
     if (resume) mailbox.consume(resume.key);
     return assignSubmission(claim);
@@ -90,7 +89,7 @@ async function selectResume(
   const isAtPause = oldest.checkpointId === head.checkpointId || head.runId !== oldest.runId;
   if (isAtPause || oldest.key === noteOf(state).reopened?.messageKey) return oldest;
   // A hosted graph adopts what its checkpointer has stored meanwhile before it applies the resume.
-  const stored = await asInfrastructureCall(retryStoreCall(ports, () => saver.get(spec.threadId, "")));
+  const stored = await callStore(ports, () => saver.get(spec.threadId, ""));
   return stored && readPublishedDetails(stored.checkpoint)?.adopted ? oldest : undefined;
 }
 

@@ -21,9 +21,8 @@ import { encodeRefusal, withOptions } from "../../storage/waits/messages/stored-
 import { hasResumableTask, pendingWaits } from "../../storage/waits/pending-waits.ts";
 import { cancelledError, staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
 import { storeResumeStart } from "../../storage/waits/resumes/resume-aliases.ts";
-import { asInfrastructureCall } from "../journal/infrastructure-error.ts";
+import { callStore } from "../journal/infrastructure-error.ts";
 import type { CommitHooks } from "../journal/store-journal.ts";
-import { retryStoreCall } from "../journal/store-retry.ts";
 import type { Assignment } from "./attempt-request.ts";
 import { buildPause, type PausingRun } from "./waits/build-pause.ts";
 
@@ -93,10 +92,10 @@ export class CommitCompleter implements CommitHooks {
     const { saver, ports, record } = this.#run;
     const changesThread = checkpoint ?? (finish?.outcome.checkpointId && !finish.outcome.error);
     if (this.mayReplacePause && changesThread) {
-      const paused = await this.#callStore(() => readPausedRun(saver, record.spec.threadId));
-      if (paused) await this.#callStore(() => endReplacedRun(saver, paused, ports));
+      const paused = await callStore(ports, () => readPausedRun(saver, record.spec.threadId));
+      if (paused) await callStore(ports, () => endReplacedRun(saver, paused, ports));
     }
-    if (this.#assignment.resume) await this.#callStore(() => this.#storeResume());
+    if (this.#assignment.resume) await callStore(ports, () => this.#storeResume());
     this.#isAccepted = true;
     this.mayReplacePause = false;
   }
@@ -137,11 +136,11 @@ export class CommitCompleter implements CommitHooks {
   }
 
   async #pause({ checkpoint, writes = [] }: Commit, finish: RunFinish): Promise<RunFinish> {
-    const { saver, record, mailbox } = this.#run;
+    const { saver, ports, record, mailbox } = this.#run;
     if (record.spec.kind === "update") return finish;
     // A step that pauses stores all of its interrupts again.
     const isComplete = checkpoint ?? (!finish.outcome.error && writes.some(({ kind }) => kind === "interrupt"));
-    const stored = isComplete ? undefined : await this.#callStore(() => saver.get(record.spec.threadId, ""));
+    const stored = isComplete ? undefined : await callStore(ports, () => saver.get(record.spec.threadId, ""));
     this.#pausedStep = stored ? withWrites(stored, writes) : { writes };
     // A new thread rarely has a message. If it has one, the store finds that the count is out of date.
     if (this.#head.commitId !== null) await mailbox.load();
@@ -175,9 +174,5 @@ export class CommitCompleter implements CommitHooks {
     } catch {
       // The timer of the children's log repeats the check.
     }
-  }
-
-  #callStore<T>(call: () => Promise<T>): Promise<T> {
-    return asInfrastructureCall(retryStoreCall(this.#run.ports, call));
   }
 }

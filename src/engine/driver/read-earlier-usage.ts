@@ -3,8 +3,7 @@ import type { Ports } from "../../ports.ts";
 import type { RunRecord } from "../../run/run-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { readUsage } from "../../storage/model-calls/read-usage.ts";
-import { asInfrastructureCall } from "../journal/infrastructure-error.ts";
-import { retryStoreCall } from "../journal/store-retry.ts";
+import { callStore } from "../journal/infrastructure-error.ts";
 import type { EarlierUsage, RunScope } from "../scope/run-scope.ts";
 
 /** Returns undefined, without a request, in the run's first attempt. */
@@ -19,5 +18,5 @@ export async function readEarlierUsage(
     const chain = await readUsage(saver, record);
     return { run: resumed ? await readUsage(saver, record, { firstAttempt: resumed.attempt }) : chain, chain };
   };
-  return await asInfrastructureCall(retryStoreCall(ports, read));
+  return await callStore(ports, read);
 }

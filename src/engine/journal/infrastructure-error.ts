@@ -1,6 +1,8 @@
 /** Separates infrastructure errors, which another attempt may recover from, from errors of the graph itself. */
 import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
+import { retryStoreCall } from "./store-retry.ts";
 
 /** Wraps a store error, a lost lease or a drain. Errors thrown by nodes are never wrapped in it. */
 export class InfrastructureError {
@@ -9,6 +11,11 @@ export class InfrastructureError {
   constructor(thrown: unknown) {
     this.error = AgentmaticError.from(thrown);
   }
+}
+
+/** Retries a store call of an attempt. If it keeps failing, the error is not mistaken for one of the graph. */
+export function callStore<T>(ports: Ports, call: () => Promise<T>): Promise<T> {
+  return asInfrastructureCall(retryStoreCall(ports, call));
 }
 
 export function asInfrastructureCall<T>(work: Promise<T>): Promise<T> {

@@ -7,11 +7,7 @@ import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
 import type { ThreadHead } from "../../run/store/thread-claim-types.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { decodeValue, stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
-import {
-  needsAnswer,
-  pendingInterrupts,
-  readInterrupts,
-} from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { needsAnswer, pendingInterrupts, interruptsIn } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { attributeBudgetError, hasParentTimedOut } from "../../storage/waits/children/child-limits.ts";
@@ -142,8 +138,8 @@ async function readOpenQuestions(saver: Saver, paused: RunRecord): Promise<OpenQ
     for (const { value, wait } of interrupts)
       if (wait?.kind === "child") Object.assign(rejected, readProperty(value, "rejectedAnswers"));
     const questions = interrupts.filter(needsAnswer).slice(0, maxQuestions);
-    const raised = head?.writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
-    const schemaOf = (id: string) => raised?.find((each) => each.id === id)?.responseSchema;
+    const raised = interruptsIn(head?.writes ?? []);
+    const schemaOf = (id: string) => raised.find((each) => each.id === id)?.responseSchema;
     return questions.map(({ id, value }) => ({ id, value, responseSchema: schemaOf(id), rejection: rejected[id] }));
   }
   if ((await saver.getRun(runId, { omitInput: true }))?.state.revision !== paused.state.revision) return [];

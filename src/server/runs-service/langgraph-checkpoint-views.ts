@@ -5,7 +5,7 @@ import { isObject } from "../../run/request/field-validators.ts";
 import { toReaderJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeBody, selectOutputValues } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { decodeChannelValues } from "../../storage/checkpoint/format/decode-channel-values.ts";
-import { pendingInterrupts, readInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { pendingInterrupts, interruptsIn } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import {
   applyPendingState,
   type HostedTask,
@@ -77,7 +77,7 @@ export function companionThreadState(threadId: string, stored: StoredCheckpoint,
 /** Adds what only the wrapper graph of release 0.1 stored: which interrupts are answered, and the `DeltaChannel`s. */
 export function addWrapperState(state: ThreadState, wrapper: StoredCheckpoint): ThreadState {
   const open = new Set(pendingInterrupts(wrapper).map(({ id }) => id));
-  const raised = wrapper.writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
+  const raised = interruptsIn(wrapper.writes);
   const answered = new Set(raised.filter(({ id }) => !open.has(id)).flatMap(({ id, alias }) => [id, alias]));
   const interrupts = state.interrupts.filter(({ id }) => !answered.has(id));
   const serialized = wrapperOutput(decodeChannelValues(wrapper.checkpoint));

@@ -14,8 +14,7 @@ import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/check
 import { ChildLog } from "../../../storage/waits/children/child-log.ts";
 import type { Child } from "../../../storage/waits/children/child-log-state.ts";
 import { START } from "../../graph/execution-plan.ts";
-import { asInfrastructureCall } from "../../journal/infrastructure-error.ts";
-import { retryStoreCall } from "../../journal/store-retry.ts";
+import { callStore } from "../../journal/infrastructure-error.ts";
 import { startsWithNamedSlot } from "../../records/calls/slot.ts";
 import type { StoredCall } from "../../records/calls/stored-call.ts";
 import { readUnfinishedNodes } from "../../records/checkpoints/read-unfinished-nodes.ts";
@@ -70,7 +69,7 @@ export async function restartStep(
 ): Promise<void> {
   const { saver, ports, runId } = scope;
   const read = () => readDiscardedChildren(saver!, ports, runId, step);
-  const children = await asInfrastructureCall(retryStoreCall(ports, read));
+  const children = await callStore(ports, read);
   const cancelled = [...children.values()].filter(isCancelledByRestart);
   if (cancelled.length > 0) await scope.childRuns?.cancel?.(cancelled);
   const from = loop.snapshot;

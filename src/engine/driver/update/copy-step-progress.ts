@@ -27,8 +27,7 @@ import { ChildLog } from "../../../storage/waits/children/child-log.ts";
 import type { Child } from "../../../storage/waits/children/child-log-state.ts";
 import { eachParent } from "../../../storage/waits/children/each-parent.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { asInfrastructureCall } from "../../journal/infrastructure-error.ts";
-import { retryStoreCall } from "../../journal/store-retry.ts";
+import { callStore } from "../../journal/infrastructure-error.ts";
 import { loadSnapshot } from "../../records/checkpoints/load-snapshot.ts";
 import { isCommandWrite } from "../../records/checkpoints/pending-commands.ts";
 import type { RunScope } from "../../scope/run-scope.ts";
@@ -56,15 +55,14 @@ export async function copyStepProgress(
   const loaded = loadSnapshot(plan, source);
   const tasks = planTasks(plan, loaded.snapshot, "");
   if (tasks.length === 0) return { checkpointId: newId, writes: [] };
-  const read = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(scope.ports, call));
-  const subgraphs = await read(() => readSubgraphs(scope.saver!, source.checkpoint));
+  const subgraphs = await callStore(scope.ports, () => readSubgraphs(scope.saver!, source.checkpoint));
   // The children are read after the results, so that they include every child that a result depends on.
-  const children = await read(() => readChildren(source.checkpoint, scope));
+  const children = await callStore(scope.ports, () => readChildren(source.checkpoint, scope));
   const step = [source, ...subgraphs];
   const canContinue =
     !step.some(isActingOnAnswer) &&
     canReplaceChildren([...children.values()], step) &&
-    (subgraphs.length === 0 || (await read(() => isUnchanged(scope.saver!, source, subgraphs))));
+    (subgraphs.length === 0 || (await callStore(scope.ports, () => isUnchanged(scope.saver!, source, subgraphs))));
   if (!canContinue) {
     const root = { ...source, writes: loaded.writes };
     return {

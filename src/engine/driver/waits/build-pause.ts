@@ -17,8 +17,7 @@ import {
   selectEndedWaits,
 } from "../../../storage/waits/pending-waits.ts";
 import { mustWaitForStaff } from "../../../storage/waits/thread-runs/staff-requests.ts";
-import { asInfrastructureCall } from "../../journal/infrastructure-error.ts";
-import { retryStoreCall } from "../../journal/store-retry.ts";
+import { callStore } from "../../journal/infrastructure-error.ts";
 import type { Mailbox } from "./mailbox.ts";
 
 export interface PausingRun {
@@ -32,10 +31,9 @@ export interface PausingRun {
 /** `step` has the pending writes of the checkpoint at which the run pauses. */
 export async function buildPause(run: PausingRun, step: Pick<StoredCheckpoint, "writes">): Promise<Pause> {
   const { saver, ports, record, mailbox } = run;
-  const callStore = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(ports, call));
   const waits = pendingWaits(step);
   const hasMessage = mailbox.resumes.length > 0 || selectEndedWaits(waits, mailbox.signals, 0).length > 0;
-  const childrenDueMs = await callStore(() => readChildWaitDueMs(saver, record.spec.threadId, waits, ports));
+  const childrenDueMs = await callStore(ports, () => readChildWaitDueMs(saver, record.spec.threadId, waits, ports));
   const dueMs = hasMessage ? 0 : Math.ceil(Math.min(earliestDueMs(waits), childrenDueMs));
   return {
     ...(Number.isFinite(dueMs) && { dueMs: Math.max(0, dueMs) }),
@@ -49,7 +47,7 @@ export async function buildPause(run: PausingRun, step: Pick<StoredCheckpoint, "
       mailbox.resumes.length > 0 ||
       // The runs that release 0.7 left on a key's thread take their turns there.
       isKeyThread(record.spec.threadId) ||
-      (await callStore(() => mustWaitForStaff(saver, record, step))),
+      (await callStore(ports, () => mustWaitForStaff(saver, record, step))),
   };
 }
 

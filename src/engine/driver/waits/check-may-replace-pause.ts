@@ -9,8 +9,7 @@ import { readPausedRun } from "../../../storage/waits/end-replaced-run.ts";
 import { blocksInput, pendingWaits } from "../../../storage/waits/pending-waits.ts";
 import { findBlockingStaffRequest } from "../../../storage/waits/thread-runs/staff-requests.ts";
 import { asksOnlyForChildren, waitingError } from "../../../storage/waits/thread-runs/waiting-thread.ts";
-import { asInfrastructureCall } from "../../journal/infrastructure-error.ts";
-import { retryStoreCall } from "../../journal/store-retry.ts";
+import { callStore } from "../../journal/infrastructure-error.ts";
 import type { RunScope } from "../../scope/run-scope.ts";
 
 /** Throws `ThreadBusy` if the run would silently discard a wait, a request for staff, or children that are still working. */
@@ -22,15 +21,14 @@ export async function checkMayReplacePause(
   validateInput: () => Promise<void>,
 ): Promise<void> {
   if (spec.displaces) return;
-  const callStore = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(ports, call));
   // A follow-up must not replace a question.
-  if (isFollowUpRun(spec.runId) && (await callStore(() => mustPostponeFollowUp(saver, head, ports.clock.wallMs())))) {
+  if (isFollowUpRun(spec.runId) && (await callStore(ports, () => mustPostponeFollowUp(saver, head, ports.clock.wallMs())))) {
     const text = "the follow-up was postponed, because its thread has unfinished work";
     cancellation.stop(new AgentmaticError("Cancelled", text, { details: { reason: postponedReason } }));
     cancellation.throwIfStopped();
   }
   if (!head?.writes.some(({ kind }) => kind === "interrupt")) return;
-  const paused = await callStore(() => readPausedRun(saver, spec.threadId));
+  const paused = await callStore(ports, () => readPausedRun(saver, spec.threadId));
   if (!paused || paused.state.cancelRequested) return;
   const waits = pendingWaits(head).filter((wait) => spec.kind === "update" || blocksInput(wait));
   const blocking = waits[0] ?? (spec.kind !== "update" && findBlockingStaffRequest(spec, paused.spec, head));

@@ -1,8 +1,7 @@
 /** Positional replay kept the state of an invoked subgraph with `checkpointer: true` under the call's position. It stays there. */
 import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import { checkpointQueryMax } from "../../../storage/checkpoint/saver.ts";
-import { asInfrastructureCall } from "../../journal/infrastructure-error.ts";
-import { retryStoreCall } from "../../journal/store-retry.ts";
+import { callStore } from "../../journal/infrastructure-error.ts";
 import { startsWithNamedSlot } from "../../records/calls/slot.ts";
 import type { SubgraphCall } from "../../scope/run-scope.ts";
 import { refusal } from "../identity/problems.ts";
@@ -39,7 +38,7 @@ async function listOldPositions({ plan, scope }: SubgraphCall, prefix: string): 
   const positions: string[] = [];
   for (let after = prefix; ; ) {
     const query = { threadId: scope.threadId, afterSeq: 0, after, limit: checkpointQueryMax };
-    const page = await asInfrastructureCall(retryStoreCall(scope.ports, () => scope.saver!.namespaces(query)));
+    const page = await callStore(scope.ports, () => scope.saver!.namespaces(query));
     const inNode = page.filter((ns) => ns.startsWith(prefix));
     for (const ns of inNode) {
       const position = ns.slice(prefix.length);

@@ -7,13 +7,7 @@ import { discardOffset } from "../../../engine/calls/waits/wait-for-signal.ts";
 import type { RunWaitView } from "../../../run/api/run-tasks-api.ts";
 import { recordsOf } from "../../../run/former-records.ts";
 import { endTimeOf, type RunRecord, workingSinceMs } from "../../../run/run-record.ts";
-import {
-  type OpenInterrupt,
-  openInterrupts,
-  pendingInterrupts,
-  readResumeValues,
-  type StoredResumeValue,
-} from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { type OpenInterrupt, openInterrupts, pendingInterrupts, type StoredResumeValue, resumeValuesIn } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { isWithinDiscarded, readDiscarded } from "../../../storage/checkpoint/format/discarded-calls.ts";
 import {
   readTails,
@@ -45,7 +39,7 @@ export async function collectWaits(
   const pauses = readTails(run, writes);
   const pausedAtMs = (beforeSegment: number) =>
     pauses.findLast(({ number }) => number < beforeSegment)?.atMs ?? checkpoint.atMs ?? workingSinceMs(run);
-  const answers = writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
+  const answers = resumeValuesIn(writes);
   const raisedIds = new Set([...answers, ...openInterrupts(writes)].map(({ id }) => id));
   const toEnded = async (answer: StoredResumeValue): Promise<FoundWait> => {
     // The wait has no length if another run has ended it.

@@ -10,7 +10,7 @@ import { zoneOf } from "../../../run/ids.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { toJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
-import { readInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { interruptsIn } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { isPublished, readPublishedDetails } from "../../../storage/checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import {
   type CompanionToRead,
@@ -111,7 +111,7 @@ async function readPublishedState(
 
 /** Adds what is stored beside each question: the schema of its answer, or the defaults of the tool that it asks about. */
 function addQuestionDetails(state: ThreadState, { writes }: StoredCheckpoint): ThreadState {
-  const raised = writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
+  const raised = interruptsIn(writes);
   const byId = new Map(raised.map((interrupt) => [interrupt.id, interrupt]));
   const interrupts = state.interrupts.map((interrupt) => {
     const { inputWithDefaults, responseSchema } = byId.get(interrupt.id) ?? {};

@@ -4,19 +4,14 @@ import { isStaffApproval } from "../../../run/chat/approval-request.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { decodeBody } from "../../checkpoint/format/checkpoint-body.ts";
-import {
-  needsAnswer,
-  pendingInterrupts,
-  readInterrupts,
-  readResumeValues,
-} from "../../checkpoint/format/decode-stored-interrupts.ts";
+import { needsAnswer, pendingInterrupts, resumeValuesIn, interruptsIn } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { readCurrentRun } from "../thread-runs/read-current-run.ts";
 
 /** Returns the IDs of the interrupts that a resume value names, or else of all open questions. */
 export function findQuestions(head: StoredCheckpoint | undefined, answer: unknown): string[] {
   if (!head) return [];
-  const raised = head.writes.filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
+  const raised = interruptsIn(head.writes);
   const named = isObject(answer) ? raised.filter(({ id, alias = id }) => id in answer || alias in answer) : [];
   return (named.length > 0 ? named : pendingInterrupts(head).filter(needsAnswer)).map(({ id }) => id);
 }
@@ -42,9 +37,8 @@ export async function withOpenQuestions<
 }
 
 /** Whether the checkpoint already holds the values of the resume with this ID. */
-function hasDelivered(head: StoredCheckpoint | undefined, resumeId: string): boolean {
-  const values = head?.writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
-  return values?.some(({ runId }) => runId === resumeId) ?? false;
+export function hasDelivered({ writes }: StoredCheckpoint, resumeId: string): boolean {
+  return resumeValuesIn(writes).some(({ runId }) => runId === resumeId);
 }
 
 /** Whether a resume names an interrupt that is not open, and that it has not answered itself. */
@@ -65,7 +59,7 @@ export function takesAnyAnswer(
   answered: readonly string[],
   nowMs: number,
 ): boolean {
-  const questions = (head?.writes ?? []).filter(({ kind }) => kind === "interrupt").flatMap(readInterrupts);
+  const questions = interruptsIn(head?.writes ?? []);
   return !questions.some((question) => {
     const { race, signal, untilMs = Number.POSITIVE_INFINITY } = question.wait ?? {};
     const isAnsweredSignal = signal !== undefined && answered.includes(question.id);

@@ -6,11 +6,7 @@
 import { findRollback, type Rollback } from "../../../run/lifecycle/multitask-strategies.ts";
 import { noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { decodeBody } from "../../checkpoint/format/checkpoint-body.ts";
-import {
-  openInterrupts,
-  pendingInterrupts,
-  readResumeValues,
-} from "../../checkpoint/format/decode-stored-interrupts.ts";
+import { openInterrupts, pendingInterrupts, resumeValuesIn } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 
 /** Like `findRollback`, except that it stops at a pause. Its `runIds` then name the resumes to undo there. */
@@ -42,7 +38,7 @@ export async function findRollbackPoint(saver: Saver, record: RunRecord): Promis
 }
 
 function listWaitKinds({ writes }: StoredCheckpoint): string[] {
-  const resumed = writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
+  const resumed = resumeValuesIn(writes);
   return [...openInterrupts(writes), ...resumed].map(({ wait }) => wait?.kind ?? "question");
 }
 
@@ -50,7 +46,7 @@ function listWaitKinds({ writes }: StoredCheckpoint): string[] {
 function listLastDeliveries(stored: StoredCheckpoint): Set<string> {
   if (pendingInterrupts(stored).length > 0) return new Set();
   const raised = new Set(openInterrupts(stored.writes).map(({ id }) => id));
-  const values = stored.writes.filter(({ kind }) => kind === "resume").flatMap(readResumeValues);
+  const values = resumeValuesIn(stored.writes);
   const last = values
     .filter(({ id }) => raised.has(id))
     .sort((a, b) => (a.atMs ?? 0) - (b.atMs ?? 0))
