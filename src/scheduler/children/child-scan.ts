@@ -5,7 +5,7 @@
  */
 
 import { AgentmaticError } from "../../errors.ts";
-import type { Ports } from "../../ports.ts";
+import { type Ports, backgroundPorts } from "../../ports.ts";
 import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import type { ParentRef } from "../../run/run-record.ts";
@@ -81,7 +81,7 @@ export class ChildScan implements BackgroundJob {
       return jobIntervalsMs.childScan;
     };
     const poller = new Poller({
-      ports: { ...ports, timers: { after: (delayMs, run) => ports.timers.after(delayMs, run, { keepAlive: false }) } },
+      ports: backgroundPorts(ports),
       intervalMs: maxPauseMs,
       subject: "unsupervised child runs",
       poll,

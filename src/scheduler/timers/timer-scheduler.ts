@@ -1,6 +1,6 @@
 /** Fires stored timers. Any number of processes may run it, because firing a timer twice is harmless. */
 
-import type { Ports, Timers } from "../../ports.ts";
+import { type Ports, backgroundPorts } from "../../ports.ts";
 import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import type { ParentRef, RunRecord } from "../../run/run-record.ts";
 import { DueTimePoller } from "../../run/store/due-time-poller.ts";
@@ -29,12 +29,11 @@ export class TimerScheduler implements BackgroundJob {
 
   constructor(options: TimerSchedulerOptions) {
     const { saver, ports } = options;
-    const timers: Timers = { after: (delayMs, run) => ports.timers.after(delayMs, run, { keepAlive: false }) };
     this.#options = options;
     this.#poller = new DueTimePoller({
       documents: saver,
       keyPrefix: timerPrefix,
-      ports: { ...ports, timers },
+      ports: backgroundPorts(ports),
       intervalMs: ports.timers.virtual ? virtualPollIntervalMs : jobIntervalsMs.timers,
       subject: "timers",
       fire: async (document) => ((await this.#fire(decodeTimer(document))) ? "done" : "retry"),

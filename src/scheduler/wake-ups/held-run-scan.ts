@@ -1,5 +1,5 @@
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
-import type { Timers } from "../../ports.ts";
+import { backgroundPorts } from "../../ports.ts";
 import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import { Poller } from "../../util/poller.ts";
 
@@ -9,9 +9,8 @@ export function createHeldRunScan(
   ownsThread: (threadId: string) => boolean = () => true,
 ): BackgroundJob {
   const { ports } = coordinator;
-  const timers: Timers = { after: (delayMs, run) => ports.timers.after(delayMs, run, { keepAlive: false }) };
   const poller = new Poller({
-    ports: { ...ports, timers },
+    ports: backgroundPorts(ports),
     intervalMs: ports.timers.virtual ? virtualPollIntervalMs : jobIntervalsMs.heldRuns,
     subject: "held runs",
     async poll() {

@@ -2,7 +2,7 @@
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { sleep, type Timers } from "../../ports.ts";
+import { sleep, backgroundPorts } from "../../ports.ts";
 import { awaitWakeUp, isDue } from "../../storage/waits/await-wake-up.ts";
 import { wakeRun } from "../../storage/waits/wake-run.ts";
 
@@ -22,8 +22,7 @@ export class OwnRunWaker {
   /** Wakes the run once its current pause is due. Never rejects. */
   async watch(runId: string): Promise<void> {
     if (this.#closed) return;
-    const { ports } = this.#coordinator;
-    const timers: Timers = { after: (delayMs, run) => ports.timers.after(delayMs, run, { keepAlive: false }) };
+    const ports = backgroundPorts(this.#coordinator.ports);
     const watch = new AbortController();
     this.#watches.get(runId)?.abort();
     this.#watches.set(runId, watch);
@@ -34,7 +33,7 @@ export class OwnRunWaker {
         const { code } = AgentmaticError.from(thrown);
         if (!watch.signal.aborted) ports.logger.log("warn", "Failed to wake a run; will retry", { runId, code });
       }
-      await sleep(timers, retryMs, watch.signal).catch(() => undefined);
+      await sleep(ports.timers, retryMs, watch.signal).catch(() => undefined);
     }
     if (this.#watches.get(runId) === watch) this.#watches.delete(runId);
   }

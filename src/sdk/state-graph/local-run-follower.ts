@@ -6,7 +6,7 @@
 
 import { defaultLeaseMs } from "../../engine/local/local-runner.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { type Ports, sleep, type Timers } from "../../ports.ts";
+import { type Ports, sleep, type Timers, backgroundPorts } from "../../ports.ts";
 import { isAnswerRejection } from "../../run/classify-run-end.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";
@@ -49,7 +49,7 @@ export class LocalRunFollower {
 
   constructor(options: LocalRunFollowerOptions) {
     this.#options = options;
-    this.#backgroundTimers = { after: (ms, run) => options.ports.timers.after(ms, run, { keepAlive: false }) };
+    this.#backgroundTimers = backgroundPorts(options.ports).timers;
   }
 
   /** Follows the run through the waits at which it pauses, unless it has a reader by then. That does not keep the process alive. */

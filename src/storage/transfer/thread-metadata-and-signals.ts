@@ -9,11 +9,12 @@ import {
   decodeSignalList,
   encodeSignalList,
   importSignals,
-  readSignals,
+  
   removeImportedSignals,
   restoreSignal,
   type SignalList,
 } from "./transfer-signals.ts";
+import { readSignals } from "../waits/messages/stored-messages.ts";
 
 interface ImportTarget {
   readonly saver: Saver;

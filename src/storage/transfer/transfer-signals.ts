@@ -4,13 +4,7 @@ import { hashJson } from "../../run/request/metadata.ts";
 import { damagedDocument } from "../../run/store/document-store-interface.ts";
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import {
-  decodeMessages,
-  encodeMessage,
-  type Keyed,
-  type StoredSignal,
-  signalTopic,
-} from "../waits/messages/stored-messages.ts";
+import { encodeMessage, type Keyed, type StoredSignal, signalTopic, readSignals } from "../waits/messages/stored-messages.ts";
 
 /** The signals of a thread, as every release has exported them. */
 export interface SignalList {
@@ -19,10 +13,6 @@ export interface SignalList {
   readonly signals: readonly (Omit<StoredSignal, "type"> & { readonly key?: string; readonly isDelivered?: true })[];
   /** The keys of recent signals, consumed or not. A signal's ID begins like its key. */
   readonly keys: readonly string[];
-}
-
-export async function readSignals(saver: Saver, threadId: string): Promise<Keyed<StoredSignal>[]> {
-  return decodeMessages(await saver.waits.readMail(threadId)).filter((message) => message.type === "signal");
 }
 
 export function encodeSignalList(signals: readonly Keyed<StoredSignal>[]): Uint8Array {

@@ -12,7 +12,7 @@ import { putIfAbsent, readVersionedDocument } from "../../run/store/document-sca
 import { damagedDocument, type StoredDocument } from "../../run/store/document-store-interface.ts";
 import { loadThreadRecord } from "../../run/store/thread-record.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { decodeMessages } from "./messages/stored-messages.ts";
+import { readSignals } from "./messages/stored-messages.ts";
 
 const prefix = "tenant/";
 const format = 1;
@@ -96,13 +96,12 @@ async function readStored(saver: Saver, threadId: string): Promise<FoundOwner> {
 
 /** Infers the owner of a thread without a tenant document: one from before release 0.8, an imported one, or one that needed none. */
 async function findFirstTenant(saver: Saver, threadId: string): Promise<FoundOwner> {
-  const [record, runs, mail] = await Promise.all([
+  const [record, runs, signals] = await Promise.all([
     loadThreadRecord(saver, threadId),
     saver.listRuns({ threadId, limit: sampledRuns, omitInput: true, strict: false }),
-    saver.waits.readMail(threadId),
+    readSignals(saver, threadId),
   ]);
   const specs = runs.toSorted((a, b) => a.ticket - b.ticket).map(({ spec }) => spec);
-  const signals = decodeMessages(mail).filter((message) => message.type === "signal");
   return [record ?? {}, ...specs, ...signals].find((owner) => namedTenant(owner) !== undefined);
 }
 

@@ -3,7 +3,7 @@
 import { toResumeValues } from "../../../engine/records/requests/resume-values.ts";
 import { checkEndUserAnswers } from "../../../engine/records/requests/resume-writes.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
-import { sleep } from "../../../ports.ts";
+import { sleep, backgroundPorts } from "../../../ports.ts";
 import type { SubmitRequest, ThreadState } from "../../../run/api/runs-api.ts";
 import type { ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
 import type { EventKind } from "../../../run/events/run-event.ts";
@@ -224,14 +224,12 @@ async function findDisplacedDelayedRuns(
 
 /** If this process stops first, or the run enters a durable wait, a coordinator's hourly sweep deletes the thread. */
 async function deleteThreadAfterRun(call: ApiCall, run: FoundRun): Promise<void> {
-  const { ports, runs, data } = call;
-  const timers = {
-    after: (delayMs: number, action: () => void) => ports.timers.after(delayMs, action, { keepAlive: false }),
-  };
+  const { runs, data } = call;
+  const ports = backgroundPorts(call.ports);
   try {
-    await waitUntilAdmitted({ ...call, ports: { ...ports, timers } }, run, new AbortController().signal);
+    await waitUntilAdmitted({ ...call, ports }, run, new AbortController().signal);
     await runs.wait(run.runId, { output: false, until: "pause" }).catch(ignoreNotFound);
-    await sleep(timers, temporaryThreadLingerMs);
+    await sleep(ports.timers, temporaryThreadLingerMs);
     const ended = await runs.get(run.runId).catch(ignoreNotFound);
     if (!ended?.waiting || ended.waiting.reason === "answer") await data.deleteThread({ threadId: run.threadId });
   } catch (thrown) {

@@ -11,7 +11,7 @@ import { checkId } from "../../../run/ids.ts";
 import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { ChildLog } from "../../../storage/waits/children/child-log.ts";
 import { breakpointPrefix } from "../../../storage/waits/children/child-log-entries.ts";
-import { decodeMessages } from "../../../storage/waits/messages/stored-messages.ts";
+import { readResumes } from "../../../storage/waits/messages/stored-messages.ts";
 import { raisedWaits, readWaitingHead } from "../../../storage/waits/pending-waits.ts";
 import { findQuestions } from "../../../storage/waits/resumes/open-questions.ts";
 import { readResumeAlias } from "../../../storage/waits/resumes/resume-aliases.ts";
@@ -52,10 +52,10 @@ async function readQuestionStatus(
   const { saver, enforcer, ports } = coordinator;
   if (id.startsWith(breakpointPrefix) || !enforcer.isInside(await enforcer.threadRule(threadId))) return "open";
   // In the other order, an answer that is consumed between the two reads would go unnoticed.
-  const messages = decodeMessages(await saver.waits.readMail(threadId));
+  const resumes = await readResumes(saver, threadId);
   const head = await saver.get(threadId, "");
   const isPending = head && pendingInterrupts(head).some((each) => each.id === id);
-  if (!isPending || messages.some((each) => each.type === "resume" && each.questions?.includes(id))) return "closed";
+  if (!isPending || resumes.some(({ questions }) => questions?.includes(id))) return "closed";
   const awaited = raisedWaits(head).flatMap(({ wait }) => wait.children ?? []);
   if (!isChildQuestion(id) || awaited.length === 0) return "open";
   for (const { parentRunId, indexes } of awaited) {

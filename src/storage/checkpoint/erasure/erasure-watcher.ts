@@ -1,5 +1,5 @@
 /** Empties the caches of a long-lived process after another one has erased data, even if it never uses them again. */
-import type { Ports, Timers } from "../../../ports.ts";
+import { type Ports, backgroundPorts } from "../../../ports.ts";
 import { standaloneJobIntervalsMs } from "../../../run/background-job.ts";
 import { zoneStores } from "../../../run/store/document-index.ts";
 import { countContentFills } from "../../../util/content-caches.ts";
@@ -17,12 +17,11 @@ export class ErasureWatcher {
   #lastFills = 0;
 
   constructor(saver: Saver, ports: Ports) {
-    const timers: Timers = { after: (delayMs, run) => ports.timers.after(delayMs, run, { keepAlive: false }) };
     this.#saver = saver;
     this.#throttle = new IdlePollingThrottle(ports.clock, () => countContentFills() !== this.#lastFills);
     const poll = () => this.#poll();
     this.#poller = new Poller({
-      ports: { ...ports, timers },
+      ports: backgroundPorts(ports),
       intervalMs: standaloneJobIntervalsMs.erasures,
       subject: "erasures",
       poll,

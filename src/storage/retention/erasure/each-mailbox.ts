@@ -2,7 +2,7 @@ import { zoneStores } from "../../../run/store/document-index.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { maxThreadsPerMailQuery } from "../../../run/store/wait-store-interface.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { decodeMessages, type Keyed, type StoredMessage } from "../../waits/messages/stored-messages.ts";
+import { type Keyed, type StoredMessage, readMessages } from "../../waits/messages/stored-messages.ts";
 
 export interface Mailbox {
   readonly threadId: string;
@@ -15,14 +15,14 @@ export async function* eachMailbox(saver: Saver, strict: boolean): AsyncGenerato
     for (let cursor = {}; ; ) {
       const page = await store.waits.listThreadsWithMail({ limit: maxThreadsPerMailQuery, ...cursor });
       if (page.length === 0) break;
-      for (const threadId of page) yield { threadId, messages: await readMessages(store, threadId, strict) };
+      for (const threadId of page) yield { threadId, messages: await readMailbox(store, threadId, strict) };
       cursor = { after: page.at(-1)! };
     }
 }
 
-async function readMessages(saver: Saver, threadId: string, strict: boolean): Promise<Mailbox["messages"]> {
+async function readMailbox(saver: Saver, threadId: string, strict: boolean): Promise<Mailbox["messages"]> {
   try {
-    return decodeMessages(await saver.waits.readMail(threadId));
+    return await readMessages(saver, threadId);
   } catch (thrown) {
     if (strict || !isUnreadable(thrown)) throw thrown;
     return [];

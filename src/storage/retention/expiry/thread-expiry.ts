@@ -10,7 +10,7 @@ import {
   touchThread,
 } from "../../checkpoint/langgraph/companion-thread.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { decodeMessages } from "../../waits/messages/stored-messages.ts";
+import { readMessages } from "../../waits/messages/stored-messages.ts";
 import { loadThreadRuns } from "../deletion/cleanup-eligibility.ts";
 import { deleteThread, deleteUnusedThreadDocuments, finishThreadDeletions } from "../deletion/delete-thread.ts";
 import { deleteOrphanedDocuments, findThreadsWithPendingWork } from "./expire-documents.ts";
@@ -146,7 +146,7 @@ export class ThreadExpiry extends PeriodicSweep {
 async function readLastUseMs(saver: Saver, threadId: string): Promise<number> {
   const times = [
     ...(await loadThreadRuns(saver, threadId)).map(endTimeOf),
-    ...decodeMessages(await saver.waits.readMail(threadId)).map(({ sentAtMs }) => sentAtMs),
+    ...(await readMessages(saver, threadId)).map(({ sentAtMs }) => sentAtMs),
     (await saver.get(threadId, ""))?.checkpoint.atMs ?? 0,
     (await loadThreadRecord(saver, threadId))?.updatedAtMs ?? 0,
   ];

@@ -16,7 +16,7 @@ import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
 import { announceThreadChange } from "../thread-watchers.ts";
-import { decodeMessages, encodeMessage, signalTopic } from "./stored-messages.ts";
+import { encodeMessage, signalTopic, readMessages } from "./stored-messages.ts";
 
 /** The limit of one payload. */
 export const maxSignalBytes = 49_152;
@@ -60,7 +60,7 @@ export async function sendSignal(saver: Saver, signal: OutgoingSignal, ports: Po
 }
 
 async function isWaiting(saver: Saver, threadId: string, signalId: string): Promise<boolean> {
-  return decodeMessages(await saver.waits.readMail(threadId)).some(({ id }) => id === signalId);
+  return (await readMessages(saver, threadId)).some(({ id }) => id === signalId);
 }
 
 function checkSignal({ threadId, runId, name, options }: OutgoingSignal): void {
@@ -106,7 +106,7 @@ function signalKey({ threadId, runId, name }: OutgoingSignal, idempotencyKey: st
 /** Drops the messages for runs that have ended, and returns whether there were any. Until then, a retry can still take its signals. */
 async function makeRoom(saver: Saver, threadId: string): Promise<boolean> {
   let hasDropped = false;
-  const byRun = Map.groupBy(decodeMessages(await saver.waits.readMail(threadId)), ({ runId }) => runId);
+  const byRun = Map.groupBy(await readMessages(saver, threadId), ({ runId }) => runId);
   for (const [runId, messages] of byRun) {
     if (runId === undefined) continue;
     const run = await saver.getRun(runId, { omitInput: true });

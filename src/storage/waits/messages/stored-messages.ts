@@ -6,7 +6,7 @@ import { hashJson } from "../../../run/request/metadata.ts";
 import type { RunNote, RunSpec } from "../../../run/run-record.ts";
 import type { Mail } from "../../../run/store/thread-claim-types.ts";
 import { decodeValue, encodeValue } from "../../checkpoint/codec/state-codec.ts";
-import type { RunFinish } from "../../checkpoint/saver.ts";
+import type { RunFinish, Saver } from "../../checkpoint/saver.ts";
 
 /** The owner is the sender, by whom erasure finds a signal to a thread that never started. */
 export interface StoredSignal extends Owner {
@@ -76,6 +76,19 @@ export function encodeMessage(message: StoredMessage): Uint8Array {
 
 export function decodeMessages({ messages }: Mail): Keyed<StoredMessage>[] {
   return messages.map(({ key, data }) => ({ ...(decodeValue(data) as StoredMessage), key }));
+}
+
+/** Returns a thread's unconsumed messages, oldest first. */
+export async function readMessages(saver: Saver, threadId: string): Promise<Keyed<StoredMessage>[]> {
+  return decodeMessages(await saver.waits.readMail(threadId));
+}
+
+export async function readSignals(saver: Saver, threadId: string): Promise<Keyed<StoredSignal>[]> {
+  return (await readMessages(saver, threadId)).filter((message) => message.type === "signal");
+}
+
+export async function readResumes(saver: Saver, threadId: string): Promise<Keyed<StoredResume>[]> {
+  return (await readMessages(saver, threadId)).filter((message) => message.type === "resume");
 }
 
 /** Encodes the reply to a resume that its run has refused. An accepted one gets no reply. */

@@ -6,7 +6,7 @@ import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readWriter } from "../thread-runs/read-writer.ts";
-import { decodeMessages, type StoredSignal } from "./stored-messages.ts";
+import { type StoredSignal, readSignals } from "./stored-messages.ts";
 
 const maxNames = 100;
 
@@ -31,7 +31,7 @@ export async function readUnhandledSignals(
 /** Treats unreadable mail as empty, so that the run itself stays readable. */
 async function listSignals(saver: Saver, threadId: string): Promise<StoredSignal[]> {
   try {
-    return decodeMessages(await saver.waits.readMail(threadId)).filter((message) => message.type === "signal");
+    return await readSignals(saver, threadId);
   } catch (thrown) {
     if (isUnreadable(thrown)) return [];
     throw thrown;

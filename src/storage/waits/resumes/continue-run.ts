@@ -16,14 +16,7 @@ import { retryOnConflict } from "../../../run/store/document-scans-and-updates.t
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { runIdReused, runNotFound, threadBusy } from "../../checkpoint/store-errors.ts";
-import {
-  decodeMessages,
-  encodeMessage,
-  type Keyed,
-  type ResumeOptions,
-  resumeTopic,
-  type StoredResume,
-} from "../messages/stored-messages.ts";
+import { encodeMessage, type Keyed, type ResumeOptions, resumeTopic, type StoredResume, readResumes } from "../messages/stored-messages.ts";
 import { readWaitingHead } from "../pending-waits.ts";
 import { renewEndReports } from "../thread-runs/end-reports.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
@@ -278,7 +271,7 @@ class ResumeSender {
   /** The key is that of an earlier copy of this request, or of a simultaneous answer to the same questions. */
   async #onDuplicate(address: Address): Promise<SentResume> {
     const { id, key, threadId } = address;
-    const waiting = (await this.#readResumes(threadId)).find((resume) => resume.key === key);
+    const waiting = (await readResumes(this.#saver, threadId)).find((resume) => resume.key === key);
     const run = await this.#readRun(address.runId);
     const hasOwnKey = !address.questions || address.reopens || !excludesRivals(this.#resume, run);
     if (hasOwnKey || (waiting ?? noteOf(run.state).resumed)?.id === id)
@@ -299,7 +292,7 @@ class ResumeSender {
   /** Returns a waiting answer to one of these questions. */
   async #findRival({ spec }: RunRecord, questions: readonly string[]): Promise<Keyed<StoredResume> | undefined> {
     if (questions.length === 0) return undefined;
-    const resumes = await this.#readResumes(spec.threadId);
+    const resumes = await readResumes(this.#saver, spec.threadId);
     return resumes.find((other) => other.runId === spec.runId && other.questions?.some((id) => questions.includes(id)));
   }
 
@@ -391,10 +384,6 @@ class ResumeSender {
 
   async #deleteAlias({ version, ...alias }: Address): Promise<void> {
     if (version !== undefined) await deleteResumeAlias(this.#saver, { ...alias, version });
-  }
-
-  async #readResumes(threadId: string): Promise<Keyed<StoredResume>[]> {
-    return decodeMessages(await this.#saver.waits.readMail(threadId)).filter((message) => message.type === "resume");
   }
 
   async #readRun(runId: string, omitInput = true): Promise<RunRecord> {

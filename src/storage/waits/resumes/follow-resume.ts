@@ -14,7 +14,7 @@ import { type BackoffPolicy, exponentialDelayMs } from "../../../util/backoff.ts
 import type { Saver } from "../../checkpoint/saver.ts";
 import { runNotFound } from "../../checkpoint/store-errors.ts";
 import { followDelayMs, isDue } from "../await-wake-up.ts";
-import { decodeMessages, decodeRefusal } from "../messages/stored-messages.ts";
+import { decodeRefusal, readResumes } from "../messages/stored-messages.ts";
 import { wakeRun } from "../wake-run.ts";
 import type { SentResume } from "./continue-run.ts";
 import { cancelledError, staleAnswerError } from "./refused-answers.ts";
@@ -64,10 +64,8 @@ export async function readRefusal(saver: Saver, threadId: string, key: string): 
 
 /** Returns the position of a resume among those that its run has yet to take, or -1 if it has been consumed. */
 export async function readTurn(saver: Saver, { run: { spec }, key }: Pick<SentResume, "run" | "key">): Promise<number> {
-  const messages = decodeMessages(await saver.waits.readMail(spec.threadId));
-  return messages
-    .filter(({ type, runId }) => type === "resume" && runId === spec.runId)
-    .findIndex((each) => each.key === key);
+  const resumes = await readResumes(saver, spec.threadId);
+  return resumes.filter(({ runId }) => runId === spec.runId).findIndex((each) => each.key === key);
 }
 
 class ResumeFollower {

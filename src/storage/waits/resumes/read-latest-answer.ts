@@ -1,6 +1,6 @@
 import { isTerminal, noteOf, type RunAnswer, type RunRecord } from "../../../run/run-record.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { decodeMessages } from "../messages/stored-messages.ts";
+import { readResumes } from "../messages/stored-messages.ts";
 import { readAnswer } from "./approver-documents.ts";
 
 /**
@@ -12,8 +12,7 @@ export async function readLatestAnswer(saver: Saver, run: RunRecord): Promise<Ru
   const { status, woken } = run.state;
   if (!woken || isTerminal(status) || noteOf(run.state).resumed?.attempt === woken.attempt)
     return await readAnswer(saver, run);
-  const resumes = decodeMessages(await saver.waits.readMail(threadId)).filter((message) => message.type === "resume");
-  const resume = resumes.find((message) => message.runId === runId);
+  const resume = (await readResumes(saver, threadId)).find((message) => message.runId === runId);
   if (resume) return await readAnswer(saver, run, resume.answer);
   // The run may have consumed the message since its record was read.
   return await readAnswer(saver, (await saver.getRun(runId, { omitInput: true })) ?? run);

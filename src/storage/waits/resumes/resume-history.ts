@@ -6,7 +6,7 @@ import { addNote } from "../../../run/lifecycle/state-transitions.ts";
 import { isEnding, isTerminal, noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { decodeMessages, type Keyed, type StoredResume } from "../messages/stored-messages.ts";
+import { type Keyed, type StoredResume, readResumes } from "../messages/stored-messages.ts";
 import { readRefusal } from "./follow-resume.ts";
 import { cancelledError, staleAnswerError } from "./refused-answers.ts";
 import {
@@ -141,9 +141,8 @@ export class ResumeHistory {
     return { run, waiting: (await this.#readWaiting()).filter((resume) => resume.runId === runId) };
   }
 
-  async #readWaiting(): Promise<Keyed<StoredResume>[]> {
-    const messages = decodeMessages(await this.#saver.waits.readMail(this.#threadId));
-    return messages.filter((message) => message.type === "resume");
+  #readWaiting(): Promise<Keyed<StoredResume>[]> {
+    return readResumes(this.#saver, this.#threadId);
   }
 
   #update(id: string, change: (alias: ResumeAlias) => ResumeAlias): Promise<void> {
