@@ -1,4 +1,4 @@
-/** Derives the ID of a retry, fork or wake run from another ID, so that repeating the request finds the same run. */
+/** Derives the ID of a child, fork or request from another ID, so that repeating the request finds the same run. */
 import { sha256 } from "@noble/hashes/sha2.js";
 import { bytesToHex, utf8ToBytes } from "@noble/hashes/utils.js";
 import { maxIdBytes } from "./ids.ts";

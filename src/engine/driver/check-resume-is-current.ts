@@ -2,8 +2,8 @@ import { decodeBody } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { pendingInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { StoredCheckpoint } from "../../storage/checkpoint/saver.ts";
 import type { StoredResume } from "../../storage/waits/messages/stored-messages.ts";
-import { staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
 import { hasDelivered } from "../../storage/waits/resumes/open-questions.ts";
+import { staleAnswerError } from "../../storage/waits/resumes/refused-answers.ts";
 
 /** An answer is for the questions that were open when it was accepted. Throws `FailedPrecondition` if something else has closed one. */
 export function checkResumeIsCurrent({ id, checkpointId, questions }: StoredResume, head: StoredCheckpoint): void {

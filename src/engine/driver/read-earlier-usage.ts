@@ -15,8 +15,8 @@ export async function readEarlierUsage(
 ): Promise<EarlierUsage | undefined> {
   if (record.state.attempt === 1) return undefined;
   const read = async () => {
-    const chain = await readUsage(saver, record);
-    return { run: resumed ? await readUsage(saver, record, { firstAttempt: resumed.attempt }) : chain, chain };
+    const total = await readUsage(saver, record);
+    return { run: resumed ? await readUsage(saver, record, { firstAttempt: resumed.attempt }) : total, total };
   };
   return await callStore(ports, read);
 }

@@ -32,7 +32,7 @@ const maxStoredMarks = 100;
 const maxInlineChars = 4_096;
 
 export class ProgressRecorder {
-  readonly #chainId: string;
+  readonly #runId: string;
   readonly #epoch: number;
   #latest: ProgressReport | undefined;
   /** The latest value as JSON, and the checkpoint on which it has been stored by itself. */
@@ -45,14 +45,14 @@ export class ProgressRecorder {
   /** Includes the reports that were skipped. */
   #reached: WeakMap<ProgressReporter, ProgressMark> | undefined;
 
-  constructor(chainId: string, epoch: number) {
-    this.#chainId = chainId;
+  constructor(runId: string, epoch: number) {
+    this.#runId = runId;
     this.#epoch = epoch;
   }
 
   /** Continues from the pending writes of the root checkpoint. */
   async restore(root: StoredCheckpoint, journal: Journal): Promise<void> {
-    const stored = await loadProgress(root, this.#chainId, (checkpointId) => journal.load("", checkpointId));
+    const stored = await loadProgress(root, this.#runId, (checkpointId) => journal.load("", checkpointId));
     if (!stored) return;
     this.#value = { json: stringifyTagged(stored.value, "progress"), storedAt: stored.valueAt };
     this.#latest = { value: stored.value, position: stored.position };
@@ -95,14 +95,14 @@ export class ProgressRecorder {
     // Concurrent requests may be stored in any order, so an older report could replace a newer one.
     if (!role && (!this.#isUnstored || this.#isStoring)) return await send(request);
     const marks = this.#listMarks(role === "checkpoint");
-    const [value, chainId] = [this.#value, this.#chainId];
-    const report = { ...this.#latest!, chainId, marks };
+    const [value, runId] = [this.#value, this.#runId];
+    const report = { ...this.#latest!, chainId: runId, marks };
     const isLarge = value.json.length > maxInlineChars;
     // A run that pauses or ends stores the value again on its last checkpoint, because the earlier ones may then be pruned.
     const isValueStored = value.storedAt !== undefined && (value.storedAt === rootId || !request.finish);
     const valueAt = isValueStored ? value.storedAt! : rootId;
     const writes = [buildProgressWrite(rootId, isLarge ? { ...report, value: undefined, valueAt } : report)];
-    if (isLarge && !isValueStored) writes.push(buildProgressValueWrite(rootId, chainId, report.value));
+    if (isLarge && !isValueStored) writes.push(buildProgressValueWrite(rootId, runId, report.value));
     this.#isUnstored = false;
     this.#isStoring = true;
     try {

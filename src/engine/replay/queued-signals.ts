@@ -1,6 +1,6 @@
 /**
- * Lets a woken workflow consume further signals from its inbox without pausing, since a pause costs a second run and a replay. The workflow
- * stores the same `resume` write as a wake run would, and then repeats the wait, which finds its signal in that write.
+ * Lets a woken workflow consume further signals from its mailbox without pausing, since a pause costs a wake-up and a replay. The workflow
+ * stores the same `resume` write as a wake-up would, and then repeats the wait, which finds its signal in that write.
  */
 import type { Interrupt } from "../graph/nodes/node-context.ts";
 import { buildInterruptWrite } from "../records/checkpoints/pending-writes.ts";

@@ -1,6 +1,6 @@
 /**
  * Lets a signal win a race against a running task. Only a wake-up delivers signals, and a run does not pause while a task runs. The kernel
- * therefore checks the inbox before it delivers the task's outcome. If the signal has arrived, the function pauses instead, and the wait is
+ * therefore checks the mailbox before it delivers the task's outcome. If the signal has arrived, the function pauses instead, and the wait is
  * placed just before the task in the order of outcomes.
  */
 

@@ -3,7 +3,7 @@
  *
  * 1. A worker in the US finds that the thread's rule allows it.
  * 2. A sender narrows the rule to the EU, and stores its input.
- * 3. The worker fetches the thread's inbox or queue.
+ * 3. The worker fetches the thread's messages or queued runs.
  *
  * The worker therefore registers before step 1, and the sender looks for readers between its two writes. At least one of them sees
  * the other's write.

@@ -26,7 +26,7 @@ export async function storeNextTimer(
 }
 
 /** The timer is due after 30 seconds, 2, 8 and 32 minutes, and then hourly. */
-export function encodeNextTimer({ runId, threadId }: Timer, task: BackoffTask, nowMs: number): DocumentWrite {
+function encodeNextTimer({ runId, threadId }: Timer, task: BackoffTask, nowMs: number): DocumentWrite {
   const startMs = Math.floor(task.storedAtMs);
   let ageMs = taskDelayMs;
   while (startMs + ageMs <= nowMs) ageMs += Math.min(3 * ageMs, maxIntervalMs);

@@ -83,7 +83,7 @@ function failChild(log: ChildLog, { index, retries }: ChildTry, error: ErrorValu
   return log.append([{ type: "cancel", index, retries, cause: "error", error }]);
 }
 
-/** A signal is retried while the inbox is full. A child that awaits an undelivered signal would deadlock, so it fails. */
+/** A signal is retried while the child has too many unconsumed ones. A child that awaits an undelivered signal would deadlock, so it fails. */
 async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<void> {
   const send = () =>
     sendToChild(host, log, command).catch((thrown: unknown) => {
@@ -93,9 +93,9 @@ async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"s
   const full = await send();
   if (!full) return;
   if (!(await awaitsUnsentSignal(host, log, command))) throw full;
-  // The child may have emptied its inbox just before it began to wait.
+  // The child may have consumed its signals just before it began to wait.
   if (!(await send())) return;
-  const message = `it awaits a signal, but its inbox is full of others that it has not consumed. The limit is ${maxUnconsumedMessages} signals of ${maxUnconsumedBytes} bytes in total.`;
+  const message = `it awaits a signal, but it has too many others that it has not consumed. The limit is ${maxUnconsumedMessages} signals of ${maxUnconsumedBytes} bytes in total.`;
   await failChild(log, command, { code: "ResourceExhausted", message });
 }
 

@@ -7,7 +7,11 @@ import type { ResidencyRule, RunRecord } from "../../run/run-record.ts";
 import type { ThreadHead } from "../../run/store/thread-claim-types.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { decodeValue, stringifyTagged } from "../../storage/checkpoint/codec/state-codec.ts";
-import { needsAnswer, pendingInterrupts, interruptsIn } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import {
+  interruptsIn,
+  needsAnswer,
+  pendingInterrupts,
+} from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { ChildHost } from "../../storage/waits/children/child-host.ts";
 import { attributeBudgetError, hasParentTimedOut } from "../../storage/waits/children/child-limits.ts";

@@ -5,7 +5,7 @@
  */
 
 import { AgentmaticError } from "../../errors.ts";
-import { type Ports, backgroundPorts } from "../../ports.ts";
+import { backgroundPorts, type Ports } from "../../ports.ts";
 import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import type { ParentRef } from "../../run/run-record.ts";

@@ -1,6 +1,6 @@
 /** Fires stored timers. Any number of processes may run it, because firing a timer twice is harmless. */
 
-import { type Ports, backgroundPorts } from "../../ports.ts";
+import { backgroundPorts, type Ports } from "../../ports.ts";
 import { type BackgroundJob, jobIntervalsMs, virtualPollIntervalMs } from "../../run/background-job.ts";
 import type { ParentRef, RunRecord } from "../../run/run-record.ts";
 import { DueTimePoller } from "../../run/store/due-time-poller.ts";

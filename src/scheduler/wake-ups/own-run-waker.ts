@@ -2,7 +2,7 @@
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { sleep, backgroundPorts } from "../../ports.ts";
+import { backgroundPorts, sleep } from "../../ports.ts";
 import { awaitWakeUp, isDue } from "../../storage/waits/await-wake-up.ts";
 import { wakeRun } from "../../storage/waits/wake-run.ts";
 

@@ -74,7 +74,7 @@ export class DeployFollowingGraph extends CompiledGraph<AgentChannels> {
   }
 }
 
-/** Removes the version from every request, including those of wake runs and of `chatHandler`. */
+/** Removes the version from every request, including those of `chatHandler`. */
 function withoutVersions(cluster: ClusterBinding): ClusterBinding {
   const runner: ClusterBinding["runner"] = ({ saver, graph: { name } }) => {
     const graph = { name, version: deployedVersion };

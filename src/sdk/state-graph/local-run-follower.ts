@@ -6,7 +6,7 @@
 
 import { defaultLeaseMs } from "../../engine/local/local-runner.ts";
 import { AgentmaticError } from "../../errors.ts";
-import { type Ports, sleep, type Timers, backgroundPorts } from "../../ports.ts";
+import { backgroundPorts, type Ports, sleep, type Timers } from "../../ports.ts";
 import { isAnswerRejection } from "../../run/classify-run-end.ts";
 import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { withoutAmbientRun } from "../../run/residency/ambient-run.ts";

@@ -5,7 +5,7 @@ import { isObject } from "../../run/request/field-validators.ts";
 import { toReaderJson } from "../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeBody, selectOutputValues } from "../../storage/checkpoint/format/checkpoint-body.ts";
 import { decodeChannelValues } from "../../storage/checkpoint/format/decode-channel-values.ts";
-import { pendingInterrupts, interruptsIn } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { interruptsIn, pendingInterrupts } from "../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import {
   applyPendingState,
   type HostedTask,

@@ -5,16 +5,15 @@ import type { Ports } from "../../ports.ts";
 import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
 import { decodeThreadRecord, inheritThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import type { EncodedValues, Saver, ThreadHead } from "../checkpoint/saver.ts";
+import { readSignals } from "../waits/messages/stored-messages.ts";
 import {
   decodeSignalList,
   encodeSignalList,
   importSignals,
-  
   removeImportedSignals,
   restoreSignal,
   type SignalList,
 } from "./transfer-signals.ts";
-import { readSignals } from "../waits/messages/stored-messages.ts";
 
 interface ImportTarget {
   readonly saver: Saver;

@@ -4,7 +4,13 @@ import { hashJson } from "../../run/request/metadata.ts";
 import { damagedDocument } from "../../run/store/document-store-interface.ts";
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { encodeMessage, type Keyed, type StoredSignal, signalTopic, readSignals } from "../waits/messages/stored-messages.ts";
+import {
+  encodeMessage,
+  type Keyed,
+  readSignals,
+  type StoredSignal,
+  signalTopic,
+} from "../waits/messages/stored-messages.ts";
 
 /** The signals of a thread, as every release has exported them. */
 export interface SignalList {

@@ -301,7 +301,7 @@ describe("on a cluster", () => {
     await app.untilChildren(["interrupted", "interrupted"], "second");
   });
 
-  test("signals wait for room in a child's inbox, and fail a child that can never make any", async () => {
+  test("signals wait for a child to consume others, and fail a child that never can", async () => {
     const reader = entrypoint("reader", async (_: unknown, ctx) => {
       for (const _ of range(45)) await ctx.waitForSignal("page");
       return await ctx.waitForSignal("go");

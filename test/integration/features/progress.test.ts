@@ -133,10 +133,10 @@ describe("ctx.progress", () => {
     } as const;
     const marks = [["task", [2, 1]]];
     expect(readProgress([write], "r")).toEqual({ value: { at: new Date(0) }, position: [1, 3], chainId: "r", marks });
-    expect(readProgress([write], "another chain")).toBeUndefined();
+    expect(readProgress([write], "another run")).toBeUndefined();
   });
 
-  it("reaches a watcher that joins after a wake run has reported it", async () => {
+  it("reaches a watcher that joins after a woken run has reported it", async () => {
     const [reported, released] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
     const job = workflow("job", async (_: number, ctx) => {
       await pauseBriefly(ctx);

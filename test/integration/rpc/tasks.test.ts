@@ -116,7 +116,7 @@ async function execute(graph: string, input: Json, threadId = crypto.randomUUID(
 }
 
 describe.each(modes)("under %s replay", (replay) => {
-  it("lists the input and the tasks of a whole chain, and of no other on its thread", async () => {
+  it("lists the input and the tasks of a whole run, and of no other on its thread", async () => {
     const { runId, threadId } = await execute(`invoice-${replay}`, { file: "a.pdf" });
     const resumed = await runs.resume({ threadId, answer: { approved: true, costCenter: "IT" } });
     await runs.wait(resumed.runId);
@@ -193,7 +193,7 @@ describe.each(modes)("under %s replay", (replay) => {
   });
 });
 
-it("lists a chain's waits with their outcomes, and pages them in both directions", async () => {
+it("lists a run's waits with their outcomes, and pages them in both directions", async () => {
   const { runId, threadId } = await runs.submit({ graph: "order", input: {} });
   const waiting = async () => (await runs.get(runId)).waiting;
   const waits = async () => (await listTasks(runId, { waits: true })).waits!;
@@ -227,7 +227,7 @@ it("lists a chain's waits with their outcomes, and pages them in both directions
   await expect.poll(async () => (await waits()).at(-1)!.status, patience).toBe("stopped");
 });
 
-it("starts at the end of its own chain on a thread that has moved on, and searches", async () => {
+it("starts at the end of its own run on a thread that has moved on, and searches", async () => {
   const { runId, threadId } = await execute("batch-named", { size: 12, end: "fail" });
   await execute("batch-named", { size: 3 }, threadId);
   const last = await listTasks(runId, { latest: true, limit: 2 });

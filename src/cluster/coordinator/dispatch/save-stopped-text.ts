@@ -65,7 +65,7 @@ async function buildWrite(saver: Saver, tracked: TrackedRun, record: RunRecord):
   return buildStoppedWrite(checkpointId, runId, [marker]);
 }
 
-/** A run that continues an answer works on an earlier run's checkpoint, where it first withdraws the stopped text. */
+/** A run that continues an answer first withdraws the stopped text. */
 function isAnswering({ spec }: RunRecord, stored: StoredCheckpoint): boolean {
   const { next, sends } = decodeBody(stored.checkpoint);
   if (sends.length > 0 || readStoppedMessages(stored.writes).length > 0) return false;

@@ -22,7 +22,10 @@ export async function checkMayReplacePause(
 ): Promise<void> {
   if (spec.displaces) return;
   // A follow-up must not replace a question.
-  if (isFollowUpRun(spec.runId) && (await callStore(ports, () => mustPostponeFollowUp(saver, head, ports.clock.wallMs())))) {
+  if (
+    isFollowUpRun(spec.runId) &&
+    (await callStore(ports, () => mustPostponeFollowUp(saver, head, ports.clock.wallMs())))
+  ) {
     const text = "the follow-up was postponed, because its thread has unfinished work";
     cancellation.stop(new AgentmaticError("Cancelled", text, { details: { reason: postponedReason } }));
     cancellation.throwIfStopped();

@@ -42,7 +42,7 @@ export class RunBudget {
     const earlier = await this.#reading;
     const children = (await scope.childRuns?.readUncountedUsage())?.usage ?? noSpending;
     if (this.#run) this.#run.otherUsage = sumSpending([earlier?.run ?? noSpending, children]);
-    if (this.#chain) this.#chain.otherUsage = sumSpending([earlier?.chain ?? noSpending, children]);
+    if (this.#chain) this.#chain.otherUsage = sumSpending([earlier?.total ?? noSpending, children]);
     return [this.#chain, this.#run].filter((account) => account !== undefined);
   }
 }

@@ -3,7 +3,7 @@
 import { toResumeValues } from "../../../engine/records/requests/resume-values.ts";
 import { checkEndUserAnswers } from "../../../engine/records/requests/resume-writes.ts";
 import { AgentmaticError, invalid } from "../../../errors.ts";
-import { sleep, backgroundPorts } from "../../../ports.ts";
+import { backgroundPorts, sleep } from "../../../ports.ts";
 import type { SubmitRequest, ThreadState } from "../../../run/api/runs-api.ts";
 import type { ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
 import type { EventKind } from "../../../run/events/run-event.ts";

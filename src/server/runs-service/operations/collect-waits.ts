@@ -7,7 +7,13 @@ import { discardOffset } from "../../../engine/calls/waits/wait-for-signal.ts";
 import type { RunWaitView } from "../../../run/api/run-tasks-api.ts";
 import { recordsOf } from "../../../run/former-records.ts";
 import { endTimeOf, type RunRecord, workingSinceMs } from "../../../run/run-record.ts";
-import { type OpenInterrupt, openInterrupts, pendingInterrupts, type StoredResumeValue, resumeValuesIn } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import {
+  type OpenInterrupt,
+  openInterrupts,
+  pendingInterrupts,
+  resumeValuesIn,
+  type StoredResumeValue,
+} from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { isWithinDiscarded, readDiscarded } from "../../../storage/checkpoint/format/discarded-calls.ts";
 import {
   readTails,

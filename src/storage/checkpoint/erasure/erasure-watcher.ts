@@ -1,5 +1,5 @@
 /** Empties the caches of a long-lived process after another one has erased data, even if it never uses them again. */
-import { type Ports, backgroundPorts } from "../../../ports.ts";
+import { backgroundPorts, type Ports } from "../../../ports.ts";
 import { standaloneJobIntervalsMs } from "../../../run/background-job.ts";
 import { zoneStores } from "../../../run/store/document-index.ts";
 import { countContentFills } from "../../../util/content-caches.ts";

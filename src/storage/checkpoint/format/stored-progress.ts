@@ -1,5 +1,5 @@
 /**
- * A chain's latest progress is a pending write on its root checkpoint. It therefore costs no request of its own, and is
+ * A run's latest progress is a pending write on its root checkpoint. It therefore costs no request of its own, and is
  * encrypted, pruned and erased with the state. Each checkpoint repeats it, except for a large value, which has a write of its own.
  */
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
@@ -10,7 +10,7 @@ import type { StoredCheckpoint, TaskWrites } from "../saver.ts";
 export type ProgressMark = readonly [calls: number, reports: number];
 
 export interface StoredProgress extends ProgressReport {
-  /** The first run of the chain. */
+  /** The run's ID, under the name that release 0.8 and earlier ones stored. */
   readonly chainId: string;
   /** The last report of each unfinished function that a replay would repeat, by task ID. */
   readonly marks: readonly (readonly [taskId: string, mark: ProgressMark])[];
@@ -25,31 +25,31 @@ export function buildProgressWrite(checkpointId: string, progress: StoredProgres
   return buildWrite(checkpointId, taskId, progress);
 }
 
-export function buildProgressValueWrite(checkpointId: string, chainId: string, value: unknown): TaskWrites {
-  return buildWrite(checkpointId, valueTaskId, { chainId, value });
+export function buildProgressValueWrite(checkpointId: string, runId: string, value: unknown): TaskWrites {
+  return buildWrite(checkpointId, valueTaskId, { chainId: runId, value });
 }
 
-/** Returns undefined if the chain has no report, or if its value has been pruned. `load` reads another root checkpoint. */
+/** Returns undefined if the run has no report, or if its value has been pruned. `load` reads another root checkpoint. */
 export async function loadProgress(
   { checkpoint, writes }: StoredCheckpoint,
-  chainId: string,
+  runId: string,
   load: (checkpointId: string) => Promise<StoredCheckpoint | undefined>,
 ): Promise<StoredProgress | undefined> {
-  const progress = readProgress(writes, chainId);
+  const progress = readProgress(writes, runId);
   if (progress?.valueAt === undefined) return progress;
   const others = progress.valueAt === checkpoint.checkpointId ? writes : (await load(progress.valueAt))?.writes;
-  const found = readProgress(others ?? [], chainId, valueTaskId);
+  const found = readProgress(others ?? [], runId, valueTaskId);
   return found && { ...progress, value: found.value };
 }
 
 export function readProgress(
   writes: readonly TaskWrites[],
-  chainId: string,
+  runId: string,
   key: string = taskId,
 ): StoredProgress | undefined {
   const write = writes.find((candidate) => candidate.taskId === key);
   const progress = write && (decodeValue(write.data) as StoredProgress);
-  return progress?.chainId === chainId ? progress : undefined;
+  return progress?.chainId === runId ? progress : undefined;
 }
 
 function buildWrite(checkpointId: string, key: string, content: object): TaskWrites {

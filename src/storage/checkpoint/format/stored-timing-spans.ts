@@ -94,7 +94,7 @@ export function currentSegmentOf(run: RunRecord): StoredSegment {
   return { number, startMs: workingSinceMs(run), attempt, ...(answer && { answer }), ...(retried && { retried }) };
 }
 
-/** A record's first segment has its ticket as the number, and each further attempt before a wake-up adds one. */
+/** A run's first segment has its ticket as the number, and each further attempt before a wake-up adds one. */
 export function segmentNumberOf(run: RunRecord, woken: RunState["woken"]): number {
   const formerMs = noteOf(run.state).formerRecords?.at(-1)?.atMs;
   // The migration stores the admission of the last former record as a wake-up.

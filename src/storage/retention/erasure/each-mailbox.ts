@@ -2,7 +2,7 @@ import { zoneStores } from "../../../run/store/document-index.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import { maxThreadsPerMailQuery } from "../../../run/store/wait-store-interface.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { type Keyed, type StoredMessage, readMessages } from "../../waits/messages/stored-messages.ts";
+import { type Keyed, readMessages, type StoredMessage } from "../../waits/messages/stored-messages.ts";
 
 export interface Mailbox {
   readonly threadId: string;

@@ -33,7 +33,7 @@ export function childIdPrefix({ threadId, runId }: ParentRef): string {
   return deriveRunId(threadId, `~c${hashJson(runId, 12)}-`, maxParentIdBytes);
 }
 
-/** Chains a segment to the one before it. Absent in segments stored before release 0.4. */
+/** Links a segment to the one before it. Absent in segments stored before release 0.4. */
 export interface SegmentLink {
   readonly id?: string | undefined;
   /** The `id` of the previous segment, if that has one. */

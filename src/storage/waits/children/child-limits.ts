@@ -25,13 +25,13 @@ export function computeChildLimits(
   { nowMs, admittedAtMs, createdAtMs = nowMs }: ChildTimes,
 ): ChildLimits {
   const { sharedBudget, expiresAtMs = Number.POSITIVE_INFINITY } = limits;
-  const chainEndMs = Math.min(expiresAtMs, (admittedAtMs ?? nowMs) + timeout);
-  const leftMs = chainEndMs - nowMs;
+  const endMs = Math.min(expiresAtMs, (admittedAtMs ?? nowMs) + timeout);
+  const leftMs = endMs - nowMs;
   if (leftMs <= 0 && admittedAtMs === undefined)
     throw new AgentmaticError("DeadlineExceeded", "The parent's deadline passed before the child could start.", {
       details: { reason: "parent-deadline" },
     });
-  const timeoutMs = toTimeout(chainEndMs - Math.min(nowMs, createdAtMs));
+  const timeoutMs = toTimeout(endMs - Math.min(nowMs, createdAtMs));
   const budget = lowestBudget((kind) => [own?.[kind], shareOf(sharedBudget, spent, kind)]);
   const chainLimits = { ...(timeoutMs && { timeoutMs }), ...(budget && { budget }) };
   return { deadlineMs: toTimeout(Math.min(leftMs, limits.timeoutMs ?? leftMs)), chainLimits };

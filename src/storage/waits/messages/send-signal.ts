@@ -16,7 +16,7 @@ import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";
 import { announceThreadChange } from "../thread-watchers.ts";
-import { encodeMessage, signalTopic, readMessages } from "./stored-messages.ts";
+import { encodeMessage, readMessages, signalTopic } from "./stored-messages.ts";
 
 /** The limit of one payload. */
 export const maxSignalBytes = 49_152;

@@ -6,7 +6,7 @@ import type { RunRecord } from "../../../run/run-record.ts";
 import { isUnreadable } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { readWriter } from "../thread-runs/read-writer.ts";
-import { type StoredSignal, readSignals } from "./stored-messages.ts";
+import { readSignals, type StoredSignal } from "./stored-messages.ts";
 
 const maxNames = 100;
 

@@ -16,7 +16,14 @@ import { retryOnConflict } from "../../../run/store/document-scans-and-updates.t
 import { encodeValue } from "../../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { runIdReused, runNotFound, threadBusy } from "../../checkpoint/store-errors.ts";
-import { encodeMessage, type Keyed, type ResumeOptions, resumeTopic, type StoredResume, readResumes } from "../messages/stored-messages.ts";
+import {
+  encodeMessage,
+  type Keyed,
+  type ResumeOptions,
+  readResumes,
+  resumeTopic,
+  type StoredResume,
+} from "../messages/stored-messages.ts";
 import { readWaitingHead } from "../pending-waits.ts";
 import { renewEndReports } from "../thread-runs/end-reports.ts";
 import { claimThreadForTenant } from "../thread-tenant.ts";

@@ -4,7 +4,12 @@ import { isStaffApproval } from "../../../run/chat/approval-request.ts";
 import { isObject } from "../../../run/request/field-validators.ts";
 import { noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { decodeBody } from "../../checkpoint/format/checkpoint-body.ts";
-import { needsAnswer, pendingInterrupts, resumeValuesIn, interruptsIn } from "../../checkpoint/format/decode-stored-interrupts.ts";
+import {
+  interruptsIn,
+  needsAnswer,
+  pendingInterrupts,
+  resumeValuesIn,
+} from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { readCurrentRun } from "../thread-runs/read-current-run.ts";
 

@@ -6,7 +6,7 @@ import { addNote } from "../../../run/lifecycle/state-transitions.ts";
 import { isEnding, isTerminal, noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { retryOnConflict } from "../../../run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
-import { type Keyed, type StoredResume, readResumes } from "../messages/stored-messages.ts";
+import { type Keyed, readResumes, type StoredResume } from "../messages/stored-messages.ts";
 import { readRefusal } from "./follow-resume.ts";
 import { cancelledError, staleAnswerError } from "./refused-answers.ts";
 import {

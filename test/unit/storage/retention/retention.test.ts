@@ -120,7 +120,6 @@ describe("RunExpiry", () => {
       await ports.advance(1_000);
       abort.abort();
       await expect(ports.settle(waiting)).rejects.toMatchObject({ code: "Cancelled" });
-      // A rejected resume supersedes the wake run without changing the checkpoint.
       await expect(graph.invoke(new Command({ resume: 1 }), { threadId: "t" })).rejects.toThrow(
         errorWith("FailedPrecondition"),
       );

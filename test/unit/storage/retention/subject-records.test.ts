@@ -3,10 +3,10 @@ import { describe, expect, test, vi } from "vitest";
 import { Annotation, InMemoryCache, MemorySaver, type Saver, START, StateGraph } from "../../../../src/mod.ts";
 import type { Owner } from "../../../../src/run/owner.ts";
 import { type DataSubject, erase, exportPersonalData, RunExpiry } from "../../../../src/storage/savers.ts";
+import { readSignals } from "../../../../src/storage/waits/messages/stored-messages.ts";
 import { collect } from "../../../support/collect.ts";
 import { openDataApi, portsAt } from "../../../support/data-api.ts";
 import { startCluster } from "../../server/runs-service/eu-cluster.ts";
-import { readSignals } from "../../../../src/storage/waits/messages/stored-messages.ts";
 
 const region = "eu-west-1";
 const mia = { tenant: "acme", user: "mia" };

@@ -2,9 +2,9 @@ import { expect, test, vi } from "vitest";
 import { AgentmaticError, Annotation, MemorySaver, START, StateGraph } from "../../../../src/mod.ts";
 import { encodeThreadRecord, loadThreadRecord } from "../../../../src/run/store/thread-record.ts";
 import { copyThread, exportThread, importThread } from "../../../../src/storage/transfer/mod.ts";
+import { readSignals } from "../../../../src/storage/waits/messages/stored-messages.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { untilPause } from "../../../support/until-pause.ts";
-import { readSignals } from "../../../../src/storage/waits/messages/stored-messages.ts";
 
 const thread = { threadId: "t" };
 const record = { metadata: { owner: "mia" }, caller: "mia", createdAtMs: 1, updatedAtMs: 1 };

@@ -6,7 +6,7 @@ import type { RunRecord } from "../../../../run/run-record.ts";
 import { listKeyRuns } from "../../../../storage/waits/lines/list-key-runs.ts";
 import type { Lines } from "./lines.ts";
 
-/** The new records of one key that share a pass over its runs. */
+/** The new runs of one key that share a pass over its runs. */
 interface Batch {
   readonly records: RunRecord[];
   readonly done: Promise<Replaced>;
@@ -45,7 +45,7 @@ export class RunReplacer {
     return await saver.updateRun(record.spec.runId, addNote(record, { places }, ports.clock.wallMs()));
   }
 
-  /** A pass reads every run of the key, so one pass for each record would make a burst quadratic. */
+  /** A pass reads every run of the key, so one pass for each new run would make a burst quadratic. */
   #joinBatch(line: string, record: RunRecord): Promise<Replaced> {
     const latest = this.#batches.get(line);
     if (latest && latest.records.length > 0) {

@@ -22,7 +22,7 @@ const maxSamples = 100;
 
 export class RunCounter {
   readonly tally: RunTally;
-  /** The IDs of some unfinished records of the requested graph, through which `readLineStats` finds its lines. */
+  /** The IDs of some unfinished runs of the requested graph, through which `readLineStats` finds its lines. */
   readonly unfinishedIds: string[] = [];
   isPartial = false;
   readonly #options: DataOptions;

@@ -77,7 +77,7 @@ describe.each(["agent", "durableCall"] as const)("a workflow with one %s after a
     expect(llm.calls).toHaveLength(3);
   });
 
-  test("keeps the chain's total across an answer", async () => {
+  test("keeps the whole run's total across an answer", async () => {
     const { flow, llm } = await start(["call", "ask", "call", "call"]);
     await flow.invoke(1, { threadId: "t", chainLimits: { budget: { tokens: 15 } } });
     await expect(flow.invoke(new Command({ resume: true }), { threadId: "t" })).rejects.toEqual(exceeded);
