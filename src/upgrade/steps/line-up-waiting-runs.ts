@@ -1,6 +1,6 @@
 /**
  * Before release 0.8, a run waited for a permit in its coordinator's memory. It enters its line when a worker names it, but a new run could
- * get there first, so it gets its entry now.
+ * get there first, so it gets its place and its entry now.
  */
 
 import { addAncestors } from "../../cluster/coordinator/queue/lines/add-ancestors.ts";
@@ -28,13 +28,15 @@ export const lineUpWaitingRuns: MigrationStep = {
 };
 
 async function planEntry(context: MigrationContext, listed: RunRecord): Promise<Change | undefined> {
-  const { saver } = context;
+  const { saver, ports } = context;
   const place = await findPlace(context, listed);
   if (!place) return undefined;
-  const { line } = place;
   const entry = entryOf(listed.spec, place, listed.state);
-  if ((await saver.getDocument(entry.key)) || (await readHolders(saver, line)).includes(entry.id)) return undefined;
-  return () => putIfAbsent(saver, encodeEntry(entry));
+  // The place comes last, because a repeated migration passes over a run that has one.
+  return async () => {
+    if (!(await readHolders(saver, place.line)).includes(entry.id)) await putIfAbsent(saver, encodeEntry(entry));
+    await saver.updateRun(entry.id, addNote(listed, { places: [...placesOf(listed), place] }, ports.clock.wallMs()));
+  };
 }
 
 /** Returns the place that a worker would name, if the limit is all that the record waits for. */

@@ -1,7 +1,6 @@
-import { limitPlaceOf, placesOf } from "../../../../run/run-places.ts";
+import { placesOf } from "../../../../run/run-places.ts";
 import type { Place, RunSpec } from "../../../../run/run-record.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
-import { readHolders } from "../../../../storage/waits/lines/line-documents.ts";
 
 /**
  * Adds to a child's place its ancestors in the same line, whose permits do not count against the child. The child also inherits their
@@ -10,7 +9,7 @@ import { readHolders } from "../../../../storage/waits/lines/line-documents.ts";
  */
 export async function addAncestors(
   saver: Saver,
-  { parent, graph }: Pick<RunSpec, "graph"> & { readonly parent?: { readonly runId: string } | undefined },
+  { parent }: Pick<RunSpec, "graph"> & { readonly parent?: { readonly runId: string } | undefined },
   place: Place,
 ): Promise<Place> {
   const ancestors = new Set(place.ancestors);
@@ -18,10 +17,7 @@ export async function addAncestors(
   for (let next = parent; next; ) {
     const run = await saver.getRun(next.runId, { omitInput: true });
     const own = run && placesOf(run).find(({ line }) => line === place.line);
-    // A run that a release before 0.8 has paused holds its permit without a place. Only a shared limit can belong to another workflow.
-    const mayHold = run && !limitPlaceOf(run) && (run.spec.graph.name === graph.name || place.name !== graph.name);
-    if (own || (mayHold && (await readHolders(saver, place.line)).includes(next.runId)))
-      for (const id of [next.runId, ...(own?.ancestors ?? [])]) ancestors.add(id);
+    if (own) for (const id of [next.runId, ...(own.ancestors ?? [])]) ancestors.add(id);
     limit = Math.max(limit, own?.limit ?? 0);
     next = run?.spec.parent;
   }
