@@ -62,12 +62,10 @@ export function onlyWaits({ run, interrupts }: RunResult): boolean {
   return run.status === "interrupted" && interrupts.length > 0 && !interrupts.some(isQuestion);
 }
 
-/** Reads the request again, unless the result shows that it was still the current one. */
+/** Reads the request again, unless it is a submission of this API whose result shows no sign of a resume. */
 export async function refreshAfter(call: ApiCall, run: FoundRun, { run: ended }: RunResult): Promise<FoundRun> {
-  const { ordinal } = detailsOf(run);
-  const isSame = ordinal !== undefined && ordinal === detailsOf(ended).ordinal;
-  // A reopened run takes over a resume's metadata before it may refuse that resume.
-  return isSame && !ended.error && !ended.rejection ? run : await refresh(call, run);
+  const isSubmission = !run.resume && detailsOf(run).ordinal !== undefined;
+  return isSubmission && !ended.answer && !ended.error && !ended.rejection ? run : await refresh(call, run);
 }
 
 export async function refresh(call: ApiCall, { runId }: FoundRun): Promise<ClientRun> {
