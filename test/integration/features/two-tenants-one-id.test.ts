@@ -80,7 +80,8 @@ describe.each(["this release", "release 0.7"])("a thread from %s", (release) => 
     const read = () =>
       Promise.all([
         saver.listRuns({ limit: 10 }),
-        ...["signal/1", "thread/1", "tenant/1"].map((key) => saver.getDocument(key)),
+        saver.waits.readMail("1"),
+        ...["thread/1", "tenant/1"].map((key) => saver.getDocument(key)),
       ]);
     const before = await read();
     for (const [name, [call, code]] of Object.entries(calls))

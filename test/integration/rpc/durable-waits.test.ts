@@ -106,7 +106,7 @@ describe.each([await startCluster("coordinator-worker"), await startCluster("p2p
       expect((await runs.wait((await runs.retry(runId)).runId)).output).toEqual({ paid: 1 });
     });
 
-    it("keeps tenants apart, and erases their signals and timers", async () => {
+    it("keeps tenants apart, and erases their signals", async () => {
       const [acme, globex] = ["acme", "globex"].map((name) => scopeRunsToTenant(runs, name, systemPorts.ids)) as [
         RunsApi,
         RunsApi,
@@ -115,27 +115,27 @@ describe.each([await startCluster("coordinator-worker"), await startCluster("p2p
       await dataApiOf(globex).signal({ threadId: "t", name: "paid", payload: "globex" });
       await dataApiOf(acme).signal({ threadId: "t", name: "paid", payload: "acme" });
       expect((await acme.wait("t")).output).toEqual({ paid: "acme" });
+      expect((await saver.waits.readMail("globex/t")).messages).toHaveLength(1);
       for (const tenant of ["acme", "globex"]) await erase(saver, { tenant });
-      for (const prefix of ["signal/", "timer/"]) {
-        const left = await saver.listDocuments({ prefix, limit: 100 });
-        expect(left.map(({ key, value }) => key + new TextDecoder().decode(value)).join()).not.toMatch(/acme|globex/);
-      }
+      for (const threadId of ["acme/t", "globex/t"])
+        expect((await saver.waits.readMail(threadId)).messages).toEqual([]);
     });
 
     it("rejects a signal whose residency rule excludes the store", async () => {
       const sent = runs.signal({ threadId: "eu", name: "paid", context: { residency: "eu" } });
       await expect(sent).rejects.toMatchObject({ code: "ResidencyViolation" });
-      expect(await saver.getDocument("signal/eu")).toBeUndefined();
+      expect((await saver.waits.readMail("eu")).messages).toEqual([]);
     });
 
-    it("expires orphaned signals, but never a thread with a timer", async () => {
+    it("expires orphaned signals, but never a sleeping thread", async () => {
       await startWaiting(runs, "kept");
       await runs.signal({ threadId: "kept", name: "other" });
       await runs.signal({ threadId: "never-started", name: "paid" });
       const ports = { ...systemPorts, clock: { ...systemPorts.clock, wallMs: () => Date.now() + hour } };
       await new ThreadExpiry(saver, { ttlMs: hour / 2, expireInterrupted: true, ports }).sweep();
       expect(await saver.threads({ limit: 10 })).toEqual(["kept"]);
-      expect(await saver.listDocuments({ prefix: "signal/", limit: 10 })).toMatchObject([{ key: "signal/kept" }]);
+      const mail = await Promise.all(["kept", "never-started"].map((threadId) => saver.waits.readMail(threadId)));
+      expect(mail.map(({ messages }) => messages.length)).toEqual([1, 0]);
     });
   },
 );

@@ -47,9 +47,8 @@ export async function findResumeTarget(saver: Saver, resume: ResumeRequest): Pro
   if (run && noteOf(run.state).resumed?.id === spec.runId) return { run, head };
   if (request.mustBeOpen && namesClosedQuestion(head, request.mustBeOpen, spec.runId)) throw staleAnswerError();
   if (!run || run.state.status === "succeeded" || !mayContinue(run.spec, spec, resume)) return undefined;
-  if (isPausedElsewhere(run.state)) return undefined;
   // The pause is in a worker's private memory store, which gets the resume with the dispatch of a new record.
-  if (run.state.status === "interrupted" && !run.state.pause) return undefined;
+  if (isPausedElsewhere(run.state)) return undefined;
   const { whenBusy } = request;
   if (!isTerminal(run.state.status)) {
     // Like new input, these do not depend on whether the run pauses again.
