@@ -8,19 +8,26 @@ import {
 } from "../../run/store/document-scans-and-updates.ts";
 import type { StoredDocument } from "../../run/store/document-store-interface.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { CallKeys, decodeCallDocument } from "./call-documents.ts";
+import { type Attribution, CallKeys, decodeCallDocument } from "./call-documents.ts";
 
 /** The keys of the parts that each readable document refers to. */
 type References = ReadonlyMap<string, readonly string[]>;
 
-/** It can be repeated after a crash, and other runs may be writing meanwhile. */
-export async function deleteModelCalls(saver: Saver, threadId: string, runIds: readonly string[]): Promise<void> {
+/** Keeps the calls from `beforeMs` on. It can be repeated after a crash, and other runs may be writing meanwhile. */
+export async function deleteModelCalls(
+  saver: Saver,
+  threadId: string,
+  runIds: readonly string[],
+  beforeMs: number = Number.POSITIVE_INFINITY,
+): Promise<void> {
   const keys = new CallKeys(threadId);
   const stored: StoredDocument[] = [];
   for await (const document of eachDocument(saver, keys.prefix, { omitValues: true })) stored.push(document);
   if (stored.length === 0) return;
   const running = await saver.listRuns({ threadId, statuses: ["running"], limit: 1, omitInput: true });
-  const { used, references } = await mark(saver, keys, new Set(runIds), running[0]?.spec.runId);
+  const deletedRunIds = new Set(runIds);
+  const isDeleted = ({ runId, atMs }: Attribution) => deletedRunIds.has(runId) && atMs < beforeMs;
+  const { used, references } = await mark(saver, keys, isDeleted, running[0]?.spec.runId);
   const unused = stored.filter(({ key }) => !used.has(key));
   // Writers assume that a stored part has all of its children, so parents go first.
   const heights = new Map(unused.map(({ key }) => [key, heightOf(key, references)]));
@@ -28,7 +35,7 @@ export async function deleteModelCalls(saver: Saver, threadId: string, runIds: r
   for (const document of unused) await deleteIfUnchanged(saver, document);
   if (unused.length === 0) return;
   // A call may have reused a part just before it went. A new salt keeps later calls from inheriting the gap.
-  const after = await mark(saver, keys, new Set(runIds), running[0]?.spec.runId);
+  const after = await mark(saver, keys, isDeleted, running[0]?.spec.runId);
   if ([...after.used].some((key) => !after.references.has(key))) await deleteByKey(saver, keys.salt);
 }
 
@@ -36,16 +43,17 @@ export async function deleteModelCalls(saver: Saver, threadId: string, runIds: r
 async function mark(
   saver: Saver,
   keys: CallKeys,
-  deletedRunIds: ReadonlySet<string>,
+  isDeleted: (call: Attribution) => boolean,
   runningRunId: string | undefined,
 ): Promise<{ used: ReadonlySet<string>; references: References }> {
   const used = new Set<string>();
   const references = new Map<string, string[]>();
   await sweepDocuments(saver, keys.prefix, async (document) => {
-    const { runId, sections, parts = Object.values(sections ?? {}).flat() } = decodeCallDocument(document);
+    const decoded = decodeCallDocument(document);
+    const { runId, sections, parts = Object.values(sections ?? {}).flat() } = decoded;
     const children = parts.map((id) => keys.part(id));
     references.set(document.key, children);
-    if (runId === runningRunId || (sections && !deletedRunIds.has(runId))) used.add(document.key).add(keys.salt);
+    if (runId === runningRunId || (sections && !isDeleted(decoded))) used.add(document.key).add(keys.salt);
   });
   // Iteration also visits the keys that it adds.
   for (const key of used) for (const child of references.get(key) ?? []) used.add(child);

@@ -78,9 +78,11 @@ export async function deleteApprovers(
   store: DocumentStore,
   threadId: string,
   runIds: readonly string[],
+  beforeMs: number = Number.POSITIVE_INFINITY,
 ): Promise<void> {
   await sweepDocuments(store, threadKeyPrefix(prefix, threadId), async (document) => {
-    if (runIds.includes(decodeApprover(document).runId)) await deleteIfUnchanged(store, document);
+    const { runId, answer } = decodeApprover(document);
+    if (runIds.includes(runId) && answer.atMs < beforeMs) await deleteIfUnchanged(store, document);
   });
 }
 

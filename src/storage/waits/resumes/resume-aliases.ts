@@ -146,12 +146,18 @@ export async function deleteResumeAlias(saver: Saver, alias: StoredAlias): Promi
   await deleteIndexEntries(saver, { key: prefix + id, version, ...indexFieldsOf(alias) });
 }
 
-/** Deletes the aliases of these runs, so that their IDs can be used again. */
-export async function deleteResumeAliases(saver: Saver, threadId: string, runIds: readonly string[]): Promise<void> {
+/** Deletes the aliases of the resumes that these runs got before `beforeMs`, so that their IDs can be used again. */
+export async function deleteResumeAliases(
+  saver: Saver,
+  threadId: string,
+  runIds: readonly string[],
+  beforeMs: number = Number.POSITIVE_INFINITY,
+): Promise<void> {
   for await (const entry of eachThreadLink(saver, threadId)) {
     const { key } = decodeIndexEntry(entry);
     const alias = key.startsWith(prefix) ? await readResumeAlias(saver, key.slice(prefix.length)) : undefined;
-    if (alias?.threadId === threadId && runIds.includes(alias.runId)) await deleteResumeAlias(saver, alias);
+    if (alias?.threadId === threadId && runIds.includes(alias.runId) && alias.sentAtMs < beforeMs)
+      await deleteResumeAlias(saver, alias);
   }
 }
 
