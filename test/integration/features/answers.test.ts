@@ -11,7 +11,9 @@ import {
   StateGraph,
   workflow,
 } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
 import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
+import { encodeValue } from "../../../src/storage/checkpoint/codec/state-codec.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { createDeployment } from "./job-apps.ts";
 
@@ -89,6 +91,8 @@ test("a repeated runId answers nothing else, and names the run", async () => {
   await questions();
   expect([await answer("one", "bad"), await answer(1, "good")]).toEqual(["InvalidArgument", "taken"]);
   expect([await answer(2, "good"), await answer(2, "r")]).toEqual(["AlreadyExists", "AlreadyExists"]);
+  const redelivered = app.runs.submit({ graph: "twice", threadId: "r", runId: "good", input: 1 });
+  expect(await ports.settle(outcomeOf(redelivered))).toBe("AlreadyExists");
   expect(await questions()).toMatchObject([{ value: "second" }]);
   expect(await ports.settle(app.runs.get("good"))).toMatchObject({ runId: "r", status: "interrupted" });
 });
@@ -240,4 +244,51 @@ test("an answer that narrows its run's residency rule passes the audit", async (
   await ports.advance(500);
   expect(await openStore().getRun("r")).toMatchObject({ spec: { residency }, state: { status: "succeeded" } });
   expect(await auditRun(openStore(), "r")).toMatchObject({ problems: [] });
+});
+
+test.each([
+  ["an unknown node", { goto: ["nowhere"] }, "input.goto"],
+  ["an unknown channel", { update: { unknown: 1 } }, "input.update"],
+  ["a value that a reducer rejects", { update: { total: -1 } }, "input.update"],
+])("a Command with %s is refused, and its run sleeps on", async (_what, command, field) => {
+  const { ports, start } = createDeployment();
+  const cleanup = vi.fn();
+  const reducer = (total: number, added: number) => total + z.number().positive().parse(added);
+  const graph = new StateGraph({ total: Annotation<number>({ reducer, default: () => 0 }) })
+    .addNode("nap", (_state, ctx) => ctx.sleep(60_000).then(() => ({ total: 1 })))
+    .addEdge(START, "nap")
+    .compile({ cleanup });
+  const { runs } = await start({ graph });
+  await runs.submit({ graph: "graph", runId: "r", input: {} });
+  await ports.advance(1_000);
+  // A caller without the definition cannot check the Command itself.
+  const encoded = { kind: "resume", input: encodeValue({ answers: { kind: "none" }, goto: [], ...command }) } as const;
+  await ports.settle(runs.submit({ graph: "graph", threadId: "r", encoded }));
+  await ports.advance(1_000);
+  expect(await ports.settle(runs.get("r"))).toMatchObject({
+    status: "interrupted",
+    rejection: { code: "InvalidArgument", details: { field } },
+  });
+  await ports.advance(60_000);
+  expect((await ports.settle(runs.wait("r"))).output).toEqual({ total: 1 });
+  expect(cleanup).not.toHaveBeenCalled();
+});
+
+test("aborting an answer that waits for a worker cancels its run, and a retry asks again", async () => {
+  const { ports, start } = createDeployment();
+  const busy = workflow("busy", (_: 0, ctx) => ctx.task("work", () => sleep(ports.timers, 5_000)));
+  const { graphs, runs } = await start({ twice, busy }, { slots: 1 });
+  for (const graph of ["twice", "busy"]) {
+    await runs.submit({ graph, runId: graph, input: 0 });
+    await ports.advance(500);
+  }
+  const abort = new AbortController();
+  const answering = graphs.twice.invoke(new Command({ resume: 1 }), { threadId: "twice", signal: abort.signal });
+  await ports.advance(500);
+  const outcome = outcomeOf(answering);
+  abort.abort();
+  expect(await ports.settle(outcome)).toBe("Cancelled");
+  expect(await ports.settle(runs.get("twice"))).toMatchObject({ status: "cancelled" });
+  await ports.settle(runs.retry("twice"));
+  expect((await ports.settle(runs.wait("twice"))).interrupts).toMatchObject([{ value: "first" }]);
 });
