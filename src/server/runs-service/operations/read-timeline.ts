@@ -34,6 +34,8 @@ type Step = Omit<TimelineStep, "segment">;
 const maxTasks = 500;
 /** A workflow that loops has a segment for each round. */
 const maxSegments = 50;
+/** No worker stores the end of a dead letter, and a retry removes its error from the record. */
+const deadLetterFailure = "Too many attempts ended without finishing a task or storing other progress.";
 
 /** The caller must have checked the residency rules of the run and its thread. */
 export async function readTimeline(saver: Saver, run: RunRecord, after: number, nowMs: number): Promise<Timeline> {
@@ -112,9 +114,12 @@ async function toSegment(
   const isCurrent = number === currentSegmentOf(run).number;
   // The record may be older than the commits.
   const statusByRecord = isCurrent || state.pause ? state.status : "running";
-  const status = tail?.status ?? (next ? (next.retried?.status ?? "interrupted") : statusByRecord);
+  // A run can end during a pause, or after it without storing a step. Only its retry then says how it ended.
+  const stopped = tail?.status === "interrupted" ? (next?.retried?.status ?? tail.status) : tail?.status;
+  const status = stopped ?? (next ? (next.retried?.status ?? "interrupted") : statusByRecord);
   const outcome = isCurrent && status === state.status ? state.outcome : undefined;
-  const failure = outcome?.error ? failureMessageOf(outcome.error) : tail?.failure;
+  const storedFailure = outcome?.error ? failureMessageOf(outcome.error) : tail?.failure;
+  const failure = storedFailure ?? (status === "dead" ? deadLetterFailure : undefined);
   return {
     number,
     status,

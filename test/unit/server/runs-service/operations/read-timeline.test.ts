@@ -4,6 +4,10 @@ import { expect, test } from "vitest";
 import { z } from "zod";
 import { Annotation, MemorySaver, START, StateGraph, workflow } from "../../../../../src/mod.ts";
 import type { Timeline } from "../../../../../src/run/api/timeline-and-graph-api.ts";
+import { deadState } from "../../../../../src/run/lifecycle/state-transitions.ts";
+import { buildRunSpec } from "../../../../../src/run/request/build-run-spec.ts";
+import { graphRefOf } from "../../../../../src/run/versions/graph-version.ts";
+import { encodeValue } from "../../../../../src/storage/checkpoint/codec/state-codec.ts";
 import { virtualPorts } from "../../../../../src/testing/mod.ts";
 import { errorWith } from "../../../../support/error-matchers.ts";
 import { inApp } from "../../../../support/in-app.ts";
@@ -11,14 +15,14 @@ import { inApp } from "../../../../support/in-app.ts";
 const minuteMs = 60_000;
 
 async function start<Graphs extends object>(graphs: Graphs) {
-  const ports = virtualPorts();
-  const { runs } = await inApp(graphs, new MemorySaver(), ports);
+  const [ports, saver] = [virtualPorts(), new MemorySaver()];
+  const { runs } = await inApp(graphs, saver, ports);
   const settle = <T>(work: Promise<T>) => ports.settle(work, { limitMs: 1_000 * minuteMs });
   const startMs = ports.clock.wallMs();
   const minutes = (atMs: number) => Math.round((atMs - startMs) / minuteMs);
   const timeline = (after?: number) => settle(runs.getTimeline({ runId: "r", after }));
   const outline = ({ segments }: Timeline) => segments.map(({ status, startMs }) => `${minutes(startMs)} ${status}`);
-  return { runs, ports, settle, minutes, timeline, outline };
+  return { runs, saver, ports, settle, minutes, timeline, outline };
 }
 
 const order = workflow("order", async (_input: number, ctx) => {
@@ -90,6 +94,36 @@ test("a cancelled pause ends the wait, and is a segment of its own", async () =>
 
   expect(outline(await timeline())).toEqual(["0 interrupted", "3 cancelled"]);
   expect([wait!.status, minutes(wait!.startMs + wait!.durationMs)]).toEqual(["stopped", 3]);
+});
+
+test("a retry keeps the cancellation of a pause", async () => {
+  const { runs, ports, settle, minutes, timeline, outline } = await start({ order });
+  await settle(runs.submit({ graph: "order", runId: "r", input: 0 }));
+  await ports.advance(3 * minuteMs);
+  await settle(runs.cancel("r"));
+  await ports.advance(2 * minuteMs);
+  await settle(runs.retry("r"));
+  await ports.advance(minuteMs);
+
+  const whole = await timeline();
+
+  expect(outline(whole)).toEqual(["0 cancelled", "5 interrupted"]);
+  expect(minutes(whole.segments[0]!.endedAtMs!)).toBe(3);
+});
+
+test("a retried dead letter keeps a message", async () => {
+  const job = workflow("job", () => "done");
+  const { runs, saver, ports, settle, timeline, outline } = await start({ job });
+  const fields = { runId: "r", threadId: "r", graph: graphRefOf(job.plan), input: encodeValue(0) };
+  const spec = buildRunSpec({ ...fields, kind: "input" }, ports);
+  const { record } = await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
+  await saver.updateRun("r", deadState(record, 3, []));
+  await settle(runs.retry("r").then(() => runs.wait("r")));
+
+  const whole = await timeline();
+
+  expect(outline(whole)).toEqual(["0 dead", "0 succeeded"]);
+  expect(whole.segments[0]!.failure).toContain("without finishing a task");
 });
 
 test("a retry keeps the time and message of the failure before it", async () => {
