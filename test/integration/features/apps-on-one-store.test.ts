@@ -373,19 +373,20 @@ test("a preview's run that production wakes keeps the preview's lines, as do its
   );
   const child = workflow({ name: "child", concurrency }, (_: 0, ctx) => ctx.task("ask", () => done.push("child")));
   const parent = workflow({ name: "parent", concurrency }, async (_: 0, ctx) => {
-    await ctx.sleep(10_000);
+    await ctx.interrupt("Go?");
     await ctx.runChild(child, 0);
     await ctx.submit(sync, "submission");
   });
   const graphs = { sync, child, parent };
   stubPreview({ AGENTMATIC_PREVIEW: "change" });
   const preview = await start({ graphs });
-  await clock.settle(preview.graphs.parent.submit(0));
+  await clock.settle(preview.graphs.parent.submit(0, { runId: "parent" }));
   await clock.advance(1_000);
   await preview.stop();
   vi.unstubAllEnvs();
   const production = await start({ graphs });
   const run = await clock.settle(production.graphs.sync.submit("production"));
+  await clock.settle(production.runs.resume({ threadId: "parent", answer: true }));
   await clock.advance(minuteMs);
   expect(done).toEqual(["child", "submission"]);
   expect(await clock.settle(run.get())).toMatchObject({ status: "interrupted" });
