@@ -6,7 +6,7 @@ import { AgentmaticError, type ErrorValue } from "../../../errors.ts";
 import type { ProgressReport } from "../../../run/events/progress-event.ts";
 import { isReplacedRun, replacedError } from "../../../run/run-places.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
-import { awaitsItsTurn } from "../../../run/run-record.ts";
+import { shownStatus } from "../../../run/run-record.ts";
 import { pendingInterrupts } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
 import { loadProgress } from "../../../storage/checkpoint/format/stored-progress.ts";
 import { decodeOutput } from "../../../storage/checkpoint/read/load-run-result.ts";
@@ -22,7 +22,7 @@ export async function readRunSnapshot(
   onlyResult = false,
 ): Promise<{ readonly snapshot: RunSnapshot; readonly report: ProgressReport | undefined }> {
   const { spec, state } = run;
-  const status = awaitsItsTurn(state) ? "queued" : state.status;
+  const status = shownStatus(state);
   const error = status === "cancelled" && isReplacedRun(run) ? replacedError : state.outcome?.error;
   const checkpointId = state.outcome?.checkpointId ?? undefined;
   const stored = await saver.get(spec.threadId, "", checkpointId);

@@ -42,6 +42,11 @@ test("on a busy thread, rejects the retry of a started run but queues the retry 
   await cluster.settle(runs.cancel("c"));
   await expect(cluster.settle(runs.retry("a"))).rejects.toMatchObject({ code: "ThreadBusy" });
   expect(await cluster.settle(runs.retry("c"))).toMatchObject({ runId: "c", status: "queued" });
+  const list = async (status: "queued" | "interrupted", threadId?: string) =>
+    (await cluster.settle(runs.list({ statuses: [status], ...(threadId && { threadId }) }))).runs.map(
+      ({ runId }) => runId,
+    );
+  expect([await list("queued", "t"), await list("interrupted")]).toEqual([["b", "c"], []]);
   expect(cluster.runState("a").status).toBe("failed");
   await cluster.until(() => {
     for (const open of gates.splice(0)) open();
