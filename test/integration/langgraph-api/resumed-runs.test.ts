@@ -107,19 +107,22 @@ describe.each(["hosted", "native"])("a %s graph", (graph) => {
     expect(await cluster.saver.listRuns({ threadId: `eu::acme/${id}`, limit: 10 })).toHaveLength(1);
   });
 
-  it("keeps an earlier request finished while a resume runs, and cancels only by the resume's ID", async () => {
-    const [id, first] = await pause(graph);
-    const { word } = closeGate();
-    const { run_id } = await runs.create(id, graph, answer(word));
-    await expect.poll(async () => (await threads.getState<Wire>(id)).values.log, eventually).toContain(word);
-    await runs.cancel(id, first, true);
-    expect(await runs.join(id, first)).toEqual({ log: ["a"] });
-    expect((await streamedLogs(id, first)).at(-1)).toBe("a");
-    expect(await statuses(id)).toEqual(["running", "success"]);
-    expect(await runs.list(id, { status: "running" })).toMatchObject([{ run_id }]);
-    await runs.cancel(id, run_id, true);
-    expect(await statuses(id)).toEqual(["interrupted", "success"]);
-  });
+  it.each(["resume", "earlier request"])(
+    "keeps an earlier request finished, and cancels by the ID of the %s",
+    async (by) => {
+      const [id, first] = await pause(graph);
+      const { word } = closeGate();
+      const { run_id } = await runs.create(id, graph, answer(word));
+      await expect.poll(async () => (await threads.getState<Wire>(id)).values.log, eventually).toContain(word);
+      expect(await runs.join(id, first)).toEqual({ log: ["a"] });
+      expect((await streamedLogs(id, first)).at(-1)).toBe("a");
+      expect(await statuses(id)).toEqual(["running", "success"]);
+      expect(await runs.list(id, { status: "running" })).toMatchObject([{ run_id }]);
+      if (by === "resume") await runs.cancel(id, run_id, true);
+      else await runs.cancel(id, first).then(() => runs.join(id, run_id));
+      expect(await statuses(id)).toEqual(["interrupted", "success"]);
+    },
+  );
 
   it("ends a queued resume that is cancelled, and takes another answer to its question", async () => {
     const [id] = await pause(graph);

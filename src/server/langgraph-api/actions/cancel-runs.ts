@@ -22,8 +22,9 @@ export async function cancelRun(call: ApiCall, found: FoundRun): Promise<void> {
   if (found.resume?.stage === "waiting") await call.resumesOf(threadId).withdraw(runId);
   // The request may have begun in the meantime.
   const admitted = schedule || found.resume?.stage === "waiting" ? await readClientRun(call, runId) : found;
-  if (admitted && isCurrentRequest(admitted)) {
-    if (admitted.resume) await call.resumesOf(threadId).stop(runId, admitted.resume.start);
+  // The ID of an earlier request cancels the work that has continued from it.
+  if (admitted && (admitted.successor || isCurrentRequest(admitted))) {
+    if (admitted.resume && !admitted.successor) await call.resumesOf(threadId).stop(runId, admitted.resume.start);
     await runs.cancel(recordIdOf(admitted)).catch(ignoreNotFound);
   }
   if (schedule && admitted) await runs.deleteSchedule(schedule.scheduleId).catch(ignoreNotFound);
