@@ -5,13 +5,12 @@ import type { Ports } from "../../ports.ts";
 import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
 import { decodeThreadRecord, inheritThreadRecord, threadRecordPrefix } from "../../run/store/thread-record.ts";
 import type { EncodedValues, Saver, ThreadHead } from "../checkpoint/saver.ts";
-import { readSignals } from "../waits/messages/stored-messages.ts";
+import { readSignals, restoreSignal } from "../waits/messages/stored-messages.ts";
 import {
   decodeSignalList,
   encodeSignalList,
   importSignals,
   removeImportedSignals,
-  restoreSignal,
   type SignalList,
 } from "./transfer-signals.ts";
 

@@ -2,15 +2,12 @@
 
 import { hashJson } from "../../run/request/metadata.ts";
 import { damagedDocument } from "../../run/store/document-store-interface.ts";
+import { minRememberedKeys } from "../../run/store/wait-store-interface.ts";
 import { decodeValue, encodeValue } from "../checkpoint/codec/state-codec.ts";
-import type { Saver } from "../checkpoint/saver.ts";
-import {
-  encodeMessage,
-  type Keyed,
-  readSignals,
-  type StoredSignal,
-  signalTopic,
-} from "../waits/messages/stored-messages.ts";
+import { resumeValuesIn } from "../checkpoint/format/decode-stored-interrupts.ts";
+import type { Saver, StoredCommit, TaskWrites } from "../checkpoint/saver.ts";
+import { idempotencyHashOf } from "../waits/messages/send-signal.ts";
+import { type Keyed, readSignals, restoreSignal, type StoredSignal } from "../waits/messages/stored-messages.ts";
 
 /** The signals of a thread, as every release has exported them. */
 export interface SignalList {
@@ -22,7 +19,8 @@ export interface SignalList {
 }
 
 export function encodeSignalList(signals: readonly Keyed<StoredSignal>[]): Uint8Array {
-  const list: SignalList = { format: 1, signals, keys: signals.map(({ key }) => key) };
+  const keys = signals.map(({ key }) => key);
+  const list: SignalList = { format: 1, signals: signals.filter(({ isDiscarded }) => !isDiscarded), keys };
   return encodeValue(list, "signal");
 }
 
@@ -46,16 +44,6 @@ export function listUnconsumed({ signals, keys }: SignalList): Keyed<StoredSigna
   });
 }
 
-/** Stores a signal that has been accepted before, whatever the thread's limits. Resolves with false if its key is in use. */
-export async function restoreSignal(
-  saver: Saver,
-  threadId: string,
-  { key, ...signal }: Keyed<StoredSignal>,
-): Promise<boolean> {
-  const message = { threadId, key, topic: signalTopic(signal.name), data: encodeMessage(signal) };
-  return !(await saver.waits.send({ ...message, atMs: signal.sentAtMs, ignoresLimits: true })).isDuplicate;
-}
-
 /**
  * Makes the thread remember the keys of the list's consumed signals, so that a sender can still repeat them safely. A store learns a key
  * only from a message, so one that no wait can take stands in for each.
@@ -71,6 +59,25 @@ export async function restoreConsumedKeys(saver: Saver, threadId: string, list: 
       if (!present.some((signal) => signal.key === key && signal.name === "")) continue;
     }
     await saver.waits.replaceMessage(threadId, key, null);
+  }
+}
+
+/** Makes an imported thread remember the idempotency keys of the signals that its waits have taken. A store cannot list its keys. */
+export async function restoreDeliveredKeys(
+  saver: Saver,
+  threadId: string,
+  commits: readonly Pick<StoredCommit, "writes">[],
+): Promise<void> {
+  const keys = [...new Set(commits.flatMap(({ writes }) => readDeliveredKeys(writes)))].slice(-minRememberedKeys);
+  await restoreConsumedKeys(saver, threadId, { format: 1, signals: [], keys });
+}
+
+function readDeliveredKeys(writes: readonly TaskWrites[]): string[] {
+  try {
+    return resumeValuesIn(writes).flatMap(({ signalId = "" }) => idempotencyHashOf(signalId) ?? []);
+  } catch {
+    // An import also copies writes that the engine cannot decode, such as those of LangGraph.js.
+    return [];
   }
 }
 

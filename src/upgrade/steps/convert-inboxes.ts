@@ -10,9 +10,9 @@ import {
   decodeSignalList,
   listUnconsumed,
   restoreConsumedKeys,
-  restoreSignal,
   type SignalList,
 } from "../../storage/transfer/transfer-signals.ts";
+import { restoreSignal } from "../../storage/waits/messages/stored-messages.ts";
 import { concurrencyOf, convertAll } from "../convert-all.ts";
 import { decodeUnlessCorrupt } from "../decode-unless-corrupt.ts";
 import type { MigrationContext, MigrationPage, MigrationStep } from "../migration-step.ts";

@@ -15,6 +15,7 @@ import { releaseAbandonedClaim } from "../../checkpoint/langgraph/abandoned-thre
 import { findCompanionThread } from "../../checkpoint/langgraph/companion-thread.ts";
 import { undoneCheckpointOf } from "../../checkpoint/read/undo-updates.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
+import { type Keyed, readSignals, restoreSignal, type StoredSignal } from "../../waits/messages/stored-messages.ts";
 import { awaitsResume, loadThreadRuns } from "./cleanup-eligibility.ts";
 import { deleteHistoryDocuments, deleteRunDocuments } from "./delete-thread.ts";
 import { endWaitingRuns } from "./end-waiting-runs.ts";
@@ -133,7 +134,7 @@ export class ThreadHistory {
 
   /**
    * Empties the thread while a placeholder run keeps others from starting. The thread's metadata, residency rule and
-   * schedules are documents, which stay.
+   * schedules are documents, which stay. The signals that a later run may take are put back.
    */
   async #clear(run: RunRecord, undone: readonly RunRecord[], companion: string | undefined): Promise<void> {
     const [saver, threadId] = [this.#saver, this.#threadId];
@@ -141,9 +142,11 @@ export class ThreadHistory {
     const fields = { runId, threadId, graph: invokeGraph, input: encodeValue(null), maxSteps: 1, maxAttempts: 1 };
     const spec = buildRunSpec({ ...fields, kind: "update" }, this.#ports);
     const { record } = await saver.admit({ spec, coordinator: null, whenBusy: "reject" });
+    let signals: Keyed<StoredSignal>[];
     try {
       await this.#checkLatest(undone, runId);
       const deleteTimer = companion && (await this.#deleteCompanion(companion, run));
+      signals = await readSignals(saver, threadId);
       await saver.deleteThread(threadId, runId);
       // A timer whose run is gone deletes itself.
       if (deleteTimer) await deleteTimer().catch(() => undefined);
@@ -153,6 +156,7 @@ export class ThreadHistory {
       await saver.deleteRun(runId).catch(() => undefined);
       throw thrown;
     }
+    for (const signal of signals) if (signal.runId === undefined) await restoreSignal(saver, threadId, signal);
   }
 
   /** No store deletes two threads atomically, so a timer makes sure that the thread itself follows. */

@@ -16,6 +16,7 @@ import type { Claim, Saver, StoredCommit, TaskWrites } from "../../checkpoint/sa
 import { raisedWaits } from "../../waits/pending-waits.ts";
 import type { ExportHeader, ExportRecord } from "../export/export-record-types.ts";
 import { writeThreadDocuments } from "../thread-metadata-and-signals.ts";
+import { restoreDeliveredKeys } from "../transfer-signals.ts";
 import { writeTurnFiles } from "../transfer-turn-files.ts";
 import { invalidExport, isRealCheckpoint, readAndValidateExport } from "./read-and-validate-export.ts";
 import { assertNotRollingBack, rollBackImport } from "./rollback.ts";
@@ -95,6 +96,7 @@ export async function writeThread(
       if (header.residency)
         await new ThreadRuleStore(saver, ports.ids).narrowProvisionally(threadId, header.residency, importRunId);
       await writeThreadDocuments({ saver, ports, threadId, runId: importRunId }, header.documents);
+      await restoreDeliveredKeys(saver, threadId, commits);
       await writeTurnFiles({ saver, threadId, runId: importRunId }, header.documents);
       const base = before ? before.seq - 1 : claim.head.seq;
       await writeCommits({ saver, claim, ports, commits, base, checkpointId: header.checkpointId });

@@ -38,8 +38,10 @@ export interface OutgoingSignal {
 export async function sendSignal(saver: Saver, signal: OutgoingSignal, ports: Ports): Promise<SignalReceipt> {
   const { threadId, runId, options } = signal;
   checkSignal(signal);
-  const id = ports.ids.next();
-  const message = buildMessage(signal, id, ports.clock.wallMs());
+  const nonce = ports.ids.next();
+  const key = signalKey(signal, options.idempotencyKey ?? nonce);
+  const id = options.idempotencyKey === undefined ? nonce : `${key}~${nonce}`;
+  const message = buildMessage(signal, { id, key }, ports.clock.wallMs());
   const { zone, region } = await cachedIdentity(saver, threadId);
   checkZone(zone, "threadId", threadId);
   if (region !== "") await new InputReaders(saver, threadId, ports).check();
@@ -57,6 +59,11 @@ export async function sendSignal(saver: Saver, signal: OutgoingSignal, ports: Po
   announceThreadChange(saver, threadId);
   // A store that has repeated its request may report the signal as its own duplicate.
   return { duplicate: isDuplicate && options.idempotencyKey !== undefined && !(await isWaiting(saver, threadId, id)) };
+}
+
+/** Returns the key of a signal's message, if its sender has chosen an idempotency key. */
+export function idempotencyHashOf(signalId: string): string | undefined {
+  return /^[0-9a-f]{24}(?=~)/.exec(signalId)?.[0];
 }
 
 async function isWaiting(saver: Saver, threadId: string, signalId: string): Promise<boolean> {
@@ -80,21 +87,18 @@ function checkSignal({ threadId, runId, name, options }: OutgoingSignal): void {
   checkName("idempotencyKey", idempotencyKey);
 }
 
-function buildMessage(signal: OutgoingSignal, id: string, atMs: number): OutgoingMessage {
+function buildMessage(
+  signal: OutgoingSignal,
+  { id, key }: Record<"id" | "key", string>,
+  atMs: number,
+): OutgoingMessage {
   const { threadId, runId, name, payload = null, options } = signal;
   const bytes = encodeValue(payload, "payload").length;
   if (bytes > maxSignalBytes)
     throw invalid("payload", `is ${bytes} bytes, which exceeds the limit of ${maxSignalBytes}; send a reference`);
   const recipient = runId !== undefined && { runId };
   const data = encodeMessage({ type: "signal", id, name, payload, sentAtMs: atMs, ...ownerOf(options), ...recipient });
-  return {
-    threadId,
-    runId,
-    key: signalKey(signal, options.idempotencyKey ?? id),
-    topic: signalTopic(name),
-    data,
-    atMs,
-  };
+  return { threadId, runId, key, topic: signalTopic(name), data, atMs };
 }
 
 /** Release 0.7 ran the runs of a workflow's key on one thread, but a signal for one of them does not repeat a signal for another. */

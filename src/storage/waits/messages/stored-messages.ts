@@ -11,13 +11,18 @@ import type { RunFinish, Saver } from "../../checkpoint/saver.ts";
 /** The owner is the sender, by whom erasure finds a signal to a thread that never started. */
 export interface StoredSignal extends Owner {
   readonly type: "signal";
-  /** Unique among the thread's signals. The wait that takes the signal stores it, so that no later attempt delivers it again. */
+  /**
+   * Unique among the thread's signals. The wait that takes the signal stores it, so that no later attempt delivers it again. If the
+   * sender has chosen an idempotency key, it begins with the message's key, which an import thus finds in the history.
+   */
   readonly id: string;
   readonly name: string;
   readonly payload: unknown;
   readonly sentAtMs: number;
   /** The run that it is for, if it was sent through a handle. Any run of the thread may take other signals. */
   readonly runId?: string;
+  /** Set once it has failed the schema of a wait. No other wait takes it, and it stays only to be reported as unhandled. */
+  readonly isDiscarded?: true;
 }
 
 /** A caller's request to continue a run: an answer, a `Command`, `invoke(null)`, or a retry with options. An attempt applies at most one. */
@@ -85,6 +90,16 @@ export async function readMessages(saver: Saver, threadId: string): Promise<Keye
 
 export async function readSignals(saver: Saver, threadId: string): Promise<Keyed<StoredSignal>[]> {
   return (await readMessages(saver, threadId)).filter((message) => message.type === "signal");
+}
+
+/** Stores a signal that has been accepted before, whatever the thread's limits. Resolves with false if its key is in use. */
+export async function restoreSignal(
+  saver: Saver,
+  threadId: string,
+  { key, ...signal }: Keyed<StoredSignal>,
+): Promise<boolean> {
+  const message = { threadId, key, topic: signalTopic(signal.name), data: encodeMessage(signal) };
+  return !(await saver.waits.send({ ...message, atMs: signal.sentAtMs, ignoresLimits: true })).isDuplicate;
 }
 
 export async function readResumes(saver: Saver, threadId: string): Promise<Keyed<StoredResume>[]> {

@@ -1,7 +1,7 @@
 import * as langgraph from "@langchain/langgraph";
 import { expect, onTestFinished, test, vi } from "vitest";
 import { fromLangGraph } from "../../../../adapters/langgraph/mod.ts";
-import { MemorySaver } from "../../../../src/mod.ts";
+import { MemorySaver, workflow } from "../../../../src/mod.ts";
 import { systemPorts } from "../../../../src/ports.ts";
 import { RunsService } from "../../../../src/server/runs-service/runs-service.ts";
 import { ThreadHistory } from "../../../../src/storage/retention/deletion/thread-history.ts";
@@ -47,3 +47,13 @@ test.each(["lg/t", "t"])(
     expect(await saver.listDocuments({ prefix: "timer/", limit: 10 })).toEqual([]);
   },
 );
+
+test("undoing a thread's only run keeps the signals that it has not taken", async () => {
+  const checkpointer = new MemorySaver();
+  const order = workflow({ name: "order", checkpointer }, (waits: boolean, ctx) => waits && ctx.waitForSignal("paid"));
+  await order.invoke(false, { threadId: "t", runId: "first" });
+  await order.signal("t", "paid", 40);
+  await new ThreadHistory(checkpointer, "t", systemPorts).deleteRun("first", expect.unreachable);
+  expect(await checkpointer.get("t", "")).toBeUndefined();
+  expect(await order.invoke(true, { threadId: "t" })).toBe(40);
+});

@@ -38,6 +38,19 @@ test("an imported thread keeps its metadata, signals and wake time", async () =>
   expect((await imported.getState({ threadId: "t" }))?.values).toEqual({ payload: "first" });
 });
 
+test("a copy recognizes a signal that its source has consumed, and so does a copy of the copy", async () => {
+  const { source, target, ports } = await setUp();
+  await ports.advance(70_000);
+  expect(await readSignals(source, "t")).toEqual([]);
+  const third = new MemorySaver();
+  await copyThread(source, "t", { to: target });
+  await copyThread(target, "t", { to: third });
+  for (const checkpointer of [target, third]) {
+    const repeated = builder.compile({ checkpointer, ports }).signal("t", "go", "again", { idempotencyKey: "k" });
+    expect([await repeated, await readSignals(checkpointer, "t")]).toEqual([{ duplicate: true }, []]);
+  }
+});
+
 test("an import keeps the signals that reached the target first", async () => {
   const { source, target, imported } = await setUp();
   await imported.signal("t", "go", "second");
