@@ -5,7 +5,7 @@
 
 import { sleep, type Timers } from "../../ports.ts";
 import type { RunRecord } from "../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import { listThreadRuns } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import { watchThread } from "../../storage/waits/thread-watchers.ts";
 
@@ -40,12 +40,8 @@ export class ThreadPoller {
     return poll;
   }
 
-  async #list(threadId: string): Promise<readonly RunRecord[]> {
-    const runs: RunRecord[] = [];
-    const statuses = ["queued", "running", "interrupted"] as const;
-    for await (const run of eachRun(this.#saver, { threadId, statuses, limit: maxRunsPerQuery, omitInput: true }))
-      runs.push(run);
-    return runs;
+  #list(threadId: string): Promise<readonly RunRecord[]> {
+    return listThreadRuns(this.#saver, threadId, { statuses: ["queued", "running", "interrupted"], omitInput: true });
   }
 
   /** Waits behind a paused run, which can hold the thread for months. It returns early if one of the thread's runs changes. */

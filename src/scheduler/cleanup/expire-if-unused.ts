@@ -53,7 +53,7 @@ async function isFinished(saver: Saver, thread: ThreadView, beforeMs: number): P
   const { threadId, status, updatedAtMs } = thread;
   const current = await saver.get(threadId, "");
   if (status === "busy" || Math.max(updatedAtMs, current?.checkpoint.atMs ?? 0) > beforeMs) return false;
-  const runs = (await readThreadRuns(saver, threadId)).sort((a, b) => a.ticket - b.ticket);
+  const runs = await readThreadRuns(saver, threadId);
   if (runs.some(({ state, active }) => active || state.pause?.dueMs !== undefined)) return false;
   const last = runs.at(-1);
   return !last || !(await hasUndeliveredWebhook(saver, last));

@@ -1,8 +1,8 @@
 /** Keeps users out of each other's chats if the client chooses the thread. */
 import { AgentmaticError } from "../../errors.ts";
 import { isSameOwner, type Owned, ownerOf } from "../../run/owner.ts";
-import type { RunRecord, RunSpec } from "../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import type { RunSpec } from "../../run/run-record.ts";
+import { listThreadRuns } from "../../run/store/run-store-interface.ts";
 import { createThreadRecord, loadThreadRecord } from "../../run/store/thread-record.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
 import type { OpenThread } from "../state-graph/compiled-graph.ts";
@@ -34,10 +34,7 @@ export async function checkChatOwner(
 
 /** Prefers a run with input, because staff answer approvals under their own names, and the customer's older runs expire. */
 async function findFirstOwnedRun(saver: Saver, threadId: string): Promise<RunSpec | undefined> {
-  const runs: RunRecord[] = [];
-  for await (const run of eachRun(saver, { threadId, limit: maxRunsPerQuery, omitInput: true }))
-    if (namesOwner(run.spec)) runs.push(run);
-  runs.sort((a, b) => a.ticket - b.ticket);
+  const runs = (await listThreadRuns(saver, threadId, { omitInput: true })).filter(({ spec }) => namesOwner(spec));
   return (runs.find(({ spec }) => spec.kind === "input") ?? runs[0])?.spec;
 }
 

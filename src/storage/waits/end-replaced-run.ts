@@ -1,8 +1,8 @@
 import type { Ports } from "../../ports.ts";
-import { end } from "../../run/lifecycle/state-transitions.ts";
+import { cancelPause } from "../../run/lifecycle/state-transitions.ts";
 import { AuditWriter } from "../../run/residency/audit/audit-writer.ts";
 import { replacedError } from "../../run/run-places.ts";
-import { awaitsItsTurn, type RunRecord, withEndTime } from "../../run/run-record.ts";
+import { awaitsItsTurn, type RunRecord } from "../../run/run-record.ts";
 import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { leaveLinesAround } from "./lines/leave-lines.ts";
@@ -28,8 +28,7 @@ async function storeReplacement(saver: Saver, paused: RunRecord, ports: Ports): 
     run?.state.pause;
     run = await saver.getRun(runId, { omitInput: true })
   ) {
-    const outcome = { checkpointId: run.state.outcome?.checkpointId ?? null, error: replacedError };
-    const state = withEndTime(end(run, "cancelled", outcome), run.spec, ports.clock.wallMs());
+    const state = cancelPause(run, replacedError, ports.clock.wallMs());
     if (residency) await AuditWriter.forMaintenance(saver, ports).recordEnd(run, "cancelled");
     const ended = await saver.waits.replaceRun(run, { state });
     if (ended) return ended;

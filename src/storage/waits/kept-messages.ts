@@ -6,7 +6,7 @@
 import { isFollowUpRun } from "../../run/child-ids.ts";
 import { isObject } from "../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery } from "../../run/store/run-store-interface.ts";
+import { listThreadRuns } from "../../run/store/run-store-interface.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import type { Saver } from "../checkpoint/saver.ts";
 import { decodeSettings } from "./resumes/inherit-options.ts";
@@ -15,10 +15,9 @@ import { readWriter } from "./thread-runs/read-writer.ts";
 
 /** Lists the thread's runs that were cancelled or timed out. */
 export async function listAbortedRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {
-  const runs: RunRecord[] = [];
-  const query = { threadId, statuses: ["cancelled", "failed"], limit: maxRunsPerQuery, strict: false } as const;
-  for await (const run of eachRun(saver, query)) if (isAborted(run)) runs.push(run);
-  return runs;
+  return (await listThreadRuns(saver, threadId, { statuses: ["cancelled", "failed"], strict: false })).filter(
+    isAborted,
+  );
 }
 
 /** Only a cancellation or timeout keeps the run's messages, because the input itself may have caused any other failure. */

@@ -1,7 +1,7 @@
 /** Detects whether a chat has changed, without reading its checkpoint. */
 
 import type { RunRecord } from "../../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
+import { eachRun, listThreadRuns, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
 import { readLastAdmitted } from "../../../storage/waits/thread-runs/read-current-run.ts";
 import { hash } from "../../../util/string-hash.ts";
 import type { OpenThread } from "../../state-graph/compiled-graph.ts";
@@ -32,9 +32,6 @@ export async function readRevision(
 }
 
 /** Any other run ends with a commit, which changes the thread's head. */
-async function listUnsuccessfulRuns(store: RunStore, threadId: string): Promise<RunRecord[]> {
-  const runs: RunRecord[] = [];
-  const query = { threadId, statuses: ["cancelled", "failed", "dead"], limit: maxRunsPerQuery, strict: false } as const;
-  for await (const run of eachRun(store, query)) runs.push(run);
-  return runs;
+function listUnsuccessfulRuns(store: RunStore, threadId: string): Promise<RunRecord[]> {
+  return listThreadRuns(store, threadId, { statuses: ["cancelled", "failed", "dead"], strict: false });
 }

@@ -2,16 +2,14 @@
 
 import { importGraph } from "../../../run/lifecycle/claim-only-runs.ts";
 import type { RunRecord } from "../../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
+import { listThreadRuns } from "../../../run/store/run-store-interface.ts";
 import { pendingInterrupts } from "../../checkpoint/format/decode-stored-interrupts.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { pendingWaits } from "../../waits/pending-waits.ts";
 
 /** Returns the thread's runs, newest first. */
 export async function loadThreadRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {
-  const runs: RunRecord[] = [];
-  for await (const run of eachRun(saver, { threadId, limit: maxRunsPerQuery })) runs.push(run);
-  return runs.sort((a, b) => b.ticket - a.ticket);
+  return (await listThreadRuns(saver, threadId)).reverse();
 }
 
 /** Returns true if the thread is paused at an interrupt, a tool approval, a wait or a breakpoint. `runs` are newest first. */

@@ -1,10 +1,10 @@
 /** A paused run and the input that queues behind it do not make their thread busy for a deletion, although they do for the store. */
 
 import { type Ports, systemPorts } from "../../../ports.ts";
-import { end } from "../../../run/lifecycle/state-transitions.ts";
+import { cancelPause } from "../../../run/lifecycle/state-transitions.ts";
 import { AuditWriter } from "../../../run/residency/audit/audit-writer.ts";
-import { type RunRecord, withEndTime } from "../../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery } from "../../../run/store/run-store-interface.ts";
+import type { RunRecord } from "../../../run/run-record.ts";
+import { listThreadRuns } from "../../../run/store/run-store-interface.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { threadBusy } from "../../checkpoint/store-errors.ts";
 import { announceThreadChange } from "../../waits/thread-watchers.ts";
@@ -17,10 +17,8 @@ const error = { code: "Cancelled", message: "The run was cancelled because its t
  * @throws `ThreadBusy` if the thread has any other unfinished run.
  */
 export async function listWaitingRuns(saver: Saver, threadId: string): Promise<RunRecord[]> {
-  const runs: RunRecord[] = [];
   const statuses = ["queued", "running", "interrupted"] as const;
-  const query = { threadId, statuses, limit: maxRunsPerQuery, strict: false, omitInput: true };
-  for await (const run of eachRun(saver, query)) runs.push(run);
+  const runs = await listThreadRuns(saver, threadId, { statuses, strict: false, omitInput: true });
   const live = runs.find(({ state }) => state.status !== "interrupted");
   if (live && !runs.some(({ state, active }) => active && state.pause)) throw threadBusy(threadId, live.spec.runId);
   return runs.sort((a, b) => Number(a.active) - Number(b.active));
@@ -39,8 +37,7 @@ export async function endWaitingRuns(
   const runs = await listWaitingRuns(saver, threadId);
   const auditWriter = AuditWriter.forMaintenance(saver, { ...systemPorts, ...ports });
   for (const run of runs) {
-    const outcome = { checkpointId: run.state.outcome?.checkpointId ?? null, error };
-    const state = withEndTime(end(run, "cancelled", outcome), run.spec, ports.clock.wallMs());
+    const state = cancelPause(run, error, ports.clock.wallMs());
     await auditWriter.recordEnd(run, "cancelled");
     if (!(await saver.waits.replaceRun(run, { state }))) throw threadBusy(threadId, run.spec.runId);
   }

@@ -5,7 +5,7 @@ import { isAnswerRejection } from "../../../run/classify-run-end.ts";
 import { isWriter } from "../../../run/former-records.ts";
 import { zoneOf } from "../../../run/ids.ts";
 import { awaitsItsTurn, isEnding, isTerminal, type RunRecord } from "../../../run/run-record.ts";
-import { eachRun, maxRunsPerQuery, type RunStore } from "../../../run/store/run-store-interface.ts";
+import { listThreadRuns, type RunStore } from "../../../run/store/run-store-interface.ts";
 import type { ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 
@@ -73,11 +73,9 @@ function endedWithoutCheckpoint({ state: { status, base, outcome } }: RunRecord)
   return (status === "failed" || status === "cancelled") && base !== undefined && !outcome?.checkpointId;
 }
 
-export async function readThreadRuns(saver: RunStore, threadId: string): Promise<RunRecord[]> {
-  const runs: RunRecord[] = [];
-  // An old record that cannot be decrypted must not block the thread.
-  for await (const run of eachRun(saver, { threadId, limit: maxRunsPerQuery, strict: false })) runs.push(run);
-  return runs;
+/** It leaves out an old record that cannot be decrypted, which must not block the thread. */
+export function readThreadRuns(saver: RunStore, threadId: string): Promise<RunRecord[]> {
+  return listThreadRuns(saver, threadId, { strict: false });
 }
 
 /** Finds a thread's newest run through the search index, without reading all of its runs. Returns undefined if there is no index. */
