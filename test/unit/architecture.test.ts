@@ -143,12 +143,16 @@ it("patches the runtime's globals only in src/run/globals, whose manual page lis
   expect(others.filter(({ code }) => patch.test(code)).map(({ path }) => path)).toEqual([]);
 });
 
-it("imports src/upgrade only in commands and at start-up", () => {
-  const mayMigrate = /^(?:src\/upgrade|bin|adapters\/open-store)\/|^adapters\/sqlite\/migrate-at-start\.ts$/;
-  const importers = files.filter(({ path, imports }) =>
-    imports.some(({ specifier }) => resolve(path, specifier).startsWith("src/upgrade/")),
+it("imports src/upgrade only in commands and at start-up, and its readers of old data nowhere", () => {
+  const mayMigrate = /^(?:bin|adapters\/open-store)\/|^adapters\/sqlite\/migrate-at-start\.ts$/;
+  const edges = files
+    .filter(({ path }) => !path.startsWith("src/upgrade/"))
+    .flatMap(({ path, imports }) => imports.map(({ specifier }) => [path, resolve(path, specifier)] as const))
+    .filter(([, target]) => target.startsWith("src/upgrade/"));
+  expect(edges).not.toEqual([]);
+  expect(edges.filter(([path, target]) => !mayMigrate.test(path) || posix.dirname(target) !== "src/upgrade")).toEqual(
+    [],
   );
-  expect(importers.map(({ path }) => path).filter((path) => !mayMigrate.test(path))).toEqual([]);
 });
 
 describe("entry modules", () => {

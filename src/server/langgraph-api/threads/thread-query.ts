@@ -235,5 +235,5 @@ function sortThreads(threads: readonly ListedThread[], { by, isAscending }: Thre
 }
 
 function indexChanged(): AgentmaticError {
-  return new AgentmaticError("Unavailable", "Threads of an earlier release are being indexed. Retry the search.");
+  return new AgentmaticError("Unavailable", "The tenant's threads have changed during the search. Retry it.");
 }

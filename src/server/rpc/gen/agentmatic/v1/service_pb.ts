@@ -5808,7 +5808,7 @@ export const RunService: GenService<{
     output: typeof ReleasePermitResponseSchema;
   },
   /**
-   * Starts a run that continues a thread, optionally with a resume value for its pending interrupt.
+   * Continues a thread's run, optionally with a resume value for its pending interrupt.
    *
    * @generated from rpc agentmatic.v1.RunService.Resume
    */
