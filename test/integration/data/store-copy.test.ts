@@ -9,6 +9,7 @@ import { afterAll, expect, onTestFinished, test } from "vitest";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { workflow } from "../../../src/mod.ts";
+import { silentLogger, systemPorts } from "../../../src/ports.ts";
 import { eachDocument } from "../../../src/run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { collectionPolicies } from "../../../src/storage/retention/collections/collection-policies.ts";
@@ -70,12 +71,15 @@ function open(url: string): Saver {
   return saver;
 }
 
+/** Outlasts the test, so that no run wakes before it has been copied. */
+const waitMs = 600_000;
+
 function defineGraphs() {
   const executed: string[] = [];
   const job = workflow("job", async (kind: string, ctx) => {
     await ctx.task("first", () => executed.push(kind) && "secret ".repeat(100));
     if (kind === "fail") throw new Error("secret failure");
-    if (kind === "sleep") await ctx.sleep(6_000, { id: "nap" });
+    if (kind === "sleep") await ctx.sleep(waitMs, { id: "nap" });
     if (kind === "signal") await ctx.waitForSignal("go");
     if (kind === "hang" && !executed.includes("moved")) await ctx.task("hang", () => new Promise(() => {}));
     return `${kind} done`;
@@ -144,7 +148,7 @@ test("moves every kind of record from SQLite to encrypted Postgres and back, and
   await source.deleteThread("deleted");
   await Promise.all([submit("signal"), submit("hang"), before.graphs.parent.submit("sleep", { runId: "parent" })]);
   await before.graphs.job.submit("queued", { runId: "queued", threadId: "hang", user: "mia" });
-  await submit("delayed", { delayMs: 6_000 });
+  await submit("delayed", { delayMs: waitMs });
   let paused: readonly string[] = [];
   const haveAllPaused = async () => {
     paused = (await source.listRuns({ statuses: ["interrupted"], limit: 10 })).map(({ spec }) => spec.runId);
@@ -184,7 +188,9 @@ test("moves every kind of record from SQLite to encrypted Postgres and back, and
 
   for (const name of fillers) await target.deleteDocument(`${name}/~filler`, "1");
   executed.push("moved");
-  const after = await inApp(graphs, target, undefined, options);
+  // With `sync`, the app does not replace this clock with the store's.
+  const clock = { ...systemPorts.clock, wallMs: () => systemPorts.clock.wallMs() + waitMs, sync: () => undefined };
+  const after = await inApp(graphs, target, { ...systemPorts, clock, logger: silentLogger }, options);
   await after.graphs.job.run("signal").signal("go", null);
   for (const kind of ["signal", "hang", "queued", "delayed", "plain"])
     expect(await after.graphs.job.run(kind).result()).toBe(`${kind} done`);
