@@ -1,7 +1,7 @@
 /** How a coordinator wakes paused runs, in virtual time (P36, P37). */
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { CoordinatorOptions } from "../../../src/cluster/coordinator/options.ts";
-import { MemorySaver, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
+import { END, MemorySaver, type NodeContext, START, StateGraph } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
 import { auditRun } from "../../../src/run/residency/audit/audit-runs.ts";
 import { anyone, pastAttempts } from "../../../src/run/run-record.ts";
@@ -14,10 +14,11 @@ import { collectEvents, listChannel, TestCluster } from "./test-cluster.ts";
 const napMs = 20_000;
 const nap = (ctx: NodeContext) => ctx.sleep(napMs);
 
-function setup(work: (ctx: NodeContext) => unknown = nap, region = "") {
+function setup(work: (ctx: NodeContext) => unknown = nap, region = "", rounds = 1) {
   const graph = new StateGraph({ log: listChannel() })
     .addNode("work", async (_, ctx) => ({ log: [String(await work(ctx))] }))
     .addEdge(START, "work");
+  if (rounds > 1) graph.addConditionalEdges("work", ({ log }) => ((log as unknown[]).length < rounds ? "work" : END));
   const cluster = new TestCluster(graph.plan({ name: "job" }));
   const { world } = cluster;
   const calls: string[] = [];

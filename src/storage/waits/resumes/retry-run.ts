@@ -4,6 +4,7 @@ import { refuseRetry } from "../../../run/errors/retry-refusals.ts";
 import { writerIdsOf } from "../../../run/former-records.ts";
 import { hashJson } from "../../../run/request/metadata.ts";
 import { isTerminal, noteOf, type RunRecord } from "../../../run/run-record.ts";
+import type { ThreadHead } from "../../../run/store/thread-claim-types.ts";
 import { readPublishedDetails } from "../../checkpoint/format/hosted-graph-checkpoint-copy.ts";
 import type { Saver, StoredCheckpoint } from "../../checkpoint/saver.ts";
 import { encodeMessage, resumeTopic, type StoredResume } from "../messages/stored-messages.ts";
@@ -23,7 +24,8 @@ export interface RetryPlan {
 export async function planPlainRetry(saver: Saver, run: RunRecord): Promise<RetryPlan> {
   const { runId, threadId, kind, fromCheckpointId } = run.spec;
   const last = await readLastCheckpoint(saver, run);
-  if (last && (await saver.head(threadId))?.checkpointId !== last.checkpointId) {
+  const head = last && (await saver.head(threadId));
+  if (last && head?.checkpointId !== last.checkpointId && !(head && (await hasContinuedFrom(saver, run, head)))) {
     const text = `its thread has newer checkpoints. Instead, fork it from checkpoint ${last.checkpointId}`;
     throw refuseRetry("thread-advanced", text);
   }
@@ -32,6 +34,15 @@ export async function planPlainRetry(saver: Saver, run: RunRecord): Promise<Retr
   if (current && current.spec.runId !== runId && current.ticket > run.ticket && isTerminal(current.state.status))
     throw refuseRetry("thread-advanced", `run ${current.spec.runId} has continued its thread since`);
   return { continuesHead: last !== undefined || resumesHead };
+}
+
+/** Whether the run has woken on a state update, and ended before its next checkpoint. */
+async function hasContinuedFrom(saver: Saver, { state }: RunRecord, head: ThreadHead): Promise<boolean> {
+  if (!state.woken || !head.runId) return false;
+  if (state.outcome?.checkpointId) return state.outcome.checkpointId === head.checkpointId;
+  // An end that a coordinator has stored names no checkpoint.
+  const writer = (await saver.getRun(head.runId, { omitInput: true }))?.spec;
+  return writer?.kind === "update" && writer.createdAtMs <= state.woken.atMs;
 }
 
 /** Returns the newest checkpoint that the run has committed. */

@@ -1,0 +1,40 @@
+/** A run keeps its record while it is paused or has failed, and other requests use its thread meanwhile (P36 to P39). */
+import { expect, test } from "vitest";
+import { Annotation, Command, type NodeContext, START, StateGraph, workflow } from "../../../src/mod.ts";
+import { sleep } from "../../../src/ports.ts";
+import { createDeployment } from "./job-apps.ts";
+
+const state = { log: Annotation<string[]>({ reducer: (all, added) => [...all, ...added], default: () => [] }) };
+const thread = { threadId: "t" };
+const outcomeOf = (call: Promise<unknown>) =>
+  call.then(
+    () => "taken",
+    ({ code, details }) => details.reason ?? code,
+  );
+
+/** Logs what `a`, `b` and `c` return, in this order. */
+function chain(work: (name: string, ctx: NodeContext) => unknown = (name) => name) {
+  const node = (name: string) => async (_: unknown, ctx: NodeContext) => ({ log: [String(await work(name, ctx))] });
+  return new StateGraph(state)
+    .addNode("a", node("a"))
+    .addNode("b", node("b"))
+    .addNode("c", node("c"))
+    .addEdge(START, "a")
+    .addEdge("a", "b")
+    .addEdge("b", "c");
+}
+
+test("a run that fails in its first step after a state update can be retried", async () => {
+  const { ports, start } = createDeployment();
+  let isBroken = true;
+  const flaky = chain((name) => (name === "b" && isBroken ? Promise.reject(new Error("broken")) : name));
+  const { graphs, runs } = await start({ graph: flaky.compile({ interruptBefore: ["b"] }) });
+  await ports.settle(graphs.graph.invoke({}, { ...thread, runId: "r" }));
+  await ports.settle(graphs.graph.updateState(thread, { log: ["edited"] }));
+  expect(await ports.settle(outcomeOf(graphs.graph.invoke(null, thread)))).toBe("NodeFailed");
+  isBroken = false;
+
+  await ports.settle(runs.retry("r"));
+
+  expect((await ports.settle(runs.wait("r"))).output).toEqual({ log: ["a", "edited", "b", "c"] });
+});
