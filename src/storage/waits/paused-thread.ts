@@ -7,12 +7,15 @@ import type { WhenBusy } from "../../run/runner-interface.ts";
 import { liveRuns } from "../../run/store/run-store-interface.ts";
 import type { Saver, StoredCheckpoint } from "../checkpoint/saver.ts";
 import { readPausedRun } from "./end-replaced-run.ts";
+import { resumeTopic } from "./messages/stored-messages.ts";
 import { blocksInput, pendingWaits, readWaitingHead, type WaitInterrupt } from "./pending-waits.ts";
 import { findBlockingStaffRequest } from "./thread-runs/staff-requests.ts";
 import { asksOnlyForChildren, waitingError } from "./thread-runs/waiting-thread.ts";
 
 /** Admission enforces this on a thread that is known to wait. Any number of runs can be accepted behind one that pauses only later. */
 export const maxHeldRuns = 500;
+/** How long an admission may take to occupy a thread that it has freed. */
+const reclaimDelayMs = 5_000;
 
 /** A pause that the new run must not silently discard. */
 export interface BlockingPause {
@@ -75,7 +78,7 @@ export async function checkBusyThread(
   if (blocking && !isHeld) {
     // Freeing the thread would start its held runs first.
     if (queued > 0 || !mayReplace(spec, blocking)) throw waitingError(spec, blocking.wait, blocking.paused.spec.runId);
-    await setActive(saver, blocking.paused, false);
+    await setActive(saver, withReclaimTime(blocking.paused, spec), false);
     return true;
   }
   if (queued < maxHeldRuns) return false;
@@ -87,6 +90,17 @@ export async function checkBusyThread(
 function mayReplace({ kind, fromCheckpointId }: RunSpec, { step }: BlockingPause): boolean {
   if (fromCheckpointId !== undefined && fromCheckpointId !== step.checkpoint.checkpointId) return true;
   return kind === "resume" || (kind === "input" && asksOnlyForChildren(step));
+}
+
+/**
+ * A signal to the thread wakes only its active run. If the new run is refused or never stored, the paused run must therefore wake by
+ * itself, to take its thread back.
+ */
+function withReclaimTime(paused: RunRecord, { createdAtMs }: RunSpec): RunRecord {
+  const { pause } = paused.state;
+  if (!pause?.topics.some((topic) => topic !== resumeTopic)) return paused;
+  const dueMs = Math.min(pause.dueMs ?? Number.POSITIVE_INFINITY, Math.ceil(createdAtMs) + reclaimDelayMs);
+  return { ...paused, state: { ...paused.state, pause: { ...pause, dueMs } } };
 }
 
 /** Counts the runs that are held, or may yet be. */

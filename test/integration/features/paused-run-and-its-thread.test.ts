@@ -38,3 +38,19 @@ test("a run that fails in its first step after a state update can be retried", a
 
   expect((await ports.settle(runs.wait("r"))).output).toEqual({ log: ["a", "edited", "b", "c"] });
 });
+
+test("a signal to the thread wakes its run after a fork has been refused", async () => {
+  const { ports, start } = createDeployment();
+  const waits = chain((name, ctx) => (name === "b" ? ctx.waitForSignal("go") : name)).compile();
+  const { graphs, runs } = await start({ waits });
+  await ports.settle(runs.submit({ graph: "graph", ...thread, runId: "r", input: {} }));
+  await ports.advance(500);
+  const earliest = (await Array.fromAsync(graphs.waits.getStateHistory(thread))).at(-1)!;
+  const fork = graphs.waits.updateState(earliest.config, {}, "nowhere" as never);
+  expect(await ports.settle(outcomeOf(fork))).toBe("InvalidArgument");
+
+  await ports.settle(runs.signal({ ...thread, name: "go", payload: "went" }));
+  await ports.advance(60_000);
+
+  expect(await ports.settle(runs.get("r"))).toMatchObject({ status: "succeeded" });
+});
