@@ -236,6 +236,24 @@ test("a coordinator outside the run's regions leaves its wake-up to one inside, 
   expect(await auditRun(cluster.world.open(), "r")).toMatchObject({ problems: [], regions: [region], handoffs: 0 });
 });
 
+test("the wake-up of a coordinator outside the run's regions does not start its timeout", async () => {
+  const region = "eu-west-1";
+  const { cluster, serve, reaches } = setup(nap, region);
+  await cluster.addWorker("w0", { region });
+  const inside = serve();
+  await cluster.settle(
+    inside.runs.submit({ graph: "job", runId: "r", deadlineMs: 5_000, context: { residency: "eu" } }),
+  );
+  await reaches("interrupted");
+  inside.proc.kill();
+  serve({ region: "us-east-1" });
+  await cluster.advance(3 * napMs);
+
+  serve();
+
+  expect(await reaches("succeeded")).toBe(true);
+});
+
 test("input that is held behind a pause is in no sweep and no queue, and starts when the pause's run ends", async () => {
   const { cluster, serve, reaches, calls } = setup((ctx) => ctx.runId === "r" && ctx.waitForSignal("go"));
   await cluster.addWorker("w0");
