@@ -2,6 +2,7 @@
 import { expect, test } from "vitest";
 import { Annotation, Command, type NodeContext, START, StateGraph, workflow } from "../../../src/mod.ts";
 import { sleep } from "../../../src/ports.ts";
+import { collect } from "../../support/collect.ts";
 import { createDeployment } from "./job-apps.ts";
 
 const state = { log: Annotation<string[]>({ reducer: (all, added) => [...all, ...added], default: () => [] }) };
@@ -45,7 +46,7 @@ test("a signal to the thread wakes its run after a fork has been refused", async
   const { graphs, runs } = await start({ waits });
   await ports.settle(runs.submit({ graph: "graph", ...thread, runId: "r", input: {} }));
   await ports.advance(500);
-  const earliest = (await Array.fromAsync(graphs.waits.getStateHistory(thread))).at(-1)!;
+  const earliest = (await collect(graphs.waits.getStateHistory(thread))).at(-1)!;
   const fork = graphs.waits.updateState(earliest.config, {}, "nowhere" as never);
   expect(await ports.settle(outcomeOf(fork))).toBe("InvalidArgument");
 

@@ -44,7 +44,10 @@ it("ends a run that has paused after its last node when new input arrives", asyn
   await graph.invoke({ log: [] }, { ...thread, interruptAfter: ["c"] } as never);
   await graph.invoke({ log: [] }, thread);
   const runs = await checkpointer.listRuns({ threadId: "t", limit: 10 });
-  expect(runs.sort((a, b) => a.ticket - b.ticket).map(({ state }) => state.status)).toEqual(["cancelled", "succeeded"]);
+  expect(runs.toSorted((a, b) => a.ticket - b.ticket).map(({ state }) => state.status)).toEqual([
+    "cancelled",
+    "succeeded",
+  ]);
 });
 
 it("resumes from a subgraph's breakpoint with a Command's update", async () => {
