@@ -215,7 +215,7 @@ describe("a run that meets code without its branch", () => {
       await site.deploy(define(site.effects, wrong));
       await site.signal("r", "go");
       await site.ports.advance(30_000);
-      expect(await site.act(site.app.runs.get("r~wake1"))).toMatchObject({
+      expect(await site.act(site.app.runs.get("r"))).toMatchObject({
         status: "queued",
         attempt: 2,
         waiting: { message: expect.stringContaining(why) },
@@ -255,7 +255,7 @@ describe("a run that meets code without its branch", () => {
     await first.close();
     const old = await start("old");
     await old.graphs.flow.signal("r", "go");
-    const hasNeed = async () => (await old.runs.get("r~wake1").catch(() => undefined))?.history.at(-1)?.needs;
+    const hasNeed = async () => (await old.runs.get("r").catch(() => undefined))?.history.at(-1)?.needs;
     expect(await until(hasNeed, { what: "the old replica to hand the run off" })).toEqual(["patch:flow:p"]);
     await (await start("both")).graphs.flow.run("r").result();
     expect(effects).toEqual(["new"]);

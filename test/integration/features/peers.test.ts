@@ -34,6 +34,15 @@ function buildGraph(options: object) {
     .compile({ name: "visit", ...options });
 }
 
+const paid: unknown[] = [];
+
+function buildPayment(options: object) {
+  return new StateGraph(state())
+    .addNode("wait", async (_state, ctx) => void paid.push(await ctx.waitForSignal("paid")))
+    .addEdge(START, "wait")
+    .compile({ name: "payment", ...options });
+}
+
 let folder = "";
 let addresses: string[] = [];
 let servers: WorkerServer[] = [];
@@ -47,6 +56,7 @@ beforeAll(async () => {
   const peer = { peers: addresses, consensus: "store" } as const;
   const graphs = [
     buildGraph({}),
+    buildPayment({}),
     Agent.builder("greeter")
       .llm(scriptedModel(["hello"]))
       .build(),
@@ -84,6 +94,14 @@ test("preserves non-JSON values in input, state, events, interrupts and resume v
   }
   expect(results[1]).toEqual(results[0]);
   expect(results[1]).toContainEqual(["custom", { at }]);
+});
+
+test("a client's signal wakes a run that has no caller, without waiting for a peer's scan", async () => {
+  const remote = buildPayment({ checkpointer: saver, cluster: config });
+  await remote.invoke({}, { threadId: "order", runId: "order-1", onWait: "return" });
+  await remote.signal("order", "paid", 12);
+  expect((await saver.getRun("order-1"))?.state.pause).toBeUndefined();
+  await expect.poll(() => paid).toEqual([12]);
 });
 
 test("the builder's agents run on peers", async () => {

@@ -167,7 +167,7 @@ describe("a crashed run of the old version", () => {
       onNode: ({ idempotencyKey }) => keys.push(idempotencyKey),
     });
     const end = (await graph.invoke({ title: "next", log: [] }, { threadId: "in-flight" })) as unknown as Values;
-    expect((await saver.getRun("in-flight-0"))?.state).toMatchObject({ status: "interrupted", attempt: 2 });
+    expect((await saver.getRun("in-flight-0"))?.state).toMatchObject({ status: "cancelled", attempt: 2 });
     expect(keys.slice(0, 2).sort()).toEqual(["in-flight/in-flight-0.2|layout", "in-flight/in-flight-0.2|pictures"]);
     expect(end).toMatchObject({ title: "next", log: [...drafted, ...drafted] });
   });
