@@ -117,7 +117,7 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
       await send("POST", "/runs", { graph: "notes", runId, threadId, context, ...fields });
       await send("GET", `/runs/${runId}/result`);
     };
-    // A parent whose child is slow pauses. The report of its end then replaces that of the pause, under the ID of its wake run.
+    // A parent whose child is slow pauses. The report of its end then replaces that of the pause, under another key.
     const isTried = async (runId: string) =>
       (await saver.listDocuments({ prefix: "webhook/", limit: 100 })).some(
         ({ key, value }) =>
