@@ -113,8 +113,10 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
       );
       if (!response.ok) throw new Error(`${path}: ${await response.text()}`);
     };
+    const submit = (runId: string, threadId: string, fields: object) =>
+      send("POST", "/runs", { graph: "notes", runId, threadId, context, ...fields });
     const run = async (runId: string, threadId: string, fields: object) => {
-      await send("POST", "/runs", { graph: "notes", runId, threadId, context, ...fields });
+      await submit(runId, threadId, fields);
       await send("GET", `/runs/${runId}/result`);
     };
     // A parent whose child is slow pauses. The report of its end then replaces that of the pause, under another key.
@@ -136,9 +138,12 @@ export async function storePersonalData(saver: Saver, people: readonly Person[])
     await send("POST", `/threads/${tag}-http/signals`, { name: "late", payload: unique("signal") });
     await send("POST", `/threads/${tag}-http/signals`, { name: "late", payload: unique("large").padEnd(30_000) });
     await send("POST", `/threads/${tag}-unstarted/signals`, { name: "early", payload: unique("early"), context });
-    await run(`${tag}-2`, `${tag}-asleep`, {
+    await submit(`${tag}-2`, `${tag}-asleep`, {
       input: { text: unique("asleep"), sleeps: true },
       webhook: `${origin}/${unique("asleep-webhook")}`,
+    });
+    await until(async () => (await saver.getRun(`${tenant}/${tag}-2`))?.state.status === "interrupted", {
+      what: "the run to sleep",
     });
     const held = {
       graph: "notes",
