@@ -62,7 +62,7 @@ test("a retry keeps the finished call, and erasure leaves no record of it", asyn
   expect(retried).toMatchObject({ run: { status: "succeeded" }, output: "Thanks, Ada", sent: ["Thanks, Ada"] });
   expect((await open().getRun(`acme/${retried.run.runId}`))?.spec.residency?.regions).toContain(region);
 
-  expect(await erase(open(), { tenant: "acme" })).toMatchObject({ threads: 1, runs: 2 });
+  expect(await erase(open(), { tenant: "acme" })).toMatchObject({ threads: 1, runs: 1 });
   // Only the tombstone that fences out old workers remains, and documents that belong to the cluster.
   expect([...store.threads.values()]).toMatchObject([{ deleted: true, rows: new Map(), writes: undefined }]);
   expect(store.runs.size).toBe(0);

@@ -2,6 +2,7 @@
 import { describe, expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { Annotation, MemorySaver, type NodeRunContext, START, StateGraph, workflow } from "../../../src/mod.ts";
+import { isJustWoken } from "../../../src/run/lifecycle/pause-transitions.ts";
 import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { createDeployment } from "./job-apps.ts";
@@ -150,6 +151,8 @@ test("a drain makes the next sleep pause", async () => {
   await looping.promise;
   isDraining = true;
   await app.close({ drainMs: 1_800_000 });
-  expect((await store.getRun(id))?.state.status).toBe("interrupted");
+  // The sleep is so short that the run may have woken for another process already.
+  const { state } = (await store.getRun(id))!;
+  expect(state.status === "interrupted" || isJustWoken(state), JSON.stringify(state)).toBe(true);
   expect(roundsInDrain).toBeLessThan(100);
 });

@@ -21,12 +21,15 @@ import { readCurrentRun } from "./read-current-run.ts";
  * a worker calls the handler. It reads no checkpoint, so any region may call it.
  *
  * Returns the stored record, or undefined if `run` is out of date.
+ *
+ * @param hasCleanup Set by a caller that has the graph itself. Without a cluster, the store does not know of the handler.
  */
 export async function cancelPausedRun(
   saver: Saver,
   run: RunRecord,
   ports: Ports,
   coordinator: string | null,
+  hasCleanup = false,
 ): Promise<RunRecord | undefined> {
   const { spec } = run;
   const atMs = ports.clock.wallMs();
@@ -35,7 +38,7 @@ export async function cancelPausedRun(
     : reopenedState(run, atMs);
   const from = { ...paused, revision: run.state.revision, cancelRequested: true, coordinator };
   await expectEndReports(saver, run, ports);
-  if (await needsCleanup(saver, run)) return await wakeRun(saver, run, { coordinator, atMs, from });
+  if (hasCleanup || (await needsCleanup(saver, run))) return await wakeRun(saver, run, { coordinator, atMs, from });
   const state = cancelPause({ ...run, state: { ...from, outcome: run.state.outcome } }, cancellationErrorOf(run), atMs);
   if (spec.residency) await AuditWriter.forMaintenance(saver, ports).recordEnd({ spec, state }, "cancelled");
   const stored = await saver.waits.replaceRun(run, { state });
