@@ -23,13 +23,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P1",
     invariant: "a claim must name the current attempt",
-    seed: 40,
+    seed: 21,
     changes: [{ file: memoryStore, from: "if (run.state.attempt !== request.attempt) throw", to: "if (false) throw" }],
   },
   {
     name: "P2",
     invariant: "a fence must match the epoch and nonce of the current claim",
-    seed: 33,
+    seed: 2,
     changes: [
       {
         file: "src/storage/checkpoint/memory/memory-thread.ts",
@@ -41,7 +41,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P3",
     invariant: "only the active run may change a busy thread",
-    seed: 5,
+    seed: 1,
     changes: [
       { file: "src/storage/checkpoint/store-errors.ts", from: "if (activeRun === null) return;", to: "return;" },
     ],
@@ -49,7 +49,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P4",
     invariant: "takeover waits until the lease has not been renewed for the full timeout",
-    seed: 5,
+    seed: 19,
     changes: [
       {
         file: "src/run/lifecycle/heartbeat-stall-detector.ts",
@@ -61,7 +61,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P5",
     invariant: "tasks need a fence check after two thirds of a lease or a pause",
-    seed: 33,
+    seed: 48,
     changes: [
       {
         file: "src/engine/driver/lease-keeper.ts",
@@ -73,7 +73,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P6",
     invariant: "a commit checks the expected head",
-    seed: 168,
+    seed: 17,
     changes: [
       {
         file: memory,
@@ -85,7 +85,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P7",
     invariant: "a commit is retried if its response is lost",
-    seed: 37,
+    seed: 55,
     changes: [
       {
         file: "src/engine/journal/store-retry.ts",
@@ -109,13 +109,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P9",
     invariant: "the final commit includes the run's status",
-    seed: 2,
+    seed: 1,
     changes: [{ file: "src/engine/step/graph-loop.ts", from: "loopResult && this.isRoot ?", to: "false ?" }],
   },
   {
     name: "P10",
     invariant: "pending writes of finished tasks are reused",
-    seed: 1,
+    seed: 2,
     changes: [
       {
         file: "src/engine/step/superstep.ts",
@@ -127,13 +127,13 @@ export const rules: readonly Rule[] = [
   {
     name: "P11",
     invariant: "a run update checks the expected revision",
-    seed: 17,
+    seed: 3,
     changes: [{ file: memory, from: "|| run.state.revision !== next.revision - 1) {", to: ") {" }],
   },
   {
     name: "P12",
     invariant: "a run is recovered if its admission response is lost",
-    seed: 3,
+    seed: 6,
     changes: [
       {
         file: "src/cluster/coordinator/recovery/recovery-sweeper.ts",
@@ -145,7 +145,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P13",
     invariant: "a rejected dispatch is requeued",
-    seed: 48,
+    seed: 2,
     changes: [
       {
         file: "src/cluster/coordinator/dispatch/dispatcher.ts",
@@ -157,7 +157,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P14",
     invariant: "only losing a worker without progress counts towards dead-lettering",
-    seed: 31,
+    seed: 51,
     changes: [
       {
         file: "src/run/lifecycle/state-transitions.ts",
@@ -169,7 +169,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P15",
     invariant: "a thread's runs execute one at a time, in admission order",
-    seed: 1,
+    seed: 3,
     changes: [
       { file: memoryStore, from: "if (thread.activeRun === null) thread.activeRun", to: "if (true) thread.activeRun" },
     ],
@@ -177,7 +177,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P16",
     invariant: "subscribers drop events from older epochs",
-    seed: 75,
+    seed: 29,
     changes: [
       {
         file: "src/storage/feed/run-event-stream.ts",
@@ -199,7 +199,7 @@ export const rules: readonly Rule[] = [
   {
     name: "P29",
     invariant: "permits rotate if there are more coordinators than slots",
-    seed: 16,
+    seed: 2,
     changes: [{ file: "src/cluster/worker/api/worker-api-endpoint.ts", from: "this.#turn = turn;", to: "" }],
   },
   {
