@@ -72,7 +72,7 @@ export const fieldLimits: Readonly<Record<string, number>> = {
     "memory_scope",
     "tenant",
   ),
-  ...limitFields(maxNameLength, "action", "error_group", "holds_line", "waits_in_line"),
+  ...limitFields(maxNameLength, "action", "error_group", "holds_line", "until", "waits_in_line"),
   ...limitFields(maxShortList, "extra_embeddings", "metadata_text", "zones", "namespace", "prefix", "suffix"),
   ...limitFields(maxLongList, "embedding"),
   ...limitFields(maxHeaderLength, "address", "baggage", "problem", "tracestate", "webhook"),
