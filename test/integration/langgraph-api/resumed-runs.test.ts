@@ -228,6 +228,22 @@ it("takes another answer after a hosted graph's resume was stopped in the answer
   expect(await runs.wait(id, "hosted", answer("c"))).toEqual({ log: ["a", "b", "c"] });
 });
 
+it("gives a submission its own result if an answer overtakes the wait for it", async () => {
+  const [id, first] = await pause("native");
+  const { listDocuments } = MemorySaver.prototype;
+  let isAnswered = false;
+  using _list = vi.spyOn(MemorySaver.prototype, "listDocuments").mockImplementation(async (query) => {
+    const page = await listDocuments.call(cluster.saver, query);
+    // The join has just found no resume, and has yet to wait for the run.
+    if (!isAnswered && query.after?.includes("/resume.")) {
+      isAnswered = true;
+      await finish(id, "native", answer("b"));
+    }
+    return page;
+  });
+  expect([await runs.join(id, first), isAnswered]).toEqual([{ log: ["a"] }, true]);
+});
+
 it("follows a resume through a sleep, and ends one that a sleeping run refuses", async () => {
   const [id] = await pause("napper");
   const events = await collect(runs.stream(id, "napper", { ...answer("b"), streamMode: "values" }));
