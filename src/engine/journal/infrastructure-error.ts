@@ -26,6 +26,11 @@ function throwInfrastructureError(thrown: unknown): never {
   throw new InfrastructureError(thrown);
 }
 
+/** Throws the store's own error, for a caller that wraps it again. */
+export function unwrapStoreError(thrown: unknown): never {
+  throw thrown instanceof InfrastructureError ? thrown.error : thrown;
+}
+
 /** Whether another attempt may succeed, by continuing from the last commit. */
 export function isRecoverable({ error }: InfrastructureError): boolean {
   return error.code === "FencedOut" || error.code === "Conflict" || isInfrastructureError(error);

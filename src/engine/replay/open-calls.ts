@@ -31,6 +31,10 @@ export class OpenCalls {
     return this.running.size + this.queue.size;
   }
 
+  get count(): number {
+    return this.activeCount + this.paused.size + this.waitingForChild.size + (this.held?.size ?? 0);
+  }
+
   get isIdle(): boolean {
     return this.activeCount === 0 && !this.held;
   }

@@ -275,7 +275,7 @@ function decodeCiphertext(base64: string | undefined, { title }: ValueLocation):
 }
 
 /** The confidential fields of a run spec, which are encrypted together and stored in its `settings`. */
-interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "submissionHash" | "webhook"> {
+interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "seed" | "submissionHash" | "webhook"> {
   /** The original, unkeyed hash. */
   readonly inputHash: string;
   readonly settings?: Uint8Array;
@@ -327,6 +327,7 @@ const specFields: Readonly<Record<keyof RunSpec, "plain" | "private">> = {
   input: "private",
   inputHash: "private",
   settings: "private",
+  seed: "private",
   submissionHash: "private",
   terms: "private",
   trace: "private",

@@ -1,32 +1,36 @@
-/** How many calls an app makes to Postgres for one run. Time advances only while none is in flight, so the counts are exact. */
+/**
+ * The calls that an app makes to Postgres for one run, each of which is one statement. Time advances only while none is in flight.
+ */
 import { setImmediate } from "node:timers/promises";
 import { expect, test } from "vitest";
 import { type NodeRunContext, workflow } from "../../../../src/mod.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { inApp } from "../../../support/in-app.ts";
+import { interceptSaver } from "../../../support/intercept-saver.ts";
 import { PostgresFixture } from "./fixture.ts";
 
 /** Heartbeats and polls serve all runs at once. */
-const periodic = /^(?:beat|members|renew|listOwnedRunIds|listLiveRunIds|listDocuments|readIncarnation)$/;
+const periodic = /^(?:beat|members|renew|listOwnedRunIds|listLiveRunIds|listRuns|readIncarnation)$/;
 const idleTurns = 20;
 
-async function countCalls(wait: (ctx: NodeRunContext) => unknown, sendsSignal = false): Promise<string[]> {
+interface Scenario {
+  readonly wait?: (ctx: NodeRunContext) => unknown;
+  readonly concurrency?: number;
+  readonly wake?: "signal" | "answer";
+}
+
+async function listCalls({ wait, concurrency, wake }: Scenario): Promise<string[]> {
   await using fixture = await PostgresFixture.open();
   const [ports, saver] = [virtualPorts(), await fixture.saver()];
   const inFlight = new Set<unknown>();
   let calls: string[] = [];
-  const store = new Proxy(saver, {
-    get(target, name: string) {
-      const value = Reflect.get(target, name, target);
-      if (typeof value !== "function") return value;
-      return (...args: unknown[]) => {
-        const result = value.apply(target, args);
-        if (!periodic.test(name)) calls.push(name);
-        inFlight.add(result);
-        void Promise.allSettled([result]).then(() => inFlight.delete(result));
-        return result;
-      };
-    },
+  const store = interceptSaver(saver, (method, [first], call) => {
+    const result = call();
+    const isPeriodic = periodic.test(method) || (first as { prefix?: string } | undefined)?.prefix === "timer/";
+    if (!isPeriodic) calls.push(method);
+    inFlight.add(result);
+    void Promise.allSettled([result]).then(() => inFlight.delete(result));
+    return result;
   });
   const advance = async (ms: number) => {
     for (let passedMs = 0; passedMs < ms; passedMs += 50) {
@@ -37,8 +41,9 @@ async function countCalls(wait: (ctx: NodeRunContext) => unknown, sendsSignal = 
       await ports.advance(50);
     }
   };
-  const job = workflow("job", async (_: number, ctx) => {
+  const job = workflow({ name: "job", ...(concurrency && { concurrency }) }, async (_: number, ctx) => {
     await ctx.task("first", () => 1);
+    if (!wait) return;
     await wait(ctx);
     await ctx.task("second", () => 2);
   });
@@ -48,21 +53,45 @@ async function countCalls(wait: (ctx: NodeRunContext) => unknown, sendsSignal = 
     calls = [];
     await app.graphs.job.submit(0, { runId });
     await advance(1_500);
-    if (sendsSignal) await app.runs.signal({ threadId: runId, name: "go" });
-    await advance(2_000);
+    const run = app.graphs.job.run(runId);
+    if (wake === "signal") await run.signal("go", true);
+    if (wake === "answer") {
+      const before = [...calls];
+      const [question] = (await run.get()).interrupts;
+      calls = before;
+      await run.answer(question!.id, true);
+    }
+    await advance(1_000);
   }
-  const counted = [...calls];
+  const listed = [...calls];
   expect(await app.runs.get("second")).toMatchObject({ status: "succeeded" });
   await app.close({ drainMs: 0 });
-  return counted;
+  return listed;
 }
 
-test.each<[string, (ctx: NodeRunContext) => unknown, number]>([
-  ["no wait", () => {}, 6],
-  ["a short sleep", (ctx) => ctx.sleep(1), 7],
-  ["a sleep", (ctx) => ctx.sleep(1_200), 17],
-  ["a signal", (ctx) => ctx.waitForSignal("go"), 30],
-])("two tasks with %s", async (name, wait, maxCalls) => {
-  const calls = await countCalls(wait, name === "a signal");
+const start = ["admit", "commit"];
+const pause = [...start, "commit"];
+const end = ["putWrites", "commit"];
+
+test.each<[string, Scenario, string[]]>([
+  ["one task", {}, [...start, "commit"]],
+  ["two tasks and a short sleep", { wait: (ctx) => ctx.sleep(1) }, [...start, "putWrites", ...end]],
+  ["two tasks and a sleep", { wait: (ctx) => ctx.sleep(1_200) }, [...pause, "wake", ...end]],
+  [
+    "two tasks and a signal",
+    { wait: (ctx) => ctx.waitForSignal("go"), wake: "signal" },
+    [...pause, "getRun", "getRun", "send", "wake", ...end],
+  ],
+])("%s", async (_name, scenario, expected) => {
+  expect(await listCalls(scenario)).toEqual(expected);
+});
+
+// Some of these calls overlap, so their order varies.
+test.each<[string, Scenario, number]>([
+  ["two tasks and a question", { wait: (ctx) => ctx.interrupt("ok?"), wake: "answer" }, 17],
+  // Two of them store and delete the line's reminder, which the runs of a busy line share.
+  ["one task under a limit", { concurrency: 1 }, 14],
+])("%s", async (_name, scenario, maxCalls) => {
+  const calls = await listCalls(scenario);
   expect(calls.length, calls.join()).toBeLessThanOrEqual(maxCalls);
 });
