@@ -14,6 +14,7 @@ import {
   readInterrupts,
   readResumeValues,
 } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { taskIdOf } from "../../../storage/checkpoint/format/resume-pages.ts";
 import { isLogWrite } from "../../../storage/checkpoint/format/stored-log-lines.ts";
 import {
   type Checkpoint,
@@ -80,7 +81,7 @@ export async function copyStepProgress(
 
 /** Whether an unfinished node has not asked a question since its last answer. One approval would otherwise let every copy act. */
 function isActingOnAnswer(source: StoredCheckpoint): boolean {
-  return [...Map.groupBy(source.writes, ({ taskId }) => taskId).values()].some((writes) => {
+  return [...Map.groupBy(source.writes, taskIdOf).values()].some((writes) => {
     if (!writes.some(hasAnswer) || writes.some(isDone)) return false;
     // A node that pauses again replaces its interrupts, so an answered one shows that it has not.
     const pending = pendingInterrupts({ ...source, writes });

@@ -1,6 +1,8 @@
 /** Reads what the unfinished nodes of a thread's current step have stored, in the root graph and in its subgraphs. */
+
 import { isDone, seqBeforeSubgraphs } from "../../../storage/checkpoint/commit-types.ts";
 import { decodeBody } from "../../../storage/checkpoint/format/checkpoint-body.ts";
+import { taskIdOf } from "../../../storage/checkpoint/format/resume-pages.ts";
 import {
   checkpointQueryMax,
   type Saver,
@@ -46,7 +48,8 @@ export async function readUnfinishedNodes(saver: Saver, root: StoredCheckpoint):
 }
 
 /** Whether the write belongs to this node, to its error handler or to one of their calls. */
-export function isWriteOf(nodeTaskId: string, { taskId }: TaskWrites): boolean {
+export function isWriteOf(nodeTaskId: string, write: TaskWrites): boolean {
+  const taskId = taskIdOf(write);
   return taskId === nodeTaskId || taskId.startsWith(`${nodeTaskId}/`) || taskId.startsWith(`${nodeTaskId}~error`);
 }
 
