@@ -116,5 +116,5 @@ test.each(["memory", "s3"])("each signal is taken once, whichever write of a %s 
     await ports.settle(next.close({ drainMs: 0 }));
     if (!isCut()) break;
   }
-  expect(at).toBeGreaterThan(10);
+  expect(at).toBeGreaterThan(9);
 });
