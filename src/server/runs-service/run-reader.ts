@@ -4,7 +4,7 @@ import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core
 import { AgentmaticError } from "../../errors.ts";
 import type { RunResult, RunView, RunWait, WaitOptions } from "../../run/api/runs-api.ts";
 import { redactRun } from "../../run/residency/cross-zone/redacted-runs-api.ts";
-import { awaitsItsTurn, isEnding, isTerminal, noteOf, type RunRecord } from "../../run/run-record.ts";
+import { awaitsItsTurn, isEnding, isTerminal, noteOf, type RunNote, type RunRecord } from "../../run/run-record.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { RunEnd } from "../../run/worker-protocol-types.ts";
 import { loadRunResult } from "../../storage/checkpoint/read/load-run-result.ts";
@@ -39,13 +39,15 @@ export class RunReader {
     );
   }
 
-  async viewRun(record: RunRecord): Promise<RunView> {
+  /** Pass the answer that has just woken the run, if any, which saves reading its message. */
+  async viewRun(record: RunRecord, wokenBy?: RunNote["answer"]): Promise<RunView> {
     const { saver, enforcer } = this.#coordinator;
     const mayRead = await enforcer.mayReadRun(record.spec);
     // These are optional: the run must stay readable when its checkpoint, its approver, other runs or the workers are not.
     const waiting = await this.#explainWait(record, mayRead).catch(() => undefined);
     const isReplaced = await isFailureReplaced(saver, record).catch(() => false);
-    const answer = await (mayRead ? readLatestAnswer : readAnswer)(saver, record).catch(() => undefined);
+    const reading = mayRead && !wokenBy ? readLatestAnswer(saver, record) : readAnswer(saver, record, wokenBy);
+    const answer = await reading.catch(() => undefined);
     const view: RunView = {
       ...runView(record),
       ...(answer && { answer }),

@@ -85,6 +85,8 @@ export interface SentResume extends Pick<ContinueOptions, "coordinator"> {
   readonly isPlain: boolean;
   /** Set if only an earlier resume could make the run refuse it. */
   readonly isAcceptable?: boolean;
+  /** Its sender, if it is an answer that this call has stored. */
+  readonly answer?: StoredResume["answer"];
 }
 
 /**
@@ -251,7 +253,8 @@ class ResumeSender {
       !run.state.pause ||
       !takesAnyAnswer(target.head, questions ?? [], sentAtMs) ||
       (this.#resume.answer && !questions);
-    return await this.#markSent(address, { ...(await this.#wake(due, address, false)), isAcceptable: !needsVerdict });
+    const sent = await this.#wake(due, address, false);
+    return await this.#markSent(address, { ...sent, isAcceptable: !needsVerdict, answer: message.answer });
   }
 
   /** Any process may wake the run once the message is stored. The record must by then say where it may execute, and what to stream. */

@@ -88,7 +88,7 @@ test.each<[string, Scenario, string[]]>([
 
 // Some of these calls overlap, so their order varies.
 test.each<[string, Scenario, number]>([
-  ["two tasks and a question", { wait: (ctx) => ctx.interrupt("ok?"), wake: "answer" }, 17],
+  ["two tasks and a question", { wait: (ctx) => ctx.interrupt("ok?"), wake: "answer" }, 16],
   // Two of them store and delete the line's reminder, which the runs of a busy line share.
   ["one task under a limit", { concurrency: 1 }, 14],
 ])("%s", async (_name, scenario, maxCalls) => {
