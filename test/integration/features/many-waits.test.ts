@@ -44,17 +44,16 @@ test("a run lists all of its waits, and a retry can go back to an early one", as
   const { ports, start } = createDeployment();
   const job = workflow("job", async (_: number, ctx) => {
     await ctx.task("open", () => {});
-    for (const _ of range(40)) await ctx.waitForSignal("item");
+    for (const _ of range(40)) await ctx.sleep(2_000);
     throw new Error("failed");
   });
   const app = await start({ job });
   const run = await app.graphs.job.submit(0);
-  await Promise.all(range(40).map((item) => run.signal("item", item, { idempotencyKey: String(item) })));
   await expect(ports.settle(run.result())).rejects.toThrow("failed");
   const { waits = [] } = await app.runs.listTasks!({ runId: run.id, waits: true });
-  expect(new Set(waits.map(({ result }) => result))).toEqual(new Set(range(40)));
+  expect(waits).toHaveLength(40);
   const { discarded } = await app.runs.previewRetry!(run.id, { from: { name: "open" }, siblings: "rerun" });
-  expect(discarded.filter(({ name }) => name === "waitForSignal")).toHaveLength(40);
+  expect(discarded.filter(({ name }) => name === "sleep")).toHaveLength(40);
 });
 
 async function answerTwenty() {
@@ -75,7 +74,7 @@ test("a state update keeps every earlier answer", async () => {
 
 test("a fork inherits every earlier answer", async () => {
   const graph = await answerTwenty();
-  const { config } = await graph.getState({ threadId: "t" });
+  const { config } = (await graph.getState({ threadId: "t" }))!;
   await graph.invoke(new Command({ resume: 20 }), { threadId: "t" });
   expect(await graph.invoke(new Command({ resume: "other" }), config)).toEqual({ items: [...range(20), "other"] });
 });

@@ -8,6 +8,7 @@ import { encrypted } from "../../../../src/storage/saver-wrappers/encryption/enc
 import { KeyRing } from "../../../../src/storage/saver-wrappers/encryption/key-ring.ts";
 import { limited } from "../../../../src/storage/saver-wrappers/size-limited-saver.ts";
 import { type VirtualPorts, virtualPorts } from "../../../../src/testing/mod.ts";
+import { collect } from "../../../support/collect.ts";
 import { inApp } from "../../../support/in-app.ts";
 import { interceptSaver } from "../../../support/intercept-saver.ts";
 import { until } from "../../../support/wait.ts";
@@ -103,7 +104,7 @@ describe("a workflow's first checkpoint", () => {
       );
       const app = await inApp({ job }, saver, virtualPorts());
       const streamMode = reason === "a subscriber" ? "checkpoints" : "values";
-      await Array.fromAsync(app.graphs.job.stream(0, { threadId: "t", streamMode }));
+      await collect(app.graphs.job.stream(0, { threadId: "t", streamMode }));
       expect(isStored).toBe(true);
     },
   );
