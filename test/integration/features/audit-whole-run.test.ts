@@ -1,4 +1,4 @@
-/** An audit shows a submission as one run, with the entries of all of its parts. */
+/** An audit shows a submission as one run, with the entries of all of its attempts. */
 
 import { expect, test, vi } from "vitest";
 import { MemorySaver, workflow } from "../../../src/mod.ts";
@@ -30,7 +30,7 @@ test.each(["succeeded", "gone"])("lists a run with two sleeps and an answer once
   const findings = await collect(auditRuns(store, 0));
   expect(findings).toMatchObject([{ runId: "r", status, regions: ["eu-west-1"], problems: [] }]);
   expect(findings[0]!.entries.filter(({ event }) => event === "claimed")).toHaveLength(4);
-  for (const id of ["r", "r~wake1"]) expect(await auditRun(store, id)).toEqual(findings[0]);
+  expect(await auditRun(store, "r")).toEqual(findings[0]);
 });
 
 test.each([{ key: () => "acme" }, { concurrency: 1 }])("finds no problem in runs of a line: %o", async (options) => {
@@ -42,11 +42,28 @@ test.each([{ key: () => "acme" }, { concurrency: 1 }])("finds no problem in runs
   expect(await collect(auditRuns(openStore(), 0))).toMatchObject([clean, clean]);
 });
 
-test("reports a problem in a later part for the run", async () => {
+test("reports the missing record of a run that has paused", async () => {
   const store = await finishRun();
-  const { key, version } = (await store.getDocument(`${auditRecordPrefix}r~wake1`))!;
+  const { key, version } = (await store.getDocument(`${auditRecordPrefix}r`))!;
   await store.deleteDocument(key, version);
   expect(await auditRun(store, "r")).toMatchObject({ reasons: ["record-missing"] });
+});
+
+test("admits a run from before pinning once, however often it wakes", async () => {
+  const { start, ports, openStore } = createDeployment("eu-west-1");
+  const job = workflow("job", async (_: 0, ctx) => {
+    for (let round = 0; round < 3; round++) await ctx.sleep(60_000);
+  });
+  const before = await start({ job });
+  await ports.settle(before.graphs.job.submit(0, { runId: "r" }));
+  await ports.advance(1_000);
+  await ports.settle(before.close());
+  await start({ job }, { residency: "eu" });
+  await ports.advance(200_000);
+  const finding = await auditRun(openStore(), "r");
+  expect(finding).toMatchObject({ status: "succeeded", problems: [] });
+  const attempt = ["claimed", "ended"];
+  expect(finding!.entries.map(({ event }) => event)).toEqual(["admitted", ...attempt, ...attempt, ...attempt]);
 });
 
 test.each(["removes", "fails to remove"])(

@@ -134,15 +134,15 @@ test.each([{ timeout: 5 }, { maxSteps: 0 }, { budget: { tokens: -1 } }, 5])(
   },
 );
 
-test("run expiry bounds an endless loop, which can still be followed from its first ID", async () => {
+test("run expiry bounds an endless loop, which can still be followed by its ID", async () => {
   const { graph, ports, checkpointer, rounds } = setupLoop(nap);
   const config = { ...thread, runId: "r", chainLimits: { maxSteps: 40 } };
   await untilPause(graph, {}, config);
   for (let sweep = 0; sweep < 3; sweep++) {
     await ports.advance(10.1 * hour);
     await ports.settle(new RunExpiry(checkpointer, { ttlMs: hour, ports }).sweep());
-    expect(await checkpointer.listRuns({ ...thread, limit: 100 })).toHaveLength(3);
-    expect(await checkpointer.list({ ...thread, limit: 100 })).toHaveLength(3);
+    expect(await checkpointer.listRuns({ ...thread, limit: 100 })).toHaveLength(1);
+    expect(await checkpointer.list({ ...thread, limit: 100 })).toHaveLength(2);
   }
   await expect(ports.settle(graph.invoke({}, config))).rejects.toMatchObject({ code: "StepLimit" });
   expect(await rounds()).toBe(40);

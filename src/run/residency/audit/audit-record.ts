@@ -159,6 +159,9 @@ function withHandoffRegion(auditEvent: AuditEvent, entries: readonly AuditEntry[
 function isDuplicate(auditEvent: AuditEvent, entries: readonly AuditEntry[]): boolean {
   const text = canonicalJson({ ...auditEvent, atMs: 0 });
   const same = (entry: AuditEntry | undefined) => entry !== undefined && canonicalJson({ ...entry, atMs: 0 }) === text;
+  const isLate = (entry: AuditEvent | undefined) => entry?.event === "admitted" && entry.reason === lateAdmission;
+  // A worker binds such a run again at each attempt.
+  if (isLate(auditEvent)) return isLate(entries.findLast(({ event }) => event === "admitted"));
   if (auditEvent.event === "admitted" || auditEvent.event === "ended") return same(entries.at(-1));
   // A run ID can be reused after its thread is deleted, so only entries since the last admission count.
   const sinceAdmission = entries.slice(entries.findLastIndex(({ event }) => event === "admitted") + 1);

@@ -242,7 +242,7 @@ function findMissingEntries(record: RunRecord | undefined, entries: readonly Aud
   // A lone admission entry is valid: the process may have crashed before it stored the run.
   const hasEnded = record ? isTerminal(record.state.status) : entries.length > 1;
   // Coordinators do not know that a run was bound late, so they record no end for it.
-  if (!hasEnded || entries[0]?.reason === lateAdmission) return problems;
+  if (!hasEnded || isBoundLate(entries)) return problems;
   if (entries.at(-1)?.event !== "ended")
     problems.push({
       reason: "end-missing",
@@ -269,12 +269,16 @@ function findMissingEntries(record: RunRecord | undefined, entries: readonly Aud
   return problems;
 }
 
+function isBoundLate(entries: readonly AuditEntry[]): boolean {
+  return entries.some(({ event, reason }) => event === "admitted" && reason === lateAdmission);
+}
+
 function findRegionViolations(record: RunRecord | undefined, entries: readonly AuditEntry[]): readonly AuditProblem[] {
   const regions = entries.findLast(({ event }) => event === "admitted")?.regions;
   if (!regions) return [];
   const problems: AuditProblem[] = [];
   // An answer or a retry may narrow the rule.
-  if (record && entries[0]?.reason !== lateAdmission && !isWithinRule(record.spec.residency, { regions })) {
+  if (record && !isBoundLate(entries) && !isWithinRule(record.spec.residency, { regions })) {
     problems.push({
       reason: "rule-changed",
       message: `was admitted under ${formatRegions(regions)}, but its residency rule has since changed`,

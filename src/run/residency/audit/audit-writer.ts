@@ -129,7 +129,9 @@ export class AuditWriter {
   async admitLate(record: RunRecord, residency: ResidencyRule): Promise<RunRecord> {
     const { runId } = record.spec;
     const admitted = await this.#buildEvent(runId, record.state.attempt, { event: "admitted", reason: lateAdmission });
-    await this.#records.create(record.spec, { ...admitted, regions: residency.regions });
+    const event = { ...admitted, regions: residency.regions };
+    // A repeated submission may have left a record behind.
+    if (!(await this.#records.create(record.spec, event))) await this.#records.append(runId, [event]);
     return { ...record, spec: { ...record.spec, residency } };
   }
 
