@@ -82,6 +82,7 @@ export class CommitCompleter implements CommitHooks {
     // A woken run that stops before it has loaded its thread still has its state there.
     if (finish && !finish.outcome.checkpointId && this.#assignment.request.source !== "submission")
       finish = { ...finish, outcome: { ...finish.outcome, checkpointId: this.#head.checkpointId } };
+    await mailbox.storeDiscarded();
     this.finish = finish;
     const consumed = mailbox.unremoved;
     return { ...commit, ...(finish && { finish }), ...(consumed.length > 0 && { consumed }) };

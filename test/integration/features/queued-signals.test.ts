@@ -44,9 +44,9 @@ test("a wait pauses once no signal is left, and then times out", async () => {
   expect(await collect(job, range(2))).toEqual({ items: [0, 1, "late"], pauses: 2, left: [] });
 });
 
-test("a queued signal that fails the wait's schema is discarded", async () => {
+test("a queued signal that fails the wait's schema stays without its payload", async () => {
   const job = defineCollector(3, 3, (ctx) => ctx.waitForSignal("item", { schema: z.number() }));
-  expect(await collect(job, [0, "bad", 1, "bad", 2])).toMatchObject({ items: [0, 1, 2], pauses: 1, left: [] });
+  expect(await collect(job, [0, "bad", 1, "bad", 2])).toEqual({ items: [0, 1, 2], pauses: 1, left: [null, null] });
 });
 
 test("a wait in a race pauses", async () => {

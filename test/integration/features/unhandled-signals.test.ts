@@ -4,7 +4,7 @@ import { z } from "zod";
 import { formatPresent } from "../../../bin/commands/cluster/format-run.ts";
 import { MemorySaver, workflow } from "../../../src/mod.ts";
 import { runFromWire, runToWire } from "../../../src/server/rpc/runs/run-conversion.ts";
-import { virtualPorts } from "../../../src/testing/mod.ts";
+import { checkCrashes, virtualPorts } from "../../../src/testing/mod.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { inApp } from "../../support/in-app.ts";
 import { until } from "../../support/wait.ts";
@@ -92,7 +92,7 @@ test("a run gets a signal from behind a burst, then the whole burst in order, an
   expect(await ports.settle(run.get())).not.toHaveProperty("unhandledSignals");
 });
 
-test("a signal that fails its wait's schema gets one line in the run's log, without its payload", async () => {
+test("a signal that fails its wait's schema is unhandled, and gets a line in the run's log without its payload", async () => {
   const schema = z.object({ cents: z.number() });
   const order = workflow("order", (_: number, ctx) => ctx.waitForSignal("paid", { schema }));
   const app = await inApp({ order }, new MemorySaver(), undefined, { logger: { log() {} } });
@@ -102,6 +102,35 @@ test("a signal that fails its wait's schema gets one line in the run's log, with
   await until(async () => (await readLog()).length, { what: "the line" });
   await run.signal("paid", { cents: 40 });
   expect(await run.result()).toEqual({ cents: 40 });
-  expect(await readLog()).toMatchObject([{ level: "warn", message: expect.stringContaining('"paid"') }]);
+  expect(await run.get()).toMatchObject({ unhandledSignals: [{ name: "paid", count: 1 }] });
+  expect(await readLog()).toMatchObject([
+    { level: "warn", message: expect.stringContaining('Discarded a signal "paid"') },
+    { level: "warn", message: expect.stringContaining('unhandled: "paid"') },
+  ]);
   expect(JSON.stringify(await readLog())).not.toContain("forty");
+});
+
+const picky = workflow("picky", async (_: number, ctx) => [
+  await ctx.waitForSignal("item", { schema: z.number() }),
+  await ctx.waitForSignal("item"),
+]);
+
+test("no later wait takes a discarded signal, whichever write a crash hits", async () => {
+  const signals = ["invalid", 1, "next"].map((payload) => ({ name: "item", payload }));
+  const report = await checkCrashes({ graph: picky, input: 0, signals, ports: virtualPorts });
+  expect(report).toMatchObject({ values: [1, "next"] });
+});
+
+test("discarded signals do not fill a thread, and keep their idempotency keys", async () => {
+  const [ports, saver] = [virtualPorts(), new MemorySaver()];
+  const { graphs } = await inApp({ picky }, saver, ports, { logger: { log() {} } });
+  const run = await ports.settle(graphs.picky.submit(0));
+  const send = (index: number) => ports.settle(run.signal("item", "invalid", { idempotencyKey: `${index}` }));
+  for (let index = 0; index < 120; index++) {
+    await send(index);
+    await ports.advance(1);
+  }
+  await ports.advance(20_000);
+  expect((await saver.waits.readMail(run.id)).messages.length).toBeLessThan(110);
+  expect([await send(0), await send(119)]).toEqual([{ duplicate: true }, { duplicate: true }]);
 });
