@@ -3,6 +3,7 @@ import * as langgraph from "@langchain/langgraph";
 import { afterAll, describe, expect, it, onTestFinished, vi } from "vitest";
 import { fromLangGraph } from "../../../adapters/langgraph/mod.ts";
 import { Annotation, interrupt, MemorySaver, START, StateGraph } from "../../../src/mod.ts";
+import { systemPorts } from "../../../src/ports.ts";
 import { expectWarnings } from "../../support/warnings.ts";
 import { collect, isRunEnd, startCluster, subscribe, type Wire } from "./test-cluster.ts";
 
@@ -105,6 +106,17 @@ describe.each(["hosted", "native"])("a %s graph", (graph) => {
     const writers = history.map(({ metadata, values }) => [metadata.run_id, values.log.length] as const);
     for (const [writer, length] of writers) expect(writer).toBe(ids[Math.max(0, length - 1)]);
     expect(await cluster.saver.listRuns({ threadId: `eu::acme/${id}`, limit: 10 })).toHaveLength(1);
+  });
+
+  it("names the resume that wrote a checkpoint, although its replica's clock is ahead", async () => {
+    const clock = { ...systemPorts.clock, wallMs: () => systemPorts.clock.wallMs() + 900 };
+    const ahead = cluster.replica({ access }, { ports: { ...systemPorts, clock } }).client();
+    const [id, first] = await pause(graph);
+    const { run_id } = await ahead.runs.create(id, graph, answer("b"));
+    await runs.join(id, run_id);
+    const history: Wire[] = await threads.getHistory(id);
+    const writers = history.map(({ metadata, values }) => `${values.log.includes("b")} ${metadata.run_id}`);
+    expect([...new Set(writers)]).toEqual([`true ${run_id}`, `false ${first}`]);
   });
 
   it.each(["resume", "earlier request"])(

@@ -12,8 +12,7 @@ import { type RequestFields, readFields, readQuery } from "../request/request-fi
 import { readClientRun } from "../runs/client-runs.ts";
 import { detailsKey } from "../runs/run-views.ts";
 import { authorizeThread } from "../thread-records/thread-access.ts";
-import { CheckpointWriters } from "../threads/checkpoint-writers.ts";
-import { readCheckpoint, readWireState, toWireState, type WireState } from "../threads/state-views.ts";
+import { readCheckpoint, readWireState, toWireState, type WireState, writerIdOf } from "../threads/state-views.ts";
 import { waitForStoppedText } from "../threads/stopped-answers.ts";
 import { hasDelayedRun } from "../threads/thread-views.ts";
 
@@ -61,13 +60,12 @@ async function readHistory(call: ApiCall, thread: ThreadView, fields: RequestFie
   const history: WireState[] = [];
   const filter = fields.object("metadata") ?? {};
   const runMetadata = new Map<string, JsonObject>();
-  const writers = new CheckpointWriters(call, thread.threadId);
   for await (const state of states) {
-    const runId = await writers.find(state);
+    const runId = writerIdOf(state);
     // Only a filter justifies a read for each run.
     if (Object.keys(filter).length > 0 && runId && !runMetadata.has(runId))
       runMetadata.set(runId, await readRunMetadata(call, thread, runId));
-    const wire = await toWireState(call, thread, state, false, writers);
+    const wire = await toWireState(call, thread, state);
     const metadata = { ...runMetadata.get(runId), ...wire.metadata };
     if (hasEntries(metadata, filter) && history.push({ ...wire, metadata }) === limit) break;
   }

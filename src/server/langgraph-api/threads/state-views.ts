@@ -2,6 +2,7 @@
 
 import type { TaskView, ThreadState } from "../../../run/api/runs-api.ts";
 import type { ThreadView } from "../../../run/api/thread-search-and-store-api.ts";
+import { requestIdOf } from "../../../run/former-records.ts";
 import type { Json, JsonObject } from "../../../run/request/json-types.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { toClientValues } from "../graphs/message-conversion.ts";
@@ -13,7 +14,6 @@ import { toPublicId } from "../request/zone-prefixed-ids.ts";
 import { isQuestion } from "../runs/is-question.ts";
 import { isCopyRun } from "../runs/run-views.ts";
 import { graphOfThread } from "../thread-records/thread-access.ts";
-import { CheckpointWriters } from "./checkpoint-writers.ts";
 import { regenerateFields } from "./stopped-answers.ts";
 
 export interface WireState extends Readonly<Record<string, unknown>> {
@@ -54,12 +54,11 @@ export async function toWireState(
   thread: ThreadView,
   state: ThreadState,
   subgraphs = false,
-  writers: CheckpointWriters = new CheckpointWriters(call, thread.threadId),
 ): Promise<WireState> {
   const threadId = toPublicId(call, thread.threadId);
   const graph = graphOfThread(call, thread);
   const { graph_id, assistant_id } = thread.metadata;
-  const runId = await writers.find(state);
+  const runId = writerIdOf(state);
   const tasks = tasksOf(state).map(async ({ ns, error = null, result = null, ...task }) => ({
     ...task,
     path: ["__pregel_pull", task.name],
@@ -88,6 +87,11 @@ export async function toWireState(
       ? { ...toCheckpoint(threadId, state.parentId, state.ns), ...regenerateFields(state) }
       : null,
   };
+}
+
+/** Returns the ID of the submission or resume that wrote a checkpoint, or "" if no run did. */
+export function writerIdOf({ runId, originalRunId }: ThreadState): string {
+  return requestIdOf(originalRunId ?? runId);
 }
 
 /** LangGraph counts from -1, which the store cannot represent. */

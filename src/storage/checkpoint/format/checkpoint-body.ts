@@ -113,6 +113,8 @@ export interface CheckpointBody {
   readonly takenBefore?: number | undefined;
   /** The attempt with which the run had last been woken. `taken` counts from that wake-up. Absent before the first. */
   readonly wakeUp?: number | undefined;
+  /** The ID of the run's latest resume, which the LangGraph API shows as the checkpoint's run. Absent before the first. */
+  readonly resumeId?: string | undefined;
   readonly next: readonly string[];
   readonly sends: readonly SendTask[];
   readonly joins: Readonly<Record<string, readonly string[]>>;
