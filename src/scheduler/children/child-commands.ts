@@ -23,6 +23,7 @@ import { signalTopic } from "../../storage/waits/messages/stored-messages.ts";
 import { pendingWaits, readWaitingHead } from "../../storage/waits/pending-waits.ts";
 import { inheritOptions } from "../../storage/waits/resumes/inherit-options.ts";
 import { readLatestAnswer } from "../../storage/waits/resumes/read-latest-answer.ts";
+import { readWriter } from "../../storage/waits/thread-runs/read-writer.ts";
 import { breakpointId } from "./child-outcomes.ts";
 import { buildAnswerOptions } from "./child-run-request.ts";
 
@@ -121,7 +122,10 @@ async function sendToChild(host: ChildHost, log: ChildLog, command: Command<"sig
 async function forwardAnswer(host: ChildHost, log: ChildLog, command: Command<"answer">): Promise<void> {
   const { saver } = host;
   const threadId = log.idOf(command);
-  const [run, answering] = await Promise.all([saver.getRun(threadId), saver.getRun(command.answeredIn)]);
+  const [run, answering] = await Promise.all([
+    saver.getRun(threadId),
+    readWriter(saver, log.parent.threadId, command.answeredIn),
+  ]);
   if (!run) return;
   const { name, version } = currentGraph(run);
   const values = await log.readPayload<object>(command.value);

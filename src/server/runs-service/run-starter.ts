@@ -25,6 +25,7 @@ import { feedDelivery } from "../../storage/feed/run-feed.ts";
 import { refuseWaitingThread } from "../../storage/waits/refuse-waiting-thread.ts";
 import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
 import { continuesWork } from "../../storage/waits/resumes/read-resume.ts";
+import { readWriter } from "../../storage/waits/thread-runs/read-writer.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;
@@ -49,8 +50,8 @@ export class RunStarter {
   /** Returns the run that last wrote to the thread. Its graph is the default for the next run. */
   async lastRun(threadId: string): Promise<RunRecord | undefined> {
     checkId("threadId", threadId);
-    const head = await this.#coordinator.saver.head(threadId);
-    return head?.runId ? await this.#coordinator.saver.getRun(head.runId, { omitInput: true }) : undefined;
+    const { saver } = this.#coordinator;
+    return await readWriter(saver, threadId, (await saver.head(threadId))?.runId, { omitInput: true });
   }
 
   /** Detects a run ID that was passed as a thread ID. Callers confuse the two, because they are equal by default. */

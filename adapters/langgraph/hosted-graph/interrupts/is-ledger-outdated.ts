@@ -7,6 +7,7 @@ import { forkLabel, invocationLabel } from "../../../../src/run/store/langgraph-
 import { readClaimHolder } from "../../../../src/storage/checkpoint/langgraph/abandoned-thread-claims.ts";
 import type { Saver } from "../../../../src/storage/checkpoint/saver.ts";
 import { readThreadRuns } from "../../../../src/storage/waits/thread-runs/read-current-run.ts";
+import { readWriter } from "../../../../src/storage/waits/thread-runs/read-writer.ts";
 import { belongsToInvocation } from "../../checkpointer/claim-run-ids.ts";
 import { toStoredThreadId } from "../../codec/stored-thread-id.ts";
 import type { InterruptLedger } from "./interrupt-ledger.ts";
@@ -23,7 +24,7 @@ export async function isLedgerOutdated(
   // One more commit releases the claim. Stored answers account for any others.
   if (!isBehind && (companionSeq <= asOf.seq + 1 || answers.length > 0)) return false;
   // A copy or an import renumbers its commits, and does not include the runs.
-  if ((await saver.getRun(asOf.runId))?.spec.threadId !== threadId) return false;
+  if ((await readWriter(saver, threadId, asOf.runId))?.spec.threadId !== threadId) return false;
   return isBehind || (await hasWritesOfLostInvocation(saver, threadId, asOf.seq));
 }
 
@@ -33,7 +34,7 @@ async function hasWritesOfLostInvocation(saver: Saver, threadId: string, afterSe
     const holder = (claim.state.claimSeq ?? 0) >= afterSeq && readClaimHolder(claim);
     if (!holder) continue;
     // A run that was woken again, or submitted again under its ID, has another label.
-    const run = await saver.getRun(holder.runId);
+    const run = await readWriter(saver, threadId, holder.runId);
     const labels = run ? [invocationLabel(run), forkLabel(invocationLabel(run))] : [];
     if (!labels.some((label) => belongsToInvocation(claim.spec.runId, label, threadId))) return true;
   }

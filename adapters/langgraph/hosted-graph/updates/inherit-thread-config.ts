@@ -6,6 +6,7 @@
 import { parseStateUpdate } from "../../../../src/engine/records/requests/state-update-request.ts";
 import type { RuntimeContext } from "../../../../src/engine/scope/runtime-context.ts";
 import { identityKeyPrefix } from "../../../../src/run/api/reject-identity-keys.ts";
+import { isWriter } from "../../../../src/run/former-records.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { RunSpec } from "../../../../src/run/run-record.ts";
 import { decodeValue } from "../../../../src/storage/checkpoint/codec/state-codec.ts";
@@ -70,7 +71,7 @@ async function findGraphRun(
   );
   const graphRuns = earlier.filter(({ spec }) => spec.kind !== "update");
   const writerId = checkpointId && (await saver.get(threadId, "", checkpointId))?.checkpoint.runId;
-  const found = graphRuns.find(({ spec }) => spec.runId === writerId) ?? currentRunOf(graphRuns);
+  const found = graphRuns.find((run) => isWriter(run, writerId)) ?? currentRunOf(graphRuns);
   if (found || depth === maxCopyDepth) return found?.spec;
   for (const { spec, state } of earlier) {
     const source = state.status === "succeeded" && readCopySource(spec);
