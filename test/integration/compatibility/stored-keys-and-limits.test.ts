@@ -27,6 +27,8 @@ const release07 = await load(checkoutRelease("0.7.0"));
 const release08 = await load(checkoutRelease("0.8.0"));
 const kinds = ["keyed", "limited", "both"] as const;
 const hourMs = 3_600_000;
+/** The jobs that halt in their last task, because it returns what cannot be stored. */
+const halting = new Set<string>();
 
 interface Job {
   readonly id: string;
@@ -181,6 +183,39 @@ test.each(["cancel", "releasePermit"] as const)("`%s` frees the permit of a paus
   await app.graphs.limited.run("new").result();
   expect(site.log).toEqual(["begin paused", ...inTurn("new")]);
 });
+
+test.each([
+  { when: "before", method: "retry" },
+  { when: "after", method: "retry" },
+  { when: "after", method: "cancel" },
+] as const)(
+  "a keyed run that halts $when the upgrade holds back the others until its $method",
+  async ({ when, method }) => {
+    const site = await createSite();
+    const halt = async (app: App) => {
+      halting.add("halted");
+      await app.graphs.keyed.run("halted").signal("go");
+      await until(async () => (await app.runs.get("halted")).status === "failed", { what: "the halt" });
+      halting.delete("halted");
+    };
+    const old = await site.start(release07);
+    await submitAndPause(old, "keyed", { id: "halted" });
+    for (const id of ["second", "third"]) await submitAndWait(old, "keyed", { id });
+    if (when === "before") await halt(old);
+
+    const app = await site.upgrade();
+    if (when === "after") await halt(app);
+    await submitAndWait(app, "keyed", { id: "new" });
+    const hasLeftQueue = async () => (await site.store.getRun("third"))!.state.status !== "queued";
+    await until(hasLeftQueue, { what: "the last old run to reach the thread" });
+    for (const id of ["second", "third"]) expect(await app.runs.get(id)).toMatchObject({ status: "queued" });
+    await app.runs[method]("halted");
+    await app.graphs.keyed.run("new").result();
+    const end = method === "retry" ? ["end halted"] : [];
+    expect(site.log).toEqual(["begin halted", ...end, ...inTurn("second", "third", "new")]);
+    await site.expectNoLinesOrQuotas();
+  },
+);
 
 test("the retry of a failed run waits for its key", async () => {
   const site = await createSite();
@@ -391,7 +426,7 @@ function defineJobs(api: AppApi, log: string[]) {
     if (child) await ctx.runChild(limited, child);
     await ctx.task("end", () => {
       if (fails && isOld) throw new Error("The service is down.");
-      log.push(`end ${id}`);
+      return halting.has(id) ? new Response() : void log.push(`end ${id}`);
     });
   };
   const key = () => "account";
