@@ -61,13 +61,13 @@ export class MigrationBatches {
 
   async replaceRun(run: RunRevision, change: RunChange): Promise<RunRecord | undefined> {
     const { spec, state } = change;
-    if (!spec || !isEnding(state.status)) return await replaceRun(this.#store, run, change);
+    if (!isEnding(state.status)) return await replaceRun(this.#store, run, change);
     const values = [run.state.revision, ...stateParameters(state), ...waitParameters(state)];
     const stored = await this.#replacements.add([
-      spec.threadId,
-      spec.runId,
-      byteLiteral(encodeJson(runSpecToJson(spec))),
-      byteLiteral(spec.input),
+      run.spec.threadId,
+      run.spec.runId,
+      spec ? byteLiteral(encodeJson(runSpecToJson(spec))) : null,
+      spec ? byteLiteral(spec.input) : null,
       ...values.map((value) => (value === null ? null : String(value))),
     ]);
     return stored ?? (await replaceRun(this.#store, run, change));

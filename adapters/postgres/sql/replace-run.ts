@@ -81,7 +81,7 @@ export function replaceRun(schema: string, withSpec: boolean): string {
 
 /**
  * Replaces the spec and state of runs that hold no thread and have no pause, with states that have ended. It takes an array for each of the
- * thread, run, spec, input and expected revision, and then for each state column. Returns the records that it has replaced.
+ * thread, run, spec, input and expected revision, and then for each state column. A null spec stays as it is. Returns the replaced records.
  */
 export function replaceEndedRuns(schema: string): string {
   const names = ["thread_id", "run_id", "spec", "input", "expected", ...stateColumns.map(([name]) => name)];
@@ -93,8 +93,10 @@ export function replaceEndedRuns(schema: string): string {
       RETURNING r.*, e.spec AS new_spec, e.input AS new_input
     ), specs AS (
       UPDATE ${schema}.specs s SET spec = r.new_spec::bytea, input = r.new_input::bytea FROM written r
-      WHERE s.run_id = ANY ($2::text[]) AND s.run_id = r.run_id RETURNING s.run_id, s.spec
+      WHERE r.new_spec IS NOT NULL AND s.run_id = r.run_id
+        AND s.run_id = ANY (ARRAY(SELECT run_id FROM written WHERE new_spec IS NOT NULL))
     )
     SELECT ${recordColumns("s", "none")}, false, (SELECT h.seq FROM ${schema}.threads h WHERE h.thread_id = r.thread_id)
-    FROM written r JOIN specs s USING (run_id)`;
+    FROM written r CROSS JOIN LATERAL (
+      SELECT coalesce(r.new_spec::bytea, t.spec) AS spec FROM ${schema}.specs t WHERE t.run_id = r.run_id LIMIT 1) s`;
 }

@@ -12,7 +12,15 @@ import { scopeOf, toStoredPause } from "../../run/lifecycle/pause-transitions.ts
 import { addNote, end } from "../../run/lifecycle/state-transitions.ts";
 import { AuditRecordStore } from "../../run/residency/audit/audit-record-store.ts";
 import { keyLineId, placesOf, replacedError } from "../../run/run-places.ts";
-import { anyone, isTerminal, type Place, type RunRecord, type RunState, withEndTime } from "../../run/run-record.ts";
+import {
+  anyone,
+  isTerminal,
+  type Place,
+  type RunRecord,
+  type RunSpec,
+  type RunState,
+  withEndTime,
+} from "../../run/run-record.ts";
 import type { Pause, RunChange } from "../../run/store/wait-store-interface.ts";
 import { isKeyThread } from "../../run/workflow-key.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
@@ -99,8 +107,20 @@ async function convertChain(
   else if (run.state.status === "interrupted") run = { ...run, state: replacedState(run, replacement ?? current) };
   const spec = await moveRunDocuments(context, { chain, run, replacement });
   const state = { ...run.state, revision: first.state.revision + 1 };
-  await replace(saver, first, { spec, state, ...(pause && { active: pause.holdsThread }) });
+  await replace(saver, first, {
+    state,
+    ...(differs(spec, first.spec) && { spec }),
+    ...(pause && { active: pause.holdsThread }),
+  });
   await deleteRecords(context, thread.threadId, chain.slice(1, chain.indexOf(current) + 1));
+}
+
+/** Most runs keep their spec, whose indexes make it expensive to rewrite. This release ignores `holdable`. */
+function differs(spec: RunSpec, { holdable: _, ...stored }: OldRecord["spec"]): boolean {
+  const names = Object.keys({ ...spec, ...stored }) as (keyof RunSpec)[];
+  return names.some(
+    (name) => spec[name] !== stored[name] && JSON.stringify(spec[name]) !== JSON.stringify(stored[name]),
+  );
 }
 
 function replacedState({ spec, state }: RunRecord, replacement: OldRecord): RunState {

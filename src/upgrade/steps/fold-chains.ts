@@ -45,10 +45,24 @@ export const foldChains: MigrationStep = {
   },
 };
 
-/** Leaves out the records that the saver cannot read. */
-function eachRecordPage(saver: Saver): AsyncGenerator<readonly RunRecord[], void> {
+/** Reads the next records while the caller works on these. It leaves out those that the saver cannot read. */
+async function* eachRecordPage(saver: Saver): AsyncGenerator<readonly RunRecord[], void> {
+  let next = readRecordPage(saver, undefined);
+  for (let page = await next; page.length > 0; page = await next) {
+    next = readRecordPage(saver, page.at(-1));
+    next.catch(() => undefined);
+    yield page;
+  }
+}
+
+async function readRecordPage(saver: Saver, after: RunRecord | undefined): Promise<RunRecord[]> {
   const query = { limit: maxRunsPerQuery, omitInput: true, strict: false };
-  return eachPage<RunRecord>((last) => saver.listRuns({ ...query, ...(last && { after: last.spec.runId }) }));
+  // With this many, some threads are being computed while others wait for the store.
+  const size = 10 * concurrencyOf(saver);
+  const page: RunRecord[] = [];
+  const read = (last = after) => saver.listRuns({ ...query, ...(last && { after: last.spec.runId }) });
+  for await (const records of eachPage<RunRecord>(read)) if (page.push(...records) >= size) break;
+  return page;
 }
 
 /** Only a run that has succeeded with its own input is sure to need no key. */
