@@ -8,6 +8,9 @@ interface NotedRun {
   readonly state: Pick<RunState, "history">;
 }
 
+/** A record with `retried` also has the message of the error that had ended the one before it, because their checkpoints lack it. */
+export type FormerRetry = FormerRecord & { readonly failure?: string };
+
 /** Returns every ID under which the run may have written, oldest first. */
 export function writerIdsOf({ spec, state }: NotedRun): string[] {
   return [spec.runId, ...(noteOf(state).formerRecords ?? []).map(({ runId }) => runId)];

@@ -1,4 +1,5 @@
 import type { MigrationStep } from "./migration-step.ts";
+import { applyDeferredCancellations } from "./steps/apply-deferred-cancellations.ts";
 import { cleanRunHistories } from "./steps/clean-run-histories.ts";
 import { convertInboxes } from "./steps/convert-inboxes.ts";
 import { convertTimers } from "./steps/convert-timers.ts";
@@ -20,6 +21,7 @@ export const migrationSteps: readonly MigrationStep[] = [
   moveApprovers,
   lineUpQuotaHolders,
   foldChains,
+  applyDeferredCancellations,
   cleanRunHistories,
   lineUpKeyThreads,
   lineUpWaitingRuns,

@@ -1,7 +1,9 @@
 /** Stores what the record of a resume has to leave behind: the alias that keeps its ID safe to repeat, and its unapplied input. */
 
+import { errorValue } from "../../errors.ts";
 import { canRetry } from "../../run/classify-run-end.ts";
 import { encodeMessage, resumeTopic, type StoredResume } from "../../storage/waits/messages/stored-messages.ts";
+import { cancelledError } from "../../storage/waits/resumes/refused-answers.ts";
 import { type ResumeAlias, readResumeAlias, writeResumeAlias } from "../../storage/waits/resumes/resume-aliases.ts";
 import type { MigrationContext } from "../migration-step.ts";
 import { type Chain, isResumedByCaller, type OldRecord, submittedRunId } from "./chain-links.ts";
@@ -35,7 +37,8 @@ export async function convertRejectedAnswer(context: MigrationContext, record: O
     ...run,
     attempt: 0,
     before: { status: "interrupted" },
-    refusal: state.outcome!.error!,
+    // Only an answer that a cancellation has overtaken is still queued.
+    refusal: state.outcome?.error ?? errorValue(cancelledError(run.runId)),
   });
 }
 

@@ -1,6 +1,7 @@
 /** Computes the one record that stands for a chain: the first one's identity, with the progress of the current one. */
 
 import { canRetry } from "../../run/classify-run-end.ts";
+import { failureMessageOf } from "../../run/errors/error-group.ts";
 import { addNote, handOff, initialState } from "../../run/lifecycle/state-transitions.ts";
 import { isReplacedRun, placesOf } from "../../run/run-places.ts";
 import {
@@ -100,7 +101,12 @@ export function foldState(chain: Chain, context: FoldContext): RunState {
     history: [...chain[0]!.state.history.filter((entry) => entry.attempt === 0), ...history],
     ...((begun.length > 0 || hasApplied) && { woken: { attempt, atMs: current.spec.createdAtMs } }),
   };
-  const note = foldNote(chain.slice(0, index + 1), attempts, context);
+  const isWithdrawn =
+    current === chain.at(-1) && isResumedByCaller(current) && (state.status === "cancelled" || state.cancelRequested);
+  const note = {
+    ...foldNote(chain.slice(0, index + 1), attempts, context),
+    ...(isWithdrawn && { withdrawnAttempt: attempt }),
+  };
   const noted = Object.keys(note).length > 0 ? addNote({ state: folded }, note, context.nowMs) : folded;
   return { ...noted, revision: chain[0]!.state.revision + 1 };
 }
@@ -142,7 +148,9 @@ function foldNote(
   const formerRecords = records.slice(1).map((record, index): FormerRecord => {
     const [answer, retried] = [isResumedByCaller(record) && answerOf(record), endOf(records[index]!)];
     const { runId, createdAtMs: atMs } = record.spec;
-    return { runId, ticket: record.ticket, atMs, ...(answer && { answer }), ...(retried && { retried }) };
+    const error = retried && records[index]!.state.outcome?.error;
+    const ending = retried && { retried, ...(error && { failure: failureMessageOf(error) }) };
+    return { runId, ticket: record.ticket, atMs, ...(answer && { answer }), ...ending };
   });
   const resumedAt = records.findLastIndex((record, index) => index > 0 && linkKindOf(record) !== "wake");
   const places = placesOf(records.findLast((record) => placesOf(record).length > 0) ?? first);

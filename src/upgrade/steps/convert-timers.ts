@@ -1,6 +1,6 @@
 /**
  * Before release 0.9, a timer document ended each pause, and a document listed a thread's held input. A pause gets its due time from its
- * waits, so only the cancellations and cleanups that these documents ask for have to reach the records, which are not folded yet.
+ * waits, so only the cleanups, reports and displacements that these documents ask for have to reach the records, which are not folded yet.
  */
 
 import { deleteIfUnchanged } from "../../run/store/document-scans-and-updates.ts";
@@ -47,13 +47,13 @@ export const convertTimers: MigrationStep = {
   },
 };
 
-function isObsolete({ childrenOf, task }: OldTimer): boolean {
-  return childrenOf === undefined && (!task || task.kind === "cleanup" || task.kind === "report-replaced");
+/** A later step applies the timers with `cancel`. */
+function isObsolete({ childrenOf, cancel, task }: OldTimer): boolean {
+  return childrenOf === undefined && !cancel && (!task || task.kind === "cleanup" || task.kind === "report-replaced");
 }
 
-async function applyTimer({ saver, ports }: MigrationContext, { runId, cancel, task }: OldTimer): Promise<void> {
+async function applyTimer({ saver, ports }: MigrationContext, { runId, task }: OldTimer): Promise<void> {
   if (runId === undefined) return;
-  if (cancel) await requestCancel(saver, runId);
   if (task?.earlierRunId !== undefined) {
     const found = await readChain(saver, task.earlierRunId);
     const spec = found && isReplaced(found.chain, found.thread) ? currentRecordOf(found.chain).spec : undefined;

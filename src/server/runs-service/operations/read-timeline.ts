@@ -11,10 +11,11 @@ import type {
 } from "../../../run/api/timeline-and-graph-api.ts";
 import { cursorsPerRecord } from "../../../run/api/timeline-and-graph-api.ts";
 import { failureMessageOf } from "../../../run/errors/error-group.ts";
+import type { FormerRetry } from "../../../run/former-records.ts";
 import { verifyAuditRecord } from "../../../run/residency/audit/audit-record.ts";
 import { loadAuditRecord } from "../../../run/residency/audit/audit-record-store.ts";
 import { installedAuditKey } from "../../../run/residency/audit/signing-key.ts";
-import { isEnding, isTerminal, type RunRecord } from "../../../run/run-record.ts";
+import { isEnding, isTerminal, noteOf, type RunRecord } from "../../../run/run-record.ts";
 import { decodeBody, sendTargets } from "../../../storage/checkpoint/format/checkpoint-body.ts";
 import {
   currentSegmentOf,
@@ -118,7 +119,8 @@ async function toSegment(
   const stopped = tail?.status === "interrupted" ? (next?.retried?.status ?? tail.status) : tail?.status;
   const status = stopped ?? (next ? (next.retried?.status ?? "interrupted") : statusByRecord);
   const outcome = isCurrent && status === state.status ? state.outcome : undefined;
-  const storedFailure = outcome?.error ? failureMessageOf(outcome.error) : tail?.failure;
+  const former: FormerRetry | undefined = noteOf(state).formerRecords?.find(({ ticket }) => ticket === next?.number);
+  const storedFailure = outcome?.error ? failureMessageOf(outcome.error) : (tail?.failure ?? former?.failure);
   const failure = storedFailure ?? (status === "dead" ? deadLetterFailure : undefined);
   return {
     number,

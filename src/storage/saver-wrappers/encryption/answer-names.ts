@@ -1,13 +1,17 @@
-/** Encrypts the names in a run's note, which say who has answered it. The rest of a run's state holds no content but its error. */
+/**
+ * Encrypts the names in a run's note, which say who has answered it, and the failures of its former records. The rest of a run's
+ * state holds no content but its error.
+ */
 
+import type { FormerRetry } from "../../../run/former-records.ts";
 import { noteOf, type RunAnswer, type RunNote, type RunState } from "../../../run/run-record.ts";
 
 type History = RunState["history"];
-type Names = Omit<RunAnswer, "atMs">;
+type Names = Omit<RunAnswer, "atMs"> & Pick<FormerRetry, "failure">;
 
 /** Stores persist the history as opaque JSON, so its note can carry an extra field. */
 interface StoredNote extends RunNote {
-  /** The encrypted names of the latest answer and then those of the former records, in base64. */
+  /** The encrypted names of the latest answer and then those of the former records, followed by their failures, in base64. */
   readonly names?: string;
 }
 
@@ -20,9 +24,13 @@ export async function sealNames(
   seal: (names: readonly Names[]) => Promise<string>,
 ): Promise<History> {
   const names: Names[] = [];
-  const note = mapAnswers(noteOf({ history }), ({ atMs, resumeId, ...own }) => {
+  const anonymous = mapAnswers(noteOf({ history }), ({ atMs, resumeId, ...own }) => {
     names.push(own);
     return { atMs, ...(resumeId !== undefined && { resumeId }) };
+  });
+  const note = mapRetries(anonymous, ({ failure, ...record }) => {
+    names.push(failure === undefined ? {} : { failure });
+    return record;
   });
   if (names.every((own) => Object.keys(own).length === 0)) return history;
   const stored: StoredNote = { ...note, names: await seal(names) };
@@ -36,7 +44,13 @@ export async function openNames(
   const { names: sealed, ...note }: StoredNote = noteOf({ history });
   if (sealed === undefined) return history;
   const names = [...(await open(sealed))];
-  return history.with(0, mapAnswers(note, (answer) => ({ ...names.shift(), ...answer })) as History[number]);
+  const restore = <T extends object>(entry: T): T => ({ ...names.shift(), ...entry });
+  return history.with(0, mapRetries(mapAnswers(note, restore), restore) as History[number]);
+}
+
+function mapRetries(note: RunNote, change: (record: FormerRetry) => FormerRetry): RunNote {
+  const formerRecords = note.formerRecords?.map((record) => (record.retried ? change(record) : record));
+  return { ...note, ...(formerRecords && { formerRecords }) };
 }
 
 function mapAnswers(
