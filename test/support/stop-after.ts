@@ -1,5 +1,7 @@
 import type { Saver } from "../../src/storage/checkpoint/saver.ts";
 import { overrideMethods } from "../../src/util/override-methods.ts";
+import { migrate } from "./migrate.ts";
+import { chooseSeed, generator } from "./seed.ts";
 
 export const stopped = new Error("The migration has stopped.");
 
@@ -25,4 +27,17 @@ export function stopAfter(saver: Saver, count: number): Saver {
       replaceMessage: (...args) => write(() => waits.replaceMessage(...args)),
     }),
   });
+}
+
+/** Stops a migration after a random number of writes below `maxWrites`, and then lets another one finish. */
+export async function migrateWithStop(
+  saver: Saver,
+  options: { readonly salt: number; readonly maxWrites: number; readonly wrap: (saver: Saver) => Saver },
+): Promise<void> {
+  const { salt, maxWrites, wrap } = options;
+  const random = generator(1_000 * chooseSeed() + salt);
+  await migrate(wrap(stopAfter(saver, Math.floor(random() * maxWrites)))).catch(
+    (thrown: unknown) => thrown === stopped || Promise.reject(thrown),
+  );
+  await migrate(wrap(saver));
 }

@@ -14,6 +14,7 @@ import { root } from "../../support/imports.ts";
 import { migrate } from "../../support/migrate.ts";
 import { previousRelease, releases } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
+import { migrateWithStop } from "../../support/stop-after.ts";
 import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
 import { expectSameHistories } from "./expect-same-histories.ts";
 import {
@@ -45,13 +46,13 @@ const copyTargets: Readonly<Record<string, readonly string[]>> = {
   sqlite: ["sqlite", "postgres"],
   postgres: ["sqlite", "postgres"],
 };
-const dumps = releases.flatMap((release, index) =>
-  ["sqlite", ...sampled(servers, release === previousRelease ? servers.length : 1, index)].map(
-    (name) => [name, release] as const,
-  ),
-);
+const dumps = releases.flatMap((release, index) => {
+  const inFull = ["sqlite", ...sampled(servers, release === previousRelease ? servers.length : 1, index)];
+  return ["sqlite", ...servers].map((name) => [name, release, inFull.includes(name)] as const);
+});
 
-describe.each(dumps)("%s data written by %s", (name, release) => {
+// Every dump is migrated and finishes its runs. Only a sample gets the slower tests.
+describe.each(dumps)("%s data written by %s", (name, release, isSampled) => {
   const fixture = JSON.parse(readFixture(release, `${name}.json.gz`)) as StoreFixture;
   const cleanup = new AsyncDisposableStack();
 
@@ -60,11 +61,13 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
     await store.restore(fixture.dump);
     saver = cleanup.adopt(store.open(api), (opened) => opened.close());
     // Only some of the sample's graphs encrypt.
-    await migrate(api.encrypted(saver, { keys: createSampleApp(api, saver).keys }));
+    const wrap = (inner: Saver) => api.encrypted(inner, { keys: createSampleApp(api, saver).keys });
+    const salt = dumps.findIndex((dump) => dump[0] === name && dump[1] === release);
+    await (isSampled ? migrateWithStop(saver, { salt, maxWrites: 20, wrap }) : migrate(wrap(saver)));
   }, 180_000);
   afterAll(() => cleanup.disposeAsync());
 
-  for (const targetName of copyTargets[name] ?? [])
+  for (const targetName of (isSampled && copyTargets[name]) || [])
     test(`is copied to an encrypted ${targetName} store`, async () => {
       const target = cleanup.adopt((await rawStores[targetName]!(cleanup)).open(api), (opened) => opened.close());
       await target.setup();
@@ -104,7 +107,7 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
     expect(app.effects).toEqual(["publish"]);
   });
 
-  testInterruptedThreads();
+  testInterruptedThreads(isSampled);
 });
 
 test.each(releases)("a saver written against %s is told to implement waits", async (release) => {
@@ -140,7 +143,7 @@ describe("a custom saver", () => {
   testInterruptedThreads();
 });
 
-function testInterruptedThreads(): void {
+function testInterruptedThreads(usesCluster = true): void {
   test("resumes an agent that waits for a tool approval", async () => {
     const result = await app.agent.invoke(resume(true), { threadId: "agent" });
     expect(result).toMatchObject({ text: "Refunded.", messages: { length: 6 } });
@@ -172,6 +175,7 @@ function testInterruptedThreads(): void {
     expect(result).toEqual({ text: "hello Ada" });
   });
 
+  if (!usesCluster) return;
   test("lists schedules and resumes a thread on a cluster", async () => {
     await using cluster = await startCluster(api, saver, app);
     expect(await cluster.runs.schedules()).toMatchObject([{ ...schedule, nextMs: schedule.atMs }]);

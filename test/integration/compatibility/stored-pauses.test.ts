@@ -1,38 +1,31 @@
 // @tier integration
 // @isolate loads release 0.8 of the package
 /** Release 0.8 stores each pause, wake-up, answer and retry as a record of its own. The migration leaves one record for each run. */
-import { describe, expect, onTestFinished, test } from "vitest";
+import { Annotation, interrupt, START, StateGraph } from "@langchain/langgraph";
+import { describe, expect, test } from "vitest";
 import type { EndedRun } from "../../../adapters/app/mod.ts";
-import type { NodeRunContext } from "../../../src/mod.ts";
 import { systemPorts } from "../../../src/ports.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { migrateStore } from "../../../src/upgrade/migrate-store.ts";
 import { runMigrationSteps } from "../../../src/upgrade/run-migration-steps.ts";
 import { collect } from "../../support/collect.ts";
 import { errorWith } from "../../support/error-matchers.ts";
-import { root } from "../../support/imports.ts";
 import { migrate } from "../../support/migrate.ts";
-import { checkoutRelease } from "../../support/releases.ts";
-import { createReplica } from "../../support/replica.ts";
 import { sampled, scaled } from "../../support/seed.ts";
-import { stopAfter, stopped } from "../../support/stop-after.ts";
+import { migrateWithStop, stopAfter, stopped } from "../../support/stop-after.ts";
 import { until } from "../../support/wait.ts";
-import { loadPublicApi, type PublicApi } from "./checkout.ts";
-import { region } from "./sample-app.ts";
-import type { AppApi } from "./steps-in-flight.ts";
-import { type RawStore, rawStores } from "./store-dumps.ts";
-
-type Api = AppApi & PublicApi;
-type App = Awaited<ReturnType<Site["start"]>>;
-type Site = Awaited<ReturnType<typeof createSite>>;
-
-const entries = [".", "./app", "./postgres", "./redis", "./s3", "./savers", "./sqlite", "./transfer"];
-const current = (await loadPublicApi(root, entries)) as Api;
-const released = (await loadPublicApi(checkoutRelease("0.8.0"), entries)) as Api;
-const hourMs = 3_600_000;
-
-/** `hang` and `fail` do so only in release 0.8. */
-type Step = "signal" | "ask" | "sleep" | "hang" | "fail";
+import {
+  type Api,
+  type App,
+  createSite,
+  current,
+  Driver,
+  graphOf,
+  hourMs,
+  released,
+  type Site,
+  type Step,
+} from "./upgraded-site.ts";
 
 interface Situation {
   readonly steps: readonly Step[];
@@ -40,6 +33,8 @@ interface Situation {
   readonly leave: (old: Driver) => Promise<unknown>;
   /** Continues the run once the worker has no free slot, so that its next record stays queued. */
   readonly queue?: (old: Driver) => Promise<unknown>;
+  /** The run's status after `queue`. Default: queued. */
+  readonly queuedAs?: string;
   readonly finish?: (run: Driver) => Promise<unknown>;
   /** The values of the steps, or undefined if the run is cancelled. */
   readonly result?: readonly unknown[];
@@ -157,6 +152,14 @@ const situations: Record<string, Situation> = {
       await old.reach("cancelled");
     },
   },
+  withdrawn: {
+    steps: ["ask"],
+    leave: (old) => old.pauseAt(0),
+    queue: (old) => old.resume("a").then(() => old.app.runs.cancel("withdrawn-a")),
+    queuedAs: "cancelled",
+    finish: (run) => run.resume("b"),
+    result: ["b"],
+  },
   "cancelled-later": {
     steps: ["signal", "sleep"],
     leave: (old) => old.signal("a").then(() => old.pauseAt(1)),
@@ -187,8 +190,6 @@ const situations: Record<string, Situation> = {
   },
 };
 const otherIds = ["held-1", "held-2", "held-3", "replacement", "filler"];
-/** One more than the situations that hang. */
-const slots = 4;
 
 const stores = [
   { kind: "sqlite", isEncrypted: false },
@@ -203,7 +204,11 @@ test.each(stores)(
     const site = await createSite(options.kind, options.isEncrypted);
     const before = await leaveRuns(site, Object.keys(situations));
 
-    await migrate(site.open(current));
+    await migrateWithStop(site.open(current, false), {
+      salt: stores.indexOf(options),
+      maxWrites: 50,
+      wrap: site.wrap,
+    });
     const app = await site.start(current);
     const { runs } = await app.runs.list({ limit: 100 });
     expect(runs.map(({ runId }) => runId).sort()).toEqual([...Object.keys(situations), ...otherIds].sort());
@@ -244,32 +249,38 @@ test("a migration that stops at any write is finished by the next", { timeout: 9
 });
 
 describe("a migrated run", () => {
-  test("keeps each wait's start and approver, and its approver can be erased", async () => {
-    const site = await createSite("sqlite");
-    const readWaits = async (app: App) =>
-      (await app.runs.getTimeline({ runId: "finished" })).segments.map(({ status, startMs, answer }) => ({
-        status,
-        startMs,
-        answer,
-      }));
-    const old = await site.start(released);
-    await leaveRun(site, old, "finished");
-    const waits = await readWaits(old);
-    expect(JSON.stringify(waits)).toContain("sam");
-    await site.stop();
+  test.each([false, true])(
+    "keeps each wait's start, failure and erasable approver (encrypted: %s)",
+    async (encrypts) => {
+      const site = await createSite("sqlite", encrypts);
+      const readWaits = async (app: App) =>
+        (await app.runs.getTimeline({ runId: "finished" })).segments.map(({ status, startMs, answer, failure }) => ({
+          status,
+          startMs,
+          failure,
+          answer,
+        }));
+      const old = await site.start(released);
+      await leaveRun(site, old, "finished");
+      const waits = await readWaits(old);
+      for (const text of ["sam", "service is down"]) expect(JSON.stringify(waits)).toContain(text);
+      await site.stop();
 
-    await migrate(site.open(current));
-    const app = await site.start(current);
-    expect(await readWaits(app)).toEqual(waits);
-    await current.erase(site.open(current), { user: "sam" });
-    expect(JSON.stringify([await readWaits(app), await app.runs.get("finished")])).not.toContain("sam");
-  });
+      await migrate(site.open(current));
+      const app = await site.start(current);
+      expect(await readWaits(app)).toEqual(waits);
+      const stored = await site.open(current, false).getRun("finished");
+      expect(JSON.stringify(stored!.state).includes("service is down")).toBe(!encrypts);
+      await current.erase(site.open(current), { user: "sam" });
+      expect(JSON.stringify([await readWaits(app), await app.runs.get("finished")])).not.toContain("sam");
+    },
+  );
 
   test("has an ending that was not delivered reported under the same ID", async () => {
     const site = await createSite("sqlite");
     const attempts: EndedRun[] = [];
     const failing = (run: EndedRun) => attempts.push(run) && Promise.reject(new Error("The service is down."));
-    await leaveRun(site, await site.start(released, failing), "finished");
+    await leaveRun(site, await site.start(released, { onRunEnd: failing }), "finished");
     await until(() => attempts.length === 2, { what: "both reports" });
     await site.stop();
 
@@ -299,6 +310,225 @@ describe("a migrated run", () => {
     const checkpoints = await saver.list({ threadId: "finished", limit: 100 });
     expect(new Set(checkpoints.map(({ checkpoint }) => checkpoint.runId))).toEqual(new Set(["last"]));
     for (const prefix of ["resume/", "approver/"]) expect(await saver.listDocuments({ prefix, limit: 1 })).toEqual([]);
+  });
+});
+
+describe("after release 0.8 has been killed", () => {
+  test.each(["signal", "ask"] as const)(
+    "a graph that has got past its %s continues in its later step",
+    async (wait) => {
+      const site = await createSite("sqlite");
+      const old = await site.start(released);
+      await old.graphs.staged.submit({ wait }, { runId: "staged", threadId: "staged" });
+      const driver = new Driver(old, "staged", site.log);
+      await (wait === "ask" ? driver.answer("a") : driver.signal("a"));
+      await driver.hang();
+      await site.kill();
+
+      await migrate(site.open(current));
+      const app = await site.start(current);
+      await new Driver(app, "staged", site.log).answer("b");
+      expect(await app.graphs.staged.run("staged").result()).toEqual({ wait, first: "a", last: "b" });
+      expect(site.log).toEqual(["staged prepares", "staged charges", "staged hangs", "staged ships"]);
+      const states = await app.runs.getHistory({ threadId: "staged" });
+      const { threadId } = await app.runs.fork({ threadId: "staged", checkpointId: states[1]!.checkpointId });
+      expect((await app.runs.getState({ threadId })).values).toEqual({ wait, first: "a" });
+    },
+  );
+
+  test("workflows continue in the wake-up, answer or retry that was executing", async () => {
+    const site = await createSite("sqlite");
+    const names = Object.keys(situations).filter((id) => id.endsWith("running"));
+    const old = await site.start(released);
+    await Promise.all(names.map((id) => leaveRun(site, old, id)));
+    await site.kill();
+
+    await migrate(site.open(current));
+    const app = await site.start(current);
+    for (const id of names) await finishRun(site, app, id);
+  });
+
+  test.each(["dead", "cancelled"])("the cleanup of a %s run continues behind its finished task", async (status) => {
+    const site = await createSite("sqlite");
+    const id = "slow-cleanup";
+    let old = await site.start(released);
+    const steps = ["signal", status === "dead" ? "hang" : "sleep"] as const;
+    await old.runs.submit({ graph: "guarded", input: { id, steps }, runId: id, threadId: id, maxAttempts: 1 });
+    await new Driver(old, id, site.log).signal("a");
+    const isCleaningUp = () => site.log.includes(`${id} refunds`);
+    if (status === "cancelled") await new Driver(old, id, site.log).pauseAt(1).then(() => old.runs.cancel(id));
+    // Only an attempt that stores nothing counts towards a dead letter.
+    for (let attempts = 1; status === "dead" && !isCleaningUp(); attempts++) {
+      const hasHung = () => site.log.filter((line) => line.endsWith("hangs")).length >= attempts;
+      await until(() => hasHung() || isCleaningUp(), { what: `attempt ${attempts}` });
+      if (hasHung()) old = await site.kill().then(() => site.start(released));
+    }
+    await until(isCleaningUp, { what: "the cleanup" });
+    await site.kill();
+    site.log.length = 0;
+
+    await migrate(site.open(current));
+    const app = await site.start(current);
+    await until(() => site.ends.length > 0, { what: "the run's report" });
+    await new Driver(app, id, site.log).reach(status);
+    expect(site.log).toEqual([`${id} refunds`, `${id} cleans up`]);
+    expect(site.ends).toMatchObject([{ runId: id, status }]);
+  });
+});
+
+test.each(["sleep", "halt"] as const)("a cancellation from another region ends the run at its %s", async (step) => {
+  const site = await createSite("sqlite");
+  const id = "cancelled-abroad";
+  const old = await site.start(released);
+  await old.graphs.guarded.submit({ id, steps: [step] }, { runId: id, residency: "eu" });
+  await new Driver(old, id, site.log).reach(step === "halt" ? "failed" : "interrupted");
+  await site.stop();
+  await (await site.start(released, { region: "us-east-1" })).runs.cancel(id);
+  await site.stop();
+  expect(await site.open(released).listRuns({ limit: 10 })).toHaveLength(1);
+
+  await migrate(site.open(current));
+  await new Driver(await site.start(current), id, site.log).reach("cancelled");
+  expect(site.log).toEqual([`${id} begins 0`, `${id} cleans up`]);
+});
+
+test("undelivered webhooks keep their IDs, and no delivered one is repeated", { timeout: 120_000 }, async () => {
+  const site = await createSite("sqlite");
+  const [refused, delivered]: [string[], string[]] = [[], []];
+  const receive = (accepts: (path: string) => boolean) => ({
+    secret: `whsec_${btoa("s".repeat(32))}`,
+    hosts: ["hooks.example.com"],
+    fetch: async (url: unknown, init?: RequestInit) => {
+      const [path, { type }] = [new URL(String(url)).pathname.slice(1), JSON.parse(String(init!.body))];
+      (accepts(path) ? delivered : refused).push(`${path} ${type} ${new Headers(init!.headers).get("webhook-id")}`);
+      return new Response(null, { status: accepts(path) ? 200 : 503 });
+    },
+  });
+  const old = await site.start(released, { webhooks: receive((path) => path === "reported") });
+  const plans = { ended: ["ask"], paused: ["ask", "ask"], reported: ["ask", "ask"], busy: ["ask", "hang"] } as const;
+  const expected = [
+    "ended run.succeeded ended-a",
+    "paused run.interrupted paused-a",
+    "replaced run.cancelled replaced~replaced",
+  ];
+  for (const [id, steps] of Object.entries({ ...plans, replaced: ["ask"] })) {
+    const webhook = `https://hooks.example.com/${id}`;
+    await old.runs.submit({ graph: "job", input: { id, steps }, runId: id, threadId: id, webhook });
+    await until(() => [...refused, ...delivered].includes(`${id} run.interrupted ${id}`), { what: `${id}'s pause` });
+    const driver = new Driver(old, id, site.log);
+    if (id !== "replaced") await driver.answer("a");
+  }
+  await old.runs.submit({ graph: "job", input: { id: "next", steps: [] }, threadId: "replaced" });
+  const oldStore = site.open(released);
+  const isPending = async () => (await oldStore.getDocument("webhook/reported-a")) !== undefined;
+  const hasTried = () => expected.every((line) => refused.includes(line)) && delivered.length === 2;
+  await until(async () => hasTried() && !(await isPending()), {
+    what: () => `${expected.filter((line) => !refused.includes(line))}, after ${delivered}`,
+  });
+  await new Driver(old, "busy", site.log).hang();
+  await site.stop();
+  const earlier = delivered.splice(0);
+
+  const newStore = site.open(current);
+  await migrate(newStore);
+  // The next attempts are due by then.
+  const ports = { ...systemPorts, clock: { ...systemPorts.clock, wallMs: () => Date.now() + hourMs } };
+  const app = await site.start(current, { webhooks: receive(() => true), ports });
+  await until(() => delivered.length >= 4, { what: () => `more than ${delivered}` });
+  expect(delivered.toSorted()).toEqual([expect.stringMatching(/^busy run.succeeded/), ...expected]);
+  for (const id of ["paused", "reported"]) await new Driver(app, id, site.log).answer("b");
+  const isDone = async () => (await newStore.listDocuments({ prefix: "webhook/", limit: 1 })).length === 0;
+  await until(isDone, { what: "the last webhooks" });
+  expect(delivered.slice(4).map((line) => line.split(" ")[1])).toEqual(["run.succeeded", "run.succeeded"]);
+  expect(new Set([...earlier, ...delivered].map((line) => line.split(" ")[2])).size).toBe(8);
+});
+
+describe("a LangGraph.js graph behind the LangGraph API", { timeout: 120_000 }, () => {
+  const State = Annotation.Root({
+    hangsIn: Annotation<string>,
+    answers: Annotation<string[]>({ reducer: (all, more) => [...all, ...more], default: () => [] }),
+  });
+
+  function serve(site: Site, api: Api) {
+    const step = async (name: string, { hangsIn }: typeof State.State) => {
+      site.log.push(name);
+      if (api === released && hangsIn === name) await new Promise(() => {});
+    };
+    const graph = new StateGraph(State)
+      .addNode("first", async (state) => {
+        const answer = interrupt("first?");
+        await step("first", state);
+        return { answers: [answer] };
+      })
+      .addNode("work", (state) => step("work", state).then(() => ({})))
+      .addNode("second", () => ({ answers: [interrupt("second?"), interrupt("third?")] }))
+      .addEdge(START, "first")
+      .addEdge("first", "work")
+      .addEdge("work", "second")
+      .compile();
+    return site.serve(api, api.fromLangGraph(graph, { name: "graph" }));
+  }
+
+  async function askAndAnswer(site: Site, hangsIn = "") {
+    const client = await serve(site, released);
+    const { thread_id: threadId } = await client.threads.create();
+    await client.runs.wait(threadId, "graph", { input: { hangsIn }, metadata: { request: "input" } });
+    const answer = await client.runs.create(threadId, "graph", {
+      command: { resume: "a" },
+      metadata: { request: "a" },
+    });
+    if (hangsIn) await until(() => site.log.includes(hangsIn), { what: hangsIn });
+    else await client.runs.join(threadId, answer.run_id);
+    return { client, threadId, answerId: answer.run_id };
+  }
+
+  test.each(["first", "work"])("applies an answer once that was killed in the node %s", async (node) => {
+    const site = await createSite("sqlite");
+    const { threadId, answerId } = await askAndAnswer(site, node);
+    await site.kill();
+    site.log.length = 0;
+
+    await migrate(site.open(current));
+    const { runs } = await serve(site, current);
+    expect(await runs.join(threadId, answerId)).toMatchObject({ answers: ["a"] });
+    await runs.wait(threadId, "graph", { command: { resume: "b" } });
+    expect(await runs.wait(threadId, "graph", { command: { resume: "c" } })).toMatchObject({
+      answers: ["a", "b", "c"],
+    });
+    expect(site.log).toEqual(node === "first" ? ["first", "work"] : ["work"]);
+  });
+
+  test("shows each migrated resume as a run", async () => {
+    const site = await createSite("sqlite");
+    const { client, threadId, answerId } = await askAndAnswer(site);
+    await client.runs.wait(threadId, "graph", { command: { resume: "b" }, metadata: { request: "b" } });
+    const read = async ({ runs, threads }: typeof client) => ({
+      runs: (await runs.list(threadId)).map(({ updated_at: _, ...run }) => run),
+      answer: (await runs.get(threadId, answerId)).status,
+      status: (await threads.get(threadId)).status,
+      writers: (await threads.getHistory(threadId)).map(({ metadata }) => metadata?.run_id),
+    });
+    const before = await read(client);
+    expect(before.runs).toHaveLength(3);
+    await site.stop();
+
+    await migrate(site.open(current));
+    const upgraded = await serve(site, current);
+    expect(await read(upgraded)).toEqual(before);
+    const last = await upgraded.runs.wait(threadId, "graph", { command: { resume: "c" } });
+    expect(last).toMatchObject({ answers: ["a", "b", "c"] });
+    expect((await read(upgraded)).runs.slice(1)).toEqual(before.runs);
+  });
+
+  test("takes another answer after one that a client has stopped", async () => {
+    const site = await createSite("sqlite");
+    const { client, threadId, answerId } = await askAndAnswer(site, "first");
+    await client.runs.cancel(threadId, answerId, true);
+    await site.stop();
+
+    await migrate(site.open(current));
+    const { runs } = await serve(site, current);
+    expect(await runs.wait(threadId, "graph", { command: { resume: "z" } })).toMatchObject({ answers: { length: 1 } });
   });
 });
 
@@ -343,25 +573,27 @@ async function leaveRuns(site: Site, names: readonly string[]) {
   for (const id of names.filter((each) => situations[each]!.queue)) {
     const driver = new Driver(old, id, site.log);
     await situations[id]!.queue!(driver);
-    await driver.reach("queued");
+    await driver.reach(situations[id]!.queuedAs ?? "queued");
   }
   const views = await Promise.all([...names, ...otherIds].map((id) => show(old, id)));
   await site.stop();
   return views;
 }
 
-async function finishRuns(site: Site, app: App, names: readonly string[]): Promise<void> {
-  for (const id of names) {
-    const { finish, result, steps } = situations[id]!;
-    await finish?.(new Driver(app, id, site.log));
-    const outcome = graphOf(app, id).run(id).result();
-    if (!result) await expect(outcome, id).rejects.toEqual(errorWith("Cancelled"));
-    else {
-      expect(await outcome, id).toEqual(result);
-      const begun = site.log.filter((line) => line.startsWith(`${id} begins`));
-      expect(begun).toEqual([...steps, "end"].map((_, index) => `${id} begins ${index}`));
-    }
+async function finishRun(site: Site, app: App, id: string): Promise<void> {
+  const { finish, result, steps } = situations[id]!;
+  await finish?.(new Driver(app, id, site.log));
+  const outcome = graphOf(app, id).run(id).result();
+  if (!result) await expect(outcome, id).rejects.toEqual(errorWith("Cancelled"));
+  else {
+    expect(await outcome, id).toEqual(result);
+    const begun = site.log.filter((line) => line.startsWith(`${id} begins`));
+    expect(begun).toEqual([...steps, "end"].map((_, index) => `${id} begins ${index}`));
   }
+}
+
+async function finishRuns(site: Site, app: App, names: readonly string[]): Promise<void> {
+  for (const id of names) await finishRun(site, app, id);
   expect(site.log.filter((line) => line.startsWith("held-"))).toEqual(["held-1 begins 0", "held-3 begins 0"]);
   const cleanups = names.filter((id) => id.startsWith("cancelled")).map((id) => `${id} cleans up`);
   expect(site.log.filter((line) => line.endsWith("cleans up")).sort()).toEqual(cleanups.sort());
@@ -389,130 +621,4 @@ async function readStore(saver: Saver): Promise<unknown> {
   const prefixes = ["approver/", "held/", "report/", "resume/", "signal/", "timer/", "webhook/"];
   const documents = await Promise.all(prefixes.map((prefix) => saver.listDocuments({ prefix, limit: 1_000 })));
   return { runs, mail, keys: documents.flat().map(({ key }) => key) };
-}
-
-/** Moves one run along, in either release. */
-class Driver {
-  readonly app: App;
-  readonly #id: string;
-  readonly #log: readonly string[];
-
-  constructor(app: App, id: string, log: readonly string[]) {
-    this.app = app;
-    this.#id = id;
-    this.#log = log;
-  }
-
-  send(payload: string, idempotencyKey = payload) {
-    return graphOf(this.app, this.#id).run(this.#id).signal("go", payload, { idempotencyKey });
-  }
-
-  async signal(payload: string): Promise<void> {
-    await this.#until("signal");
-    await this.send(payload);
-  }
-
-  /** Repeating an answer repeats its ID. */
-  resume(answer: string) {
-    return this.app.runs.resume({
-      threadId: this.#id,
-      answer,
-      runId: `${this.#id}-${answer}`,
-      context: { user: "sam" },
-    });
-  }
-
-  async answer(answer: string): Promise<void> {
-    await this.#until("answer");
-    await this.resume(answer);
-  }
-
-  async pauseAt(step: number): Promise<void> {
-    await until(() => this.#log.includes(`${this.#id} begins ${step}`), { what: `step ${step} of ${this.#id}` });
-    await this.reach("interrupted");
-  }
-
-  hang(): Promise<unknown> {
-    return until(() => this.#log.includes(`${this.#id} hangs`), { what: `${this.#id} to hang` });
-  }
-
-  reach(status: string): Promise<unknown> {
-    return until(async () => (await this.app.runs.get(this.#id)).status === status, {
-      what: `${this.#id} to be ${status}`,
-    });
-  }
-
-  untilHeld(id: string): Promise<unknown> {
-    return until(async () => (await this.app.runs.get(id)).waiting?.reason === "thread", { what: `${id} to be held` });
-  }
-
-  retry = () => this.app.runs.retry(this.#id);
-  cancel = () => this.app.runs.cancel(this.#id);
-
-  submitNext(id: string, whenBusy: "hold" | "enqueue" | "reject") {
-    return this.app.graphs.job.submit({ id, steps: [] }, { threadId: this.#id, runId: id, user: "mia", whenBusy });
-  }
-
-  #until(reason: string): Promise<unknown> {
-    const isWaiting = async () => (await this.app.runs.get(this.#id)).waiting?.reason === reason;
-    return until(isWaiting, { what: `${this.#id} to wait for its ${reason}`, timeoutMs: 60_000 });
-  }
-}
-
-function defineJobs(api: Api, log: string[]) {
-  const isOld = api !== current;
-  const failed = new Set<string>();
-  const perform = (id: string, step: Step, ctx: NodeRunContext) => {
-    if (step === "signal") return ctx.waitForSignal("go");
-    if (step === "ask") return ctx.interrupt("OK?");
-    if (step === "sleep") return ctx.sleep(hourMs);
-    return ctx.task(step, async () => {
-      if (isOld && step === "hang") await new Promise(() => log.push(`${id} hangs`));
-      if (!isOld || step === "hang" || failed.has(id)) return "done";
-      failed.add(id);
-      throw new Error("The service is down.");
-    });
-  };
-  const body = async ({ id, steps }: { id: string; steps: readonly Step[] }, ctx: NodeRunContext) => {
-    const values: unknown[] = [];
-    for (const [index, step] of [...steps, undefined].entries()) {
-      await ctx.task("begin", () => log.push(`${id} begins ${index}`));
-      if (step) values.push(await perform(id, step, ctx));
-    }
-    return values;
-  };
-  const cleanup = (_state: unknown, _info: unknown, { runId }: { runId: string }) =>
-    void log.push(`${runId} cleans up`);
-  return { job: api.workflow("job", body), guarded: api.workflow({ name: "guarded", cleanup }, body) };
-}
-
-/** A cleanup handler would keep the other runs from being retried. */
-function graphOf(app: App, id: string) {
-  return id.startsWith("cancelled") ? app.graphs.guarded : app.graphs.job;
-}
-
-async function createSite(kind: string, isEncrypted = false) {
-  const cleanup = new AsyncDisposableStack();
-  onTestFinished(() => cleanup.disposeAsync());
-  const raw: RawStore = await rawStores[kind]!(cleanup);
-  const [log, ends]: [string[], EndedRun[]] = [[], []];
-  const stops: (() => Promise<void>)[] = [];
-  const stop = async () => {
-    for (const close of stops.splice(0).reverse()) await close();
-  };
-  cleanup.defer(stop);
-  const open = (api: Api) => {
-    const saver = raw.open(api);
-    stops.push(() => saver.close());
-    return isEncrypted ? api.encrypted(saver, { keys: api.KeyRing.parse(`k1:${btoa("k".repeat(32))}`) }) : saver;
-  };
-  const start = async (api: Api, onRunEnd = (run: EndedRun): unknown => api === current && ends.push(run)) => {
-    const graphs = defineJobs(api, log);
-    const options = { graphs, store: open(api), region, slots, takeoverMs: 900, onRunEnd, logger: { log() {} } };
-    const app = createReplica(options, api.createApp);
-    stops.push(() => app.close({ drainMs: 0 }));
-    await app.start();
-    return app;
-  };
-  return { raw, log, ends, open, start, stop, close: () => cleanup.disposeAsync() };
 }
