@@ -25,6 +25,28 @@ function chain(work: (name: string, ctx: NodeContext) => unknown = (name) => nam
     .addEdge("b", "c");
 }
 
+test("a run that continues from an update of an earlier checkpoint leaves its first branch as it was", async () => {
+  const { ports, start } = createDeployment();
+  const asks = chain((name, ctx) => (name === "c" ? ctx.interrupt("ok?") : name)).compile();
+  const { graph } = (await start({ graph: asks })).graphs;
+  const first = await ports.settle(graph.invoke({}, thread));
+  const readHistory = async () =>
+    (await collect(graph.getStateHistory(thread))).map(({ config, values }) => ({ config, values }));
+  const before = await readHistory();
+
+  await ports.settle(graph.updateState(before.at(-1)!.config, { log: ["edited"] }, "a"));
+  const second = await ports.settle(graph.invoke(null, thread));
+
+  expect(second.log).toEqual(["edited", "b"]);
+  expect(second.__interrupt__![0]!.id).not.toBe(first.__interrupt__![0]!.id);
+  expect((await readHistory()).slice(2)).toEqual(before);
+  expect((await ports.settle(graph.invoke(new Command({ resume: "yes" }), thread))).log).toEqual([
+    "edited",
+    "b",
+    "yes",
+  ]);
+});
+
 test("a run that fails in its first step after a state update can be retried", async () => {
   const { ports, start } = createDeployment();
   let isBroken = true;
