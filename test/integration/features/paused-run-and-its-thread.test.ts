@@ -62,6 +62,23 @@ test("a run that fails in its first step after a state update can be retried", a
   expect((await ports.settle(runs.wait("r"))).output).toEqual({ log: ["a", "edited", "b", "c"] });
 });
 
+test("new input ends a run that has paused after its last node", async () => {
+  const { ports, start } = createDeployment();
+  let isBroken = false;
+  const flaky = chain((name) => (name === "b" && isBroken ? Promise.reject(new Error("broken")) : name));
+  const { graphs, runs } = await start({ graph: flaky.compile() });
+  await ports.settle(graphs.graph.invoke({}, { ...thread, runId: "first", interruptAfter: ["c"] }));
+  isBroken = true;
+  await ports.settle(outcomeOf(graphs.graph.invoke({}, { ...thread, runId: "second" })));
+  isBroken = false;
+
+  const { log } = await ports.settle(graphs.graph.invoke(null, thread));
+
+  expect(log).toEqual(["a", "b", "c", "a", "b", "c"]);
+  const statuses = await ports.settle(Promise.all(["first", "second"].map(async (id) => (await runs.get(id)).status)));
+  expect(statuses).toEqual(["cancelled", "succeeded"]);
+});
+
 test("a signal to the thread wakes its run after a fork has been refused", async () => {
   const { ports, start } = createDeployment();
   const waits = chain((name, ctx) => (name === "b" ? ctx.waitForSignal("go") : name)).compile();

@@ -115,6 +115,8 @@ export interface CheckpointBody {
   readonly wakeUp?: number | undefined;
   /** The ID of the run's latest resume, which the LangGraph API shows as the checkpoint's run. Absent before the first. */
   readonly resumeId?: string | undefined;
+  /** Set if a breakpoint has paused the run here although no task is scheduled. Absent before release 0.9. */
+  readonly isPausedAtEnd?: true | undefined;
   readonly next: readonly string[];
   readonly sends: readonly SendTask[];
   readonly joins: Readonly<Record<string, readonly string[]>>;
