@@ -139,8 +139,9 @@ export class CommitCompleter implements CommitHooks {
   async #pause({ checkpoint, writes = [] }: Commit, finish: RunFinish): Promise<RunFinish> {
     const { saver, ports, record, mailbox } = this.#run;
     if (record.spec.kind === "update") return finish;
-    // A step that pauses stores all of its interrupts again.
-    const isComplete = checkpoint ?? (!finish.outcome.error && writes.some(({ kind }) => kind === "interrupt"));
+    // A step that pauses stores all of its interrupts again, but not the outcomes of those that it has passed.
+    const raised = finish.outcome.error ? [] : readPendingInterrupts(writes);
+    const isComplete = checkpoint ?? (raised.length > 0 && !raised.some(({ isPassed }) => isPassed));
     const stored = isComplete ? undefined : await callStore(ports, () => saver.get(record.spec.threadId, ""));
     this.#pausedStep = stored ? withWrites(stored, writes) : { writes };
     // A new thread rarely has a message. If it has one, the store finds that the count is out of date.

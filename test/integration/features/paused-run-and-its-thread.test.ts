@@ -79,6 +79,30 @@ test("new input ends a run that has paused after its last node", async () => {
   expect(statuses).toEqual(["cancelled", "succeeded"]);
 });
 
+test.each(["a repeated answer", "a signal"])("%s does not pass a subgraph's breakpoint", async (cause) => {
+  const { ports, start } = createDeployment();
+  const executed: string[] = [];
+  const inner = chain(async (name, ctx) => {
+    if (name === "a") await ctx.interrupt("ok?");
+    await sleep(ports.timers, 1_000);
+    return executed.push(name);
+  }).compile({ interruptBefore: ["b"] });
+  const outer = new StateGraph(state).addNode("inner", inner).addEdge(START, "inner").compile();
+  const { graphs, runs } = await start({ outer });
+  await ports.settle(graphs.outer.invoke({}, thread));
+  const answer = () => outcomeOf(graphs.outer.invoke(new Command({ resume: "yes" }), thread));
+
+  const answered = answer();
+  if (cause === "a signal") await ports.advance(500);
+  const other = cause === "a signal" ? runs.signal({ ...thread, name: "other" }) : answer();
+  await ports.settle(Promise.all([answered, other]));
+  await ports.advance(60_000);
+
+  expect(executed).toEqual(["a"]);
+  await ports.settle(graphs.outer.invoke(null, thread));
+  expect(executed).toEqual(["a", "b", "c"]);
+});
+
 test("a signal to the thread wakes its run after a fork has been refused", async () => {
   const { ports, start } = createDeployment();
   const waits = chain((name, ctx) => (name === "b" ? ctx.waitForSignal("go") : name)).compile();
