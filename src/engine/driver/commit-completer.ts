@@ -31,6 +31,8 @@ type Step = Pick<StoredCheckpoint, "writes">;
 export class CommitCompleter implements CommitHooks {
   /** A runtime clears this if the thread's checkpoint shows that no run is paused there, which saves a read. */
   mayReplacePause: boolean;
+  /** A runtime clears this if no other question was open when the attempt began, which saves a read at its pause. */
+  mayGetAnswers: boolean;
   /** The attempt's final commit, as it was sent. */
   finish: RunFinish | undefined;
   readonly #run: PausingRun;
@@ -45,6 +47,7 @@ export class CommitCompleter implements CommitHooks {
     this.#head = head;
     this.#assignment = assignment;
     this.mayReplacePause = source === "submission" && kind !== "update" && !isApplied && head.commitId !== null;
+    this.mayGetAnswers = source !== "submission";
   }
 
   /** The interrupts at which the run has paused. */
@@ -144,9 +147,11 @@ export class CommitCompleter implements CommitHooks {
     const isComplete = checkpoint ?? (raised.length > 0 && !raised.some(({ isPassed }) => isPassed));
     const stored = isComplete ? undefined : await callStore(ports, () => saver.get(record.spec.threadId, ""));
     this.#pausedStep = stored ? withWrites(stored, writes) : { writes };
-    // A new thread rarely has a message. If it has one, the store finds that the count is out of date.
-    if (this.#head.commitId !== null) await mailbox.load();
     const { interrupts } = this;
+    // A pause that misses an answer would release the thread to input that was accepted after that answer.
+    if (this.mayGetAnswers && interrupts.some(needsAnswer)) await mailbox.reload();
+    // A new thread rarely has a message. If it has one, the store finds that the count is out of date.
+    else if (this.#head.commitId !== null) await mailbox.load();
     const isUnattended = interrupts.length > 0 && !interrupts.some(needsAnswer);
     const outcome = isUnattended ? { ...finish.outcome, isUnattended } : finish.outcome;
     return { ...finish, outcome, pause: await buildPause(this.#run, this.#pausedStep) };

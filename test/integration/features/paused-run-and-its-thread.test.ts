@@ -118,3 +118,28 @@ test("a signal to the thread wakes its run after a fork has been refused", async
 
   expect(await ports.settle(runs.get("r"))).toMatchObject({ status: "succeeded" });
 });
+
+test("input does not overtake an answer that was accepted while the run was working", async () => {
+  const { ports, start } = createDeployment();
+  const both = workflow("both", (asks: boolean, ctx) => {
+    const ask = async (name: string) => {
+      const answer = await ctx.interrupt(name);
+      await sleep(ports.timers, 10_000);
+      return answer;
+    };
+    return Promise.all((asks ? ["left", "right"] : []).map((name) => ctx.task(name, () => ask(name))));
+  });
+  const { runs } = await start({ both });
+  await ports.settle(runs.submit({ graph: "both", ...thread, runId: "r", input: true }));
+  await ports.advance(500);
+  for (const { id, value } of (await runs.getState(thread)).interrupts) {
+    await ports.settle(runs.resume({ ...thread, answer: { [id]: `${value}!` } }));
+    await ports.advance(500);
+  }
+
+  await ports.settle(runs.submit({ graph: "both", ...thread, runId: "next", input: false, whenBusy: "enqueue" }));
+  await ports.advance(60_000);
+
+  expect(await ports.settle(runs.wait("r"))).toMatchObject({ output: ["left!", "right!"] });
+  expect(await ports.settle(runs.get("next"))).toMatchObject({ status: "succeeded" });
+});
