@@ -33,6 +33,8 @@ export class CommitCompleter implements CommitHooks {
   mayReplacePause: boolean;
   /** A runtime clears this if no other question was open when the attempt began, which saves a read at its pause. */
   mayGetAnswers: boolean;
+  /** A runtime sets this if the attempt ends before it has delivered its resume. */
+  hasUnreadResume = false;
   /** The attempt's final commit, as it was sent. */
   finish: RunFinish | undefined;
   readonly #run: PausingRun;
@@ -87,7 +89,10 @@ export class CommitCompleter implements CommitHooks {
       finish = { ...finish, outcome: { ...finish.outcome, checkpointId: this.#head.checkpointId } };
     await mailbox.storeDiscarded();
     this.finish = finish;
-    const consumed = mailbox.unremoved;
+    // A retry applies an answer that the failed run has not read.
+    const { resume } = this.#assignment;
+    const isKept = this.hasUnreadResume && resume?.questions && finish?.status !== "cancelled";
+    const consumed = isKept ? mailbox.unremoved.filter(({ key }) => key !== resume.key) : mailbox.unremoved;
     return { ...commit, ...(finish && { finish }), ...(consumed.length > 0 && { consumed }) };
   }
 

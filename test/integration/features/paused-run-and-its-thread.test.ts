@@ -143,3 +143,25 @@ test("input does not overtake an answer that was accepted while the run was work
   expect(await ports.settle(runs.wait("r"))).toMatchObject({ output: ["left!", "right!"] });
   expect(await ports.settle(runs.get("next"))).toMatchObject({ status: "succeeded" });
 });
+
+test.each([
+  ["a retry applies", "its coordinator"],
+  ["a retry applies", "its worker"],
+  ["the run takes again", "its coordinator"],
+])("%s an accepted answer with which %s has let the run time out", async (how, who) => {
+  const { ports, start } = createDeployment();
+  const asks = chain((name, ctx) => (name === "b" ? ctx.interrupt("ok?") : name));
+  const busy = workflow("busy", () => sleep(ports.timers, 10_000));
+  const graph = asks.compile(who === "its worker" ? { cleanup: () => {} } : {});
+  const { graphs, runs } = await start({ graph, busy }, { slots: 1 });
+  const asked = await ports.settle(graphs.graph.invoke({}, { ...thread, runId: "r", timeout: 5_000 }));
+  await ports.settle(graphs.busy.submit(undefined));
+  const answer = () => ports.settle(runs.resume({ ...thread, answer: { [asked.__interrupt__![0]!.id]: "yes" } }));
+  await answer();
+  await ports.advance(20_000);
+  expect(await ports.settle(runs.get("r"))).toMatchObject({ status: "failed", error: { code: "DeadlineExceeded" } });
+
+  await (how === "a retry applies" ? ports.settle(runs.retry("r", { afterCleanup: true })) : answer());
+
+  expect((await ports.settle(runs.wait("r"))).output).toEqual({ log: ["a", "yes", "c"] });
+});

@@ -254,6 +254,30 @@ test("the wake-up of a coordinator outside the run's regions does not start its 
   expect(await reaches("succeeded")).toBe(true);
 });
 
+test("an answer that was queued ahead of its question is applied once, although its worker dies", async () => {
+  const ask = async (ctx: NodeContext) => {
+    await ctx.task("before", () => sleep(ctx.ports.timers, 1_000));
+    const answer = await ctx.interrupt("ok?");
+    await ctx.task("after", () => sleep(ctx.ports.timers, 5_000));
+    return answer;
+  };
+  const { cluster, serve, reaches } = setup(ask, "", 2);
+  const { proc } = await cluster.addWorker("w0");
+  const { runs } = serve();
+  await cluster.settle(runs.submit({ graph: "job", threadId: "t", runId: "r" }));
+  await cluster.settle(runs.api.resume({ graph: "job", threadId: "t", answer: "yes", whenBusy: "enqueue" }));
+  await cluster.advance(1_000);
+  expect(cluster.runState()).toMatchObject({ status: "running", attempt: 2 });
+
+  proc.kill();
+  cluster.cutLinks();
+  await cluster.addWorker("w0");
+
+  expect(await reaches("succeeded")).toBe(false);
+  const state = await cluster.settle(runs.api.getState({ threadId: "t" }));
+  expect(state).toMatchObject({ values: { log: ["yes"] }, interrupts: [{ value: "ok?" }] });
+});
+
 test("input that is held behind a pause is in no sweep and no queue, and starts when the pause's run ends", async () => {
   const { cluster, serve, reaches, calls } = setup((ctx) => ctx.runId === "r" && ctx.waitForSignal("go"));
   await cluster.addWorker("w0");

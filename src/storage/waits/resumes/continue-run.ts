@@ -168,7 +168,8 @@ class ResumeSender {
     const address = this.#address(target);
     const { questions = [] } = address;
     if (address.reopens) checkMayReopen(this.#host, run);
-    const rival = isAtRest(run) ? undefined : await this.#findRival(run, questions);
+    // An answer that an ended run has left is outdated once this one reopens the run.
+    const rival = isAtRest(run) || address.reopens ? undefined : await this.#findRival(run, questions);
     if (rival && (rival.id === spec.runId || excludesRivals(this.#resume, run)))
       return await this.#joinRival(run, rival);
     const isFirstAnswer = questions.length > 0 && !rival && !address.reopens;
