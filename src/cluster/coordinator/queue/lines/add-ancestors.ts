@@ -1,5 +1,5 @@
 import { placesOf } from "../../../../run/run-places.ts";
-import type { Place, RunSpec } from "../../../../run/run-record.ts";
+import type { Place } from "../../../../run/run-record.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
 
 /**
@@ -9,7 +9,7 @@ import type { Saver } from "../../../../storage/checkpoint/saver.ts";
  */
 export async function addAncestors(
   saver: Saver,
-  { parent }: Pick<RunSpec, "graph"> & { readonly parent?: { readonly runId: string } | undefined },
+  { parent }: { readonly parent?: { readonly runId: string } | undefined },
   place: Place,
 ): Promise<Place> {
   const ancestors = new Set(place.ancestors);
