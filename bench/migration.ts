@@ -20,11 +20,11 @@ const url = await createDatabase();
 await writeTemplates();
 await copyTemplates();
 const saver = (await loadAppApi(root)).PostgresSaver.fromUrl(url);
-const startMs = performance.now();
+const [startMs, startUsage] = [performance.now(), process.cpuUsage()];
 const { readMs } = await migrateStore({ saver, ports: systemPorts, graphs: new Map() }, { isExclusive: true });
 const seconds = (performance.now() - startMs) / 1_000;
 const megabytes = Math.round(process.resourceUsage().maxRSS / 1_024);
-const { user, system } = process.cpuUsage();
+const { user, system } = process.cpuUsage(startUsage);
 console.log({
   records: recordCount,
   seconds,
