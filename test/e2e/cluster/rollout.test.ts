@@ -67,7 +67,8 @@ test("no healthy run is lost, stranded or dead, no state is dropped, and no refu
   }
 
   const records = await Promise.all(cluster.accepted.map((runId) => cluster.saver.getRun(runId)));
-  expect(new Set(records.map((record) => record?.state.status))).toEqual(new Set(["succeeded", "interrupted"]));
+  expect(new Set(records.map((record) => record?.state.status))).toEqual(new Set(["succeeded"]));
+  expect(app.approvals).toBeGreaterThan(0);
   for (const [threadId, { orders, receipts }] of app.threads) {
     const { values } = (await app.graph(2).getState({ threadId }))!;
     const messages = values.messages as AgentMessage[];
@@ -91,9 +92,9 @@ class Application {
   release: Release = 1;
   readonly threads = new Map<string, { orders: string[]; receipts: Set<string> }>();
   readonly expectedRefunds: string[] = [];
+  approvals = 0;
   readonly #cluster: Cluster;
   readonly #coordinator: Coordinator;
-  #approvals = 0;
 
   constructor(cluster: Cluster, coordinator: Coordinator) {
     this.#cluster = cluster;
@@ -109,15 +110,15 @@ class Application {
     this.threads.set(threadId, thread);
     thread.orders.push(order);
     const invoke = async (input: Command | ReturnType<typeof userMessage>, runId: string) => {
-      this.#cluster.accepted.push(runId);
       const result = await this.graph().invoke(input, { ...config, threadId, runId });
       for (const receipt of (result.receipts ?? []) as string[]) thread.receipts.add(receipt);
       return result;
     };
+    this.#cluster.accepted.push(order);
     const needsApproval = this.release === 2;
     const { __interrupt__: requests } = await invoke(userMessage(order), order);
     if (needsApproval) expect(requests, order).toHaveLength(1);
-    const approved = !requests || this.#approvals++ % 2 === 0;
+    const approved = !requests || this.approvals++ % 2 === 0;
     if (requests) await invoke(new Command({ resume: approved }), `${order}-answer`);
     if (approved) this.expectedRefunds.push(order);
   }
