@@ -19,6 +19,7 @@ const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(text === "slow"
 const job = entrypoint("job", async (kind: string, ctx) => {
   if (kind === "sleep") await ctx.sleep(5_000);
   if (kind === "signal") await ctx.waitForSignal("go");
+  if (kind === "question") ctx.interrupt("ok?");
   if (kind === "child" || kind === "slow") await ctx.runChild(echo, kind);
   if (kind === "detached") await ctx.startChild(echo, kind, { detached: true });
   return kind;
@@ -203,6 +204,22 @@ test("a webhook that is lost just before its run's admission is stored again", a
   expect(store.documents.has("webhook/r")).toBe(true);
 });
 
+test("a repeated answer is sent again if a failover has lost it and kept its alias", async () => {
+  const { cluster, store, serve } = await setup();
+  const { runs } = serve();
+  await cluster.settle(runs.submit({ graph: "job", runId: "r", input: "question" as never }));
+  await cluster.until(() => cluster.runState().status === "interrupted");
+  const rollBack = snapshotShard(store, (threadId) => threadId === "r");
+  const answer = () => cluster.settle(runs.api.resume({ threadId: "r", runId: "answer", answer: true }));
+  await answer();
+  await cluster.until(() => cluster.runState().status === "succeeded");
+  rollBack();
+
+  await answer();
+
+  expect(await cluster.until(() => cluster.runState().status === "succeeded")).toBe(true);
+});
+
 /** Returns two versions of a workflow, and a cluster whose worker has just registered the first. */
 async function deployFirstVersion() {
   const [first, second] = ["1", "2"].map((version) => workflow({ name: "task", version }, () => version).plan) as [
@@ -229,6 +246,17 @@ test("a run moves to the next version although the registration of its own was l
   await cluster.settle(cluster.addCoordinator().coordinator.connect());
 
   expect(await cluster.until(() => cluster.runState().status === "succeeded")).toBe(true);
+});
+
+test("a worker restores its registration again if a second failover loses it", async () => {
+  const { cluster, first, rollBack } = await deployFirstVersion();
+  rollBack();
+  await cluster.advance(3_000);
+  cluster.world.store.documents.clear();
+
+  await cluster.advance(2_000);
+
+  expect(await readCatalog(cluster.world.open(), "task")).toMatchObject([{ version: first.version }]);
 });
 
 test("a worker that finds its registration leaves a later worker's version the current one", async () => {

@@ -187,7 +187,7 @@ class ResumeSender {
     if (run?.spec.threadId !== alias.threadId || run.spec.createdAtMs !== alias.runCreatedAtMs)
       return void (await deleteResumeAlias(this.#saver, alias));
     if (alias.inputHash !== this.#resume.spec.inputHash) throw runIdReused(alias.id);
-    if (alias.isSent) return await this.#wake(run, alias, true);
+    if (alias.isSent && !hasLostMessage(run, alias)) return await this.#wake(run, alias, true);
     const head = await readWaitingHead(this.#saver, alias.threadId);
     return { ...(await this.#deliver({ run, head }, alias, true)), isRepeat: true };
   }
@@ -434,6 +434,16 @@ function withLimits({ deadlineMs: _, ...spec }: RunSpec, options: ResumeOptions)
 /** Whether the run is paused, and has no resume waiting. */
 function isAtRest({ state: { pause } }: RunRecord): boolean {
   return pause !== undefined && pause.dueMs !== 0;
+}
+
+/**
+ * Whether a failover has lost a resume's message but kept its alias (P32). The run is then still as the resume found it, although
+ * the message would have made it due or reopened it.
+ */
+function hasLostMessage(run: RunRecord, alias: ResumeAlias): boolean {
+  if (alias.isWithdrawn || alias.refusal) return false;
+  const isUnchanged = run.state.attempt === alias.attempt && run.headSeq === alias.afterSeq;
+  return isUnchanged && (isAtRest(run) || alias.reopens === true);
 }
 
 function runChangedError(): AgentmaticError {
