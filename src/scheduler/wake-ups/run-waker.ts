@@ -95,6 +95,11 @@ export class RunWaker implements BackgroundJob {
     const coordinator = this.#coordinator;
     const { enforcer, ports } = coordinator;
     this.#nextPollMs = Number.POSITIVE_INFINITY;
+    // Connecting dials the workers and starts recovery, which a build or `recoverOnStart: false` must not do without cause.
+    if (!coordinator.hasBegunToConnect) {
+      const dueMs = await coordinator.wokenRuns.readNextDueMs(this.#waits);
+      if (dueMs > ports.clock.wallMs()) return dueMs;
+    }
     await coordinator.connect();
     await ports.clock.sync?.();
     await enforcer.storeRegion(this.#zoneId);

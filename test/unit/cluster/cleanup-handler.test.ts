@@ -72,10 +72,8 @@ test("a dead letter is cleaned up if its coordinator dies first", async () => {
   coordinatorProcess.kill();
   await cluster.advance(40_000);
   expect(cluster.runState()).toMatchObject({ status: "queued", poison: 1 });
-  const successor = new RunsService(cluster.addCoordinator().coordinator);
-  successor.startTimers();
+  await cluster.settle(cluster.addCoordinator().coordinator.connect());
   expect(await finish()).toEqual({ log: ["work", "work", "failed", "cleaned"], status: "dead" });
-  successor.close();
 });
 
 test("a dead letter whose cleanup keeps losing its worker still ends", async () => {

@@ -26,6 +26,7 @@ test.each(cases)("with %j, the next run waits for the cleanup if the coordinator
     const { coordinator, proc } = cluster.addCoordinator();
     coordinator.loadedPlans = [plan];
     const runs = new RunsService(coordinator);
+    void coordinator.connect();
     runs.startTimers();
     onTestFinished(() => void runs.close());
     return { runs, coordinator, proc };

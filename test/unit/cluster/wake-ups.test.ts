@@ -37,6 +37,7 @@ function setup(work: (ctx: NodeContext) => unknown = nap, region = "", rounds = 
   const serve = (options: Partial<CoordinatorOptions> = {}) => {
     const { coordinator, proc } = cluster.addCoordinator({ region, ...options });
     const runs = new RunsService(coordinator);
+    void coordinator.connect();
     runs.startTimers();
     onTestFinished(() => runs.close());
     return { coordinator, proc, runs };

@@ -57,6 +57,12 @@ export class WokenRuns {
     this.#reader = new BackgroundReader(options.saver, options.enforcer);
   }
 
+  /** Returns when a store's first run is due, which may be too early, and wakes none. */
+  async readNextDueMs(waits: WaitStore): Promise<number> {
+    const { coordinatorId: coordinator, scope } = this.#options;
+    return (await waits.wake({ nowMs: -1, limit: 1, coordinator, scope: scope.preview ?? "" })).nextDueMs;
+  }
+
   /**
    * Wakes one page of a store's due runs, and returns when the next is due, or undefined if more are due now. It never waits for
    * a run, because it may hold some of the worker's slots.

@@ -188,6 +188,9 @@ const wakeOrder: ConformanceCase = {
     equal(await wakeRuns(saver, { nowMs: nowMs * 2 }), ["d"], "later page");
     equal((await waits.wake(wakeRequest())).nextDueMs, Number.POSITIVE_INFINITY, "next due time at the end");
     equal(await wakeRuns(saver, { scope: "pr" }), [], "runs of a similar scope");
+    const early = await waits.wake(wakeRequest({ scope: "pr/7", nowMs: -1 }));
+    equal(early.runs, [], "runs before any due time");
+    check(early.nextDueMs <= 0, `the due time of a run that is due at once, got ${early.nextDueMs}`);
     equal(await wakeRuns(saver, { scope: "pr/7" }), ["preview"], "runs of the preview");
     await rejects(waits.wake(wakeRequest({ limit: 0 })), "InvalidArgument");
   },

@@ -3,6 +3,8 @@ import { ClusterConfig, langGraphFetch, runsFetch, serveRuns } from "../../../..
 import { formatAddress } from "../../../../adapters/host/network/address.ts";
 import { serveWorker } from "../../../../adapters/node/mod.ts";
 import { entrypoint, MemorySaver } from "../../../../src/mod.ts";
+import { systemPorts } from "../../../../src/ports.ts";
+import { sendSignal } from "../../../../src/storage/waits/messages/send-signal.ts";
 import { virtualPorts } from "../../../../src/testing/mod.ts";
 import { refusingAddress } from "../../../support/unreachable.ts";
 import { until } from "../../../support/wait.ts";
@@ -30,6 +32,27 @@ test.each([
   langGraphFetch(coordinators[1], { access: "open", graphs });
   await ports.advance(5_000);
   for (const connect of spies) expect(connect).toHaveBeenCalledTimes(connections);
+});
+
+test("a served coordinator without recovery connects once a paused run is due", async () => {
+  await using cleanup = new AsyncDisposableStack();
+  const store = createSharedSaver();
+  const nap = entrypoint("nap", (_, ctx) => ctx.waitForSignal("go"));
+  const worker = await serveWorker({ listen: "127.0.0.1:0", store, graphs: [nap], drainMs: 0 });
+  cleanup.defer(async () => void (await worker.close()));
+  const options = { ...unreachable, workers: [formatAddress(worker.address)], recoverOnStart: false };
+  const earlier = cleanup.use(new ClusterConfig(options));
+  const { runId, threadId } = await earlier.coordinator(store).runs.submit({ graph: "nap", input: {} });
+  const reaches = (status: string) =>
+    until(async () => (await store.getRun(runId))?.state.status === status, { what: `the status ${status}` });
+  await reaches("interrupted");
+  await earlier.close();
+  await sendSignal(store, { threadId, name: "go", payload: 1, options: {} }, systemPorts);
+
+  runsFetch(cleanup.use(new ClusterConfig(options)).coordinator(store), { access: "open" });
+
+  await reaches("succeeded");
+  expect((await store.getRun(runId))?.state.woken).toMatchObject({ attempt: 2 });
 });
 
 test("serveRuns adopts a stranded run without any request", async () => {
