@@ -144,21 +144,18 @@ async function bundleStandaloneClient(folder: string): Promise<OutputChunk> {
 /**
  * Names the chunk of a module that `agentmatic/app` needs beyond "core". Left alone, these are spread over a hundred files.
  * "runtime" has the portable ones, which edge workers share. "app" has the adapters that only Node, Deno and Bun use.
+ * "waits" has the functions for paused runs that a chat's handler shares with it.
  * What the command line, a page or a backend with a URL needs stays in small files.
  */
 function appChunks(folder: string, entries: readonly string[]): (id: string, modules: Modules) => string | null {
   const isInAdapters = (id: string) => id.startsWith(join(folder, "adapters"));
+  const waitPaths = ["src/storage/waits", "src/run/residency/audit", "src/run/store", "src/run/derive-run-id"];
   let names: Map<string, string> | undefined;
   const assignNames = (modules: Modules) => {
     const neededByAny = (files: readonly string[]) =>
       new Set(files.flatMap((file) => [...neededBy(join(folder, file), modules)]));
-    const excluded = neededByAny([
-      "src/mod.js",
-      "bin/agentmatic.js",
-      "src/sdk/ai-sdk/chat-call-executor.js",
-      ...urlClientFiles,
-      ...lightFiles,
-    ]);
+    const excluded = neededByAny(["src/mod.js", "bin/agentmatic.js", ...urlClientFiles, ...lightFiles]);
+    const neededByChats = neededByAny(["src/sdk/ai-sdk/chat-call-executor.js"]);
     const portable = neededByAny(
       entries.filter((file) => !/^(bin|adapters\/(app|cluster|node|deno|bun))\//.test(file)),
     );
@@ -166,6 +163,10 @@ function appChunks(folder: string, entries: readonly string[]): (id: string, mod
     for (const id of neededByAny(["adapters/app/mod.js"])) {
       const needed = [...neededBy(id, modules)];
       if (excluded.has(id)) continue;
+      if (neededByChats.has(id)) {
+        if (waitPaths.some((prefix) => id.startsWith(join(folder, prefix)))) assigned.set(id, "waits");
+        continue;
+      }
       if (isInAdapters(id) ? portable.has(id) : !needed.every(isAbsolute)) continue;
       assigned.set(id, isInAdapters(id) ? "app" : "runtime");
     }

@@ -68,8 +68,9 @@ async function removeCheckpoints(store: StoreContext, threadId: string, plan: Pl
     const headFields = (await store.onThread(removals.readPlanInputs, threadId, [])) as readonly (string | null)[];
     const [active = null, headId = null] = headFields.slice(4);
     // A claim of the paused run raises the epoch, which invalidates the plan.
-    const holder = runId === "" && active !== null && (await readRecord(store, active, threadId, { omitInput: true }));
-    if (!(holder && holder.record.state.pause)) checkIdle(threadId, active);
+    const mayBePaused = runId === "" && active !== null;
+    const holder = mayBePaused ? await readRecord(store, active, threadId, { omitInput: true }) : undefined;
+    if (!holder?.record.state.pause) checkIdle(threadId, active);
     const rows: CommitRow[] = [];
     for await (const page of readCommitPages(store, threadId, 0, Number.POSITIVE_INFINITY, false))
       rows.push(...page.rows);

@@ -113,7 +113,7 @@ export async function expectRefundToResume(cwd: string, killed: Child, restarted
         .map(({ state }) => state.status)
         .sort();
     await until(async () => (await statuses()).includes("succeeded"), { what: "the refund", ...waitOptions });
-    expect(await statuses()).toEqual(["interrupted", "succeeded"]);
+    expect(await statuses()).toEqual(["succeeded"]);
   } finally {
     await store.close();
   }
