@@ -120,7 +120,7 @@ export class RequestScopedCluster {
   readonly region: string;
   readonly saver: Saver;
   /** Starts runs at once, for a caller that reads their events in this request. */
-  readonly runner: Required<Pick<Runner, "start" | "join" | "cancel">>;
+  readonly runner: Required<Pick<Runner, "start" | "join" | "onWoken" | "cancel">>;
   readonly #worker: TimeLimitedWorker | undefined;
   readonly #ports: Ports;
   readonly #store: Saver;
@@ -177,9 +177,13 @@ export class RequestScopedCluster {
     coordinator.onEnded(({ status }, { parent }) => {
       this.#mayContinue ||= status === "interrupted" || parent !== undefined;
     });
+    coordinator.onWoken(({ spec }) =>
+      this.#keepAliveFor(coordinator.subscribe(spec.runId, [], undefined, { output: false }).then(({ end }) => end)),
+    );
     this.runner = {
       start: (run, signal) => coordinator.startNow(run, signal),
-      join: (...args) => coordinator.join(...args),
+      join: (runId, events, afterSeq, delivery) => coordinator.join(runId, events, afterSeq, delivery),
+      onWoken: (listener) => coordinator.onWoken(listener),
       cancel: (runId) => coordinator.cancel(runId),
     };
     this.runs = new RunsService(this.#coordinator, webhooks ? { webhooks } : {});
@@ -265,7 +269,7 @@ export class RequestScopedCluster {
     await Promise.race([sleep(this.#ports.timers, ms, done.signal), wait(done.signal)]).finally(() => done.abort());
   }
 
-  /** Also waits for the children and wake runs that start meanwhile. */
+  /** Also waits for the children and wake-ups that start meanwhile. */
   async #waitUntilIdle(signal: AbortSignal): Promise<void> {
     do {
       await Promise.all(this.#pendingRuns);

@@ -55,7 +55,7 @@ import { toFailedWrite } from "./operations/fast-path-committer.ts";
 import { commit, encodeCommit, putWrites } from "./operations/fenced-writes.ts";
 import { claim, renew } from "./operations/leases.ts";
 import { beat, members, removeMember } from "./operations/member-heartbeats.ts";
-import { deleteRun, prune } from "./operations/prune.ts";
+import { deleteRecords, deleteRun, prune } from "./operations/prune.ts";
 import { admit } from "./operations/run-admission.ts";
 import * as runs from "./operations/runs.ts";
 import { createWaits } from "./operations/waits.ts";
@@ -68,7 +68,6 @@ const defaultTimeoutMs = 2_000;
 export class LuaSaverBase implements Saver {
   readonly kind = "redis";
   readonly shared = true;
-  /** @internal */
   readonly waits: WaitStore;
   readonly #store: StoreContext;
   readonly #notifier: ThreadNotifier | undefined;
@@ -247,6 +246,10 @@ export class LuaSaverBase implements Saver {
 
   deleteRun(runId: string): Promise<void> {
     return deleteRun(this.#store, runId);
+  }
+
+  deleteRecords(threadId: string, runIds: readonly string[]): Promise<void> {
+    return deleteRecords(this.#store, threadId, runIds);
   }
 
   touch(threadId: string, atMs: number): Promise<void> {

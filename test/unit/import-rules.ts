@@ -337,6 +337,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/storage/waits",
       "src/run/residency",
       "src/cluster/coordinator",
+      "src/cluster/placement",
       "src/engine",
       "src/engine/graph",
       "src/storage/checkpoint",
@@ -378,8 +379,10 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
       "src/storage/feed",
       "src/server/http",
       "src/server/runs-service",
-      "src/storage/retention (types)",
+      "src/storage/retention",
+      "src/storage/waits",
       "src/storage/long-term-store",
+      "src/run/residency",
       "src/run/auth (types)",
       "src/engine/picture (dynamic)",
       "src/engine",
@@ -393,6 +396,7 @@ export const importRules: Record<string, { folders?: string[]; packages?: string
   "src/upgrade": {
     folders: [
       "src/storage/store-copy",
+      "src/storage/transfer",
       "src/scheduler",
       "src/cluster/worker",
       "src/cluster/coordinator",

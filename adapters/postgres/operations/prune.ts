@@ -44,7 +44,7 @@ export async function prune(store: StoreContext, request: PruneRequest): Promise
   const onDeleted = (more: number) => {
     deleted += more;
   };
-  await withHeadSnapshot(store, threadId, async (snapshot) => {
+  await withHeadSnapshot(store, threadId, "allow-paused", async (snapshot) => {
     const rows = await loadCommitIndex(store, threadId);
     const plan = planPrune(rows, snapshot.checkpointId, request);
     return applyPrunePlan(store, threadId, snapshot, rows, plan, { onDeleted });
@@ -57,10 +57,11 @@ export async function deleteRun(store: StoreContext, runId: string): Promise<voi
   if (threadId === undefined) return;
   const isDeleted = async () => (await getRun(store, runId))?.spec.threadId !== threadId;
   try {
-    await withHeadSnapshot(store, threadId, async (snapshot) => {
-      if (await isDeleted()) return true;
+    await withHeadSnapshot(store, threadId, "idle", async (snapshot) => {
+      const run = await getRun(store, runId);
+      if (run?.spec.threadId !== threadId) return true;
       const rows = await loadCommitIndex(store, threadId);
-      return applyPrunePlan(store, threadId, snapshot, rows, planRunRemoval(rows, snapshot.checkpointId, runId), {
+      return applyPrunePlan(store, threadId, snapshot, rows, planRunRemoval(rows, snapshot.checkpointId, run), {
         runId,
       });
     });
@@ -86,6 +87,7 @@ interface HeadSnapshot {
 async function withHeadSnapshot(
   store: StoreContext,
   threadId: string,
+  requires: "idle" | "allow-paused",
   work: (snapshot: HeadSnapshot) => Promise<boolean>,
 ): Promise<void> {
   const heads = new Set<string>();
@@ -94,7 +96,10 @@ async function withHeadSnapshot(
     const [row] = await store.client.run(store.statements.headSnapshot, [threadId]);
     if (!row) return;
     const { epoch, seq, tickets, touchedMs, checkpointId, activeRun, version } = nameRow(headSnapshotFields, row);
-    checkIdle(threadId, activeRun as string | null);
+    // A claim of the paused run raises the epoch, which invalidates the snapshot.
+    const mayBePaused = requires === "allow-paused" && typeof activeRun === "string";
+    if (!(mayBePaused && (await getRun(store, activeRun))?.state.pause))
+      checkIdle(threadId, activeRun as string | null);
     const snapshot: HeadSnapshot = {
       counters: [epoch, seq, tickets, touchedMs].map(String),
       version: String(version),
@@ -236,6 +241,7 @@ async function applyBatch(
     byteArray(steps.map(({ row }) => reduced.get(row.seq) ?? null)),
     snapshot.version,
     runId ?? null,
+    snapshot.activeRun,
   ];
   const deleted = await removeIfUnchanged(store, threadId, snapshot, parameters, () => {
     lost = true;

@@ -8,13 +8,13 @@ import { listCommitsSql } from "./list-commits.ts";
 import { type MemberStatements, memberStatements } from "./member-heartbeats.ts";
 import { type MessageStatements, messageStatements } from "./messages.ts";
 import { type PruneStatements, pruneStatements } from "./prune.ts";
+import { replaceEndedRuns, replaceRun } from "./replace-run.ts";
 import { type RunStatements, runStatements } from "./runs.ts";
-import { type WakeStatements, wakeStatements } from "./wake.ts";
+import { wake } from "./wake.ts";
 
 export interface Statements
   extends CheckpointStatements,
     RunStatements,
-    WakeStatements,
     MessageStatements,
     MemberStatements,
     DocumentStatements,
@@ -22,13 +22,16 @@ export interface Statements
     DeletionStatements {
   readonly identity: string;
   readonly setRegion: string;
+  readonly wake: string;
+  readonly replaceRun: string;
+  readonly replaceRunAndSpec: string;
+  readonly replaceEndedRuns: string;
   readonly claim: string;
   /** Also returns small mail. Its subqueries add a tenth to the execution time even if they do not run, so first attempts use `claim`. */
   readonly claimWithMail: string;
   readonly renew: string;
   readonly unlocked: string;
   readonly putWrites: string;
-  readonly putWritesAndDocuments: string;
   commit(shape: CommitShape): string;
   readonly head: string;
   readonly commits: string;
@@ -42,7 +45,10 @@ export function statements(name: string, unfenced: boolean): Statements {
       current_setting('bytea_output'), current_setting('array_nulls') FROM ${schema}.meta`,
     setRegion: `UPDATE ${schema}.meta SET region = $1::text WHERE region = ''`,
     ...runStatements(schema),
-    ...wakeStatements(schema),
+    wake: wake(schema),
+    replaceRun: replaceRun(schema, false),
+    replaceRunAndSpec: replaceRun(schema, true),
+    replaceEndedRuns: replaceEndedRuns(schema),
     ...messageStatements(schema),
     ...memberStatements(schema),
     ...documentStatements(schema),
@@ -51,8 +57,7 @@ export function statements(name: string, unfenced: boolean): Statements {
     renew: renew(schema),
     unlocked: `SELECT h.thread_id FROM unnest($1::text[]) AS e (thread_id) CROSS JOIN LATERAL (
       SELECT t.thread_id FROM ${schema}.threads t WHERE t.thread_id = e.thread_id FOR UPDATE SKIP LOCKED) h`,
-    putWrites: putWrites(schema, unfenced, false),
-    putWritesAndDocuments: putWrites(schema, unfenced, true),
+    putWrites: putWrites(schema, unfenced),
     commit: memoizeByShape((shape) => commit(schema, unfenced, shape)),
     head: `SELECT commit_id, seq, checkpoint_id, run_id FROM ${schema}.threads WHERE thread_id = $1 AND seq > 0`,
     commits: listCommitsSql(schema),
@@ -79,8 +84,8 @@ const forms: readonly CommitShape["form"][] = ["one", "many", "diagnostic"];
 function memoizeByShape(make: (shape: CommitShape) => string): (shape: CommitShape) => string {
   const texts: string[] = [];
   return (shape) => {
-    const { form, isRoot, writes, ends, documents, pauses, consumes } = shape;
-    const flags = [isRoot, writes, ends, documents, pauses, consumes];
+    const { form, isRoot, writes, ends, pauses, consumes } = shape;
+    const flags = [isRoot, writes, ends, pauses, consumes];
     const at = flags.reduce((number, flag) => number * 2 + Number(flag), forms.indexOf(form));
     texts[at] ??= make(shape);
     return texts[at];

@@ -5,12 +5,10 @@
 
 import { AgentmaticError } from "../../errors.ts";
 import { sleep } from "../../ports.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
 import { limitPlaceOf, placesOf } from "../../run/run-places.ts";
 import { isEnding, type RunRecord } from "../../run/run-record.ts";
 import { isInLine } from "../../run/store/in-line.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
-import { readRunStanding, standingReader } from "../../storage/waits/chain/run-standing.ts";
 import { readHolders } from "../../storage/waits/lines/line-documents.ts";
 import { requestLoan } from "../../storage/waits/lines/loan-requests.ts";
 import { findCaller, listWaitingRuns } from "./awaiting-task.ts";
@@ -53,14 +51,12 @@ async function lendIfBlocked(saver: Saver, awaited: RunRecord, caller: TaskConte
   const place = blocked && isInLine(blocked.state) && limitPlaceOf(blocked);
   if (!place) return;
   const holders = await readHolders(saver, place.line);
-  if (holders.includes(submittedRunId(blocked.spec))) return;
+  if (holders.includes(blocked.spec.runId)) return;
   const canLend = (id: string) => holders.includes(id) && !place.ancestors?.includes(id);
   if ((await listWaitingRuns(caller)).some(canLend)) await requestLoan(saver, blocked.spec, caller.runId);
 }
 
 async function readUnfinishedRun(saver: Saver, runId: string): Promise<RunRecord | undefined> {
-  const reader = standingReader(saver);
-  const run = await reader.getRun(runId);
-  const standing = run && (await readRunStanding(reader, run));
-  return standing && !isEnding(standing.status) ? standing.latest : undefined;
+  const run = await saver.getRun(runId, { omitInput: true });
+  return run && !isEnding(run.state.status) ? run : undefined;
 }

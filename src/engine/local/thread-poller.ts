@@ -3,17 +3,19 @@
  * unfinished runs, so 200 separate pollers would starve the active run of store capacity.
  */
 
-import type { Timers } from "../../ports.ts";
+import { sleep, type Timers } from "../../ports.ts";
 import type { RunRecord } from "../../run/run-record.ts";
-import { activeRun } from "../../run/store/run-store-interface.ts";
+import { listThreadRuns } from "../../run/store/run-store-interface.ts";
 import type { Saver } from "../../storage/checkpoint/saver.ts";
+import { watchThread } from "../../storage/waits/thread-watchers.ts";
 
 const pollMs = 50;
 
 export class ThreadPoller {
   readonly #saver: Saver;
   readonly #timers: Timers;
-  readonly #polls: Map<string, Promise<RunRecord | undefined>> = new Map();
+  readonly #polls: Map<string, Promise<readonly RunRecord[]>> = new Map();
+  readonly #longPauses: Map<string, Promise<void>> = new Map();
   readonly #pauses: Map<string, { readonly over: Promise<void>; end(): void }> = new Map();
 
   constructor(saver: Saver, timers: Timers) {
@@ -21,12 +23,40 @@ export class ThreadPoller {
     this.#timers = timers;
   }
 
-  /** Returns the thread's active run. It joins a poll in flight, so the result may be slightly stale. */
-  active(threadId: string): Promise<RunRecord | undefined> {
-    const poll =
-      this.#polls.get(threadId) ?? activeRun(this.#saver, threadId).finally(() => this.#polls.delete(threadId));
+  /** Returns the run that holds the thread, which may be paused. It joins a poll in flight, so the result may be slightly stale. */
+  async active(threadId: string): Promise<RunRecord | undefined> {
+    return (await this.#poll(threadId)).find(({ active }) => active);
+  }
+
+  /** Whether a shared poll finds the run as it was. */
+  async isUnchanged({ spec, state, active }: RunRecord): Promise<boolean> {
+    const current = (await this.#poll(spec.threadId)).find((run) => run.spec.runId === spec.runId);
+    return current?.state.revision === state.revision && current.active === active;
+  }
+
+  #poll(threadId: string): Promise<readonly RunRecord[]> {
+    const poll = this.#polls.get(threadId) ?? this.#list(threadId).finally(() => this.#polls.delete(threadId));
     this.#polls.set(threadId, poll);
     return poll;
+  }
+
+  #list(threadId: string): Promise<readonly RunRecord[]> {
+    return listThreadRuns(this.#saver, threadId, { statuses: ["queued", "running", "interrupted"], omitInput: true });
+  }
+
+  /** Waits behind a paused run, which can hold the thread for months. It returns early if one of the thread's runs changes. */
+  pauseLong(threadId: string, delayMs: number): Promise<void> {
+    const existing = this.#longPauses.get(threadId);
+    if (existing) return existing;
+    const changed = new AbortController();
+    const unwatch = watchThread(this.#saver, threadId, () => changed.abort());
+    const end = () => {
+      unwatch();
+      this.#longPauses.delete(threadId);
+    };
+    const over = sleep(this.#timers, delayMs, changed.signal).then(end, end);
+    this.#longPauses.set(threadId, over);
+    return over;
   }
 
   /** Waits for the poll interval, or less if the thread is released earlier. */

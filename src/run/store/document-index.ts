@@ -6,15 +6,18 @@
  */
 
 import { AgentmaticError } from "../../errors.ts";
+import type { Ports } from "../../ports.ts";
 import { zoned, zoneOf } from "../ids.ts";
 import { isObject } from "../request/field-validators.ts";
 import { hashJson } from "../request/metadata.ts";
 import type { ResidencyRule } from "../run-record.ts";
 import { type DocumentKey, type DocumentWrite, documentName, writeDocument } from "./collections.ts";
 import {
+  deleteIfUnchanged,
   eachDocument,
   readDocumentVersion,
   readVersionedDocument,
+  retryOnConflict,
   sweepDocuments,
 } from "./document-scans-and-updates.ts";
 import { type DocumentStore, damagedDocument, type StoredDocument } from "./document-store-interface.ts";
@@ -35,6 +38,8 @@ export interface IndexFields {
   readonly dueMs?: number | undefined;
   /** The thread that it is deleted with. */
   readonly threadId?: string | undefined;
+  /** Starts the key of its link, so that a thread's documents can be listed in order. It must not start with a hex digit. */
+  readonly linkOrder?: string | undefined;
 }
 
 export interface IndexedVersion extends IndexFields, Pick<StoredDocument, "key" | "version"> {}
@@ -80,6 +85,31 @@ export async function writeIndexedDocument(
   return next.version;
 }
 
+/** Changes the JSON value of an indexed document. `change` returns undefined to leave the document as it is, and null to delete it. */
+export function updateIndexedValue<Value>(
+  store: ZonedDocuments,
+  key: DocumentKey,
+  { clock, ids }: Pick<Ports, "clock" | "ids">,
+  fieldsOf: (value: Value) => IndexFields,
+  change: (stored: Value | undefined) => Value | null | undefined,
+): Promise<void> {
+  return retryOnConflict(async () => {
+    const document = await store.getDocument(key);
+    const stored = document && (readVersionedDocument(document, format).value as Value | undefined);
+    const next = change(stored);
+    if (next === undefined) return;
+    const previous = stored && fieldsOf(stored);
+    if (next !== null) {
+      const value = new TextEncoder().encode(JSON.stringify({ format, value: next }));
+      const write = { key, value, version: ids.next(), expected: document?.version ?? null };
+      await writeIndexedDocument(store, write, { fields: fieldsOf(next), previous, nowMs: clock.wallMs() });
+    } else if (document) {
+      if (!(await deleteIfUnchanged(store, document))) throw new AgentmaticError("Conflict", `${key} has changed.`);
+      await deleteIndexEntries(store, { ...previous, key, version: document.version });
+    }
+  });
+}
+
 /** Adds the entries of a version that was written without them, or whose entries were discarded while its writer was stalled. */
 export async function repairIndexEntries(store: ZonedDocuments, target: IndexedVersion, nowMs: number): Promise<void> {
   const isOverdue = target.dueMs !== undefined && target.dueMs < nowMs - writeGraceMs;
@@ -115,8 +145,12 @@ export async function deleteObsoleteEntries(
 }
 
 /** Yields the entries that link documents to a thread. A document may have changed or gone since. */
-export function eachThreadLink(store: ZonedDocuments, threadId: string): AsyncGenerator<StoredDocument, void> {
-  return eachDocument(storeOf(store, threadId), linkKeyPrefix(threadId), { strict: false });
+export function eachThreadLink(
+  store: ZonedDocuments,
+  threadId: string,
+  orderPrefix = "",
+): AsyncGenerator<StoredDocument, void> {
+  return eachDocument(storeOf(store, threadId), linkKeyPrefix(threadId) + orderPrefix, { strict: false });
 }
 
 /** Throws `DataLoss` if the entry is corrupt. */
@@ -148,10 +182,10 @@ export function zoneStores<Store>(store: Store & Zoned<Store>): Store[] {
 
 type Zoned<Store> = { readonly zones?: ReadonlyMap<string, Store> | undefined };
 
-function entryKeys({ key, version, dueMs, threadId }: IndexedVersion): DocumentKey[] {
+function entryKeys({ key, version, dueMs, threadId, linkOrder = "" }: IndexedVersion): DocumentKey[] {
   const id = () => hashJson([key, version], hashDigits);
   const keys: DocumentKey[] = [];
-  if (threadId !== undefined) keys.push(`${linkKeyPrefix(threadId)}${id()}`);
+  if (threadId !== undefined) keys.push(`${linkKeyPrefix(threadId)}${linkOrder}${id()}`);
   if (dueMs !== undefined) keys.push(`${dueKeyPrefix(key)}${sortableTime(Math.max(0, Math.ceil(dueMs)))}.${id()}`);
   return keys;
 }

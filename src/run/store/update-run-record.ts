@@ -5,8 +5,8 @@ import type { RunStore } from "./run-store-interface.ts";
 const maxAttempts = 20;
 
 /**
- * Updates a run record by compare-and-set, calling `decide` again after each conflict. Writes nothing if the run has
- * ended or `decide` returns undefined. `before` is awaited before each write. Throws `NotFound`, or `Conflict` after
+ * Updates a run record by compare-and-set, calling `decide` again after each conflict. Writes nothing if the run is
+ * paused or has ended, or `decide` returns undefined. `before` is awaited before each write. Throws `NotFound`, or `Conflict` after
  * too many attempts.
  */
 export async function updateRunRecord(

@@ -1,12 +1,13 @@
 import { AgentmaticError } from "../../errors.ts";
+import { sleep, systemPorts } from "../../ports.ts";
 import { ownerOf } from "../../run/owner.ts";
 import type { ConversationSettings } from "../../run/request/run-settings.ts";
-import { readCurrentRun } from "../../storage/waits/chain/read-chain.ts";
+import { readPausedRun } from "../../storage/waits/end-replaced-run.ts";
+import { readCurrentRun } from "../../storage/waits/thread-runs/read-current-run.ts";
 import { checkThreadTenant } from "../../storage/waits/thread-tenant.ts";
 import type { CompiledGraph, OpenThread } from "../state-graph/compiled-graph.ts";
 import type { ChatConfig } from "./chat-agent.ts";
 import { ChatLoadMarker } from "./chat-load-marker.ts";
-import { ChatRunCanceller } from "./chat-run-canceller.ts";
 import { ChatRunFeed } from "./chat-run-feed.ts";
 import { ChatRunStarter } from "./chat-run-starter.ts";
 import { checkChatOwner } from "./check-chat-owner.ts";
@@ -16,12 +17,13 @@ import { ChatStateReader } from "./conversation/chat-state-reader.ts";
 import { readRevision } from "./conversation/history-revision.ts";
 import type { ChatConversation } from "./messages/split-chat-turns.ts";
 
+const heldCheckIntervalMs = 500;
+
 /** Reads one chat from the store on behalf of one request, and holds the parts that start, follow and stop its runs. */
 export class ChatThread {
   readonly isStaff: boolean;
   readonly starter: ChatRunStarter;
   readonly feed: ChatRunFeed;
-  readonly canceller: ChatRunCanceller;
   readonly #graph: CompiledGraph;
   readonly #threadId: string;
   readonly #thread: OpenThread;
@@ -57,7 +59,6 @@ export class ChatThread {
     this.#reader = new ChatStateReader(graph, thread, threadId, { ...ownerOf(config), isStaff: this.isStaff });
     this.feed = new ChatRunFeed(graph, threadId, thread, settings);
     this.starter = new ChatRunStarter(config, thread.saver, this.#reader, this.feed);
-    this.canceller = new ChatRunCanceller(threadId, thread, this.feed);
   }
 
   load(): Promise<ChatState> {
@@ -82,7 +83,29 @@ export class ChatThread {
   /** Returns the thread's last run if it failed or was cancelled. */
   async findFailedRunId(): Promise<string | undefined> {
     const run = await readCurrentRun(this.#thread.saver, this.#threadId);
-    return run?.state.outcome?.error && run.spec.runId;
+    return run && !run.state.pause && run.state.outcome?.error ? run.spec.runId : undefined;
+  }
+
+  /** Whether the run is queued behind a pause. Resolves with false once it is next on its thread, or `signal` aborts. */
+  async becomesHeld(runId: string, signal: AbortSignal): Promise<boolean> {
+    const { saver } = this.#thread;
+    try {
+      for (;;) {
+        await sleep(systemPorts.timers, heldCheckIntervalMs, signal);
+        const run = await saver.getRun(runId, { omitInput: true });
+        if (run?.state.status !== "queued" || run.active) return false;
+        if ((await readPausedRun(saver, this.#threadId))?.active) return true;
+      }
+    } catch {
+      // The run's feed reports a store that stays unreachable.
+      return false;
+    }
+  }
+
+  /** Cancels runs in the given order, whether they are queued, running or paused, and waits until they have ended. */
+  async cancelRuns(runIds: readonly string[]): Promise<void> {
+    for (const runId of runIds) await this.#thread.runner.cancel!(runId);
+    await this.feed.waitForRuns(runIds);
   }
 
   /** Makes the cluster's `close()` wait while a client awaits its next event. */

@@ -1,15 +1,14 @@
 /** Starts the runs of the runs API, together with their event feeds and webhooks. */
 
 import type { CoordinatorCore } from "../../cluster/coordinator/coordinator-core.ts";
+import { resolveGraphVersion } from "../../cluster/coordinator/graph-versions/resolve-graph-version.ts";
 import type { AcceptedRun } from "../../cluster/coordinator/run-admitter.ts";
-import { refuseWaitingThread } from "../../engine/driver/waits/refuse-waiting-thread.ts";
 import { AgentmaticError, invalid } from "../../errors.ts";
 import { timeOfScheduledRun } from "../../run/api/normalize-scheduled-run.ts";
 import type { NewRunOptions, SubmitRequest } from "../../run/api/runs-api.ts";
-import { checkChosenRunId } from "../../run/chain-links.ts";
 import { pickDelivery } from "../../run/events/delivery-options.ts";
-import { checkId, newRunId } from "../../run/ids.ts";
-import { tenantOf } from "../../run/owner.ts";
+import { checkChosenRunId } from "../../run/former-records.ts";
+import { checkId } from "../../run/ids.ts";
 import { checkKinds, checkOneOf } from "../../run/request/field-validators.ts";
 import { checkValueCount } from "../../run/request/input-limits.ts";
 import { normalizeRunContext } from "../../run/request/normalize-run-context.ts";
@@ -18,21 +17,25 @@ import { checkSettings } from "../../run/request/run-settings.ts";
 import { currentGraph, type RunRecord } from "../../run/run-record.ts";
 import type { SpecSummary } from "../../run/run-summary.ts";
 import { type BoundRequest, whenBusyNames } from "../../run/runner-interface.ts";
-import { isKeyThread } from "../../run/workflow-key.ts";
 import { checkDeclaredInput } from "../../scheduler/validation/check-declared-schemas.ts";
-import { resolveGraphVersion } from "../../scheduler/validation/resolve-graph-version.ts";
-import type { ChainWebhooks } from "../../scheduler/webhooks/chain-webhooks.ts";
-import { storeReplacementTimer } from "../../scheduler/webhooks/replacement-timer.ts";
 import type { Webhooks } from "../../scheduler/webhooks/webhooks.ts";
 import { encodeValue } from "../../storage/checkpoint/codec/state-codec.ts";
 import { type FeedRegistry, toFeedRun } from "../../storage/feed/feed-registry.ts";
 import { feedDelivery } from "../../storage/feed/run-feed.ts";
-import { decodeSettings } from "../../storage/waits/chain/inherit-options.ts";
+import { refuseWaitingThread } from "../../storage/waits/refuse-waiting-thread.ts";
+import { decodeSettings } from "../../storage/waits/resumes/inherit-options.ts";
+import { continuesWork } from "../../storage/waits/resumes/read-resume.ts";
+import { readWriter } from "../../storage/waits/thread-runs/read-writer.ts";
 
 export interface RunStarterOptions {
   readonly feeds: FeedRegistry;
   readonly webhooks: Webhooks | undefined;
-  readonly chainWebhooks: ChainWebhooks;
+}
+
+/** The record of the run that a request has started or continued. */
+export interface StartedRun extends RunRecord, Pick<AcceptedRun, "resume"> {
+  /** Returns the end of the attempt that applies the request. */
+  readEnd(): AcceptedRun["end"];
 }
 
 export class RunStarter {
@@ -47,8 +50,8 @@ export class RunStarter {
   /** Returns the run that last wrote to the thread. Its graph is the default for the next run. */
   async lastRun(threadId: string): Promise<RunRecord | undefined> {
     checkId("threadId", threadId);
-    const head = await this.#coordinator.saver.head(threadId);
-    return head?.runId ? await this.#coordinator.saver.getRun(head.runId) : undefined;
+    const { saver } = this.#coordinator;
+    return await readWriter(saver, threadId, (await saver.head(threadId))?.runId, { omitInput: true });
   }
 
   /** Detects a run ID that was passed as a thread ID. Callers confuse the two, because they are equal by default. */
@@ -75,17 +78,17 @@ export class RunStarter {
       | "settings"
       | "within"
       | "subject"
+      | "mustBeOpen"
       | "submitter"
       | "deletionMarkers"
     >,
-  ): Promise<RunRecord> {
+  ): Promise<StartedRun> {
     const { version, settings } = options;
     const name = options.graph ?? previousRun?.spec.graph.name;
     if (name === undefined) throw await this.#unknownThreadError(runFields.threadId);
     // A thread takes its run's ID by default, so the error then names `runId`, the field that the caller set.
     checkId(runFields.threadId === options.runId ? "runId" : "threadId", runFields.threadId);
-    // A remote runner also sends wake-ups and retries, and has checked the IDs that its own callers chose.
-    if (!options.encoded) checkChosenRunId(options.runId);
+    checkChosenRunId(options.runId);
     if (version !== undefined) checkId("version", version);
     if (settings !== undefined) checkSettings(settings);
     checkOneOf("whenBusy", options.whenBusy, whenBusyNames);
@@ -115,7 +118,7 @@ export class RunStarter {
     // A schedule's tick has no sender to tell, so it becomes a failed run instead.
     if (request.kind === "input" && !options.encoded && !request.deletionMarkers)
       await checkDeclaredInput(this.#coordinator, request);
-    // A graph that encodes its own requests has checked its submissions, and also sends the wake runs of held input.
+    // A graph that encodes its own requests has checked its submissions.
     if (request.kind === "input" && !options.encoded && request.fromCheckpointId === undefined)
       await this.#refuseWaitingThread(request);
     if (!request.deletionMarkers) return await this.accept(request);
@@ -143,60 +146,30 @@ export class RunStarter {
     if (webhook !== undefined) this.#options.webhooks?.onRunEnded(runId, webhook);
   }
 
-  /** Starts input on a thread whose earlier work may then need a final webhook. */
-  async #startReplacing(request: BoundRequest): Promise<AcceptedRun> {
-    const { ports } = this.#coordinator;
-    const previous = await this.lastRun(request.threadId).catch(() => undefined);
-    if (!previous?.spec.webhook || previous.state.status === "succeeded") return await this.#coordinator.start(request);
-    const { threadId, runId = newRunId(ports.ids, threadId, tenantOf(request.context ?? {})) } = request;
-    checkId("runId", runId);
-    const earlierRunId = previous.spec.runId;
-    const deleteTimer = await storeReplacementTimer(this.#coordinator.saver, { runId, threadId }, earlierRunId, ports);
-    const handle = await this.#coordinator.start({ ...request, runId });
-    void this.#reportIfReplaced(earlierRunId, { created: handle.created, end: handle.end }, deleteTimer);
-    return handle;
-  }
-
-  /** Waits for the new run's end, because input that turns out to be invalid replaces nothing. */
-  async #reportIfReplaced(
-    runId: string,
-    newRun: Pick<AcceptedRun, "created" | "end">,
-    deleteTimer: () => Promise<void>,
-  ): Promise<void> {
-    try {
-      if (!newRun.created) return await deleteTimer();
-      await newRun.end;
-      const replaced = await this.#options.chainWebhooks.storeIfReplaced(runId);
-      if (replaced) this.report(replaced.spec);
-      await deleteTimer();
-    } catch (thrown) {
-      const { code } = AgentmaticError.from(thrown);
-      this.#coordinator.ports.logger.log("warn", "Failed to check whether new input replaced a question", {
-        runId,
-        code,
-      });
-    }
-  }
-
-  async accept(request: BoundRequest): Promise<RunRecord> {
-    // A retry repeats an input that was accepted before, perhaps through `invoke`, which has no such limit.
-    if (!request.chain) checkValueCount("input", request.input);
-    const mayReplaceQuestion =
-      this.#options.webhooks &&
-      request.kind === "input" &&
-      request.threadId !== request.runId &&
-      !isKeyThread(request.threadId);
-    const handle = await (mayReplaceQuestion ? this.#startReplacing(request) : this.#coordinator.start(request));
-    const { record } = handle;
+  async accept(request: BoundRequest): Promise<StartedRun> {
+    checkValueCount("input", request.input);
+    const handle = await (request.events.length > 0 && continuesWork(request)
+      ? this.#startRecorded(request)
+      : this.#coordinator.start(request));
+    const { record, resume } = handle;
+    const started = { ...record, resume, readEnd: () => handle.end };
     // The coordinator that takes the run out of its line reports its end.
-    if (handle.isUntracked) return record;
+    if (handle.isUntracked) return started;
     if (request.events.length > 0) {
-      if (handle.created) this.#options.feeds.record(toFeedRun(record.spec), request, handle);
-      // This is a duplicate submission. Its unread subscription would block the run through backpressure.
+      if (handle.created && !resume) this.#options.feeds.record(toFeedRun(record), request, handle);
+      // A repeated submission or a resume has its feed already. An unread subscription would block the run through backpressure.
       else await handle.events[Symbol.asyncIterator]().return?.();
     }
     const webhook = record.spec.webhook ?? request.webhook;
     if (webhook !== undefined) this.#options.webhooks?.watch(record.spec.runId, webhook, handle.end);
-    return record;
+    return started;
+  }
+
+  /** Records the attempt that applies a resume. A feed cannot use the resume's handle, whose end is the verdict for its sender. */
+  async #startRecorded(request: BoundRequest): Promise<AcceptedRun> {
+    const stopExpecting = this.#options.feeds.expectWakeUps(request.threadId, request.events, pickDelivery(request));
+    const starting = this.#coordinator.start(request);
+    starting.then(({ end }) => end).then(stopExpecting, stopExpecting);
+    return await starting;
   }
 }

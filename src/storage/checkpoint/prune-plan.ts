@@ -3,6 +3,8 @@
  * a pruned commit. That commit becomes "hollow": it loses its checkpoint but keeps the referenced values.
  */
 import { AgentmaticError, invalid } from "../../errors.ts";
+import { writerIdsOf } from "../../run/former-records.ts";
+import type { RunRecord } from "../../run/run-record.ts";
 import type { ChangedValues } from "./codec/channel-values-blob.ts";
 import type { EncodedValues, NewCheckpoint, PruneRequest } from "./saver.ts";
 
@@ -37,7 +39,7 @@ export interface PrunePlan {
 export function planPrune(
   rows: readonly HistoryRow[],
   headId: string | null,
-  { keepLast = 1, beforeMs = Number.POSITIVE_INFINITY, ifHead }: Omit<PruneRequest, "threadId">,
+  { keepLast = 1, beforeMs = Number.POSITIVE_INFINITY, afterSeq = 0, ifHead }: Omit<PruneRequest, "threadId">,
 ): PrunePlan {
   if (ifHead && (ifHead.checkpointId !== headId || (rows.at(-1)?.seq ?? 0) > ifHead.seq)) {
     throw new AgentmaticError(
@@ -45,12 +47,17 @@ export function planPrune(
       `ifHead: the thread has changed since commit ${ifHead.seq}. Read its head again and retry.`,
     );
   }
-  return planRemoval(rows, headId, (row, newerInNs) => newerInNs >= keepLast && row.atMs < beforeMs);
+  return planRemoval(
+    rows,
+    headId,
+    (row, newerInNs) => newerInNs >= keepLast && row.atMs < beforeMs && row.seq > afterSeq,
+  );
 }
 
 /** Plans the deletion of a run's checkpoints, except those that are current in their namespace. */
-export function planRunRemoval(rows: readonly HistoryRow[], headId: string | null, runId: string): PrunePlan {
-  return planRemoval(rows, headId, (row, newerInNs) => row.runId === runId && newerInNs > 0);
+export function planRunRemoval(rows: readonly HistoryRow[], headId: string | null, run: RunRecord): PrunePlan {
+  const writerIds = new Set(writerIdsOf(run));
+  return planRemoval(rows, headId, (row, newerInNs) => writerIds.has(row.runId) && newerInNs > 0);
 }
 
 type PrunePredicate = (row: HistoryRow, newerInNs: number) => boolean;

@@ -1,13 +1,18 @@
-/** Adds up the stored model calls of consecutive runs of a chain. See `src/storage/checkpoint/format/stored-timing-spans.ts`. */
+/** Adds up the stored model calls of a run. See `src/storage/checkpoint/format/stored-timing-spans.ts`. */
 
-import type { RunRecord } from "../../run/run-record.ts";
+import type { Ids } from "../../ports.ts";
+import { recordsOf, writerIdsOf } from "../../run/former-records.ts";
+import { noteOf, type RunRecord } from "../../run/run-record.ts";
+import { writeDocument } from "../../run/store/collections.ts";
+import { readDocumentVersion, readVersionedDocument } from "../../run/store/document-scans-and-updates.ts";
 import { decodeValue } from "../checkpoint/codec/state-codec.ts";
 import { seqBeforeSubgraphs } from "../checkpoint/commit-types.ts";
 import { decodeBody } from "../checkpoint/format/checkpoint-body.ts";
 import {
   type AttemptUsage,
   type StoredTimeline,
-  timelineTailTaskId,
+  type TimelineTail,
+  timelineTailTicket,
   type UsageWrite,
   usageTaskPrefix,
 } from "../checkpoint/format/stored-timing-spans.ts";
@@ -16,36 +21,98 @@ import type { Saver, StoredCommit } from "../checkpoint/saver.ts";
 
 export type Usage = Omit<AttemptUsage, "attempt">;
 
-/** Reads each commit once, although all runs of a workflow store their calls on one checkpoint. `runs` are in ticket order. */
-export async function readUsage(saver: Saver, runs: readonly RunRecord[]): Promise<Usage> {
-  const claimed = runs.filter(({ state }) => state.base !== undefined);
-  const runIds = new Set(claimed.map(({ spec }) => spec.runId));
-  const byTail = new Map(claimed.map((run) => [timelineTailTaskId(run.ticket), run]));
-  const counter = new UsageCounter();
-  for await (const { checkpoint, hollow, writes } of eachCommit(saver, claimed)) {
-    const timeline = !hollow && runIds.has(checkpoint.runId) ? decodeBody(checkpoint).timeline : undefined;
-    if (timeline) counter.addTimeline(checkpoint.runId, timeline);
-    for (const { taskId, data } of writes) {
-      const run = byTail.get(taskId);
-      // A copied thread may have the tail of another run with this ticket, but not on the checkpoint where this one stopped.
-      if (run?.state.outcome?.checkpointId === checkpoint.checkpointId)
-        counter.addTimeline(run.spec.runId, decodeValue(data) as StoredTimeline);
-      const usage = taskId.startsWith(usageTaskPrefix) ? (decodeValue(data) as UsageWrite) : undefined;
-      if (usage && runIds.has(usage.runId)) counter.addAttempt(usage.runId, usage);
-    }
-  }
-  return counter.total();
+/** A part of a run's work, such as that since its last retry. Default: all of it. */
+export interface UsageRange {
+  readonly firstAttempt?: number;
+  readonly lastAttempt?: number;
+  /** When `firstAttempt` was queued. It selects among the former records of a migrated run, which each counted their own attempts. */
+  readonly sinceMs?: number;
 }
 
-async function* eachCommit(saver: Saver, runs: readonly RunRecord[]): AsyncGenerator<StoredCommit, void> {
-  const [first, last] = [runs[0], runs.at(-1)];
-  if (!first || !last) return;
-  let cursor = await findStartSeq(saver, first);
+/** The usage in checkpoints that have been pruned. */
+interface Subtotals {
+  /** The usage up to `lastAttempt`, by the first attempt of each range that can still be asked for. */
+  readonly since?: Readonly<Record<number, Usage>>;
+  readonly lastAttempt?: number;
+  /** Releases before 0.9 stored instead the usage of the records up to a ticket. */
+  readonly usage?: Usage;
+  readonly lastTicket?: number;
+}
+
+/** Reads each commit once, although all attempts of a workflow store their calls on one checkpoint. */
+export async function readUsage(saver: Saver, run: RunRecord, range: UsageRange = {}): Promise<Usage> {
+  const { spec, state } = run;
+  const { firstAttempt = 1, lastAttempt = Number.POSITIVE_INFINITY } = range;
+  const { sinceMs = firstAttempt > 1 ? Number.POSITIVE_INFINITY : 0 } = range;
+  const counter = new UsageCounter();
+  if (state.base === undefined) return counter.total();
+  const records = recordsOf(run);
+  const stored = state.woken ? await readSubtotals(saver, spec.runId) : {};
+  const subtotal = selectSubtotal(stored, firstAttempt, lastAttempt, sinceMs <= spec.createdAtMs);
+  const counted = records.filter(({ ticket, atMs }) => atMs >= sinceMs && ticket > (subtotal?.lastTicket ?? 0));
+  const countedIds = new Set(counted.map(({ runId }) => runId));
+  const minAttempt = Math.max(firstAttempt, countedIds.has(spec.runId) ? 1 : 2, (subtotal?.lastAttempt ?? 0) + 1);
+  const add = (runId: string, timeline: StoredTimeline) => {
+    const attempt = runId === spec.runId ? timeline.usage?.attempt : undefined;
+    if (attempt === undefined ? countedIds.has(runId) : attempt >= minAttempt && attempt <= lastAttempt)
+      counter.add(runId, timeline);
+  };
+  const idsByTicket = new Map(records.map(({ ticket, runId }) => [ticket, runId]));
+  const ownIds = new Set(writerIdsOf(run));
+  for await (const { checkpoint, hollow, writes } of eachCommit(saver, run, ownIds)) {
+    const timeline = !hollow && ownIds.has(checkpoint.runId) ? decodeBody(checkpoint).timeline : undefined;
+    if (timeline) add(checkpoint.runId, timeline);
+    // A copied thread may have the tail of another run with this ticket, but not on a checkpoint where this one stopped.
+    const hasTails = ownIds.has(checkpoint.runId) || checkpoint.checkpointId === state.outcome?.checkpointId;
+    for (const { taskId, data } of writes) {
+      const tailOf = hasTails ? idsByTicket.get(timelineTailTicket(taskId) ?? 0) : undefined;
+      const tail = tailOf === undefined ? undefined : (decodeValue(data) as TimelineTail);
+      // A tail with a status is the run's own, although it has the ticket of the last former record.
+      if (tail) add(tail.status ? spec.runId : tailOf!, tail);
+      const usage = taskId.startsWith(usageTaskPrefix) ? (decodeValue(data) as UsageWrite) : undefined;
+      if (usage) add(usage.runId, { usage, spans: [] });
+    }
+  }
+  return sumUsage([counter.total(), ...(subtotal ? [subtotal.usage] : [])]);
+}
+
+function selectSubtotal(
+  { since, lastAttempt = 0, usage, lastTicket = 0 }: Subtotals,
+  firstAttempt: number,
+  maxAttempt: number,
+  includesFormerRecords: boolean,
+): { usage: Usage; lastAttempt: number; lastTicket: number } | undefined {
+  const own = lastAttempt <= maxAttempt ? since?.[firstAttempt] : undefined;
+  if (own) return { usage: own, lastAttempt, lastTicket: Number.POSITIVE_INFINITY };
+  return usage && includesFormerRecords ? { usage, lastAttempt: 0, lastTicket } : undefined;
+}
+
+/** Call this before pruning the checkpoints of a paused run, because they hold its model calls. Throws `Conflict`. */
+export async function saveUsageSubtotals(saver: Saver, run: RunRecord, ids: Ids): Promise<void> {
+  const { spec, state } = run;
+  const { reopened, resumed } = noteOf(state);
+  const key = `usage/${spec.runId}` as const;
+  const expected = (await readDocumentVersion(saver, key)) ?? null;
+  const since: Record<number, Usage> = {};
+  const ranges = [{ firstAttempt: 1 }, resumed && { firstAttempt: resumed.attempt }];
+  for (const range of [...ranges, reopened && { firstAttempt: reopened.attempt, sinceMs: reopened.atMs }])
+    if (range) since[range.firstAttempt] = await readUsage(saver, run, range);
+  const value = new TextEncoder().encode(JSON.stringify({ format: 1, lastAttempt: state.attempt, since }));
+  await writeDocument(saver, { key, value, version: ids.next(), expected });
+}
+
+async function readSubtotals(saver: Saver, runId: string): Promise<Subtotals> {
+  const document = await saver.getDocument(`usage/${runId}`);
+  return document ? (readVersionedDocument(document, 1) as Subtotals) : {};
+}
+
+async function* eachCommit(saver: Saver, run: RunRecord, ids: ReadonlySet<string>): AsyncGenerator<StoredCommit, void> {
+  let cursor = await findStartSeq(saver, run);
   for (let hasMore = true; hasMore; ) {
-    const reader = new CommitReader(saver, first.spec.threadId, cursor);
+    const reader = new CommitReader(saver, run.spec.threadId, cursor);
     for await (const commit of reader.read()) {
       const { seq, hollow, checkpoint } = commit;
-      const isLaterRun = !hollow && seq > last.state.claimSeq! && checkpoint.runId !== last.spec.runId;
+      const isLaterRun = !hollow && seq > run.state.claimSeq! && !ids.has(checkpoint.runId);
       if (isLaterRun) return;
       yield commit;
     }
@@ -55,7 +122,7 @@ async function* eachCommit(saver: Saver, runs: readonly RunRecord[]): AsyncGener
 
 /** A resumed run also writes to the checkpoint that it builds on, and to those of that step's subgraphs. */
 async function findStartSeq(saver: Saver, { spec, state }: RunRecord): Promise<number> {
-  if (spec.kind === "input" && state.attempt === 1) return state.claimSeq ?? 0;
+  if (spec.kind === "input" && state.attempt === 1 && !noteOf(state).formerRecords) return state.claimSeq ?? 0;
   const base = state.base ? (await saver.get(spec.threadId, "", state.base))?.checkpoint : undefined;
   return base ? Math.max(0, seqBeforeSubgraphs(base) - 1) : 0;
 }
@@ -65,15 +132,11 @@ class UsageCounter {
   /** The calls that releases before 0.6 stored, which have only spans. */
   readonly #spans: Usage[] = [];
 
-  addTimeline(runId: string, { usage, spans }: StoredTimeline): void {
-    if (usage) return void this.addAttempt(runId, usage);
-    for (const [kind, , , , , inputTokens = 0, outputTokens = 0, details] of spans)
+  add(runId: string, { usage, spans }: StoredTimeline): void {
+    const key = `${usage?.attempt} ${runId}`;
+    if (usage && usage.calls > (this.#byAttempt.get(key)?.calls ?? 0)) this.#byAttempt.set(key, usage);
+    for (const [kind, , , , , inputTokens = 0, outputTokens = 0, details] of usage ? [] : spans)
       if (kind === "model") this.#spans.push({ calls: 1, inputTokens, outputTokens, cost: details?.cost ?? 0 });
-  }
-
-  addAttempt(runId: string, usage: AttemptUsage): void {
-    const key = `${usage.attempt} ${runId}`;
-    if (usage.calls > (this.#byAttempt.get(key)?.calls ?? 0)) this.#byAttempt.set(key, usage);
   }
 
   total(): Usage {
@@ -81,7 +144,7 @@ class UsageCounter {
   }
 }
 
-export function sumUsage(parts: readonly Usage[]): Usage {
+function sumUsage(parts: readonly Usage[]): Usage {
   const sum = (field: keyof Usage) => parts.reduce((total, part) => total + part[field], 0);
   return { calls: sum("calls"), inputTokens: sum("inputTokens"), outputTokens: sum("outputTokens"), cost: sum("cost") };
 }

@@ -1,11 +1,10 @@
 /**
  * Before release 0.8, a run waited for a permit in its coordinator's memory. It enters its line when a worker names it, but a new run could
- * get there first, so it gets its entry now.
+ * get there first, so it gets its place and its entry now.
  */
 
 import { addAncestors } from "../../cluster/coordinator/queue/lines/add-ancestors.ts";
-import { mayExecute, readConcurrencyKey, readPausedRun } from "../../cluster/worker/execution/check-permit.ts";
-import { submittedRunId } from "../../run/chain-links.ts";
+import { mayExecute, readConcurrencyKey, readReplaceableRun } from "../../cluster/worker/execution/check-permit.ts";
 import { addNote } from "../../run/lifecycle/state-transitions.ts";
 import { buildLimitPlace, limitPlaceOf, placesOf, startMsOf } from "../../run/run-places.ts";
 import type { Place, RunRecord } from "../../run/run-record.ts";
@@ -29,13 +28,15 @@ export const lineUpWaitingRuns: MigrationStep = {
 };
 
 async function planEntry(context: MigrationContext, listed: RunRecord): Promise<Change | undefined> {
-  const { saver } = context;
+  const { saver, ports } = context;
   const place = await findPlace(context, listed);
   if (!place) return undefined;
-  const { line } = place;
-  const entry = entryOf(listed.spec, place);
-  if ((await saver.getDocument(entry.key)) || (await readHolders(saver, line)).includes(entry.id)) return undefined;
-  return () => putIfAbsent(saver, encodeEntry(entry));
+  const entry = entryOf(listed.spec, place, listed.state);
+  // The place comes last, because a repeated migration passes over a run that has one.
+  return async () => {
+    if (!(await readHolders(saver, place.line)).includes(entry.id)) await putIfAbsent(saver, encodeEntry(entry));
+    await saver.updateRun(entry.id, addNote(listed, { places: [...placesOf(listed), place] }, ports.clock.wallMs()));
+  };
 }
 
 /** Returns the place that a worker would name, if the limit is all that the record waits for. */
@@ -45,9 +46,11 @@ async function findPlace({ saver, ports, graphs }: MigrationContext, listed: Run
   if (!record || !mayExecute(record, {}, ports) || startMsOf(record) > ports.clock.wallMs()) return undefined;
   const { spec } = record;
   const [key] = placesOf(record);
-  if (key && !(await readHolders(saver, key.line)).includes(submittedRunId(spec))) return undefined;
-  if (spec.kind === "input" && (await readPausedRun(saver, spec))) return undefined;
-  const value = await readConcurrencyKey(saver, plan!, spec);
+  if (key && !(await readHolders(saver, key.line)).includes(spec.runId)) return undefined;
+  const hasBegun = record.state.woken !== undefined && record.state.base !== undefined;
+  if (spec.kind === "input" && !hasBegun && (await readReplaceableRun(saver, spec))) return undefined;
+  const { fromCheckpointId: _from, ...current } = spec;
+  const value = await readConcurrencyKey(saver, plan!, hasBegun ? { ...current, kind: "resume" } : spec);
   return value === undefined
     ? undefined
     : await addAncestors(saver, spec, buildLimitPlace(spec, plan!.concurrency!, value));

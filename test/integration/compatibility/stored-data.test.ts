@@ -1,10 +1,11 @@
-/** Data written by the release must open and resume, and savers written against the release must keep working. */
+/** Data written by the release must open and resume, and a saver written against the release must be told what it lacks. */
 
 import { compileFunction } from "node:vm";
 import { Command as LangGraphCommand } from "@langchain/langgraph";
 import { afterAll, beforeAll, beforeEach, describe, expect, test } from "vitest";
 import type { Saver } from "../../../src/mod.ts";
 import { Zones } from "../../../src/run/residency/zones.ts";
+import { setUpStore } from "../../../src/storage/checkpoint/custom-saver-format.ts";
 import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-interface.ts";
 import { copyStore } from "../../../src/storage/store-copy/copy-store.ts";
 import { admitRun } from "../../../src/testing/conformance/fixtures.ts";
@@ -13,12 +14,13 @@ import { root } from "../../support/imports.ts";
 import { migrate } from "../../support/migrate.ts";
 import { previousRelease, releases } from "../../support/releases.ts";
 import { sampled } from "../../support/seed.ts";
+import { migrateWithStop } from "../../support/stop-after.ts";
 import { importFrom, loadPublicApi, readFixture } from "./checkout.ts";
+import { expectSameHistories } from "./expect-same-histories.ts";
 import {
   createSampleApp,
   listDocumentFields,
   longLog,
-  readHistories,
   region,
   richValue,
   type SampleApp,
@@ -32,7 +34,7 @@ const api = await loadPublicApi(root);
 const { openDataApi }: typeof dataApi = await importFrom(root, "test/support/data-api.ts");
 const resume = (value: unknown) => new api.Command({ resume: value });
 const published = { log: [...longLog, "draft", "publish"], value: richValue, verdict: "yes, sure, not notified" };
-let saver: Saver;
+let saver: Saver = new api.MemorySaver();
 let app: SampleApp;
 
 beforeEach(() => {
@@ -44,13 +46,13 @@ const copyTargets: Readonly<Record<string, readonly string[]>> = {
   sqlite: ["sqlite", "postgres"],
   postgres: ["sqlite", "postgres"],
 };
-const dumps = releases.flatMap((release, index) =>
-  ["sqlite", ...sampled(servers, release === previousRelease ? servers.length : 1, index)].map(
-    (name) => [name, release] as const,
-  ),
-);
+const dumps = releases.flatMap((release, index) => {
+  const inFull = ["sqlite", ...sampled(servers, release === previousRelease ? servers.length : 1, index)];
+  return ["sqlite", ...servers].map((name) => [name, release, inFull.includes(name)] as const);
+});
 
-describe.each(dumps)("%s data written by %s", (name, release) => {
+// Every dump is migrated and finishes its runs. Only a sample gets the slower tests.
+describe.each(dumps)("%s data written by %s", (name, release, isSampled) => {
   const fixture = JSON.parse(readFixture(release, `${name}.json.gz`)) as StoreFixture;
   const cleanup = new AsyncDisposableStack();
 
@@ -58,11 +60,14 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
     const store = await rawStores[name]!(cleanup);
     await store.restore(fixture.dump);
     saver = cleanup.adopt(store.open(api), (opened) => opened.close());
-    await migrate(saver);
+    // Only some of the sample's graphs encrypt.
+    const wrap = (inner: Saver) => api.encrypted(inner, { keys: createSampleApp(api, saver).keys });
+    const salt = dumps.findIndex((dump) => dump[0] === name && dump[1] === release);
+    await (isSampled ? migrateWithStop(saver, { salt, maxWrites: 20, wrap }) : migrate(wrap(saver)));
   }, 180_000);
   afterAll(() => cleanup.disposeAsync());
 
-  for (const targetName of copyTargets[name] ?? [])
+  for (const targetName of (isSampled && copyTargets[name]) || [])
     test(`is copied to an encrypted ${targetName} store`, async () => {
       const target = cleanup.adopt((await rawStores[targetName]!(cleanup)).open(api), (opened) => opened.close());
       await target.setup();
@@ -77,7 +82,7 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
     });
 
   test("shows the same histories and run records", async () => {
-    expect(await readHistories(api, saver)).toMatchObject(fixture.histories);
+    await expectSameHistories(api, saver, fixture);
   });
 
   test("finds its runs and threads in searches", async () => {
@@ -102,25 +107,35 @@ describe.each(dumps)("%s data written by %s", (name, release) => {
     expect(app.effects).toEqual(["publish"]);
   });
 
-  testInterruptedThreads();
+  testInterruptedThreads(isSampled);
 });
 
-describe.each(releases)("a saver written against %s", (release) => {
+test.each(releases)("a saver written against %s is told to implement waits", async (release) => {
+  const released = {} as Pick<typeof api, "MemorySaver">;
+  compileFunction(readFixture(release, "memory-saver.js.gz"), ["exports", "InstalledError"])(
+    released,
+    api.AgentmaticError,
+  );
+  const custom = Object.assign(new released.MemorySaver({ region }), { kind: "custom", shared: true });
+  const invoke = async () =>
+    api.entrypoint({ name: "echo", checkpointer: custom }, (text: string) => text).invoke("hi", { threadId: "t" });
+  for (const use of [invoke, () => setUpStore(custom), () => migrate(custom)])
+    await expect(use()).rejects.toMatchObject({ details: { reason: "saver-lacks-waits" } });
+});
+
+describe("a custom saver", () => {
   beforeAll(async () => {
-    const released = {} as Pick<typeof api, "MemorySaver">;
-    compileFunction(readFixture(release, "memory-saver.js.gz"), ["exports", "InstalledError"])(
-      released,
-      api.AgentmaticError,
-    );
-    saver = Object.assign(new released.MemorySaver({ region }), { kind: "custom", shared: true });
-    // That release stored its runs without a format.
+    const memory = new api.MemorySaver({ region });
+    const identity = { ...(await memory.identity()), format: 1 };
+    saver = Object.assign(memory, { kind: "custom", shared: true, identity: async () => identity });
+    // Earlier releases stored their runs without a format.
     await admitRun(saver);
     await expect(writeInterruptedThreads(api, saver)).rejects.toMatchObject({ details: { reason: "older-format" } });
     await migrate(saver);
     await writeInterruptedThreads(api, saver);
   });
 
-  test("receives documents with the released field names", async () => {
+  test.each(releases)("receives documents with the field names of %s", async (release) => {
     const { documentFields } = JSON.parse(readFixture(release, "sqlite.json.gz")) as StoreFixture;
     expect(await listDocumentFields(saver)).toEqual(expect.arrayContaining(documentFields));
   });
@@ -128,7 +143,7 @@ describe.each(releases)("a saver written against %s", (release) => {
   testInterruptedThreads();
 });
 
-function testInterruptedThreads(): void {
+function testInterruptedThreads(usesCluster = true): void {
   test("resumes an agent that waits for a tool approval", async () => {
     const result = await app.agent.invoke(resume(true), { threadId: "agent" });
     expect(result).toMatchObject({ text: "Refunded.", messages: { length: 6 } });
@@ -160,6 +175,7 @@ function testInterruptedThreads(): void {
     expect(result).toEqual({ text: "hello Ada" });
   });
 
+  if (!usesCluster) return;
   test("lists schedules and resumes a thread on a cluster", async () => {
     await using cluster = await startCluster(api, saver, app);
     expect(await cluster.runs.schedules()).toMatchObject([{ ...schedule, nextMs: schedule.atMs }]);

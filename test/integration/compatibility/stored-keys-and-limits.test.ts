@@ -8,12 +8,12 @@ import { systemPorts } from "../../../src/ports.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { migrateStore } from "../../../src/upgrade/migrate-store.ts";
 import { runMigrationSteps } from "../../../src/upgrade/run-migration-steps.ts";
-import { overrideMethods } from "../../../src/util/override-methods.ts";
 import { errorWith } from "../../support/error-matchers.ts";
 import { root } from "../../support/imports.ts";
 import { migrate } from "../../support/migrate.ts";
 import { checkoutRelease } from "../../support/releases.ts";
 import { createReplica } from "../../support/replica.ts";
+import { stopAfter, stopped } from "../../support/stop-after.ts";
 import { until } from "../../support/wait.ts";
 import { loadPublicApi } from "./checkout.ts";
 import { region } from "./sample-app.ts";
@@ -27,6 +27,8 @@ const release07 = await load(checkoutRelease("0.7.0"));
 const release08 = await load(checkoutRelease("0.8.0"));
 const kinds = ["keyed", "limited", "both"] as const;
 const hourMs = 3_600_000;
+/** The jobs that halt in their last task, because it returns what cannot be stored. */
+const halting = new Set<string>();
 
 interface Job {
   readonly id: string;
@@ -182,6 +184,39 @@ test.each(["cancel", "releasePermit"] as const)("`%s` frees the permit of a paus
   expect(site.log).toEqual(["begin paused", ...inTurn("new")]);
 });
 
+test.each([
+  { when: "before", method: "retry" },
+  { when: "after", method: "retry" },
+  { when: "after", method: "cancel" },
+] as const)(
+  "a keyed run that halts $when the upgrade holds back the others until its $method",
+  async ({ when, method }) => {
+    const site = await createSite();
+    const halt = async (app: App) => {
+      halting.add("halted");
+      await app.graphs.keyed.run("halted").signal("go");
+      await until(async () => (await app.runs.get("halted")).status === "failed", { what: "the halt" });
+      halting.delete("halted");
+    };
+    const old = await site.start(release07);
+    await submitAndPause(old, "keyed", { id: "halted" });
+    for (const id of ["second", "third"]) await submitAndWait(old, "keyed", { id });
+    if (when === "before") await halt(old);
+
+    const app = await site.upgrade();
+    if (when === "after") await halt(app);
+    await submitAndWait(app, "keyed", { id: "new" });
+    const hasLeftQueue = async () => (await site.store.getRun("third"))!.state.status !== "queued";
+    await until(hasLeftQueue, { what: "the last old run to reach the thread" });
+    for (const id of ["second", "third"]) expect(await app.runs.get(id)).toMatchObject({ status: "queued" });
+    await app.runs[method]("halted");
+    await app.graphs.keyed.run("new").result();
+    const end = method === "retry" ? ["end halted"] : [];
+    expect(site.log).toEqual(["begin halted", ...end, ...inTurn("second", "third", "new")]);
+    await site.expectNoLinesOrQuotas();
+  },
+);
+
 test("the retry of a failed run waits for its key", async () => {
   const site = await createSite();
   const old = await site.start(release07);
@@ -305,29 +340,13 @@ test("a migration that stops at any write has the same result once it is repeate
   expect(JSON.stringify(results[0])).not.toMatch(/agentmatic-0\.|formerId|quota\//);
 });
 
-const stopped = new Error("The migration has stopped.");
-
-/** Returns a view of the store on which every write fails once `count` have been made. */
-function stopAfter(saver: Saver, count: number): Saver {
-  let left = count;
-  let last: Promise<unknown> = Promise.resolve();
-  // Writes take turns, so that none is still in flight after the failure.
-  const write = <T>(call: () => Promise<T>) => {
-    const result = last.then(() => (left-- > 0 ? call() : Promise.reject(stopped)));
-    last = result;
-    return result;
-  };
-  return overrideMethods<Saver>(saver, {
-    updateRun: (...args) => write(() => saver.updateRun(...args)),
-    putDocument: (...args) => write(() => saver.putDocument(...args)),
-    deleteDocument: (...args) => write(() => saver.deleteDocument(...args)),
-  });
-}
-
 async function readLinesAndRuns(saver: Saver): Promise<unknown> {
   const documents = (await listLinesAndQuotas(saver)).map(({ key, value }) => [key, new TextDecoder().decode(value)]);
   const runs = await saver.listRuns({ statuses: ["queued", "running"], limit: 100 });
-  return [documents, runs.map(({ spec, state }) => [spec.runId, state.revision, state.history])];
+  return [
+    documents,
+    runs.map(({ spec, state }) => [spec.runId, state.history.map(({ atMs: _atMs, ...entry }) => entry)]),
+  ];
 }
 
 async function listLinesAndQuotas(saver: Saver) {
@@ -407,7 +426,7 @@ function defineJobs(api: AppApi, log: string[]) {
     if (child) await ctx.runChild(limited, child);
     await ctx.task("end", () => {
       if (fails && isOld) throw new Error("The service is down.");
-      log.push(`end ${id}`);
+      return halting.has(id) ? new Response() : void log.push(`end ${id}`);
     });
   };
   const key = () => "account";

@@ -9,11 +9,29 @@ import { afterAll, expect, onTestFinished, test } from "vitest";
 import { PostgresSaver } from "../../../adapters/postgres/mod.ts";
 import { SqliteSaver } from "../../../adapters/sqlite/mod.ts";
 import { workflow } from "../../../src/mod.ts";
+import { silentLogger, systemPorts } from "../../../src/ports.ts";
 import { eachDocument } from "../../../src/run/store/document-scans-and-updates.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { collectionPolicies } from "../../../src/storage/retention/collections/collection-policies.ts";
 import { compressed, encrypted, KeyRing } from "../../../src/storage/savers.ts";
 import type { CopyableSaver } from "../../../src/storage/store-copy/bulk-access-interface.ts";
+import {
+  admitAndClaim,
+  admitRun,
+  bytes,
+  claimRequest,
+  commitFinalStep,
+  requireRun,
+  toHeldClaim,
+} from "../../../src/testing/conformance/fixtures.ts";
+import {
+  consume,
+  message,
+  nowMs,
+  pauseRun,
+  readMessages,
+  wakeRuns,
+} from "../../../src/testing/conformance/wait-fixtures.ts";
 import { bundled } from "../../support/bundle.ts";
 import { collect } from "../../support/collect.ts";
 import { openDataApi } from "../../support/data-api.ts";
@@ -53,12 +71,15 @@ function open(url: string): Saver {
   return saver;
 }
 
+/** Outlasts the test, so that no run wakes before it has been copied. */
+const waitMs = 600_000;
+
 function defineGraphs() {
   const executed: string[] = [];
   const job = workflow("job", async (kind: string, ctx) => {
     await ctx.task("first", () => executed.push(kind) && "secret ".repeat(100));
     if (kind === "fail") throw new Error("secret failure");
-    if (kind === "sleep") await ctx.sleep(6_000, { id: "nap" });
+    if (kind === "sleep") await ctx.sleep(waitMs, { id: "nap" });
     if (kind === "signal") await ctx.waitForSignal("go");
     if (kind === "hang" && !executed.includes("moved")) await ctx.task("hang", () => new Promise(() => {}));
     return `${kind} done`;
@@ -83,6 +104,36 @@ async function dump(saver: Saver): Promise<object> {
   };
 }
 
+test("copies pauses, messages, replies and the input behind a paused run", async () => {
+  const [sourceUrl, targetUrl, backUrl] = [newSqlite(), await newPostgres(), newSqlite()];
+  const source = open(sourceUrl);
+  await source.setup();
+  const held = await admitAndClaim(source, { threadId: "t", runId: "paused" });
+  // More than a page, in an order that is not that of their keys.
+  const sent = Array.from({ length: 120 }, (_, at) => `m${999 - at}`);
+  for (const key of sent) await source.waits.send(message("t", key));
+  await source.waits.send(message("only-mail", "a"));
+  await consume(source, held, [{ key: sent[0]!, reply: bytes("refused") }, { key: sent[5]! }]);
+  await pauseRun(source, held, { topics: ["paid"], seen: sent.length, dueMs: nowMs + 1 });
+  await admitRun(source, { threadId: "t", runId: "queued" });
+  const runs = await source.listRuns({ limit: 10 });
+  await source.close();
+
+  expect(await copy(sourceUrl, targetUrl, withKeys)).toMatchObject(succeeded);
+  expect(await copy(targetUrl, backUrl, withKeys)).toMatchObject(succeeded);
+  for (const saver of [targetUrl, backUrl].map((url) => encrypted(open(url), { keys }))) {
+    expect(await saver.listRuns({ limit: 10 })).toEqual(runs);
+    expect(await saver.waits.readReply("t", sent[0]!)).toEqual(bytes("refused"));
+    expect(await saver.waits.send(message("t", sent[5]!))).toMatchObject({ isDuplicate: true });
+    await saver.waits.send(message("t", "new"));
+    expect(await readMessages(saver, "t")).toEqual([...sent.slice(1, 5), ...sent.slice(6), "new"]);
+    expect(await readMessages(saver, "only-mail")).toEqual(["a"]);
+    expect(await wakeRuns(saver)).toEqual(["paused"]);
+    await commitFinalStep(saver, toHeldClaim(await saver.claim(claimRequest(await requireRun(saver, "paused")))));
+    expect(await saver.getRun("queued")).toMatchObject({ active: true });
+  }
+});
+
 test("moves every kind of record from SQLite to encrypted Postgres and back, and the waiting runs finish", async () => {
   const [sourceUrl, targetUrl, backUrl] = [newSqlite(), await newPostgres(), newSqlite()];
   const { graphs, executed } = defineGraphs();
@@ -97,8 +148,13 @@ test("moves every kind of record from SQLite to encrypted Postgres and back, and
   await source.deleteThread("deleted");
   await Promise.all([submit("signal"), submit("hang"), before.graphs.parent.submit("sleep", { runId: "parent" })]);
   await before.graphs.job.submit("queued", { runId: "queued", threadId: "hang", user: "mia" });
-  await submit("delayed", { delayMs: 6_000 });
-  await until(async () => executed.length === 7 && (await values(source, "timer/")).length >= 2, { what: "the waits" });
+  await submit("delayed", { delayMs: waitMs });
+  let paused: readonly string[] = [];
+  const haveAllPaused = async () => {
+    paused = (await source.listRuns({ statuses: ["interrupted"], limit: 10 })).map(({ spec }) => spec.runId);
+    return executed.length === 7 && paused.length === 4;
+  };
+  await until(haveAllPaused, { what: () => `the waits, after ${executed} and the pauses of ${paused}` });
   await until(async () => (await source.get("hang", ""))?.writes.length, { what: "the first task's result" });
   const data = openDataApi(source, { region });
   await data.putItem({ namespace: ["notes"], key: "a", value: { text: "secret" }, embedding: [1, 0.5] });
@@ -132,7 +188,9 @@ test("moves every kind of record from SQLite to encrypted Postgres and back, and
 
   for (const name of fillers) await target.deleteDocument(`${name}/~filler`, "1");
   executed.push("moved");
-  const after = await inApp(graphs, target, undefined, options);
+  // With `sync`, the app does not replace this clock with the store's.
+  const clock = { ...systemPorts.clock, wallMs: () => systemPorts.clock.wallMs() + waitMs, sync: () => undefined };
+  const after = await inApp(graphs, target, { ...systemPorts, clock, logger: silentLogger }, options);
   await after.graphs.job.run("signal").signal("go", null);
   for (const kind of ["signal", "hang", "queued", "delayed", "plain"])
     expect(await after.graphs.job.run(kind).result()).toBe(`${kind} done`);

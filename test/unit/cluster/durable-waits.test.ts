@@ -1,10 +1,6 @@
 /** A sleeping run across a deploy, and its webhook, in virtual time. */
 import { expect, test, vi } from "vitest";
 import { MemorySaver, START, StateGraph } from "../../../src/mod.ts";
-import { systemPorts } from "../../../src/ports.ts";
-import { buildRunSpec } from "../../../src/run/request/build-run-spec.ts";
-import { readHeldWebhook } from "../../../src/run/store/webhook-documents.ts";
-import { DocumentCollection } from "../../../src/scheduler/documents/document-collection.ts";
 import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import { listChannel, TestCluster } from "./test-cluster.ts";
 
@@ -32,7 +28,7 @@ test("a sleeping run wakes on the next release, and passes its webhook on", asyn
   });
   runs.startBackgroundJobs();
   await cluster.settle(runs.submit({ graph: "shop", runId: "r", webhook: "http://127.0.0.1/hook" }));
-  await cluster.settle(runs.wait("r", { records: "one" }));
+  await cluster.settle(runs.wait("r", { until: "pause" }));
 
   old.proc.kill();
   await cluster.addWorker("w1", { graphs: [release("2")] });
@@ -40,7 +36,7 @@ test("a sleeping run wakes on the next release, and passes its webhook on", asyn
   await cluster.settle(finalReport.promise, 200_000);
 
   expect(reported).toEqual(["r", "r~wake1"]);
-  expect((await cluster.settle(runs.wait("r~wake1"))).output).toEqual({ log: ["2"] });
+  expect((await cluster.settle(runs.wait("r"))).output).toEqual({ log: ["2"] });
   runs.close();
 });
 
@@ -52,24 +48,15 @@ test("a coordinator outside the region cancels a wait without reading its checkp
   const inside = new RunsService(cluster.addCoordinator({ region, saver: open() }).coordinator, {});
   inside.startBackgroundJobs();
   await cluster.settle(inside.submit({ graph: "shop", runId: "r", context: { residency: "eu" } }));
-  await cluster.settle(inside.wait("r", { records: "one" }));
+  await cluster.settle(inside.wait("r", { until: "pause" }));
 
   const saver = open();
   const get = vi.spyOn(saver, "get");
   const outside = new RunsService(cluster.addCoordinator({ region: "us-east-1", saver }).coordinator, {});
-  expect(await cluster.settle(outside.cancel("r"))).toMatchObject({ status: "interrupted" });
+  expect(await cluster.settle(outside.cancel("r"))).toMatchObject({ status: "cancelled" });
   await cluster.settle(cluster.sim.sleep(30_000));
 
-  expect(cluster.runState("r~wake1").status).toBe("cancelled");
+  expect(cluster.runState().status).toBe("cancelled");
   expect(get).not.toHaveBeenCalled();
   inside.close();
-});
-
-test("a run that reuses the ID of a deleted one does not inherit its held webhook", async () => {
-  const saver = new MemorySaver();
-  const spec = buildRunSpec(new TestCluster(release("1")).request(), systemPorts);
-  const held = { url: "http://127.0.0.1/hook", createdAtMs: spec.createdAtMs };
-  await new DocumentCollection(saver, systemPorts, "heldwebhook").put(spec.runId, held, null);
-  expect(await readHeldWebhook(saver, spec)).toBe(held.url);
-  expect(await readHeldWebhook(saver, { ...spec, createdAtMs: spec.createdAtMs + 1 })).toBeUndefined();
 });

@@ -10,15 +10,17 @@ import { RunsService } from "../../../src/server/runs-service/runs-service.ts";
 import type { Saver } from "../../../src/storage/checkpoint/saver.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { overrideMethods } from "../../../src/util/override-methods.ts";
-import { snapshotStore } from "../../simulation/cluster/store-failovers.ts";
+import { documentsTag, snapshotShard, snapshotStore } from "../../simulation/cluster/store-failovers.ts";
 import { collect } from "../../support/collect.ts";
 import { stepsGraph, TestCluster } from "./test-cluster.ts";
 
-const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(5_000).then(() => text));
+/** A slow child outlasts the time for which its parent waits without pausing. */
+const echo = entrypoint("echo", (text: string, ctx) => ctx.sleep(text === "slow" ? 20_000 : 5_000).then(() => text));
 const job = entrypoint("job", async (kind: string, ctx) => {
   if (kind === "sleep") await ctx.sleep(5_000);
   if (kind === "signal") await ctx.waitForSignal("go");
-  if (kind === "child") await ctx.runChild(echo, kind);
+  if (kind === "question") ctx.interrupt("ok?");
+  if (kind === "child" || kind === "slow") await ctx.runChild(echo, kind);
   if (kind === "detached") await ctx.startChild(echo, kind, { detached: true });
   return kind;
 });
@@ -47,7 +49,7 @@ async function setup() {
   return { cluster, store: world.store, serve, loseDocuments, succeeded };
 }
 
-test("P33: after a restart, the scan finds every kind of work that nothing will wake", async () => {
+test("P33: after a restart, every kind of paused work continues, even without its timers", async () => {
   const { cluster, serve, loseDocuments, succeeded } = await setup();
   const { runs, proc } = serve();
   for (const kind of ["sleep", "signal", "child", "detached"])
@@ -57,40 +59,81 @@ test("P33: after a restart, the scan finds every kind of work that nothing will 
   await cluster.advance(500);
   await cluster.settle(runs.api.signal({ threadId: "signal", name: "go" }));
   proc.kill();
-  for (const prefix of ["timer/", "held/"]) loseDocuments(prefix);
+  loseDocuments("timer/");
   expect(succeeded()).toEqual(["detached"]);
 
   serve();
   await cluster.advance(60_000);
 
-  const threads = succeeded().map((runId) => runId.replace(/~c\w+-0/, "'s child").replace(/~wake\d/, ""));
+  const threads = succeeded().map((runId) => runId.replace(/~c\w+-0/, "'s child"));
   expect(threads.sort()).toEqual(["child", "child's child", "detached", "detached's child", "held", "signal", "sleep"]);
 });
 
-test("the repair writes nothing for work that has its timers", async () => {
-  const { cluster, store, serve } = await setup();
-  await cluster.settle(serve().runs.submit({ graph: "job", runId: "r", input: "sleep" as never }));
-  await cluster.advance(500);
-  const documents = [...store.documents.values()];
-
-  await cluster.advance(3_000);
-
-  expect([...store.documents.values()].filter(({ key }) => !key.startsWith("sweep/"))).toEqual(documents);
-});
-
-test("the scan pages through many paused runs", async () => {
-  const { cluster, serve, loseDocuments, succeeded } = await setup();
+test("P33: a parent wakes although its child log's timer is lost, and the process that saw its child end has died", async () => {
+  const { cluster, store, serve, loseDocuments, succeeded } = await setup();
   const { runs, proc } = serve();
-  const submit = (_: unknown, index: number) =>
-    runs.submit({ graph: "job", runId: `r${index}`, input: "sleep" as never });
-  await cluster.settle(Promise.all(Array.from({ length: 60 }, submit)));
-  await cluster.advance(2_000);
+  // These fill the scan's first pages.
+  const parents = Array.from({ length: 25 }, (_, index) => `r${index}`);
+  await cluster.settle(
+    Promise.all(parents.map((runId) => runs.submit({ graph: "job", runId, input: "slow" as never }))),
+  );
+  await cluster.advance(10_000);
+  const rollBack = snapshotShard(store, (threadId) => threadId === documentsTag || parents.includes(threadId));
+  await cluster.until(() => succeeded().length === 50);
   proc.kill();
+  rollBack();
   loseDocuments("timer/");
+  expect(cluster.runState("r0").status).toBe("interrupted");
 
   serve();
 
-  expect(await cluster.until(() => succeeded().length === 60)).toBe(true);
+  expect(await cluster.until(() => succeeded().length === 50, 120_000)).toBe(true);
+});
+
+test.each([
+  ["is settled", []],
+  ["is lost too", ["child/"]],
+])("P33: a parent whose thread alone goes back wakes if its child log %s", async (_, lost) => {
+  const { cluster, store, serve, loseDocuments, succeeded } = await setup();
+  await cluster.settle(serve().runs.submit({ graph: "job", runId: "r", input: "slow" as never }));
+  await cluster.advance(10_000);
+  const rollBack = snapshotShard(store, (threadId) => threadId === "r");
+  await cluster.until(() => succeeded().length === 2);
+  await cluster.advance(120_000);
+  rollBack();
+  for (const prefix of lost) loseDocuments(prefix);
+  expect(cluster.runState().status).toBe("interrupted");
+
+  await cluster.advance(120_000);
+
+  expect(cluster.runState().status).toBe("succeeded");
+  expect(store.runs.size).toBe(2);
+});
+
+test.each(["interrupted", "running"])("P33: a run wakes although a failover takes it back to %s", async (status) => {
+  const { cluster, store, serve, succeeded } = await setup();
+  await cluster.settle(serve().runs.submit({ graph: "job", runId: "r", input: "sleep" as never }));
+  await cluster.until(() => cluster.runState().status === status);
+  const rollBack = snapshotStore(store);
+  await cluster.until(() => cluster.runState().woken !== undefined);
+  rollBack();
+
+  expect(await cluster.until(() => succeeded().length === 1)).toBe(true);
+});
+
+test("a restarted coordinator wakes more runs than one page holds", async () => {
+  const { cluster, serve, succeeded } = await setup();
+  const { runs, proc } = serve();
+  const submit = (_: unknown, index: number) =>
+    runs.submit({ graph: "job", runId: `r${index}`, input: "sleep" as never });
+  await cluster.settle(Promise.all(Array.from({ length: 150 }, submit)));
+  await cluster.advance(2_000);
+  proc.kill();
+  await cluster.advance(10_000);
+
+  serve();
+
+  expect(await cluster.until(() => succeeded().length === 150, 5_000)).toBe(true);
 });
 
 test("a stream whose steps were lost ends with an error, and a new one gets the repeated steps", async () => {
@@ -161,6 +204,22 @@ test("a webhook that is lost just before its run's admission is stored again", a
   expect(store.documents.has("webhook/r")).toBe(true);
 });
 
+test("a repeated answer is sent again if a failover has lost it and kept its alias", async () => {
+  const { cluster, store, serve } = await setup();
+  const { runs } = serve();
+  await cluster.settle(runs.submit({ graph: "job", runId: "r", input: "question" as never }));
+  await cluster.until(() => cluster.runState().status === "interrupted");
+  const rollBack = snapshotShard(store, (threadId) => threadId === "r");
+  const answer = () => cluster.settle(runs.api.resume({ threadId: "r", runId: "answer", answer: true }));
+  await answer();
+  await cluster.until(() => cluster.runState().status === "succeeded");
+  rollBack();
+
+  await answer();
+
+  expect(await cluster.until(() => cluster.runState().status === "succeeded")).toBe(true);
+});
+
 /** Returns two versions of a workflow, and a cluster whose worker has just registered the first. */
 async function deployFirstVersion() {
   const [first, second] = ["1", "2"].map((version) => workflow({ name: "task", version }, () => version).plan) as [
@@ -187,6 +246,17 @@ test("a run moves to the next version although the registration of its own was l
   await cluster.settle(cluster.addCoordinator().coordinator.connect());
 
   expect(await cluster.until(() => cluster.runState().status === "succeeded")).toBe(true);
+});
+
+test("a worker restores its registration again if a second failover loses it", async () => {
+  const { cluster, first, rollBack } = await deployFirstVersion();
+  rollBack();
+  await cluster.advance(3_000);
+  cluster.world.store.documents.clear();
+
+  await cluster.advance(2_000);
+
+  expect(await readCatalog(cluster.world.open(), "task")).toMatchObject([{ version: first.version }]);
 });
 
 test("a worker that finds its registration leaves a later worker's version the current one", async () => {

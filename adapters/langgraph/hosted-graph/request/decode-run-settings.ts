@@ -4,6 +4,7 @@ import { invalid } from "../../../../src/errors.ts";
 import { isObject } from "../../../../src/run/request/field-validators.ts";
 import type { RunSettings } from "../../../../src/run/request/run-settings.ts";
 import { fromWire, type WireValue } from "../values/wire-values.ts";
+import { latestRequestId } from "./latest-request-id.ts";
 
 type Fields = Readonly<Record<string, unknown>>;
 
@@ -75,14 +76,14 @@ export interface HostedSettings {
 const reservedKey = /^(__pregel_|(thread_id|thread_ts|checkpoint_id|checkpoint_ns)$)/;
 
 export async function decodeRunSettings(run: RuntimeContext): Promise<HostedSettings> {
-  const { runId, threadId, settings } = run.scope;
+  const { threadId, settings } = run.scope;
   if (settings.chainLimits?.maxSteps !== undefined || settings.chainLimits?.budget)
     throw invalid("chainLimits", "supports only timeoutMs for a LangGraph.js graph; remove maxSteps and budget");
   if (settings.start)
     throw invalid("startAt", "a LangGraph.js graph cannot be delayed; use a schedule with atMs instead");
   const read = await readHostedSettings(settings, run.claim.record.spec.maxSteps);
   const configurable = {
-    run_id: runId,
+    run_id: latestRequestId(run),
     graph_id: run.plan.name,
     ...omitReservedKeys(read.config.configurable),
     thread_id: threadId,

@@ -19,8 +19,8 @@ import {
   toHostedStoppedMessage,
 } from "../../../storage/checkpoint/langgraph/hosted-text-recorder.ts";
 import type { Saver, StoredCheckpoint, TaskWrites } from "../../../storage/checkpoint/saver.ts";
-import { decodeSettings } from "../../../storage/waits/chain/inherit-options.ts";
-import { readCatalogEntry } from "../../../storage/waits/chain/needs-cleanup.ts";
+import { decodeSettings } from "../../../storage/waits/resumes/inherit-options.ts";
+import { readCatalogEntry } from "../../../storage/waits/thread-runs/needs-cleanup.ts";
 import type { TrackedRun } from "../tracking/tracked-run.ts";
 
 /** Claims the thread for the lost attempt, which fences out its worker. Returns the record after that claim. */
@@ -38,7 +38,7 @@ export async function saveStoppedText(
     if (!isUnreadable(thrown)) throw thrown;
   });
   if (!write) return record;
-  const claim = await saver.claim({ threadId, runId, attempt, owner, nonce: ids.next() });
+  const claim = await saver.claim({ threadId, runId, attempt, owner, nonce: ids.next(), omitMail: true });
   if (claim.head.checkpointId !== write.checkpointId) return claim.record;
   const [result] = await saver.putWrites([{ fence: claim.fence, writes: [write] }]);
   if (!result!.ok && result!.error.retryable) throw result!.error;
@@ -65,7 +65,7 @@ async function buildWrite(saver: Saver, tracked: TrackedRun, record: RunRecord):
   return buildStoppedWrite(checkpointId, runId, [marker]);
 }
 
-/** A run that continues an answer works on an earlier run's checkpoint, where it first withdraws the stopped text. */
+/** A run that continues an answer first withdraws the stopped text. */
 function isAnswering({ spec }: RunRecord, stored: StoredCheckpoint): boolean {
   const { next, sends } = decodeBody(stored.checkpoint);
   if (sends.length > 0 || readStoppedMessages(stored.writes).length > 0) return false;

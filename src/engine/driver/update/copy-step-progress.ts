@@ -14,6 +14,7 @@ import {
   readInterrupts,
   readResumeValues,
 } from "../../../storage/checkpoint/format/decode-stored-interrupts.ts";
+import { taskIdOf } from "../../../storage/checkpoint/format/resume-pages.ts";
 import { isLogWrite } from "../../../storage/checkpoint/format/stored-log-lines.ts";
 import {
   type Checkpoint,
@@ -27,8 +28,7 @@ import { ChildLog } from "../../../storage/waits/children/child-log.ts";
 import type { Child } from "../../../storage/waits/children/child-log-state.ts";
 import { eachParent } from "../../../storage/waits/children/each-parent.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
-import { asInfrastructureCall } from "../../journal/infrastructure-error.ts";
-import { retryStoreCall } from "../../journal/store-retry.ts";
+import { callStore } from "../../journal/infrastructure-error.ts";
 import { loadSnapshot } from "../../records/checkpoints/load-snapshot.ts";
 import { isCommandWrite } from "../../records/checkpoints/pending-commands.ts";
 import type { RunScope } from "../../scope/run-scope.ts";
@@ -56,15 +56,14 @@ export async function copyStepProgress(
   const loaded = loadSnapshot(plan, source);
   const tasks = planTasks(plan, loaded.snapshot, "");
   if (tasks.length === 0) return { checkpointId: newId, writes: [] };
-  const read = <T>(call: () => Promise<T>) => asInfrastructureCall(retryStoreCall(scope.ports, call));
-  const subgraphs = await read(() => readSubgraphs(scope.saver!, source.checkpoint));
+  const subgraphs = await callStore(scope.ports, () => readSubgraphs(scope.saver!, source.checkpoint));
   // The children are read after the results, so that they include every child that a result depends on.
-  const children = await read(() => readChildren(source.checkpoint, scope));
+  const children = await callStore(scope.ports, () => readChildren(source.checkpoint, scope));
   const step = [source, ...subgraphs];
   const canContinue =
     !step.some(isActingOnAnswer) &&
     canReplaceChildren([...children.values()], step) &&
-    (subgraphs.length === 0 || (await read(() => isUnchanged(scope.saver!, source, subgraphs))));
+    (subgraphs.length === 0 || (await callStore(scope.ports, () => isUnchanged(scope.saver!, source, subgraphs))));
   if (!canContinue) {
     const root = { ...source, writes: loaded.writes };
     return {
@@ -82,7 +81,7 @@ export async function copyStepProgress(
 
 /** Whether an unfinished node has not asked a question since its last answer. One approval would otherwise let every copy act. */
 function isActingOnAnswer(source: StoredCheckpoint): boolean {
-  return [...Map.groupBy(source.writes, ({ taskId }) => taskId).values()].some((writes) => {
+  return [...Map.groupBy(source.writes, taskIdOf).values()].some((writes) => {
     if (!writes.some(hasAnswer) || writes.some(isDone)) return false;
     // A node that pauses again replaces its interrupts, so an answered one shows that it has not.
     const pending = pendingInterrupts({ ...source, writes });
@@ -168,19 +167,10 @@ async function commitSubgraph(source: StoredCheckpoint, { journal, runId, ports 
 }
 
 function detachFromSource(writes: readonly TaskWrites[]): TaskWrites[] {
-  return omitWaits(writes)
-    .filter((write) => !isLogWrite(write))
-    .map(omitReceipts);
+  return omitWaits(writes).filter((write) => !isLogWrite(write));
 }
 
-/** A receipt counts the signals of the source's inbox. A thread that is restored from the copy has the source's ID, but a new inbox. */
-function omitReceipts(write: TaskWrites): TaskWrites {
-  if (write.kind !== "resume") return write;
-  const values = readResumeValues(write).map(({ receipt: _receipt, ...value }) => value);
-  return { ...write, data: encodeValue(values, "resume") };
-}
-
-/** A stored wait names the source's run and timer. Without it, the task starts that wait again, as after a crash. */
+/** A stored wait names the source's run. Without it, the task starts that wait again, as after a crash. */
 function omitWaits(writes: readonly TaskWrites[]): TaskWrites[] {
   return writes.filter((write) => write.kind !== "interrupt" || readInterrupts(write).every(({ wait }) => !wait));
 }

@@ -1,7 +1,7 @@
 import { AgentmaticError } from "../../../errors.ts";
 import { systemPorts } from "../../../ports.ts";
 import { isStaffRequest } from "../../../run/chat/approval-request.ts";
-import { endedAsHeld, isAnswerRejection } from "../../../run/classify-run-end.ts";
+import { isAnswerRejection } from "../../../run/classify-run-end.ts";
 import type { RunEvent } from "../../../run/events/run-event.ts";
 import type { RunEnd } from "../../../run/worker-protocol-types.ts";
 import { eventStreamHeaders, serverSentEvents } from "../../../server/http/server-sent-events.ts";
@@ -59,7 +59,7 @@ export const uiStreamHeaders: Readonly<Record<string, string>> = {
   "x-vercel-ai-ui-message-stream": "v1",
 };
 
-/** Streams one answer to one client: its stored messages, and then the feeds of the runs that continue it. */
+/** Streams one answer to one client: its stored messages, and then the feed of its run. */
 export class AssistantAnswerStream {
   readonly #thread: ChatThread;
   readonly #options: AnswerOptions;
@@ -125,27 +125,22 @@ export class AssistantAnswerStream {
     const encoder = this.#encoder;
     let end: RunEnd | undefined;
     let { runId } = this.#options;
-    let heldRunId: string | undefined;
+    // The message may have raced with another, whose turn then pauses.
+    let mayBeHeld = this.#questionIds !== undefined && runId === this.#options.queuedRunId;
     if (!this.#questionIds) {
       runId = await this.#waitForTurn();
       yield encoder.take() || heartbeat.text;
     }
     while (runId !== undefined) {
-      const ended = yield* this.#thread.feed.read(
-        runId,
-        this.#reading.signal,
-        (event) => this.#encode(event),
-        (texts) => texts.join(""),
-      );
+      const ended: RunEnd | "held" | undefined = yield* this.#read(runId, mayBeHeld);
+      mayBeHeld = false;
       if (this.#isSuperseded) break;
-      if (!ended) return;
-      if (endedAsHeld(ended)) {
-        // The same run a second time means that the message was stopped while it was held.
-        if (heldRunId === runId) end = { ...ended, status: "cancelled" };
-        [heldRunId, runId] = [runId, heldRunId === runId ? undefined : await this.#waitForTurn()];
+      if (ended === "held") {
+        runId = await this.#waitForTurn();
         yield encoder.take() || heartbeat.text;
         continue;
       }
+      if (!ended) return;
       if (!end || !isAnswerRejection(ended.error)) end = ended;
       const waitMs = await this.#writeResult(end);
       if (waitMs === undefined) break;
@@ -156,7 +151,7 @@ export class AssistantAnswerStream {
       // Without an end the client reconnects, and the heartbeat shows it that this connection worked.
       if (next === "still-waiting" && outlastsResponse) return yield heartbeat.text;
       // A request for staff outlives its turn, unless a run cancels it.
-      if (next === "replaced" && !this.#awaitsStaff) end = { ...end, status: "cancelled" };
+      if (next === "cancelled" || (next === "replaced" && !this.#awaitsStaff)) end = { ...end, status: "cancelled" };
       runId = typeof next === "string" ? undefined : next.runId;
     }
     const { reconnects, watches, maxWaitMs } = this.#options;
@@ -167,6 +162,23 @@ export class AssistantAnswerStream {
     else if (errorText === undefined) encoder.writer.finish(this.#rejectionText);
     else encoder.writer.fail(errorText);
     yield encoder.take() + doneEvent;
+  }
+
+  async *#read(runId: string, mayBeHeld: boolean): AsyncGenerator<string, RunEnd | "held" | undefined> {
+    const reading = new AbortController();
+    const stop = () => reading.abort();
+    const { signal } = this.#reading;
+    if (signal.aborted) return undefined;
+    signal.addEventListener("abort", stop);
+    if (mayBeHeld) void this.#thread.becomesHeld(runId, reading.signal).then((isHeld) => isHeld && stop());
+    try {
+      const encode = (event: RunEvent) => this.#encode(event);
+      const end = yield* this.#thread.feed.read(runId, reading.signal, encode, (texts) => texts.join(""));
+      return end ?? (signal.aborted ? undefined : "held");
+    } finally {
+      signal.removeEventListener("abort", stop);
+      stop();
+    }
   }
 
   /** Only the store can tell whether a call without a result on this stream has finished, has never run, or was cut off. */
@@ -232,7 +244,7 @@ export class AssistantAnswerStream {
     return unfinishedRunId(conversation) ?? (await this.#thread.findFailedRunId());
   }
 
-  /** Adds what a run has stored. Returns how long to wait for the next run, unless the answer has ended or needs this client. */
+  /** Adds what a run has stored. Returns how long to wait for its wake-up, unless the answer has ended or needs this client. */
   async #writeResult({ runId, status, attempt, checkpointId }: RunEnd): Promise<number | undefined> {
     // A run has no checkpoint if an earlier one has answered its message.
     const hasAllEvents = this.#options.isNewRun && runId === this.#options.runId && attempt === 1 && checkpointId;
@@ -248,7 +260,7 @@ export class AssistantAnswerStream {
     this.#awaitsStaff = waits.some(isStaffRequest);
     if (status === "succeeded" || interrupts.length > 0) return undefined;
     if (this.#awaitsStaff && this.#options.watches) return undefined;
-    // Without waits, either a wake run has already ended them or the run stopped at a breakpoint.
+    // Without waits, either a wake-up has already ended them or the run stopped at a breakpoint.
     return waits.length > 0 ? this.#options.maxWaitMs : 0;
   }
 }

@@ -6,13 +6,13 @@ import type { JsonObject } from "../../../run/request/json-types.ts";
 import { omitUndefined } from "../../http/request-body.ts";
 import { updateState } from "../actions/update-state.ts";
 import type { ApiCall, ApiEnv } from "../request/api-call-context.ts";
-import { ignoreNotFound } from "../request/api-errors.ts";
 import { hasEntries } from "../request/metadata-filters.ts";
 import { readPage, scanPages } from "../request/paging.ts";
 import { type RequestFields, readFields, readQuery } from "../request/request-fields.ts";
+import { readClientRun } from "../runs/client-runs.ts";
 import { detailsKey } from "../runs/run-views.ts";
 import { authorizeThread } from "../thread-records/thread-access.ts";
-import { readCheckpoint, readWireState, toWireState, type WireState } from "../threads/state-views.ts";
+import { readCheckpoint, readWireState, toWireState, type WireState, writerIdOf } from "../threads/state-views.ts";
 import { waitForStoppedText } from "../threads/stopped-answers.ts";
 import { hasDelayedRun } from "../threads/thread-views.ts";
 
@@ -61,7 +61,7 @@ async function readHistory(call: ApiCall, thread: ThreadView, fields: RequestFie
   const filter = fields.object("metadata") ?? {};
   const runMetadata = new Map<string, JsonObject>();
   for await (const state of states) {
-    const runId = state.originalRunId ?? state.runId;
+    const runId = writerIdOf(state);
     // Only a filter justifies a read for each run.
     if (Object.keys(filter).length > 0 && runId && !runMetadata.has(runId))
       runMetadata.set(runId, await readRunMetadata(call, thread, runId));
@@ -73,8 +73,8 @@ async function readHistory(call: ApiCall, thread: ThreadView, fields: RequestFie
 }
 
 /** A copied or imported checkpoint names a run of another thread or zone, which the user may not be allowed to read. */
-async function readRunMetadata({ runs }: ApiCall, { threadId }: ThreadView, runId: string): Promise<JsonObject> {
-  const run = zoneOf(runId) === zoneOf(threadId) ? await runs.get(runId).catch(ignoreNotFound) : undefined;
+async function readRunMetadata(call: ApiCall, { threadId }: ThreadView, runId: string): Promise<JsonObject> {
+  const run = zoneOf(runId) === zoneOf(threadId) ? await readClientRun(call, runId) : undefined;
   if (run?.threadId !== threadId) return {};
   const { [detailsKey]: _details, ...metadata } = run.metadata ?? {};
   return metadata;

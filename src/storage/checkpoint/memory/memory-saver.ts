@@ -1,6 +1,7 @@
 /** The reference implementation of `Saver`. Its operations are atomic because they complete without awaiting. */
 
 import { checkId, checkZone } from "../../../run/ids.ts";
+import { acceptsMessages } from "../../../run/lifecycle/pause-transitions.ts";
 import { checkStoreRegion } from "../../../run/residency/enforcement-points.ts";
 import { isTerminal, type RunRecord, type RunState } from "../../../run/run-record.ts";
 import {
@@ -23,6 +24,7 @@ import {
   type RunQuery,
   type RunReadOptions,
 } from "../../../run/store/run-store-interface.ts";
+import type { WaitStore } from "../../../run/store/wait-store-interface.ts";
 import { compareCodePoints, pageOf } from "../code-point-order.ts";
 import { validateDeltas } from "../deltas/channel-commit-references.ts";
 import { checkPrune, planPrune, planRunRemoval } from "../prune-plan.ts";
@@ -112,13 +114,14 @@ export class MemorySaver implements Saver {
   readonly #unfenced: boolean;
   readonly #skipsResidency: boolean;
   readonly releases: Releases;
-  /** @internal */
-  readonly waits: MemoryWaits;
+  readonly waits: WaitStore;
+  readonly #waits: MemoryWaits;
 
   constructor(options: MemorySaverOptions = {}) {
     this.#store = options.store ?? new MemoryStore();
     this.releases = this.#store.releases;
-    this.waits = new MemoryWaits(this.#store, (...ids) => this.#checkIds(...ids));
+    this.#waits = new MemoryWaits(this.#store, (...ids) => this.#checkIds(...ids));
+    this.waits = this.#waits;
     this.#zone = options.zone ?? "";
     this.#region = options.region ?? "";
     this.#unfenced = options.unsafeWithoutFence ?? false;
@@ -297,7 +300,7 @@ export class MemorySaver implements Saver {
     if (commit.writes) for (const write of commit.writes) putWrite(thread, write);
     for (const consumed of commit.consumed ?? []) thread.mailbox?.consume(consumed);
     if (finish && run) this.#store.finish(run, finish);
-    this.waits.dueTimes.announce(run?.state.pause?.dueMs);
+    this.#waits.dueTimes.announce(run?.state.pause?.dueMs);
     return ok;
   }
 
@@ -372,7 +375,7 @@ export class MemorySaver implements Saver {
     checkPrune(request);
     const thread = this.#store.threads.get(request.threadId);
     if (!thread) return 0;
-    checkIdle(request.threadId, thread.activeRun);
+    if (!this.#store.runs.get(thread.activeRun ?? "")?.state.pause) checkIdle(request.threadId, thread.activeRun);
     return applyPrunePlan(thread, planPrune(historyOf(thread), thread.head.checkpointId, request));
   }
 
@@ -382,8 +385,15 @@ export class MemorySaver implements Saver {
     if (!run) return;
     const { thread } = run;
     checkIdle(run.spec.threadId, thread.activeRun);
-    applyPrunePlan(thread, planRunRemoval(historyOf(thread), thread.head.checkpointId, runId));
+    applyPrunePlan(thread, planRunRemoval(historyOf(thread), thread.head.checkpointId, recordOf(run, true)));
     this.#store.deleteRun(run);
+  }
+
+  async deleteRecords(threadId: string, runIds: readonly string[]): Promise<void> {
+    for (const runId of runIds) {
+      const run = this.#store.runs.get(runId);
+      if (run?.spec.threadId === threadId && !acceptsMessages(run.state)) this.#store.deleteRun(run);
+    }
   }
 
   async touch(threadId: string, atMs: number): Promise<void> {

@@ -2,7 +2,7 @@
 
 import { AgentmaticError, type ErrorValue, invalid } from "../../../errors.ts";
 import type { Logger } from "../../../ports.ts";
-import { type Owner, ownerOf } from "../../../run/owner.ts";
+import type { Owner } from "../../../run/owner.ts";
 import { termLength } from "../../../run/request/metadata.ts";
 import {
   isTerminal,
@@ -21,12 +21,14 @@ import { toHex } from "../transform/byte-utils.ts";
 import { type ContentTransform, transformsOf } from "../transform/content-transform-interface.ts";
 import { TransformedSaver } from "../transform/transformed-saver.ts";
 import {
+  answerNamesLocation,
   errorLocation,
   inputLocation,
   outcomeLocation,
   settingsLocation,
   type ValueLocation,
 } from "../transform/value-location.ts";
+import { openNames, sealedNamesOf, sealNames } from "./answer-names.ts";
 import { Cipher } from "./cipher.ts";
 import { KeyRing } from "./key-ring.ts";
 
@@ -88,22 +90,10 @@ export class Encryption implements ContentTransform {
   }
 
   async writeSpec(spec: RunSpec): Promise<RunSpec> {
-    const {
-      caller: _caller,
-      user: _user,
-      tenant: _tenant,
-      memoryScope: _memoryScope,
-      deletionMarkers: _deletionMarkers,
-      key: _key,
-      metadata: _metadata,
-      webhook: _webhook,
-      chain: _chain,
-      parent,
-      terms,
-      trace,
-      submissionHash,
-      ...plainFields
-    } = spec;
+    const { parent, terms, trace, submissionHash } = spec;
+    const plainFields = Object.fromEntries(
+      Object.entries(spec).filter(([name]) => isPlain(name)),
+    ) as unknown as RunSpec;
     const [input, settings, inputHash] = await Promise.all([
       this.write(spec.input, inputLocation(spec)),
       this.write(packPrivate(spec), settingsLocation(spec)),
@@ -121,7 +111,25 @@ export class Encryption implements ContentTransform {
   async readRecord(record: RunRecord, omitInput?: boolean): Promise<RunRecord> {
     const { spec, isEndSealed } = await this.readSpec(record.spec, omitInput);
     const outcome = await this.readOutcome(spec.runId, record.state, isEndSealed);
-    return { ...record, spec, state: { ...record.state, outcome } };
+    return {
+      ...record,
+      spec,
+      state: { ...record.state, outcome, history: await this.readHistory(spec.runId, record.state) },
+    };
+  }
+
+  async writeState(runId: string, state: RunState): Promise<RunState> {
+    const outcome = state.outcome && (await this.writeOutcome(runId, state.status, state.outcome));
+    const seal = async (names: unknown) => toBase64(await this.write(encodeValue(names), answerNamesLocation(runId)));
+    return { ...state, outcome, history: await sealNames(state.history, seal) };
+  }
+
+  readHistory(runId: string, { history }: RunState): Promise<RunState["history"]> {
+    const location = answerNamesLocation(runId);
+    return openNames(
+      history,
+      async (sealed) => decodeValue(await this.read(decodeCiphertext(sealed, location), location)) as never,
+    );
   }
 
   async readSpec(stored: RunSpec, omitInput = false): Promise<{ spec: RunSpec; isEndSealed: boolean }> {
@@ -136,7 +144,6 @@ export class Encryption implements ContentTransform {
       key,
       metadata,
       webhook,
-      chain,
       terms = "",
       tracestate,
       baggage,
@@ -144,7 +151,7 @@ export class Encryption implements ContentTransform {
       callKey,
       submissionHash,
       end,
-      ...owner
+      ...otherFields
     } = unpackPrivate(packed);
     const fullTrace = trace && { ...trace, ...(tracestate && { tracestate }), ...(baggage && { baggage }) };
     const spec = {
@@ -154,12 +161,12 @@ export class Encryption implements ContentTransform {
       ...(submissionHash && { submissionHash }),
       ...(deletionMarkers && { deletionMarkers }),
       ...(settings && { settings }),
-      ...ownerOf(owner),
+      // These include the owner.
+      ...otherFields,
       ...(key === undefined ? {} : { key }),
       ...(metadata === undefined ? {} : { metadata, terms }),
       ...(terms && { terms }),
       ...(webhook === undefined ? {} : { webhook }),
-      ...(chain && { chain }),
       ...(stored.parent && callKey !== undefined && { parent: { ...stored.parent, callKey } }),
       ...(fullTrace && { trace: fullTrace }),
     };
@@ -248,7 +255,10 @@ export function encryptedValuesOfRun({ spec, state }: RunRecord): Uint8Array[] {
   const outcome = error?.message.startsWith(encryptedErrorPrefix)
     ? error.message.slice(encryptedErrorPrefix.length)
     : seal;
-  return [spec.settings ?? noBytes, outcome ? fromBase64(outcome) : noBytes];
+  return [
+    spec.settings ?? noBytes,
+    ...[outcome, sealedNamesOf(state)].map((text) => (text ? fromBase64(text) : noBytes)),
+  ];
 }
 
 function decodeCiphertext(base64: string | undefined, { title }: ValueLocation): Uint8Array {
@@ -265,7 +275,7 @@ function decodeCiphertext(base64: string | undefined, { title }: ValueLocation):
 }
 
 /** The confidential fields of a run spec, which are encrypted together and stored in its `settings`. */
-interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "submissionHash" | "webhook" | "chain"> {
+interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "seed" | "submissionHash" | "webhook"> {
   /** The original, unkeyed hash. */
   readonly inputHash: string;
   readonly settings?: Uint8Array;
@@ -283,21 +293,58 @@ interface PrivateFields extends Owner, Pick<RunSpec, "deletionMarkers" | "submis
   readonly end?: "sealed";
 }
 
-function packPrivate(spec: RunSpec): Uint8Array {
-  const { inputHash, settings, key, metadata, terms, webhook, chain, trace } = spec;
+/** How each field of a spec is stored. Of some private fields, `writeSpec` leaves a part or a keyed hash readable. */
+const specFields: Readonly<Record<keyof RunSpec, "plain" | "private">> = {
+  runId: "plain",
+  threadId: "plain",
+  kind: "plain",
+  graph: "plain",
+  fromCheckpointId: "plain",
+  displaces: "plain",
+  cleanup: "plain",
+  namedReplay: "plain",
+  app: "plain",
+  preview: "plain",
+  originPreview: "plain",
+  residency: "plain",
+  priority: "plain",
+  correlationId: "plain",
+  maxSteps: "plain",
+  maxAttempts: "plain",
+  deadlineMs: "plain",
+  streams: "plain",
+  places: "plain",
+  reportsEnd: "plain",
+  createdAtMs: "plain",
+  caller: "private",
+  user: "private",
+  tenant: "private",
+  memoryScope: "private",
+  deletionMarkers: "private",
+  key: "private",
+  metadata: "private",
+  webhook: "private",
+  input: "private",
+  inputHash: "private",
+  settings: "private",
+  seed: "private",
+  submissionHash: "private",
+  terms: "private",
+  trace: "private",
+  parent: "private",
+};
+
+/** A field that is not listed, as in the copy of an older store, is encrypted. */
+function isPlain(name: string): boolean {
+  return specFields[name as keyof RunSpec] === "plain";
+}
+
+function packPrivate({ input: _, settings, trace, parent, ...fields }: RunSpec): Uint8Array {
   const texts = {
-    inputHash,
-    ...ownerOf(spec),
-    key,
-    metadata,
-    terms,
-    webhook,
-    chain,
+    ...Object.fromEntries(Object.entries(fields).filter(([name]) => !isPlain(name))),
     tracestate: trace?.tracestate,
     baggage: trace?.baggage,
-    deletionMarkers: spec.deletionMarkers,
-    submissionHash: spec.submissionHash,
-    callKey: spec.parent?.callKey,
+    callKey: parent?.callKey,
     end: "sealed",
   };
   const packed: Record<string, Uint8Array> = settings ? { settings } : {};

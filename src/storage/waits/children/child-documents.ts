@@ -16,7 +16,7 @@ export const maxBodyBytes = 63_000;
 /** Format 1 is the same, but never has a `ctx.submit`. */
 const format = 2;
 const newline = 10;
-/** Leaves room for the suffixes of the child and of its own wake runs. */
+/** Leaves room for the suffixes of the child and of the IDs that are derived from it. */
 const maxParentIdBytes = 170;
 
 export function threadKeyPrefix(threadId: string): DocumentKey {
@@ -33,7 +33,7 @@ export function childIdPrefix({ threadId, runId }: ParentRef): string {
   return deriveRunId(threadId, `~c${hashJson(runId, 12)}-`, maxParentIdBytes);
 }
 
-/** Chains a segment to the one before it. Absent in segments stored before release 0.4. */
+/** Links a segment to the one before it. Absent in segments stored before release 0.4. */
 export interface SegmentLink {
   readonly id?: string | undefined;
   /** The `id` of the previous segment, if that has one. */

@@ -128,7 +128,7 @@ export class ChildLog {
     return this.#isObsolete;
   }
 
-  /** Returns the ID of the child's first run, which is also that of its thread. */
+  /** Returns the ID of the child's run, which is also that of its thread. */
   idOf({ index }: Pick<Child, "index">): string {
     return this.#idPrefix + index;
   }
@@ -213,12 +213,6 @@ export class ChildLog {
       writeDocument(this.#store, { ...timer, expected: (await readDocumentVersion(this.#store, timer.key)) ?? null }),
     );
     this.timers.set(timer.key, timer.version);
-  }
-
-  /** Like `setTimer`, but leaves a stored timer as it is. */
-  async setTimerIfMissing(intervalMs: number): Promise<void> {
-    const timer = this.#nextTimer(intervalMs);
-    if ((await readDocumentVersion(this.#store, timer.key)) === undefined) await putIfAbsent(this.#store, timer);
   }
 
   /**

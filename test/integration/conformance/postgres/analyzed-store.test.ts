@@ -101,8 +101,6 @@ const search = { terms: [], limit };
 const rareThreads = { termSets: [["rare"]], excludedTerms: [], plainIdsOnly: false };
 const operations: Record<string, () => Promise<unknown>> = {
   "execute a run": executeRun,
-  "admit unless a document exists": () =>
-    saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", busyDocument: "held/t" }),
   "admit in a transaction": () => {
     const transaction = { execute: (text: string) => sql.unsafe(text), documents: [], submissionHashes: [] };
     return saver.admit({ spec: newSpec(), coordinator: null, whenBusy: "reject", transaction });
@@ -132,9 +130,8 @@ const operations: Record<string, () => Promise<unknown>> = {
   "search by tenant": () => saver.searchIndex.runs({ ...search, tenantPrefix: "acme/" }),
   "search by metadata": () => saver.searchIndex.runs({ ...search, terms: ["rare"] }),
   "search by status": () => saver.searchIndex.runs({ ...search, statuses: ["dead"] }),
-  "search for failed workflows": () => saver.searchIndex.runs({ ...search, statuses: ["failed"], firstRecords: true }),
-  "search by end": () =>
-    saver.searchIndex.runs({ ...search, statuses: ["succeeded"], firstRecords: true, endedSinceMs: firstMs * 2 }),
+  "search for failed workflows": () => saver.searchIndex.runs({ ...search, statuses: ["failed"] }),
+  "search by end": () => saver.searchIndex.runs({ ...search, statuses: ["succeeded"], endedSinceMs: firstMs * 2 }),
   "search threads by status": () => saver.searchIndex.threads({ ...search, statuses: ["error"] }),
   "count queued runs": () => saver.searchIndex.countQueued!(firstMs * 2),
   "list threads by metadata": () =>

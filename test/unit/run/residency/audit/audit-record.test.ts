@@ -101,7 +101,7 @@ test("deduplicates events, and keeps the end entry last when an event arrives la
 test("marks a full record and reserves room for the end entry", () => {
   let record = appendAuditEvents(emptyRecord(false), allEvents.slice(0, 1));
   for (let attempt = 1; attempt < 400; attempt++) {
-    record = appendAuditEvents(record, [auditEvent("claimed", { worker: "w".repeat(22), attempt })]);
+    record = appendAuditEvents(record, [auditEvent("handed-off", { worker: "w".repeat(22), attempt })]);
   }
   record = appendAuditEvents(record, [auditEvent("ended", { attempt: 400, reason: "succeeded" })]);
   expect(record.entries.slice(-2).map(({ event }) => event)).toEqual(["full", "ended"]);
@@ -114,4 +114,24 @@ test("rejects a key shorter than 32 bytes", () => {
   expect(() => installAuditKey(new Uint8Array(31), "AGENTMATIC_AUDIT_KEY")).toThrow(
     invalidField("AGENTMATIC_AUDIT_KEY"),
   );
+});
+
+test("the record of a run that keeps waking stops growing, but still shows a new region and the end", () => {
+  const wake = (attempt: number, region = "eu-west-1", reason = "interrupted") => [
+    auditEvent("dispatched", { worker: `w${attempt}`, attempt, region }),
+    auditEvent("claimed", { worker: `w${attempt}`, attempt, region }),
+    auditEvent("ended", { worker: `w${attempt}`, attempt, region, reason }),
+  ];
+  let record = appendAuditEvents(emptyRecord(false), allEvents.slice(0, 1));
+  let attempt = 1;
+  for (let count = 0; count < record.entries.length; attempt++) {
+    count = record.entries.length;
+    record = appendAuditEvents(record, wake(attempt));
+  }
+
+  record = appendAuditEvents(record, wake(attempt, "us-east-1", "succeeded"));
+
+  expect(record.entries.slice(-3)).toMatchObject(wake(attempt, "us-east-1", "succeeded"));
+  expect(JSON.stringify(record).length).toBeLessThan(maxDocumentBytes * 0.6);
+  expect(verifyAuditRecord(record)).toBeUndefined();
 });
