@@ -87,7 +87,8 @@ export const httpOperations: Readonly<Record<string, HttpOperation>> = {
   listChildren: {
     route: "GET /runs/{id}/children",
     summary: "List a run's children",
-    description: "`status` is `unfinished`, `succeeded`, `failed` or `cancelled`.",
+    description:
+      "`status` is `unfinished`, `succeeded`, `failed` or `cancelled`. `submitted=true` lists the calls of `ctx.submit` instead.",
     response: "ChildrenPage",
   },
   getLog: {

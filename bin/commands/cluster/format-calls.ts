@@ -1,6 +1,6 @@
-/** Formats a run's children, and its model and tool calls. */
+/** Formats a run's children, the runs that it has submitted, and its model and tool calls. */
 
-import type { ChildrenPage } from "../../../src/run/api/child-runs-api.ts";
+import type { ChildrenPage, ChildView } from "../../../src/run/api/child-runs-api.ts";
 import type { TimelineSpan } from "../../../src/run/api/timeline-and-graph-api.ts";
 import { formatTable } from "../output.ts";
 import { formatDuration, shorten } from "./format-timeline.ts";
@@ -8,16 +8,24 @@ import { formatDuration, shorten } from "./format-timeline.ts";
 const maxErrorChars = 200;
 
 export function formatChildren({ counts, children }: ChildrenPage): string {
-  const rows = children.map(({ runId, graph, status, detached, run, problem }) => [
-    runId,
-    graph,
-    detached ? `${status} (detached)` : status,
-    shorten(run?.error?.message ?? run?.waiting?.message ?? problem ?? "", maxErrorChars),
-  ]);
+  const rows = children.map((child) => {
+    const { runId, graph, status, detached } = child;
+    return [runId, graph, detached ? `${status} (detached)` : status, formatDetails(child)];
+  });
   const table = formatTable(["CHILD", "GRAPH", "STATUS", "DETAILS"], rows);
   if (counts.total === children.length) return table;
   const { total, unfinished, succeeded, failed, cancelled } = counts;
   return `${table}\n${children.length} of ${total} children: ${unfinished} unfinished, ${succeeded} succeeded, ${failed} failed, ${cancelled} cancelled`;
+}
+
+export function formatSubmitted({ counts, children }: ChildrenPage): string {
+  const rows = children.map((child) => [child.runId || "-", child.graph, child.status, formatDetails(child)]);
+  const table = formatTable(["SUBMITTED", "GRAPH", "STATUS", "DETAILS"], rows);
+  return counts.total === children.length ? table : `${table}\n${children.length} of ${counts.total} submitted runs`;
+}
+
+function formatDetails({ run, problem }: ChildView): string {
+  return shorten(run?.error?.message ?? run?.waiting?.message ?? problem ?? "", maxErrorChars);
 }
 
 /** `total` includes the calls that are not shown. */

@@ -6,7 +6,7 @@ import { type ListTasksRequest, maxTasksPerPage } from "../../../src/run/api/run
 import type { RunResult, RunsApi, RunView } from "../../../src/run/api/runs-api.ts";
 import type { Timeline, TimelineSpan } from "../../../src/run/api/timeline-and-graph-api.ts";
 import { integerOption } from "../../settings/option-parsers.ts";
-import { formatCalls, formatChildren } from "./format-calls.ts";
+import { formatCalls, formatChildren, formatSubmitted } from "./format-calls.ts";
 import { formatPresent, formatRun } from "./format-run.ts";
 import { formatTimeline } from "./format-timeline.ts";
 import { withRunsClient } from "./server-connection.ts";
@@ -20,13 +20,15 @@ const maxTimelinePages = 20;
 
 export function addShow(runs: Command): void {
   addStoreFlags(runs.command("show <run>"))
-    .description("show what a run is waiting for, or its error or output, and its tasks, children and model calls")
+    .description(
+      "show what a run is waiting for, or its error or output, and its tasks, children, submitted runs and model calls",
+    )
     .option("--latest", "start with the end of the timeline")
     .option("--after <cursor>", "continue an earlier timeline")
     .addOption(
       integerOption(
         "--limit <n>",
-        "maximum number of tasks and waits, of children and of calls",
+        "maximum number of tasks and waits, of children, of submitted runs and of calls",
         maxTasksPerPage,
       ).default(50),
     )
@@ -39,13 +41,16 @@ export function addShow(runs: Command): void {
         const { waits = [], ...tasks } = page ?? { tasks: [], running: [] };
         const hasTasks = tasks.tasks.length > 0 || tasks.input !== undefined || tasks.next !== undefined;
         const waitsFor = run.waiting?.message;
-        const family = await ifReadable(client.listChildren({ runId, limit: Math.min(limit!, maxChildren) }));
+        const listing = { runId, limit: Math.min(limit!, maxChildren) };
+        const family = await ifReadable(client.listChildren(listing));
+        const submitted = await ifReadable(client.listChildren({ ...listing, submitted: true }));
         const timeline = await ifReadable(readTimeline(client, runId));
         const allCalls = timeline?.calls ?? [];
         const calls = fromEnd ? allCalls.slice(-limit!) : allCalls.slice(0, limit);
         const shown = {
           ...run,
           ...(family && family.counts.total > 0 && { children: family.children, childCounts: family.counts }),
+          ...(submitted?.counts.total && { submitted: submitted.children, submittedCounts: submitted.counts }),
           ...(calls.length > 0 && { calls }),
           ...(waitsFor && { waitsFor }),
           ...(hasTasks && tasks),
@@ -59,6 +64,7 @@ export function addShow(runs: Command): void {
           formatRun(run),
           ...formatTimeline({ ...tasks, waits }, handoffs, { isContinued: after !== undefined, fromEnd }),
           ...(family?.children.length && after === undefined ? [formatChildren(family)] : []),
+          ...(submitted?.children.length && after === undefined ? [formatSubmitted(submitted)] : []),
           ...(calls.length > 0 && after === undefined ? [formatCalls(calls, allCalls.length)] : []),
         ];
         output.print(shown, () => blocks.join("\n\n"));

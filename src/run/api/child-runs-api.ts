@@ -11,6 +11,11 @@ export const childOutcomes: readonly ChildOutcome[] = ["unfinished", "succeeded"
 export interface ListChildrenRequest {
   /** The parent's ID. */
   readonly runId: string;
+  /**
+   * Lists the runs that it has started with `ctx.submit`, in place of its children. `statuses` and the counts then describe the
+   * submissions: one has `succeeded` once its run is accepted, and has `failed` if it was refused. Default: false.
+   */
+  readonly submitted?: boolean | undefined;
   /** Default: all. */
   readonly statuses?: readonly ChildOutcome[] | undefined;
   /** The `next` cursor of the previous page. */
@@ -21,16 +26,18 @@ export interface ListChildrenRequest {
   readonly readerRegion?: string | undefined;
 }
 
-/** One child, and where it executes or last executed. */
+/** One child or submitted run, and where it executes or last executed. */
 export interface ChildView {
-  /** The ID of its first run, and of its thread. */
+  /** A child's thread has the same ID. Empty for a submission that has not been accepted, or whose run is another tenant's. */
   readonly runId: string;
   readonly graph: string;
-  /** `pending` until it is admitted. */
-  readonly status: RunStatus | "pending";
+  /** `pending` until it is admitted. `accepted` for a submitted run that has been deleted, or is another tenant's. */
+  readonly status: RunStatus | "pending" | "accepted";
+  /** The tenant of a submitted run, which may differ from its caller's. */
+  readonly tenant?: string | undefined;
   readonly detached: boolean;
   readonly childCount: number;
-  /** Its latest run. Absent before its admission, after its expiry, and outside its regions. */
+  /** Absent before its admission, after its expiry, and outside its regions. */
   readonly run?: RunView | undefined;
   /** Why it ended without a run, or why its run is withheld. */
   readonly problem?: string | undefined;

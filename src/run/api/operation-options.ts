@@ -111,7 +111,7 @@ export const operationOptions: Readonly<Record<OperationName, OptionTable>> = {
   getModelCall: optionsOf<ModelCallRequest>({ runId: true, callId: true, ...reader }),
   listTasks: optionsOf<ListTasksRequest>({ runId: true, waits: true, latest: true, search: true, ...paging, ...reader }),
   getLog: optionsOf<GetLogRequest>({ runId: true, after: true, follow: true, ...reader }),
-  listChildren: optionsOf<ListChildrenRequest>({ runId: true, statuses: true, ...paging, ...reader }),
+  listChildren: optionsOf<ListChildrenRequest>({ runId: true, submitted: true, statuses: true, ...paging, ...reader }),
   listGraphs: {},
   getPermissions: {},
 };

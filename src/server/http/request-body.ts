@@ -92,6 +92,11 @@ export function parseQueryInteger(field: string, text: string | undefined): numb
   throw invalid(field, `must be a whole number from 0 to 999999999, got "${text.slice(0, 20)}"`);
 }
 
+export function parseQueryBoolean(field: string, text = "false"): boolean {
+  if (text !== "true" && text !== "false") throw invalid(field, "must be true or false");
+  return text === "true";
+}
+
 export function omitUndefined<T extends object>(fields: T): { [Key in keyof T]: Exclude<T[Key], undefined> } {
   const set = Object.entries(fields).filter(([, value]) => value !== undefined);
   return Object.fromEntries(set) as { [Key in keyof T]: Exclude<T[Key], undefined> };

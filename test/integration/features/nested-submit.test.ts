@@ -3,6 +3,7 @@
 import { describe, expect, it } from "vitest";
 import { z } from "zod";
 import { type NestedSubmitOptions, workflow } from "../../../src/mod.ts";
+import { confineToTenant } from "../../../src/run/api/confine-to-tenant.ts";
 import { readVersionedDocument } from "../../../src/run/store/document-scans-and-updates.ts";
 import { erase } from "../../../src/storage/savers.ts";
 import { checkCrashes } from "../../../src/testing/mod.ts";
@@ -42,6 +43,55 @@ describe("ctx.submit", () => {
     const view = await app.runs.get(ids[1]!);
     expect([view.metadata, view.parentRunId]).toEqual([{ n: 1 }, undefined]);
     expect(await app.runs.listChildren({ runId: run.id })).toMatchObject({ children: [], counts: { total: 0 } });
+  });
+
+  it("lists the runs that it has started, in pages, and says which are gone", async () => {
+    const { app, submit, ports } = await deploy();
+    const { run, ids } = await submit([{}, {}, { delayMs: 60_000 }]);
+    await ports.settle(app.runs.cancel(ids[1]!));
+    await ports.settle(app.runs.deleteThread({ threadId: ids[1]! }));
+    const request = { runId: run.id, submitted: true, limit: 1 };
+    const first = await app.runs.listChildren(request);
+    expect(first).toMatchObject({
+      counts: { total: 3, succeeded: 3 },
+      children: [{ runId: ids[0], graph: "digest", status: "interrupted", run: { waiting: { signal: "send" } } }],
+    });
+    const rest = await app.runs.listChildren({ ...request, after: first.next, limit: 2 });
+    expect(rest.children).toMatchObject([{ runId: ids[1], status: "accepted" }, { run: { runId: ids[2] } }]);
+    expect(rest.next).toBeUndefined();
+    await expect(app.runs.listChildren({ ...request, submitted: "yes" as never })).rejects.toEqual(
+      errorWith("InvalidArgument"),
+    );
+  });
+
+  it("lists a submission that joined a run under that run's ID, and a refused one with its reason", async () => {
+    const deployment = createDeployment();
+    const sync = workflow({ name: "sync", key: () => "k" }, (_: string, ctx) => ctx.waitForSignal("go"));
+    const caller = workflow("caller", async (_: string, ctx) => {
+      const runId = await ctx.submit(sync, "");
+      await ctx.submit(sync, "", { whenBusy: "join" });
+      await ctx.submit(sync, "", { whenBusy: "reject" }).catch(() => {});
+      return runId;
+    });
+    const app = await deployment.start({ sync, caller });
+    const run = await app.graphs.caller.submit("");
+    const runId = await deployment.ports.settle(run.result());
+    const { children } = await app.runs.listChildren({ runId: run.id, submitted: true });
+    expect(children).toMatchObject([
+      { runId },
+      { runId },
+      { runId: "", status: "failed", problem: expect.any(String) },
+    ]);
+  });
+
+  it("hides from a tenant the runs that it has started for another", async () => {
+    const { app, submit } = await deploy();
+    const { run, ids } = await submit([{}, { tenant: "other" }], { tenant: "t" });
+    const request = { runId: run.id, submitted: true };
+    expect((await app.runs.listChildren(request)).children).toMatchObject([{ tenant: "t" }, { runId: ids[1] }]);
+    const { children } = await confineToTenant(app.runs, "t").listChildren(request);
+    expect(children).toMatchObject([{ run: { runId: ids[0] } }, { runId: "", status: "accepted" }]);
+    expect(JSON.stringify(children)).not.toContain(ids[1]);
   });
 
   it("spares the run when its caller is cancelled or erased", async () => {

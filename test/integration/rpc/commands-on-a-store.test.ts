@@ -60,6 +60,7 @@ function createProject(options: Omit<AppOptions, "graphs"> = {}) {
   const post = workflow("post", async (prompt: string, ctx) => {
     await durableCall(ctx, { id: "draft" }, (wrap) => generateText(wrap({ model, prompt })));
     await ctx.runChild(ship, prompt).catch(() => undefined);
+    await ctx.submit(seat, prompt);
   });
   const start = async () => {
     const logger = { log: (...line: unknown[]) => void world.logs.push(JSON.stringify(line)) };
@@ -143,11 +144,12 @@ test("a bulk repair discards finished work and follows a cleanup only with a fla
   expect(world.charges).toBe(2);
 }, 120_000);
 
-test("submits and awaits a run, and shows its children and model calls", async () => {
+test("submits and awaits a run, and shows its children, submitted runs and model calls", async () => {
   const { start, cli } = createProject();
   await start();
   expect(await cli('runs submit post --run p --input "hi" --wait --app')).toMatchObject({ code: 0 });
   const { output } = await cli("runs show p --app");
+  expect(output).toMatch(/^SUBMITTED +GRAPH +STATUS.*\n\w{32} +seat /m);
   expect(output).toMatch(/^\S+ +ship +failed .*private-error/m);
   expect(output).toMatch(/^model \S+ +ok /m);
   expect((await cli("threads fork p copy --app")).output).toContain("--server");

@@ -5,7 +5,7 @@ import { ChevronDown, ChevronRight } from "lucide-react";
 import { type ReactNode, useState } from "react";
 import { childOutcomes } from "../../../../src/run/api/child-runs-api.ts";
 import { client, hasCode } from "../../api/client.ts";
-import { type ChildCounts, type ChildRun, type Run, RunStatus } from "../../api/messages.ts";
+import { type ChildCounts, type ChildRun, isUnfinished, type Run, RunStatus } from "../../api/messages.ts";
 import { refreshMs } from "../../api/queries.ts";
 import { IdLink, RunBadge, StatusBadge } from "../../components/labels.tsx";
 import { ErrorNotice } from "../../components/notice.tsx";
@@ -18,22 +18,38 @@ const limit = 25;
 const columns = ["Graph", "Status", "Run", "Worker", "Region", "Details"];
 const indentPx = 20;
 
+/** The run's children, and the runs that it has started with `ctx.submit`. */
 export function ChildTree({ run }: { run: Run }): ReactNode {
-  const level = useLevel(run.runId, run.status === RunStatus.SUCCEEDED);
+  return (
+    <>
+      <RunTree run={run} submitted={false} />
+      <RunTree run={run} submitted />
+    </>
+  );
+}
+
+function RunTree({ run, submitted }: { run: Run; submitted: boolean }): ReactNode {
+  const level = useLevel(run.runId, run.status === RunStatus.SUCCEEDED, submitted);
   const { data, error } = level.query;
   // The timeline already reports a denied request.
   const isExpected = hasCode(error, Code.PermissionDenied);
   if (error && !data) return !isExpected && <ErrorNotice error={error} />;
   if (!data?.counts?.total) return null;
   return (
-    <Card title="Child runs" note={<Progress {...data.counts} />} actions={<LevelControls {...level} />}>
+    <Card
+      title={submitted ? "Submitted runs" : "Child runs"}
+      note={submitted ? data.counts.total.toLocaleString() : <Progress {...data.counts} />}
+      actions={submitted ? <PageButtons {...level} /> : <LevelControls {...level} />}
+    >
       <div className="tree">
         <Table columns={columns}>
           <LevelRows level={level} depth={0} />
         </Table>
       </div>
       <small className="muted tree-note">
-        The run's tokens and cost include these runs. Each child's page has its steps.
+        {submitted
+          ? "These runs are independent. Cancelling this run does not stop them, and its cost does not include them."
+          : "The run's tokens and cost include these runs. Each child's page has its steps."}
       </small>
     </Card>
   );
@@ -41,23 +57,31 @@ export function ChildTree({ run }: { run: Run }): ReactNode {
 
 type Level = ReturnType<typeof useLevel>;
 
-function useLevel(runId: string, hasSucceeded: boolean) {
+function useLevel(runId: string, hasSucceeded: boolean, submitted = false) {
   const [view, setView] = useState({ status: "", cursors: [] as readonly string[] });
-  const request = { runId, statuses: view.status ? [view.status] : [], after: view.cursors.at(-1), limit };
+  const request = { runId, submitted, statuses: view.status ? [view.status] : [], after: view.cursors.at(-1), limit };
   const query = useQuery({
     queryKey: ["children", request, hasSucceeded],
     queryFn: ({ signal }) => client.listChildren(request, { signal }),
     placeholderData: keepPreviousData,
-    // Children can outlive their parent.
-    refetchInterval: ({ state }) => !(hasSucceeded && state.data?.counts?.unfinished === 0) && refreshMs,
+    // Children and submitted runs can outlive the run that started them.
+    refetchInterval: ({ state: { data } }) =>
+      !(hasSucceeded && data?.counts?.unfinished === 0 && !data.children.some(mayChange)) && refreshMs,
   });
-  return { query, view, setView };
+  return { query, view, setView, submitted };
 }
 
-function LevelRows({ level: { query }, depth }: { level: Level; depth: number }): ReactNode {
+function mayChange({ run }: ChildRun): boolean {
+  return run !== undefined && (isUnfinished(run) || run.status === RunStatus.INTERRUPTED);
+}
+
+function LevelRows({ level: { query, submitted }, depth }: { level: Level; depth: number }): ReactNode {
   const { data, error } = query;
   if (!error && data?.children.length)
-    return data.children.map((child) => <ChildRow key={child.runId} child={child} depth={depth} />);
+    return data.children.map((child, index) => (
+      // biome-ignore lint/suspicious/noArrayIndexKey: A refused submission has no ID, and several may have joined one run.
+      <ChildRow key={`${index} ${child.runId}`} child={child} depth={depth} submitted={submitted} />
+    ));
   return (
     <tr>
       <td colSpan={columns.length} className="muted">
@@ -67,7 +91,7 @@ function LevelRows({ level: { query }, depth }: { level: Level; depth: number })
   );
 }
 
-function ChildRow({ child, depth }: { child: ChildRun; depth: number }): ReactNode {
+function ChildRow({ child, depth, submitted }: { child: ChildRun; depth: number; submitted: boolean }): ReactNode {
   const { runId, graph, status, run, childCount, detached, workerName = "", region, problem } = child;
   const [isOpen, setOpen] = useState(false);
   return (
@@ -94,7 +118,7 @@ function ChildRow({ child, depth }: { child: ChildRun; depth: number }): ReactNo
         <td>{run?.workerId ? workerLabel({ workerName, workerId: run.workerId }) : "–"}</td>
         <td>{region || "–"}</td>
         <td className="fill muted" title={problem}>
-          {detached && <span className="tag">detached</span>}
+          {detached && !submitted && <span className="tag">detached</span>}
           {run ? <RunDetails run={run} /> : problem}
         </td>
       </tr>
@@ -138,40 +162,46 @@ function Progress({ total, unfinished, succeeded, failed, cancelled }: ChildCoun
   );
 }
 
-function LevelControls({ query: { data, isPlaceholderData }, view: { status, cursors }, setView }: Level): ReactNode {
-  const next = data?.next;
+function LevelControls(level: Level): ReactNode {
+  const { query, view, setView } = level;
   return (
     <>
       <select
         aria-label="Child status"
-        value={status}
+        value={view.status}
         onChange={({ target }) => setView({ status: target.value, cursors: [] })}
       >
         <option value="">All children</option>
         {childOutcomes.map((outcome) => (
           <option key={outcome} value={outcome}>
-            {data?.counts?.[outcome].toLocaleString()} {outcome}
+            {query.data?.counts?.[outcome].toLocaleString()} {outcome}
           </option>
         ))}
       </select>
-      {(next || cursors.length > 0) && (
-        <>
-          <button
-            type="button"
-            disabled={cursors.length === 0}
-            onClick={() => setView({ status, cursors: cursors.slice(0, -1) })}
-          >
-            Previous
-          </button>
-          <button
-            type="button"
-            disabled={!next || isPlaceholderData}
-            onClick={() => setView({ status, cursors: [...cursors, next!] })}
-          >
-            Next
-          </button>
-        </>
-      )}
+      <PageButtons {...level} />
+    </>
+  );
+}
+
+function PageButtons({ query: { data, isPlaceholderData }, view: { status, cursors }, setView }: Level): ReactNode {
+  const next = data?.next;
+  if (!next && cursors.length === 0) return null;
+  return (
+    <>
+      <button
+        type="button"
+        disabled={cursors.length === 0}
+        onClick={() => setView({ status, cursors: cursors.slice(0, -1) })}
+      >
+        Previous
+      </button>
+      <button
+        type="button"
+        disabled={!next || isPlaceholderData}
+        onClick={() => setView({ status, cursors: [...cursors, next!] })}
+      >
+        Next
+      </button>
     </>
   );
 }

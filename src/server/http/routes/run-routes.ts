@@ -20,7 +20,7 @@ import {
   submitFields,
   withContext,
 } from "../parse-run-options.ts";
-import { omitUndefined, parseQueryInteger, readBody } from "../request-body.ts";
+import { omitUndefined, parseQueryBoolean, parseQueryInteger, readBody } from "../request-body.ts";
 import { eventStream, finalEventId } from "../run-event-stream.ts";
 import { eventStreamHeaders } from "../server-sent-events.ts";
 
@@ -112,9 +112,12 @@ export function addRunRoutes(app: Hono<RunsEnv>, { timers, errorResponse, onErro
     return c.newResponse(response.body, response);
   });
   app.get("/runs/:id/logs", async (c) => {
-    const { after, follow = "false" } = queryOf(c);
-    if (follow !== "true" && follow !== "false") throw invalid("follow", "must be true or false");
-    const request = { runId: c.req.param("id"), after: parseQueryInteger("after", after), follow: follow === "true" };
+    const { after, follow } = queryOf(c);
+    const request = {
+      runId: c.req.param("id"),
+      after: parseQueryInteger("after", after),
+      follow: parseQueryBoolean("follow", follow),
+    };
     return c.json(await c.var.runs.getLog(request, requestSignal(c)));
   });
   app.get("/runs/:id/events", async (c) => {

@@ -4,7 +4,7 @@ import type { ChildOutcome } from "../../../run/api/child-runs-api.ts";
 import type { RunStatsRequest } from "../../../run/api/run-stats-api.ts";
 import type { SearchRunsRequest, SearchThreadsRequest } from "../../../run/api/thread-search-and-store-api.ts";
 import { queryOf, queryValues, type RunsEnv } from "../parse-run-options.ts";
-import { parseQueryInteger, readBody } from "../request-body.ts";
+import { parseQueryBoolean, parseQueryInteger, readBody } from "../request-body.ts";
 
 const searchFields = [
   "graph",
@@ -40,11 +40,12 @@ export function addSearchRoutes(app: Hono<RunsEnv>): void {
     return c.json(await c.var.runs.getStats(await readBody<RunStatsRequest>(c.req.raw, statsFields)));
   });
   app.get("/runs/:id/children", async (c) => {
-    const { after, limit } = queryOf(c);
+    const { submitted, after, limit } = queryOf(c);
     const statuses = queryValues(c, "status") as ChildOutcome[] | undefined;
     return c.json(
       await c.var.runs.listChildren({
         runId: c.req.param("id"),
+        submitted: parseQueryBoolean("submitted", submitted),
         statuses,
         after,
         limit: parseQueryInteger("limit", limit),

@@ -134,8 +134,8 @@ export function runRoutes(api: RunsApi, options: RunRoutesOptions = {}): (router
     getLog: unary(async ({ runId, after, follow }, { signal, runs }) =>
       logToWire(await runs.getLog({ runId, after, follow }, signal)),
     ),
-    listChildren: unary(async ({ runId, statuses, after, limit }, { runs }) =>
-      childrenToWire(await runs.listChildren({ runId, statuses: statuses as ChildOutcome[], after, limit })),
+    listChildren: unary(async ({ runId, submitted, statuses, after, limit }, { runs }) =>
+      childrenToWire(await runs.listChildren({ runId, submitted, statuses: statuses as ChildOutcome[], after, limit })),
     ),
     listGraphs: unary(async (_request, { runs }) => ({ graphs: (await runs.listGraphs({})).map(asMessageInit) })),
     getPermissions: unary((_request, { runs }) => runs.getPermissions({})),

@@ -7,10 +7,9 @@ import {
   type ListChildrenRequest,
 } from "../../../run/api/child-runs-api.ts";
 import type { TimelineAttempt } from "../../../run/api/timeline-and-graph-api.ts";
-import { checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
+import { checkBoolean, checkCount, checkOneOf } from "../../../run/request/field-validators.ts";
 import type { RunRecord, RunSpec } from "../../../run/run-record.ts";
 import type { Saver } from "../../../storage/checkpoint/saver.ts";
-import { childIdPrefix } from "../../../storage/waits/children/child-documents.ts";
 import { type ListedChild, listChildren } from "../../../storage/waits/children/list-children.ts";
 import type { RunReader } from "../run-reader.ts";
 import { readLastAttempt } from "./read-timeline.ts";
@@ -31,19 +30,18 @@ const maxLimit = 200;
 export async function listChildViews(
   options: Options,
   parent: RunSpec,
-  { statuses = [], after, limit = defaultLimit }: ListChildrenRequest,
+  { submitted = false, statuses = [], after, limit = defaultLimit }: ListChildrenRequest,
 ): Promise<ChildrenPage> {
   const { saver, ports } = options;
   checkCount("limit", limit, 1, maxLimit);
+  checkBoolean("submitted", submitted);
   if (!Array.isArray(statuses)) throw invalid("statuses", "must be a list");
   for (const status of statuses) checkOneOf("statuses", status, childOutcomes);
   if (after && !/^\d+$/.test(after)) throw invalid("after", "must be the `next` cursor of an earlier page");
-  // Cursors omit this prefix, so that they need no translation for tenants.
-  const prefix = childIdPrefix({ threadId: parent.threadId, runId: parent.runId });
   const { counts, children, next } = await listChildren(
     saver,
     parent,
-    { statuses, limit, after: after ? prefix + after : undefined },
+    { submitted, statuses, limit, after: after ? Number(after) : undefined },
     ports,
   );
   const views = await Promise.all(children.map((child) => viewChild(options, child)));
@@ -55,12 +53,12 @@ export async function listChildViews(
     const worker = workers.get(view.run?.workerId);
     return worker ? { ...view, workerName: worker.workerName, region: worker.region } : view;
   });
-  return { counts, children: located, ...(next && { next: next.slice(prefix.length) }) };
+  return { counts, children: located, ...(next !== undefined && { next: String(next) }) };
 }
 
 async function viewChild({ mayRead, reader }: Options, child: ListedChild): Promise<ChildView> {
-  const { runId, graph, status, detached, childCount, run, error } = child;
-  const view = { runId, graph, status, detached, childCount };
+  const { run, error, ...view } = child;
+  if (view.status === "accepted") return { ...view, problem: "It has expired or been deleted." };
   if (!run) return { ...view, ...(error && { problem: error.message }) };
   if (!(await mayRead(run)))
     return { ...view, childCount: 0, problem: "Details are only available inside its regions." };

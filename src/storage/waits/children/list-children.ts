@@ -1,26 +1,33 @@
 import { type ErrorValue, invalid } from "../../../errors.ts";
 import type { Ports } from "../../../ports.ts";
+import { tenantOf } from "../../../run/owner.ts";
 import type { RunRecord, RunSpec, RunStatus } from "../../../run/run-record.ts";
 import type { Saver } from "../../checkpoint/saver.ts";
 import { ChildLog } from "./child-log.ts";
+import type { ChildExtras } from "./child-log-entries.ts";
 import type { Child, ChildLogState } from "./child-log-state.ts";
 
 export type ChildProgress = keyof ChildLogState["counts"];
 
 export interface ChildrenQuery {
-  /** The ID of the last child of the previous page. */
-  readonly after?: string | undefined;
+  /** The `next` of the previous page. */
+  readonly after?: number | undefined;
+  /** Lists the calls of `ctx.submit` in place of the children. */
+  readonly submitted?: boolean | undefined;
   readonly limit: number;
   /** Default: all. */
   readonly statuses?: readonly ChildProgress[] | undefined;
 }
 
 export interface ListedChild {
+  /** Empty for a submission that has not been accepted. */
   readonly runId: string;
   readonly graph: string;
   readonly detached: boolean;
-  /** `pending` until the child is admitted. */
-  readonly status: RunStatus | "pending";
+  /** `pending` until the child is admitted, and `accepted` for a submitted run that no longer exists. */
+  readonly status: RunStatus | "pending" | "accepted";
+  /** Set only for a submission. */
+  readonly tenant?: string;
   /** Absent before the child's admission and after its expiry. */
   readonly run?: RunRecord;
   /** Why a child without a run has ended. */
@@ -31,28 +38,28 @@ export interface ListedChild {
 export interface ListedChildren {
   readonly counts: Readonly<Record<ChildProgress | "total", number>>;
   readonly children: readonly ListedChild[];
-  readonly next?: string;
+  /** The position in the log of the page's last child, if more follow. */
+  readonly next?: number;
 }
 
 /** Lists the children of a run in the order of their start. The caller must check residency first. */
 export async function listChildren(
   saver: Saver,
   parent: RunSpec,
-  { after, limit, statuses }: ChildrenQuery,
+  { after = -1, submitted = false, limit, statuses }: ChildrenQuery,
   ports: Ports,
 ): Promise<ListedChildren> {
   const log = await ChildLog.open(saver, { threadId: parent.threadId, runId: parent.runId }, ports);
-  const last = after === undefined ? -1 : log.find(after)?.index;
-  if (last === undefined) throw invalid("after", "must be the ID of one of the run's children");
-  const all = log.state.children.filter(({ start }) => !start.submissionId);
+  if (after >= log.state.children.length) throw invalid("after", "must be the `next` cursor of an earlier page");
+  const all = log.state.children.filter((child) => isSubmission(child) === submitted);
   const counts = { total: all.length, unfinished: 0, succeeded: 0, failed: 0, cancelled: 0 };
   for (const { end } of all) counts[end?.status ?? "unfinished"]++;
   const matching = all
-    .filter(({ index }) => index > last)
+    .filter(({ index }) => index > after)
     .filter(({ end }) => !statuses?.length || statuses.includes(end?.status ?? "unfinished"));
-  const children = await Promise.all(matching.slice(0, limit).map((child) => describeChild(saver, log, child, ports)));
-  const next = matching.length > limit && children.at(-1)?.runId;
-  return { counts, children, ...(next && { next }) };
+  const describe = submitted ? describeSubmission : describeChild;
+  const children = await Promise.all(matching.slice(0, limit).map((child) => describe(saver, log, child, ports)));
+  return { counts, children, ...(matching.length > limit && { next: matching[limit - 1]!.index }) };
 }
 
 async function describeChild(saver: Saver, log: ChildLog, child: Child, ports: Ports): Promise<ListedChild> {
@@ -66,6 +73,28 @@ async function describeChild(saver: Saver, log: ChildLog, child: Child, ports: P
       end && end.status !== "succeeded" && !end.residency && (await log.readPayload<ErrorValue>(end.result));
     return { ...fields, status: end?.status ?? "pending", childCount: 0, ...(error && { error }) };
   }
-  const own = await ChildLog.read(saver, { threadId: runId, runId }, ports);
-  return { ...fields, status: run.state.status, run, childCount: own.state.children.length };
+  return { ...fields, status: run.state.status, run, childCount: await countChildren(saver, run.spec, ports) };
+}
+
+async function describeSubmission(saver: Saver, log: ChildLog, child: Child, ports: Ports): Promise<ListedChild> {
+  const { start, end } = child;
+  const tenant = tenantOf((await log.readPayload<ChildExtras>(start.extras!)).submission!.owner);
+  const fields = { runId: "", graph: start.graph, detached: true, childCount: 0, ...(tenant && { tenant }) };
+  if (!end) return { ...fields, status: "pending" };
+  if (end.status !== "succeeded")
+    return { ...fields, status: end.status, error: await log.readPayload<ErrorValue>(end.result) };
+  // If the submission has joined another run of its key, this is that run's ID.
+  const { __end__: runId } = await log.readPayload<{ readonly __end__: string }>(end.result);
+  const run = await saver.getRun(runId);
+  if (!run) return { ...fields, runId, status: "accepted" };
+  return { ...fields, runId, status: run.state.status, run, childCount: await countChildren(saver, run.spec, ports) };
+}
+
+async function countChildren(saver: Saver, { threadId, runId }: RunSpec, ports: Ports): Promise<number> {
+  const { state } = await ChildLog.read(saver, { threadId, runId }, ports);
+  return state.children.filter((child) => !isSubmission(child)).length;
+}
+
+function isSubmission({ start }: Child): boolean {
+  return Boolean(start.submissionId);
 }
