@@ -10,14 +10,14 @@ import type { TaskAttempt } from "../scope/task-attempt.ts";
 import { inOwnTick } from "../scope/ticks.ts";
 import { type Call, isNeeded } from "./call.ts";
 import { isFailure, isRefusal } from "./call-failures.ts";
+import { isDropped, isPause } from "./dropped-calls.ts";
 import { checkRaces, ignoresAnswers, mergeInterrupts, unusedAnswersError } from "./final-pause.ts";
 import { handOff, mustHandOff } from "./hand-off.ts";
 import { isSleep } from "./identity/call-names.ts";
 import type { Outcome } from "./identity/call-request.ts";
 import type { KernelState } from "./kernel-state.ts";
+import { RefusedCalls } from "./refused-calls.ts";
 
-/** Further calls of a closed function stay pending, so that a loop that catches every error cannot block the process. */
-const maxRefusedCalls = 20_000;
 /** How long a branch in plain I/O may take to reach the interrupts whose answers seem unused. */
 const lateBranchMs = 5_000;
 
@@ -36,13 +36,14 @@ export class FunctionEnding {
   #isHandingOff = false;
   /** Set if every branch was blocked when the function paused, so that the pause has kept it from no call. */
   #hasPausedIdle = false;
-  #refusedCount = 0;
+  readonly #refused: RefusedCalls;
   /** Set while a workflow that has returned waits for its tasks. Call it to end the wait, with a task's failure if there is one. */
   #finishReturn: ((failure: Outcome | undefined) => void) | undefined;
 
   constructor(kernel: KernelState, endingOf: (attempt: TaskAttempt) => FunctionEnding) {
     this.#kernel = kernel;
     this.#endingOf = endingOf;
+    this.#refused = new RefusedCalls(kernel.attempt);
     kernel.attempt.timeout?.signal.addEventListener("abort", () => this.#onTimeout(), { once: true });
   }
 
@@ -136,12 +137,17 @@ export class FunctionEnding {
     });
   }
 
+  /** Call this before each call of the closed function, in its async context. */
+  beforeRefusal(isInterrupt: boolean): void {
+    if (this.#kernel.attempt.isWorkflowFunction && isPause(this.thrown)) this.#refused.addToBranch(isInterrupt);
+  }
+
   /** Call this when the function makes a call. Returns false if it is closed. */
   admitsCall(): boolean {
     this.#checkCutOff();
     if (this.isStopped) this.close({ thrown: this.stopReason });
     if (!this.#outcome && this.#kernel.unawaited?.admitsCall !== false) return true;
-    this.#refusedCount++;
+    this.#refused.add();
     if (!this.#outcome) return false;
     // That branch might have reached the missing calls.
     this.#kernel.replaced?.cancel(this.closedError);
@@ -151,9 +157,15 @@ export class FunctionEnding {
 
   /** Ends a call that was not admitted. */
   refuse(call: Call): void {
-    if (this.#refusedCount >= maxRefusedCalls) return;
+    if (this.#refused.isOverLimit) return;
     if (this.#outcome || call.request.kind === "wait") this.rejectAsClosed(call);
     else call.promise.reject(this.#kernel.unawaited!.onDropped(call));
+  }
+
+  /** Ends an interrupt that was not admitted. It throws, unless only a pending promise can stop its loop. */
+  refuseInterrupt(): Promise<never> {
+    if (this.#refused.isOverLimit) return new Promise(() => {});
+    throw this.closedError;
   }
 
   /** Call this before an admitted call starts. Rejects the call and returns true if the function has paused, failed or must hand off. */
@@ -176,7 +188,7 @@ export class FunctionEnding {
     this.close({ thrown: new GraphInterrupt(awaited) });
   }
 
-  /** The paused calls throw, so that `finally` blocks release their locks and connections. */
+  /** Closes the function, and ends its paused calls. */
   close(outcome: Outcome): void {
     const kernel = this.#kernel;
     const { open, replaced, checks } = kernel;
@@ -213,12 +225,14 @@ export class FunctionEnding {
     call.cancelTimer?.();
     if (!isNeeded(call)) open.waitingForChild.delete(call);
     const isWithdrawn = isSleep(call.request) ? !open.canPause(call) : call.promise.hasLostRace;
-    if (isWithdrawn) open.paused.delete(call);
     this.rejectAsClosed(call);
+    if (isWithdrawn) open.paused.delete(call);
   }
 
-  /** A task that awaits the call is closed too, or it could catch the error and store a wrong result. */
+  /** Rejects the call unless it is dropped. A task that awaits it is closed too, or it could catch the error and store a wrong result. */
   rejectAsClosed(call: Call): void {
+    call.isDropped = isDropped(this.#kernel, call, this.thrown, this.#isHandingOff);
+    if (call.isDropped) return;
     const error = this.closedError;
     for (const task of call.awaitingTasks ?? []) this.#endingOf(task).close({ thrown: error });
     call.awaited?.delete(call.promise);
@@ -251,20 +265,20 @@ export class FunctionEnding {
     const { open } = kernel;
     const pause = isGraphInterrupt(this.thrown) ? this.thrown : undefined;
     let problem = pause && this.#hasPausedIdle ? checkRaces(kernel) : undefined;
-    if (pause && !problem && this.#refusedCount === 0 && ignoresAnswers(kernel, pause))
+    if (pause && !problem && this.#refused.isEmpty && ignoresAnswers(kernel, pause))
       problem = await this.#refuseUnusedAnswers();
     if (problem) this.#outcome = { thrown: problem };
     const { thrown } = this;
-    const isPause = isGraphInterrupt(thrown) && !this.#isHandingOff;
-    const forChildren = await kernel.children?.release(isPause ? open.waitingForChild : new Set());
+    const isPausing = isGraphInterrupt(thrown) && !this.#isHandingOff;
+    const forChildren = await kernel.children?.release(isPausing ? open.waitingForChild : new Set());
     const held = [...open.paused.values()].flat();
     open.waitingForChild.clear();
     await kernel.saving;
     if (problem) return { thrown };
     if (this.#isHandingOff) return { thrown: await handOff(kernel.attempt) };
-    if (isPause) {
+    if (isPausing) {
       // A branch that the pause has stopped might still have reached any call.
-      if (this.#refusedCount === 0) kernel.checks.checkSkippedCalls(kernel.log);
+      if (this.#refused.isEmpty) kernel.checks.checkSkippedCalls(kernel.log);
       return { thrown: mergeInterrupts(kernel, [...thrown.interrupts, ...held, ...(forChildren ?? [])]) };
     }
     if ("thrown" in outcome && !isControlFlowException(thrown) && !this.isStopped) await kernel.failures.forget(thrown);
@@ -278,7 +292,7 @@ export class FunctionEnding {
     this.#onCallRefused = resolve;
     await promise;
     cancel();
-    return this.#refusedCount > 0 ? undefined : unusedAnswersError();
+    return this.#refused.isEmpty ? unusedAnswersError() : undefined;
   }
 
   /** The retry does not wait for this attempt's calls, so its failures are forgotten at once. */

@@ -109,11 +109,14 @@ test("no sleep is cut short, whichever write a crash hits", async () => {
 });
 
 test("a crash check in real time skips short sleeps like any others", async () => {
-  const graph = define((ctx) => ctx.sleep(999).finally(() => ends++));
-  let ends = 0;
+  const graph = define((ctx) => {
+    starts++;
+    return ctx.sleep(999);
+  });
+  let starts = 0;
   const { cuts } = await checkCrashes({ graph, input: 0 });
-  // A pause ends the sleep's promise once more.
-  expect(ends).toBeGreaterThanOrEqual(2 * cuts);
+  // A pause starts the function once more.
+  expect(starts).toBeGreaterThanOrEqual(2 * cuts);
 });
 
 test("the deploy check passes such sleeps, and notices one that has moved", async () => {

@@ -173,12 +173,12 @@ describe("outcomes", () => {
 });
 
 describe("a pause", () => {
-  const waits: [string, Program][] = [
-    ["question", (ctx) => ctx.interrupt("ok?")],
-    ["sleep", (ctx) => ctx.sleep(dayMs)],
-    ["question in a task", (ctx) => ctx.task("review", () => ctx.interrupt("ok?"))],
+  const waits: [string, number, Program][] = [
+    ["question", 2, (ctx) => ctx.interrupt("ok?")],
+    ["sleep", 1, (ctx) => ctx.sleep(dayMs)],
+    ["question in a task", 2, (ctx) => ctx.task("review", () => ctx.interrupt("ok?"))],
   ];
-  test.each(waits)("at a %s runs finally blocks but no call, whatever is caught", async (_, wait) => {
+  test.each(waits)("at a %s starts no call, and finally runs %d times in all", async (_, count, wait) => {
     const thread = new TestThread();
     const program: Program = async (ctx) => {
       try {
@@ -192,7 +192,7 @@ describe("a pause", () => {
     };
     expect(isInterrupted(await thread.run(program))).toBe(true);
     expect(await thread.answer(program)).toBe("paid");
-    expect(thread.effects).toEqual(["finally", "finally"]);
+    expect(thread.effects).toEqual(Array(count).fill("finally"));
   });
 
   test("stands if the function catches it and returns while a write is still being stored", async () => {
