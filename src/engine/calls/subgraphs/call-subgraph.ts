@@ -1,6 +1,6 @@
 /** Starts subgraphs. That is recursion, so the floor above runs them, through `RunScope.runSubgraph`. */
 
-import { isPlainObject } from "../../../run/request/field-validators.ts";
+import { copyInput } from "../../graph/copy-input.ts";
 import type { Plan } from "../../graph/execution-plan.ts";
 import type { Nestable } from "../../graph/nodes/node-context.ts";
 import type { Slot } from "../../records/calls/slot.ts";
@@ -24,7 +24,7 @@ export function callSubgraph(
   const { subgraphState: state, own: overrides } = graph;
   const plan = graph.plan as Plan;
   // The caller continues before the subgraph reads its input.
-  const input = !plan.functional && isPlainObject(givenInput) ? { ...givenInput } : givenInput;
+  const input = copyInput(plan, givenInput);
   const request: CallRequest = {
     kind: "subgraph",
     name: plan.name,

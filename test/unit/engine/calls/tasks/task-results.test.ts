@@ -94,11 +94,13 @@ describe.each([
   });
 });
 
-test("a returned error stays as it is, with a warning that a replay loses its class", async () => {
+test("a returned error loses its class in every execution, with a warning", async () => {
   const error = new NotFoundError("gone");
   const { seen, thread } = await observe((ctx) => ctx.task("load", () => error));
-  expect(seen[0]).toBe(error);
-  expect(seen[1]).not.toBeInstanceOf(NotFoundError);
+  expect(seen.map((each) => [each instanceof NotFoundError, (each as Error).message])).toEqual([
+    [false, "gone"],
+    [false, "gone"],
+  ]);
   expect(thread.ports.lines.map(({ message }) => message)).toEqual([
     expect.stringMatching(/"load": its result is an instance of NotFoundError/),
   ]);
