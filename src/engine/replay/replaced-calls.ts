@@ -179,12 +179,20 @@ export class ReplacedCalls {
   }
 }
 
-/** Whether a graph around the call lists it in `addedTasks`. A subgraph or child is listed by the name of its graph. */
-export function isListedAsAdded(attempt: TaskAttempt, { name, series }: CallRequest): boolean {
-  const listed = series?.[0] === "child" ? series[1]! : name;
+/** Whether a graph around the call lists it in `addedTasks`. */
+export function isListedAsAdded(attempt: TaskAttempt, request: CallRequest): boolean {
+  const listed = describeAddedCall(request).name;
   for (let each: TaskAttempt | undefined = attempt; each; each = each.outer)
     if (each.options.location.plan.addedTasks?.has(listed)) return true;
   return false;
+}
+
+/** Returns how messages describe a new call, and the name that `addedTasks` lists for it. A call that starts a run has that of its graph. */
+export function describeAddedCall(request: CallRequest): { readonly text: string; readonly name: string } {
+  const [kind, graph = ""] = request.series ?? [];
+  if (kind === "child") return { text: `child "${graph}"`, name: graph };
+  if (kind === "submit") return { text: `submit of "${graph}"`, name: graph };
+  return { text: describeCall(request), name: request.name };
 }
 
 function isWait({ kind, name }: CallRequest): boolean {
@@ -198,7 +206,7 @@ function isWorkflowBody({ outer, options: { location } }: TaskAttempt): boolean 
 
 function replacedError({ request, missing }: Hold): AgentmaticError {
   const [finished] = missing.values();
-  const name = request.series?.[0] === "child" ? request.series[1] : request.name;
-  const text = `${describeCall(request)} has not run yet, and the code has not reached the finished call "${finished!.name}". If it replaces that call, its work would be done twice: put the change behind ctx.patched() or roll back. If it is an addition, or that call was removed, set addedTasks: [${JSON.stringify(name)}]. Nothing is lost, and a retry then continues the run.`;
+  const { text: call, name } = describeAddedCall(request);
+  const text = `${call} has not run yet, and the code has not reached the finished call "${finished!.name}". If it replaces that call, its work would be done twice: put the change behind ctx.patched() or roll back. If it is an addition, or that call was removed, set addedTasks: [${JSON.stringify(name)}]. Nothing is lost, and a retry then continues the run.`;
   return refusal("replay-call-replaced", text);
 }

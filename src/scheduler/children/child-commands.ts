@@ -2,6 +2,7 @@
 
 import { AgentmaticError, type ErrorValue, errorValue } from "../../errors.ts";
 import { deriveRunId } from "../../run/derive-run-id.ts";
+import { isInfrastructureError } from "../../run/errors/transient-store-errors.ts";
 import { allowsRegion, intersectRules } from "../../run/residency/rule.ts";
 import { ThreadRuleStore } from "../../run/residency/thread-rule-store.ts";
 import { currentGraph, isTerminal, type RunRecord } from "../../run/run-record.ts";
@@ -32,6 +33,7 @@ type Command<Type> = Extract<CommandEntry, { readonly type: Type }>;
 /** Returns false if the command must be tried again later. */
 export async function executeCommand(host: ChildHost, log: ChildLog, command: CommandEntry): Promise<boolean> {
   if (command.type === "follow-up") return await startFollowUp(host, log, command);
+  if (command.type === "signal" && command.lateKey) return await storeLateSignal(host, log, command);
   const child = log.state.children[command.index]!;
   // A retried child needs its unsent signals, but asks its questions again.
   const mayBeDropped = command.type === "answer";
@@ -100,6 +102,21 @@ async function forwardSignal(host: ChildHost, log: ChildLog, command: Command<"s
   await failChild(log, command, { code: "ResourceExhausted", message });
 }
 
+/** Leaves the signal with the ended child, which lists it among its `unhandledSignals`. It is dropped if the child cannot keep it. */
+async function storeLateSignal(host: ChildHost, log: ChildLog, command: Command<"signal">): Promise<boolean> {
+  const childId = log.idOf(command);
+  const run = await host.saver.getRun(childId, { omitInput: true });
+  if (run?.spec.parent?.runId !== log.parent.runId) return true;
+  if (!(await host.isInRegion(childId))) return false;
+  try {
+    await narrowToParent(host, log, command);
+    await sendToChild(host, log, command);
+  } catch (thrown) {
+    if (isInfrastructureError(thrown) && !AgentmaticError.is(thrown, "ResourceExhausted")) throw thrown;
+  }
+  return true;
+}
+
 async function awaitsUnsentSignal({ saver }: ChildHost, log: ChildLog, { index }: ChildTry): Promise<boolean> {
   const childId = log.idOf({ index });
   const pause = (await saver.getRun(childId, { omitInput: true }))?.state.pause;
@@ -114,7 +131,7 @@ async function sendToChild(host: ChildHost, log: ChildLog, command: Command<"sig
   const { saver, ports } = host;
   const { owner } = log.state.origins.get(log.state.children[command.index]!.start.origin)!;
   const { memoryScope: _scope, ...sender } = owner;
-  const options = { idempotencyKey: command.key, ...sender };
+  const options = { idempotencyKey: command.lateKey ?? command.key, ...sender };
   const payload = await log.readPayload(command.value);
   await sendSignal(saver, { threadId: log.idOf(command), name: command.name, payload, options }, ports);
 }

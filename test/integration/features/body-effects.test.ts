@@ -1,7 +1,8 @@
 /** A workflow's body that awaits the network, or changes another run, halts before a replay can repeat that. */
 import { once } from "node:events";
 import { get } from "node:http";
-import { connect } from "node:net";
+import http2 from "node:http2";
+import { type AddressInfo, connect } from "node:net";
 import { setTimeout as delay } from "node:timers/promises";
 import { afterAll, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import {
@@ -48,6 +49,14 @@ describe("a body halts after one request", () => {
     "an open socket": async () => {
       const socket = await openSocket();
       return () => (socket.write("query") ? once(socket, "data") : Promise.reject());
+    },
+    "an open HTTP/2 session": async () => {
+      const server = http2.createServer((_request, response) => received.push("h2" as never) && response.end());
+      await once(server.listen(0, "127.0.0.1"), "listening");
+      const session = http2.connect(`http://127.0.0.1:${(server.address() as AddressInfo).port}`);
+      onTestFinished(() => session.close(() => server.close()));
+      await once(session, "connect");
+      return () => once(session.request({ ":method": "POST" }).end().resume(), "response");
     },
     "the end of a socket": async () => () => once(connect(service.echoPort, "127.0.0.1").end("query"), "data"),
   };

@@ -46,6 +46,32 @@ describe("app.checkDeploy", () => {
     expect(await site.check(flow(audited, { addedTasks: ["audit"] }))).toMatchObject({ ok: true });
   });
 
+  test("names the workflow of a new ctx.submit, so that listing it hides no rename", async () => {
+    const jobs = Object.fromEntries(["receipt", "send", "crm"].map((name) => [name, workflow(name, () => 1)]));
+    const define = (names: string[], addedTasks: string[] = []) => {
+      const body: Body = async (ctx) => {
+        for (const name of names) await ctx.submit(jobs[name]!, "");
+        await wait(ctx, "");
+      };
+      return { ...flow(body, { addedTasks }), ...jobs };
+    };
+    const site = await siteWith(define(["receipt"]));
+    expect((await site.check(define(["receipt", "crm"]))).groups).toMatchObject([{ cause: 'new submit of "crm"' }]);
+    expect(await site.check(define(["receipt", "crm"], ["crm"]))).toMatchObject({ ok: true });
+    expect(await site.check(define(["send", "crm"], ["crm"]))).toMatchObject({ ok: false });
+  });
+
+  test("passes tasks that were still queued when another branch asked a question", async () => {
+    const define = (name: string) =>
+      flow((ctx) => {
+        const loads = [1, 2, 3, 4].map((id) => ctx.task({ name, id, concurrency: 1 }, () => id));
+        return Promise.all([...loads, loads[0]!.then(() => ctx.interrupt("ok?"))]);
+      });
+    const site = await siteWith(define("load"));
+    expect(await site.check(define("load"))).toMatchObject({ ok: true });
+    expect(await site.check(define("fetch"))).toMatchObject({ ok: false });
+  });
+
   test("groups runs by cause, leaves out ended ones, executes no task and writes nothing", async () => {
     const site = new Site();
     const define = (charge: string) =>

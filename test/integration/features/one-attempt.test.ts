@@ -288,3 +288,41 @@ test("reads the start that release 0.8 has stored", async () => {
   await first.close({ drainMs: 0 });
   await expect((await inApp({ job }, saver)).graphs.job.run(id).result()).rejects.toMatchObject(unknown);
 });
+
+describe("in a subgraph without a checkpointer", () => {
+  const unkept = (body: (ctx: NodeRunContext) => Promise<unknown>) =>
+    new StateGraph({ out: Annotation<unknown>() })
+      .addNode("publish", async (_, ctx) => ({ out: await body(ctx) }))
+      .addEdge(START, "publish")
+      .compile({ name: "unkept", checkpointer: false });
+
+  test.each(["during", "after"])("a takeover %s the task leaves it to a retry", async (when) => {
+    const publish = vi.fn(() => (when === "during" && publish.mock.calls.length === 1 ? never() : "url"));
+    const inner = unkept((ctx) =>
+      ctx.task(once, publish).then((url) => (publish.mock.calls.length > 1 ? url : never())),
+    );
+    const job = define((ctx) => ctx.invoke(inner, {}));
+    const saver = new MemorySaver();
+    const first = await inApp({ job }, saver);
+    const { id } = await first.graphs.job.submit(0);
+    await until(() => publish.mock.calls.length === 1, { what: "the task" });
+    await first.close({ drainMs: 0 });
+
+    const taken = (await inApp({ job }, saver)).graphs.job.run(id);
+    await expect(taken.result()).rejects.toMatchObject(unknown);
+    expect(publish).toHaveBeenCalledTimes(1);
+    await taken.retry();
+    expect(await taken.result()).toEqual({ out: "url" });
+  });
+
+  test("pauses do not repeat the task, and each call of the subgraph has its own attempt", async () => {
+    const publish = vi.fn();
+    const inner = unkept(async (ctx) => [
+      await ctx.task(once, publish).catch(() => "unknown"),
+      await pauseBriefly(ctx),
+    ]);
+    const job = define(async (ctx) => [await ctx.invoke(inner, {}), await ctx.invoke(inner, {})]);
+    await (await inApp({ job })).graphs.job.invoke(0, { threadId: "t" });
+    expect(publish).toHaveBeenCalledTimes(2);
+  });
+});

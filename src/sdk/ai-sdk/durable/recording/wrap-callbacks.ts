@@ -1,5 +1,6 @@
 /** Keeps callbacks and telemetry from firing again for what an earlier execution has done. */
 import type { TelemetryOptions } from "ai";
+import { outsideBody } from "../../../../engine/graph/nodes/body-context.ts";
 import { AgentmaticError } from "../../../../errors.ts";
 import type { Fields } from "../fields.ts";
 import { mapValues } from "../stored-values.ts";
@@ -64,7 +65,9 @@ function toolCallIdOf(event: Fields): unknown {
   return event.toolCallId ?? (event.toolCall as Fields | undefined)?.toolCallId ?? "";
 }
 
-export function wrapCallback(name: string, callback: Callback, owner: string, recorder: CallRecorder): Callback {
+export function wrapCallback(name: string, given: Callback, owner: string, recorder: CallRecorder): Callback {
+  // A replay skips the callback, so its requests and random draws are not those of a workflow's body.
+  const callback: Callback = (event) => outsideBody(() => given(event));
   const wrapper: Callback = (event) => {
     const { signal } = recorder.context;
     // A run that moves to another worker has not been aborted.
