@@ -87,6 +87,7 @@ const workloads: Readonly<Record<string, Workload>> = {
     systems: {
       app: { ...app, peer: "restate" },
       "app-tasks": tenTasks(app),
+      "large-results": { ...app, tasks: true, largeResults: true },
       node: { ...cluster, peer: "restate" },
       "node-tasks": tenTasks(cluster),
       deno: tenTasks({ ...cluster, runtime: "deno" }),

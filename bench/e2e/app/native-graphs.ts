@@ -70,8 +70,12 @@ function buildChain() {
 
 export const agent = Agent.builder("chat").llm(model).tools([weather]).build();
 export const chain = buildChain();
+const rows =
+  process.env.BENCH_TASKS === "large" &&
+  Array.from({ length: 100 }, (_, id) => ({ id, email: `user${id}@example.com`, tags: ["new"], note: "x".repeat(35) }));
 export const tasks = workflow("tasks", async (start: number, ctx) => {
   let count = start;
+  while (rows && count < chainLength) ({ count } = await ctx.task(`step${count}`, () => ({ count: count + 1, rows })));
   while (count < chainLength) count = await ctx.task(`step${count}`, () => count + 1);
   return count;
 });

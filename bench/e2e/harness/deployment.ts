@@ -23,6 +23,8 @@ export interface System {
   readonly provider?: boolean;
   /** Whether a chain's steps are the tasks of one workflow, as Restate's and DBOS's are. Otherwise they are nodes. */
   readonly tasks?: boolean;
+  /** Whether each of those tasks returns 10 kB of rows, which its caller gets as a copy. */
+  readonly largeResults?: boolean;
   readonly deepAgent?: boolean;
   readonly workers?: number;
   /** The workers' runtime. The application always runs on Node. */
@@ -89,7 +91,7 @@ export async function deploy(
   if (system.counts) env.NODE_OPTIONS = "--import=./counters.ts";
   if (system.deepAgent) env.BENCH_DEEP_AGENT = "true";
   if (system.encrypted) env.AGENTMATIC_ENCRYPTION_KEYS = `bench:${randomBytes(32).toString("base64")}`;
-  if (system.tasks) env.BENCH_TASKS = "1";
+  if (system.tasks) env.BENCH_TASKS = system.largeResults ? "large" : "1";
   if (system.provider) {
     const modelPort = await freePort();
     await launch(process.execPath, ["model-server.ts", `${modelPort}`], /^ready$/);
