@@ -2,14 +2,17 @@
 
 import { isPlaceholderGraph } from "../../../src/run/lifecycle/claim-only-runs.ts";
 import type { RunStatus } from "../../../src/run/run-record.ts";
-import { inLine } from "../../../src/run/store/in-line.ts";
-import type { CountQuery, RunCounts, RunGroup } from "../../../src/storage/checkpoint/search-index-interface.ts";
+import {
+  type CountQuery,
+  maxSampledLines,
+  type RunCounts,
+  type RunGroup,
+} from "../../../src/storage/checkpoint/search-index-interface.ts";
 import { queuedSinceSql } from "./sql-backlog.ts";
 import { allOf } from "./sql-conditions.ts";
 import type { SearchDialect } from "./sql-dialect-interface.ts";
 import { endTimeSql, periodParameters, selectEnded } from "./sql-run-ends.ts";
 
-const maxSamples = 100;
 /** Gives all times the same number of digits, so that they sort as text. */
 const timeOffset = 10 ** 15;
 const timeDigits = 16;
@@ -42,7 +45,8 @@ export async function countRuns(sql: SearchDialect, query: CountQuery): Promise<
       oldest: oldest === null ? undefined : parseOldest(String(oldest)),
     });
   }
-  const unfinishedIds = graph === undefined ? [] : (await sql.query(samples, parameters)).flat().map(String);
+  const needsSamples = graph !== undefined && !query.settlesNothing;
+  const unfinishedIds = !needsSamples ? [] : (await sql.query(samples, parameters)).flat().map(String);
   return { ...counts, unfinishedIds, isPartial: rows.length > limit };
 }
 
@@ -81,13 +85,15 @@ function buildStatements(sql: SearchDialect, query: CountQuery): { groups: strin
       FROM (${records} LIMIT (SELECT @unlimited)) u WHERE ended_at IS NULL OR ended_at >= @endedSinceMs AND ended_at < @endedUntilMs
       GROUP BY 1, 2, 3, 4
     ) g ORDER BY listed_id IS NOT NULL, part DESC LIMIT @limit`;
-  const isWaitingInLine = `r.status = 'queued' AND r.coordinator = '${inLine}'`;
-  const samples = unfinished
-    .map(
-      (from) =>
-        `SELECT id FROM (SELECT ${id} AS id FROM ${from} AND (${isWaitingInLine}) IS NOT TRUE LIMIT ${maxSamples}) m`,
-    )
-    .join(" UNION ALL ");
+  const placed = unfinished.map(
+    (from) => `SELECT ${id} AS id, ${sql.run.line(0)} AS line_0, ${sql.run.line(1)} AS line_1 FROM ${from}`,
+  );
+  const busiest = ["line_0", "line_1"].map(
+    (line) => `SELECT id FROM (
+      SELECT min(id) AS id FROM placed WHERE ${line} <> '' GROUP BY ${line} ORDER BY count(*) DESC LIMIT ${maxSampledLines}
+    ) m`,
+  );
+  const samples = `WITH placed AS MATERIALIZED (${placed.join(" UNION ALL ")}) ${busiest.join(" UNION ALL ")}`;
   return { groups, samples };
 }
 

@@ -24,7 +24,7 @@ import {
 import type { SocketSettings } from "./open-socket.ts";
 import { Pool } from "./pool.ts";
 import { baseConnections, hasSpareConnectionsQuery } from "./pool-size.ts";
-import { defaultStatementTimeoutMs, responseMarginMs, type SessionMode } from "./session-mode.ts";
+import { defaultStatementTimeoutMs, type SessionMode } from "./session-mode.ts";
 import { raiseLocalTimeoutsSql, sessionSettings } from "./session-settings.ts";
 import { connectTimeoutMs, type Session } from "./single-connection-session.ts";
 import { StatementWatchdog } from "./statement-watchdog.ts";
@@ -72,7 +72,7 @@ export interface StatementOptions {
    * renewals.
    */
   readonly longRunning?: boolean;
-  /** With `longRunning`: raises the server-side timeout, if this client sets one. */
+  /** For a `longRunning` read: raises the server-side timeout, whether this client or the role has set it. */
   readonly timeoutMs?: number;
   /**
    * For a large read: multiplies the server's and the client's timeout. Such reads run one at a time, beside the pool's limit, so that
@@ -165,7 +165,7 @@ export class RetryingClient {
     options: StatementOptions = {},
     explain?: (error: AgentmaticError) => Promise<void>,
   ): Promise<Rows> {
-    const { urgent = false, limitMs = this.#mode.responseTimeoutMs, timeoutFactor } = options;
+    const { urgent = false, limitMs = this.#mode.responseTimeoutMs, timeoutMs, timeoutFactor } = options;
     const maxContentionFailures = options.batch ? 0 : maxContentionRetries;
     const maxConnectionFailures = options.connectionRetries ?? defaultConnectionRetries;
     const slots = timeoutFactor ? this.#largeReadSlots : options.longRunning ? this.#longRunningSlots : this.#slots;
@@ -174,8 +174,9 @@ export class RetryingClient {
       if (this.raisedTimeoutMs && !options.longRunning)
         return this.#sendInTransaction("BEGIN", this.raisedTimeoutMs, statement, parameters);
       if (timeoutFactor) return this.#sendLargeRead(statement, parameters, timeoutFactor);
+      if (timeoutMs) return this.#sendInTransaction("BEGIN READ ONLY", timeoutMs, statement, parameters);
       return options.longRunning
-        ? this.#sendLongRunning(limitMs, statement, parameters, options.timeoutMs)
+        ? this.#sendLongRunning(limitMs, statement, parameters)
         : this.#send(limitMs, statement, parameters);
     };
     let firstFailureMs: number | undefined;
@@ -279,26 +280,11 @@ export class RetryingClient {
   }
 
   /** Never uses the application's pool, where the driver would pipeline other queries behind this one. */
-  async #sendLongRunning(
-    limitMs: number,
-    statement: string,
-    parameters: readonly Parameter[],
-    timeoutMs = 0,
-  ): Promise<Rows> {
-    const { statementTimeoutMs } = this.#mode;
-    const isRaised = !this.#options.sql && statementTimeoutMs > 0 && timeoutMs > statementTimeoutMs;
-    const session = await this.#open(
-      isRaised ? { connection: { ...this.#settings.connection, statement_timeout: timeoutMs } } : {},
-    );
+  async #sendLongRunning(limitMs: number, statement: string, parameters: readonly Parameter[]): Promise<Rows> {
+    const session = await this.#open({});
     session.expiresAtMs = Number.NEGATIVE_INFINITY;
     try {
-      return await this.#execute(
-        session.sql,
-        session,
-        isRaised ? timeoutMs + responseMarginMs : limitMs,
-        statement,
-        parameters,
-      );
+      return await this.#execute(session.sql, session, limitMs, statement, parameters);
     } finally {
       await session.close();
     }

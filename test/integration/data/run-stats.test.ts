@@ -25,6 +25,10 @@ const sync = workflow({ name: "sync", key: (account: string) => account, concurr
   ctx.sleep(hourMs),
 );
 
+const sharingVendor = (name: string) =>
+  workflow({ name, concurrency: { name: "vendor", limit: 1 } }, (_input: string, ctx) => ctx.waitForSignal("go"));
+const [assess, review] = [sharingVendor("assess"), sharingVendor("review")];
+
 async function listIds(runs: Pick<DataApi, "searchRuns">, filter: SearchRunsRequest): Promise<string[]> {
   const ids: string[] = [];
   for (let after: string | undefined; ; ) {
@@ -73,7 +77,7 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
     onTestFinished(() => context.dispose());
     const plain = await context.open();
     const saver = isEncrypted ? encrypted(plain, { keys }) : plain;
-    const app = await inApp({ job, sync }, saver);
+    const app = await inApp({ job, sync, assess, review }, saver);
     const reaches = (runId: string, status: RunStatus) =>
       vi.waitUntil(async () => (await app.runs.get(runId)).status === status, { timeout: 30_000, interval: 20 });
     return { saver, app, reaches };
@@ -176,5 +180,33 @@ describe.each(["memory", "sqlite", "sqlite encrypted", "postgres", "postgres enc
       { counts: { queued: 5, interrupted: 1 }, oldestQueued: { runId: "a2" } },
     ]);
     await expectListsToMatch(app.runs, await read());
+  }, 60_000);
+
+  test("a workflow and a tenant see a limit that others fill, without reading the others' backlog", async () => {
+    const { app, saver, reaches } = await start();
+    await app.graphs.assess.submit("", { runId: "holder", tenant: "large" });
+    await reaches("holder", "interrupted");
+    for (let n = 0; n < 5; n++) await app.graphs.assess.submit("", { runId: `large-${n}`, tenant: "large" });
+    await app.graphs.assess.submit("", { tenant: "small" });
+    await app.graphs.review.submit("", { tenant: "small" });
+    await app.graphs.review.submit("", { tenant: "small", delayMs: hourMs });
+    await app.graphs.sync.submit("a", { runId: "a1" });
+    await app.graphs.sync.submit("a", { runId: "a2" });
+    const read = (tenant?: string) => app.runs.getStats({ graph: "review", tenant, intervals: 1 });
+    const readLines = async (tenant?: string) => (await read(tenant)).lines;
+    await expect.poll(() => readLines(), { timeout: 30_000 }).toMatchObject([{ name: "vendor", holders: ["holder"] }]);
+    await expectListsToMatch(app.runs, await read());
+    await expectListsToMatch(app.runs, await read("small"), "small");
+
+    const [runReads, listings] = [vi.spyOn(saver, "getRun"), vi.spyOn(saver, "listDocuments")];
+    const listedEntries = async () => {
+      const pages = await Promise.all(listings.mock.results.map(({ value }) => value as Promise<{ key: string }[]>));
+      return pages.flat().flatMap(({ key }) => (key.startsWith("inline/") ? key : []));
+    };
+    const [line] = await readLines("small");
+    expect(line).toMatchObject({ name: "vendor", holding: 0 });
+    expect(line!.waiting).toBeGreaterThanOrEqual(2);
+    expect(runReads.mock.calls.map(([runId]) => runId)).not.toContain("large-4");
+    expect(await listedEntries()).not.toContainEqual(expect.stringContaining(line!.line));
   }, 60_000);
 });

@@ -22,7 +22,9 @@ export async function describeLine(
   const kind = place.isKey ? "key" : "limit";
   const value = lineValueOf(run, place);
   const isHolder = holders.includes(spec.runId);
-  const found = isHolder ? { place: 1 } : await findPlace(storeOf(store, place.line), entryOf(spec, place).key);
+  const found = isHolder
+    ? { place: 1 }
+    : await findPlace(storeOf(store, place.line), entryOf(spec, place, run.state).key);
   const runAhead = found?.runAhead ?? (found && place.isKey && !isHolder ? holders[0] : undefined);
   const line = {
     kind,

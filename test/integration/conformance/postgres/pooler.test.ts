@@ -37,6 +37,35 @@ test.each(
   caseTimeoutMs,
 );
 
+test("repeats a search that exceeds the role's timeout with a longer one", async () => {
+  await using stack = new AsyncDisposableStack();
+  const url = await createDatabase();
+  const admin = stack.adopt(postgres(url, { max: 2, onnotice: () => {} }), (sql) => sql.end());
+  const saver = stack.adopt(PostgresSaver.fromUrl(url), (opened) => opened.close());
+  await saver.setup();
+  await admitRun(saver);
+  const holder = stack.adopt(await admin.reserve(), (session) => session.release());
+  await admin`SELECT 1`;
+  await admin.unsafe(`ALTER DATABASE ${new URL(url).pathname.slice(1)} SET statement_timeout = '300ms'`);
+  const pooled = stack.adopt(
+    PostgresSaver.fromUrl(stack.use(await startPgBouncer(url)).url, { pooler: true }),
+    (opened) => opened.close(),
+  );
+  const search = () => pooled.searchIndex.runs({ terms: [], limit: 5 });
+  await search();
+
+  await holder.unsafe("BEGIN; LOCK TABLE agentmatic.specs");
+  const hits = search();
+  const outlastsTimeout = async () => {
+    const blocked = await admin`SELECT 1 FROM pg_stat_activity
+      WHERE datname = current_database() AND wait_event_type = 'Lock' AND now() - query_start > '1 s'`;
+    return blocked.length > 0;
+  };
+  await Promise.race([hits, expect.poll(outlastsTimeout, { timeout: 30_000 }).toBe(true)]);
+  await holder.unsafe("COMMIT");
+  expect(await hits).toHaveLength(1);
+});
+
 test("a pooler flag in the URL omits the startup settings that the pooler rejects", async () => {
   const sql = postgres(direct, { max: 1, onnotice: () => {} });
   for (const parameter of ["agentmatic_pooler=true", "pgbouncer=true"]) {

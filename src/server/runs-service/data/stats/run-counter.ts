@@ -3,11 +3,15 @@
 import type { RunStatsRequest } from "../../../../run/api/run-stats-api.ts";
 import { isPlaceholderRun } from "../../../../run/lifecycle/claim-only-runs.ts";
 import { isRejectedResume } from "../../../../run/lifecycle/is-rejected-resume.ts";
+import { placesOf } from "../../../../run/run-places.ts";
 import { isEnding, type RunRecord, runStatuses } from "../../../../run/run-record.ts";
-import { isInLine } from "../../../../run/store/in-line.ts";
 import { eachRun, maxRunsPerQuery } from "../../../../run/store/run-store-interface.ts";
 import type { Saver } from "../../../../storage/checkpoint/saver.ts";
-import type { CountPeriod, RunCounts } from "../../../../storage/checkpoint/search-index-interface.ts";
+import {
+  type CountPeriod,
+  maxSampledLines,
+  type RunCounts,
+} from "../../../../storage/checkpoint/search-index-interface.ts";
 import { isInTenant, tenantScopes } from "../../../../storage/search/tenant-scopes.ts";
 import { hasClaimedThreads } from "../../../../storage/waits/thread-tenant.ts";
 import { mayReadRun, mayReadStore } from "../check-access.ts";
@@ -18,22 +22,37 @@ import { RunTally } from "./run-tally.ts";
 /** The most records that a request reads one by one from a store. */
 export const scanLimit = 100_000;
 const concurrentReads = 64;
-const maxSamples = 100;
+
+/** A line of the requested graph, with the number of its unfinished runs and the ID of one. */
+interface LineSample {
+  readonly runId: string;
+  readonly isKey: boolean;
+  count: number;
+}
 
 export class RunCounter {
   readonly tally: RunTally;
-  /** The IDs of some unfinished runs of the requested graph, through which `readLineStats` finds its lines. */
-  readonly unfinishedIds: string[] = [];
   isPartial = false;
   readonly #options: DataOptions;
   readonly #request: RunStatsRequest;
   readonly #period: CountPeriod;
+  readonly #idsFromIndex: string[] = [];
+  readonly #lines: Map<string, LineSample> = new Map();
 
   constructor(options: DataOptions, request: RunStatsRequest, period: CountPeriod) {
     this.#options = options;
     this.#request = request;
     this.#period = period;
     this.tally = new RunTally(period);
+  }
+
+  /** One unfinished run of the requested graph for each of its busiest keys and limits. */
+  get unfinishedIds(): string[] {
+    const lines = [...this.#lines.values()].sort((a, b) => b.count - a.count);
+    const busiest = [true, false].flatMap((isKey) =>
+      lines.filter((line) => line.isKey === isKey).slice(0, maxSampledLines),
+    );
+    return [...this.#idsFromIndex, ...busiest.map(({ runId }) => runId)];
   }
 
   async countStore(zone: string, store: Saver): Promise<void> {
@@ -55,7 +74,7 @@ export class RunCounter {
     const withRecords = (ids: readonly string[], use: (record: RunRecord) => Promise<void> | void) =>
       inBatches(ids, (id) => read(id).then((record) => record && use(record)));
     this.isPartial ||= isPartial;
-    this.unfinishedIds.push(...unfinishedIds);
+    this.#idsFromIndex.push(...unfinishedIds);
     for (const group of groups) {
       const oldest = group.oldest && (await read(group.oldest.id));
       this.tally.addGroup(oldest ? { ...group, oldest: { ...group.oldest, id: oldest.spec.runId } } : group);
@@ -92,12 +111,18 @@ export class RunCounter {
     this.tally.addRun(record);
     if (graph === undefined) return;
     if (status === "failed" || status === "dead") this.tally.addFailure(record);
-    if (!isEnding(status) && !isInLine(state) && this.unfinishedIds.length < maxSamples)
-      this.unfinishedIds.push(spec.runId);
+    if (isEnding(status)) return;
+    for (const { line, isKey = false } of placesOf(record)) {
+      const sample = this.#lines.get(line) ?? { runId: spec.runId, isKey, count: 0 };
+      sample.count++;
+      this.#lines.set(line, sample);
+    }
   }
 }
 
-export async function inBatches<T>(items: readonly T[], work: (item: T) => Promise<unknown>): Promise<void> {
+export async function inBatches<T, Result>(items: readonly T[], work: (item: T) => Promise<Result>): Promise<Result[]> {
+  const results: Result[] = [];
   for (let start = 0; start < items.length; start += concurrentReads)
-    await Promise.all(items.slice(start, start + concurrentReads).map(work));
+    results.push(...(await Promise.all(items.slice(start, start + concurrentReads).map(work))));
+  return results;
 }
