@@ -2,6 +2,7 @@
 # Hand-offs, rejected submissions and runs that end in the queue are reported by coordinators, so scrape servers and applications too.
 # Each runbook is a section of the manual.
 # Rules are evaluated per namespace, so that a healthy region cannot hide a failing one.
+# They work with scrape intervals of up to a minute, because every range then holds at least two samples.
 groups:
   - name: agentmatic
     rules:
@@ -85,8 +86,8 @@ groups:
           description: The runs continued elsewhere. Workers are crashing or hanging; check the pods' last state, often an out-of-memory kill.
 
       - alert: AgentmaticStoreFails
-        expr: sum by (namespace) (increase(agentmatic_store_failures_total[1m30s])) > 0
-        for: 2m
+        expr: sum by (namespace) (increase(agentmatic_store_failures_total[2m30s])) > 0
+        for: 3m
         labels: { severity: critical }
         annotations:
           runbook: docs/operations/monitoring.md#agentmaticstorefails
@@ -95,7 +96,7 @@ groups:
 
       - alert: AgentmaticSubmissionsRejected
         expr: >-
-          sum by (namespace, code) (increase(agentmatic_rejected_submissions_total{code=~"Unavailable|DeadlineExceeded|Internal|ResourceExhausted|FailedPrecondition|Unauthenticated|PermissionDenied"}[2m])) > 0
+          sum by (namespace, code) (increase(agentmatic_rejected_submissions_total{code=~"Unavailable|DeadlineExceeded|Internal|ResourceExhausted|FailedPrecondition|Unauthenticated|PermissionDenied"}[2m30s])) > 0
         for: 3m
         labels: { severity: critical }
         annotations:

@@ -9,6 +9,7 @@ import { type MetricDefinition, metricDefinitions } from "../../../src/run/telem
 import { root } from "../../support/imports.ts";
 import { requireProgram } from "../../support/tools.ts";
 import { kustomize, parseYaml } from "./manifests.ts";
+import { resampleSeries } from "./resample-series.ts";
 
 interface Rules {
   readonly groups: readonly {
@@ -17,6 +18,13 @@ interface Rules {
       readonly expr: string;
       readonly annotations: { readonly runbook: string };
     }[];
+  }[];
+}
+
+interface RuleTests {
+  readonly tests: readonly {
+    readonly interval: string;
+    readonly input_series: readonly { readonly series: string; readonly values: string }[];
   }[];
 }
 
@@ -41,6 +49,11 @@ function promtool(...args: readonly string[]): { readonly status: number | null;
   return { status, output: `${stdout}${stderr}` };
 }
 
+function toSeconds(duration: string): number {
+  const [, hours = 0, minutes = 0, seconds = 0] = /^(?:(\d+)h)?(?:(\d+)m)?(?:(\d+)s)?$/.exec(duration)!;
+  return 3_600 * Number(hours) + 60 * Number(minutes) + Number(seconds);
+}
+
 /** Lists the unknown metrics and labels in a query. */
 function findUnknownNames(query: string): string[] {
   const known: Readonly<Record<string, MetricDefinition>> = metricDefinitions;
@@ -60,6 +73,29 @@ test("every alert has a passing promtool test", () => {
   expect(status, output).toBe(0);
   const tested = readDeployFile("prometheus", "alerts.test.yaml");
   expect(alerts.filter(({ alert }) => !tested.includes(`alertname="${alert}"`))).toEqual([]);
+});
+
+test.each([15, 60])("every alert passes its test at a scrape interval of %i s", (scrapeSeconds) => {
+  const [original] = parseYaml<RuleTests>(readDeployFile("prometheus", "alerts.test.yaml"));
+  const tests = original!.tests.map(({ interval, input_series, ...expectations }) => ({
+    ...expectations,
+    interval: `${scrapeSeconds}s`,
+    input_series: input_series.map(({ series, values }) => ({
+      series,
+      values: resampleSeries(values, toSeconds(interval), scrapeSeconds),
+    })),
+  }));
+  const path = join(folder, `alerts-${scrapeSeconds}.test.yaml`);
+  const rules = join(root, "deploy", "prometheus", "alerts.yaml");
+  // Rules are also evaluated between scrapes, where a range holds the fewest samples.
+  writeFileSync(path, JSON.stringify({ rule_files: [rules], evaluation_interval: "15s", tests }));
+  const { status, output } = promtool("test", "rules", path);
+  expect(status, output).toBe(0);
+});
+
+test("every range of an alert holds two samples a minute apart, even if a scrape is late", () => {
+  const ranges = alerts.flatMap(({ expr }) => expr.match(/(?<=\[)\d\w+(?=\])/g) ?? []);
+  expect(ranges.filter((range) => toSeconds(range) <= 120)).toEqual([]);
 });
 
 test("every alert links to its own section of the guide", () => {
