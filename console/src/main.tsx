@@ -3,6 +3,7 @@ import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
 import { finishSignIn, isOidcCallback } from "./api/oidc-session.ts";
 import { queryClient } from "./api/queries.ts";
+import { postUnconfirmedActions } from "./api/send-once.ts";
 import { App } from "./app.tsx";
 import "@xyflow/react/style.css";
 import "./styles/theme.css";
@@ -12,6 +13,7 @@ import "./styles/run.css";
 import "./styles/run-log.css";
 import "./styles/workflows.css";
 
+postUnconfirmedActions();
 if (isOidcCallback) void finishSignIn();
 else
   createRoot(document.getElementById("root")!).render(

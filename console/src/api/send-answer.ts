@@ -18,6 +18,8 @@ export interface AnswerRequest {
 export interface Answer {
   /** Naming the interrupt keeps an outdated page from answering a later one. */
   readonly interruptId: string;
+  /** The interrupt's value. */
+  readonly question: JsonValue;
   readonly value: JsonValue;
   /** The question, as the user saw it. */
   readonly title: string;
@@ -30,13 +32,23 @@ const repeatDelayMs = 500;
  * by then, so a delay or a loss is also posted as an outcome.
  */
 export function sendAnswer(request: AnswerRequest, answer: Answer): Promise<Run> {
-  return sendOnce(["answer", request, answer], () => {
-    const id = randomId(request.threadId);
-    return () => deliverAnswer(id, request, answer);
+  const { threadId, runId } = request;
+  return sendOnce({
+    // After a lost response, the run may already ask an equal question under another ID.
+    identity: ["answer", runId, answer.question, answer.value],
+    title: "Answer a question",
+    runId,
+    prepare: () => ({ id: randomId(threadId), interruptId: answer.interruptId }),
+    send: ({ id, interruptId }) => deliverAnswer(id, request, { ...answer, interruptId }),
   });
 }
 
-async function deliverAnswer(id: string, { threadId, runId, options }: AnswerRequest, answer: Answer): Promise<Run> {
+/** Like `sendAnswer`, with the ID of the resume, which makes it idempotent. */
+export async function deliverAnswer(
+  id: string,
+  { threadId, runId, options }: AnswerRequest,
+  answer: Omit<Answer, "question">,
+): Promise<Run> {
   const { interruptId, value, title } = answer;
   const request = { threadId, answer: toValue({ [interruptId]: value }), options: { ...options, runId: id } };
   const post = (tone: "info" | "warn" | "bad", verdict: string, text: string) =>
@@ -57,7 +69,11 @@ async function deliverAnswer(id: string, { threadId, runId, options }: AnswerReq
     return run;
   } catch (error) {
     if (isOutcomeUnknown(error)) {
-      post("warn", "is not confirmed", "It may or may not have been applied. Check the run before you answer again.");
+      post(
+        "warn",
+        "is not confirmed",
+        "It may or may not have been applied. If you repeat it unchanged, it takes effect only once.",
+      );
       throw error;
     }
     const loss = await explainLoss(runId, interruptId);

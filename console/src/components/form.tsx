@@ -27,10 +27,13 @@ export function parseJsonObject(subject: string, text: string): JsonObject {
   return value;
 }
 
-/** Parses `key=value`. */
-export function parseFilter(text = ""): JsonObject | undefined {
-  const [key, ...value] = text.split("=");
-  return key ? { [key]: parseJsonOrText(value.join("=")) } : undefined;
+/** Parses `key=value`, with or without spaces around either part. */
+export function parseFilter<Value>(
+  text: string | undefined,
+  parseValue: (text: string) => Value,
+): Record<string, Value> | undefined {
+  const [key = "", ...value] = text?.split("=") ?? [];
+  return key.trim() ? { [key.trim()]: parseValue(value.join("=").trim()) } : undefined;
 }
 
 export function parseJsonOrText(text: string): JsonValue {

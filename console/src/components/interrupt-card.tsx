@@ -1,9 +1,10 @@
 import type { JsonValue } from "@bufbuild/protobuf";
 import { type ReactNode, useEffect, useState } from "react";
 import { labelWait } from "../../../src/run/api/run-labels.ts";
-import { fromValue, type Interrupt, isObject, type RunError } from "../api/messages.ts";
+import { fromValue, type Interrupt, isObject, type Run, type RunError } from "../api/messages.ts";
 import { useAction, usePermissions } from "../api/queries.ts";
-import { type Answer, withoutInterruptId } from "../api/send-answer.ts";
+import { type AnswerRequest, sendAnswer, withoutInterruptId } from "../api/send-answer.ts";
+import { sendSignal, signalOf } from "../api/send-signal.ts";
 import { formatDuration, formatPreview } from "../format.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { AnswerForm } from "./answer-form.tsx";
@@ -22,7 +23,9 @@ interface Approval {
 }
 
 interface Actions {
-  readonly send: (answer: Answer) => Promise<unknown>;
+  /** Called for each answer, because the request's options come from a form. */
+  readonly readRequest: () => AnswerRequest;
+  readonly onAnswered?: (run: Run) => void;
   /** Set while the questions may have changed. */
   readonly isOutdated: boolean;
 }
@@ -98,7 +101,8 @@ function keyOf({ id, value, valueJson }: Interrupt): string {
 
 function InterruptCard({
   interrupt,
-  send,
+  readRequest,
+  onAnswered,
   isOutdated,
   rejection,
 }: Actions & { interrupt: Interrupt; rejection: string | undefined }): ReactNode {
@@ -107,8 +111,14 @@ function InterruptCard({
   const wait = toWait(value);
   const title = approval ? `Approve ${approval.tool}?` : titleOf(value);
   const shown = shownValueOf(interrupt);
-  const answer = (given: JsonValue) =>
-    send({ interruptId: interrupt.id, value: given, title: typeof shown === "string" ? formatPreview(shown) : title });
+  const answer = async (given: JsonValue) => {
+    const [name, sent] = [signalOf(interrupt), { interruptId: interrupt.id, value: given }];
+    const label = typeof shown === "string" ? formatPreview(shown) : title;
+    const run = await (name === undefined
+      ? sendAnswer(readRequest(), { ...sent, question: value, title: label })
+      : sendSignal(readRequest(), { ...sent, name }));
+    if (run) onAnswered?.(run);
+  };
   const { mayWrite } = usePermissions();
   const { mutate, error, isPending } = useAction(async (read: () => JsonValue) => await answer(read()));
   const isBusy = isPending || isOutdated;

@@ -2,7 +2,6 @@ import { type ReactNode, useRef } from "react";
 import { client } from "../api/client.ts";
 import { type Thread, type ThreadState, WhenBusy } from "../api/messages.ts";
 import { usePermissions, useRun } from "../api/queries.ts";
-import { type Answer, sendAnswer } from "../api/send-answer.ts";
 import { randomId, sendOnce } from "../api/send-once.ts";
 import { ActionDialog } from "./action-dialog.tsx";
 import { NewContextField, toRunOptions } from "./context-fields.tsx";
@@ -31,18 +30,23 @@ export function PendingInput({
   const contextForm = useRef<HTMLFormElement>(null);
   const waiting = run.data?.waiting?.reason === "answer" ? undefined : run.data?.waiting;
   const { mayWrite } = usePermissions();
-  const send = (answer: Answer) =>
-    sendAnswer({ threadId, runId: lastRunId, options: toRunOptions(readFields(contextForm.current)) }, answer);
+  const readRequest = () => ({ threadId, runId: lastRunId, options: toRunOptions(readFields(contextForm.current)) });
   const isHidden = status === "busy" || run.isLoading;
   const hasCards = !state.interrupts.every(isChildWait);
   const canContinue = !waiting && state.interrupts.length === 0 && state.next.length > 0;
   const proceed = (fields: Fields) =>
-    sendOnce(["continue", threadId, state.checkpointId, fields], async () => {
-      // A breakpoint has no ID to name, so an outdated dialog would pass the next one too.
-      const { checkpointId } = (await client.getState({ threadId })).state!;
-      if (checkpointId !== state.checkpointId) throw new Error("Someone has already continued or changed this thread.");
-      const options = { ...toRunOptions(fields), runId: randomId(threadId), whenBusy: WhenBusy.REJECT };
-      return () => client.resume({ threadId, options });
+    sendOnce({
+      identity: ["continue", threadId, fields],
+      title: `Continue the thread ${threadId}`,
+      async prepare() {
+        // A breakpoint has no ID to name, so an outdated dialog would pass the next one too.
+        const { checkpointId } = (await client.getState({ threadId })).state!;
+        if (checkpointId !== state.checkpointId)
+          throw new Error("Someone has already continued or changed this thread.");
+        return randomId(threadId);
+      },
+      send: (runId) =>
+        client.resume({ threadId, options: { ...toRunOptions(fields), runId, whenBusy: WhenBusy.REJECT } }),
     });
   const continueButton = (
     <ActionDialog label="Continue" title="Continue this thread?" confirm="Start run" action={proceed}>
@@ -61,7 +65,7 @@ export function PendingInput({
       {(!hasCards || waiting?.reason === "child" || waiting?.reason === "deadline") && <WaitNotice waiting={waiting} />}
       <InterruptCards
         interrupts={state.interrupts}
-        send={send}
+        readRequest={readRequest}
         isOutdated={isOutdated || isHidden}
         rejection={run.data?.rejection}
       />

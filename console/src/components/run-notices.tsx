@@ -101,7 +101,7 @@ export function RunDetails({ run: { error, waiting, history, metadata } }: { run
     );
   if (waiting) {
     const { line, message } = waiting;
-    const prefix = line?.place === undefined || isDebounced(waiting) ? `${labelWaiting(waiting)}. ` : "";
+    const prefix = line?.place === undefined || waiting.reason === "start" ? `${labelWaiting(waiting)}. ` : "";
     const text = line ? prefix + labelLine(line) : withLocalTimes(message);
     return <span title={text}>{text}</span>;
   }

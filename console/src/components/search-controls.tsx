@@ -3,14 +3,13 @@ import { timestampFromMs } from "@bufbuild/protobuf/wkt";
 import type { PropsWithChildren, ReactNode } from "react";
 import { pageSize, useGraphs } from "../api/queries.ts";
 import { type Params, setParams, useRoute } from "../router.ts";
-import { withFields } from "./form.tsx";
+import { parseFilter, withFields } from "./form.tsx";
 
 export function toSearchRequest({ graph, thread, metadata, hours, after }: Params) {
-  const [key, ...value] = metadata?.split("=") ?? [];
   const filter = {
     graph,
     threadId: thread,
-    metadataText: key ? { [key]: value.join("=") } : {},
+    metadataText: parseFilter(metadata, String) ?? {},
     since: hours ? timestampFromMs(Date.now() - Number(hours) * 3_600_000) : undefined,
   };
   return { filter, after, limit: pageSize };
@@ -20,6 +19,8 @@ export function SearchFilters({ statuses, children }: PropsWithChildren<{ status
   const { status = "", graph = "", hours = "", thread, metadata } = useRoute().params;
   const graphs = new Set([...(useGraphs().data ?? []).map(({ name }) => name), graph].filter(Boolean));
   const filter = (changes: Params) => setParams({ ...changes, after: "" });
+  // An error group, a key and a limit all belong to the graph that they were chosen for.
+  const chooseGraph = (name: string) => filter({ graph: name, error: "", holds: "", waitsIn: "", line: "" });
   return (
     <search className="stack">
       <div className="tabs">
@@ -35,7 +36,7 @@ export function SearchFilters({ statuses, children }: PropsWithChildren<{ status
         ))}
       </div>
       <form className="row" onSubmit={withFields(filter)}>
-        <select aria-label="Graph" value={graph} onChange={({ target }) => filter({ graph: target.value })}>
+        <select aria-label="Graph" value={graph} onChange={({ target }) => chooseGraph(target.value)}>
           <option value="">All graphs</option>
           {[...graphs].map((name) => (
             <option key={name}>{name}</option>

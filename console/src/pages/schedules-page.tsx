@@ -13,6 +13,7 @@ import { JsonView } from "../components/json-view.tsx";
 import { IdLink } from "../components/labels.tsx";
 import { Page, Table } from "../components/page.tsx";
 import { Empty, QueryView } from "../components/query-view.tsx";
+import { useFirst } from "../components/use-first.ts";
 import { formatPreview, formatTime, withLocalTimes } from "../format.ts";
 import { navigate } from "../router.ts";
 
@@ -93,9 +94,11 @@ function InputPreview({ input }: { input: JsonValue }): ReactNode {
 /** A declared schedule cannot be deleted here, because its code would store it again. */
 function ScheduleActions({ scheduleId, run, cron, paused, declared }: Schedule): ReactNode {
   const runNow = async () => {
-    const started = await sendOnce(["run-schedule", scheduleId], () => {
-      const idempotencyKey = randomId();
-      return () => client.runSchedule({ scheduleId, idempotencyKey });
+    const started = await sendOnce({
+      identity: ["run-schedule", scheduleId],
+      title: `Run ${scheduleId} now`,
+      prepare: randomId,
+      send: (idempotencyKey) => client.runSchedule({ scheduleId, idempotencyKey }),
     });
     navigate("runs", { id: started.run!.runId });
   };
@@ -133,7 +136,7 @@ function ScheduleActions({ scheduleId, run, cron, paused, declared }: Schedule):
 }
 
 function ScheduleFields(): ReactNode {
-  const names = new Set(useGraphs().data?.map(({ name }) => name));
+  const names = new Set(useFirst(useGraphs().data)?.map(({ name }) => name));
   return (
     <>
       <TextField label="Name" name="scheduleId" required />
@@ -162,22 +165,31 @@ function ScheduleFields(): ReactNode {
 }
 
 function deleteSchedule(scheduleId: string): Promise<void> {
-  return sendOnce(["delete-schedule", scheduleId], () => async (isRepeat) => {
-    await client.deleteSchedule({ scheduleId }).catch((error: unknown) => {
-      // A repeated request finds that its first copy has deleted the schedule.
-      if (!(isRepeat && hasCode(error, Code.NotFound))) throw error;
-    });
+  return sendOnce({
+    identity: ["delete-schedule", scheduleId],
+    title: `Delete the schedule ${scheduleId}`,
+    prepare: () => null,
+    async send(_keys, isRepeat) {
+      await client.deleteSchedule({ scheduleId }).catch((error: unknown) => {
+        // A repeated request finds that its first copy has deleted the schedule.
+        if (!(isRepeat && hasCode(error, Code.NotFound))) throw error;
+      });
+    },
   });
 }
 
 function createSchedule(fields: Fields): Promise<unknown> {
   const { scheduleId, graph, cron, timeZone, overlap, input } = fields;
-  return sendOnce(["create-schedule", fields], async () => {
-    // PutSchedule would replace it without asking.
-    const { schedules } = await client.listSchedules({});
-    if (schedules.some((schedule) => schedule.scheduleId === scheduleId))
-      throw new Error(`Schedule ${scheduleId} already exists. Choose another name.`);
-    const run = { graph, input: toValue(JSON.parse(input!)), options: toRunOptions(fields) };
-    return () => client.putSchedule({ schedule: { scheduleId, cron, timeZone, overlap, run } });
+  const run = { graph, input: toValue(JSON.parse(input!)), options: toRunOptions(fields) };
+  return sendOnce({
+    identity: ["create-schedule", fields],
+    title: `Create the schedule ${scheduleId}`,
+    async prepare() {
+      // PutSchedule would replace it without asking.
+      const { schedules } = await client.listSchedules({});
+      if (schedules.some((schedule) => schedule.scheduleId === scheduleId))
+        throw new Error(`Schedule ${scheduleId} already exists. Choose another name.`);
+    },
+    send: () => client.putSchedule({ schedule: { scheduleId, cron, timeZone, overlap, run } }),
   });
 }

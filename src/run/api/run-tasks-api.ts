@@ -100,7 +100,7 @@ export interface RunWaitView {
 
 /** A page of a run's tasks. */
 export interface TasksPage {
-  /** On the first page, the input of a workflow. It is shortened like a result. */
+  /** On the first page, the input of a workflow, or of any run that ended before it started. It is shortened like a result. */
   readonly input?: Json | undefined;
   /** In the order of their start, within each superstep. A page can be short, or even empty, and still have `next`. */
   readonly tasks: readonly RunTaskView[];

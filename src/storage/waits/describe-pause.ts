@@ -4,7 +4,13 @@ import type { RunWait } from "../../run/api/run-response-types.ts";
 import { isWriter } from "../../run/former-records.ts";
 import type { RunSummary } from "../../run/run-summary.ts";
 import type { Saver } from "../checkpoint/saver.ts";
-import { earliestWakeMs, pendingWaits, readWaitingHead, type WaitInterrupt } from "./pending-waits.ts";
+import {
+  earliestWakeMs,
+  listAwaitedSignals,
+  pendingWaits,
+  readWaitingHead,
+  type WaitInterrupt,
+} from "./pending-waits.ts";
 
 const continuing: RunWait = { reason: "dispatch", message: "The wait is over, and the run continues." };
 
@@ -22,21 +28,29 @@ export async function describePause(saver: Pick<Saver, "get">, run: RunSummary):
   return outcome.isUnattended ? continuing : { reason: "answer", message: "The run waits for an answer." };
 }
 
-/** Describes the wait that runs out first. */
+/** Describes the wait that runs out first. A sleep that races with signals is only their time limit. */
 function describeWaits(waits: readonly WaitInterrupt[]): RunWait {
   const earliestMs = earliestWakeMs(waits);
   const { wait, node } = waits.find((candidate) => candidate.wait.untilMs === earliestMs) ?? waits[0]!;
-  const { kind, signal, untilMs } = wait;
+  const race = waits.filter((other) => other.wait === wait || (raceOf(wait) && raceOf(other.wait) === raceOf(wait)));
+  const signals = wait.kind === "deadline" ? [] : [...new Set(listAwaitedSignals(race))];
+  const [signal] = signals;
+  const kind = signal === undefined ? wait.kind : "signal";
+  const { untilMs } = wait;
   const activity = {
     sleep: wait.retry ? "waits for a task's next attempt" : "sleeps",
-    signal: `waits for signal "${signal}"`,
+    signal: `waits for signal ${signals.map((name) => `"${name}"`).join(" or ")}`,
     deadline: "waits for an answer",
     child: "waits for child runs",
   }[kind];
   const until = untilMs === undefined ? "" : ` until ${new Date(untilMs).toISOString()}`;
-  const others = waits.length > 1 ? ` (first of ${waits.length} waits)` : "";
+  const others = waits.length > (signal === undefined ? 1 : race.length) ? ` (first of ${waits.length} waits)` : "";
   const isStart = node === "__start__";
   const message = isStart ? `The run is delayed${until}.` : `"${node}" ${activity}${until}${others}.`;
-  const reason = isStart ? "start" : wait.retry ? "retry" : kind;
+  const reason = isStart ? "start" : kind === "sleep" && wait.retry ? "retry" : kind;
   return { reason, message, ...(untilMs === undefined ? {} : { untilMs }), ...(signal && { signal }) };
+}
+
+function raceOf({ promiseRace, race }: WaitInterrupt["wait"]): string | undefined {
+  return promiseRace ?? race;
 }

@@ -214,6 +214,10 @@ it("shows a long run with a 5 MB state in few requests and elements", async () =
   await ui.page.click("summary:has-text('5,000 items')");
   await ui.see("5,000", "button");
   expect(await ui.count("*")).toBeLessThan(2_000);
+  // The page keeps polling the run itself. The timeline and state of a run that has succeeded are read only once.
+  await expect
+    .poll(() => ui.requests.filter((url) => url.endsWith("/Get")).length, { timeout: 60_000 })
+    .toBeGreaterThan(2);
   expect(ui.requests.filter((url) => /GetTimeline|GetState/.test(url))).toHaveLength(2);
 });
 

@@ -22,6 +22,18 @@ const account = workflow("account", async (isAsleep: boolean, ctx) => {
     await ctx.task("credit", () => void effects.push(`credit ${cents}`));
   }
 });
+const payout = workflow("payout", async (_input, ctx) => {
+  for (const name of ["checked", "release"]) {
+    await ctx.waitForSignal(name);
+    await ctx.task({ name: "note", id: name }, () => void effects.push(name));
+  }
+});
+const batch = workflow("batch", async (_input, ctx) => {
+  for (const id of ["first", "second"]) {
+    await ctx.interrupt("Pay the next one?", { id });
+    await ctx.task({ name: "pay", id }, () => void effects.push(id));
+  }
+});
 const report = workflow({ name: "report", schedule: { cron: "0 3 29 2 *" } }, () => "done");
 const charge = workflow("charge", (_input, ctx) =>
   ctx.task("charge", () => {
@@ -48,7 +60,7 @@ const support = Agent.builder("support")
   .llm(scriptedModel([[toolCall("refund", {})], "That is settled."]))
   .tools([refund])
   .build();
-const app = createApp({ graphs: { account, report, charge, notes, support }, store: "memory:" });
+const app = createApp({ graphs: { account, payout, batch, report, charge, notes, support }, store: "memory:" });
 const stack = new AsyncDisposableStack();
 let ui: ConsolePage;
 
@@ -107,6 +119,83 @@ it.each([
   expect(effects).toEqual(["credit 500"]);
 });
 
+it("keeps the name in the Signal dialog when the run moves on to its next signal", async () => {
+  await pause("payout", "payout", null);
+  await ui.open("runs?id=payout");
+  await ui.press("Signal");
+  const readName = () => ui.page.evaluate("document.querySelector('dialog [name=name]').value");
+  await expect.poll(readName, { timeout: 30_000 }).toBe("checked");
+  await pressUnconfirmed("Send signal", "Resume");
+  await ui.see("Waiting for the signal release", "h2");
+  // Another lost response makes the dialog fetch the run's state again, which now has the next signal.
+  await pressUnconfirmed("Send signal", "Resume");
+  await ui.page.waitForSelector("dialog button[type=submit]:enabled");
+  expect(await readName()).toBe("checked");
+  await ui.press("Send signal");
+  await closed();
+  expect(await app.runs.get("payout")).toMatchObject({ waiting: { signal: "release" } });
+  expect(effects).toEqual(["checked"]);
+});
+
+it.each([
+  ["the same page", false],
+  ["a reloaded page", true],
+])("credits one payment if the page's signal form is sent again from %s", async (_page, reloads) => {
+  const runId = `form-${reloads}`;
+  const send = async () => {
+    await ui.page.waitForSelector(".answer-form button[type=submit]:enabled");
+    await ui.fill({ json: "500" });
+    await ui.press("Send signal");
+  };
+  await pause("account", runId, false);
+  await ui.open(`runs?id=${runId}`);
+  await ui.loseResponse("Resume");
+  await send();
+  await ui.see("is not confirmed", ".outcomes");
+  await ui.page.waitForSelector(".answer-form:has([name=json]:placeholder-shown)");
+  if (reloads) {
+    await ui.page.reload();
+    await ui.see("Not confirmed: Send the signal paid", ".outcomes");
+  }
+  await send();
+  await ui.see("Confirmed: Send the signal paid", ".outcomes .info");
+  expect(effects).toEqual(["credit 500"]);
+  await send();
+  await expect.poll(() => effects, { timeout: 30_000 }).toEqual(["credit 500", "credit 500"]);
+});
+
+it("does not take a repeated answer for one to the next, equal question", async () => {
+  await pause("batch", "batch", null);
+  await ui.open("runs?id=batch");
+  await ui.loseResponse("Resume");
+  await ui.press("Yes");
+  await ui.see("is not confirmed", ".outcomes");
+  await expect.poll(() => effects, { timeout: 30_000 }).toEqual(["first"]);
+  await app.runs.wait("batch", { until: "pause" });
+  await ui.page.reload();
+  await ui.press("Yes");
+  await ui.see("Confirmed: Answer a question", ".outcomes .info");
+  expect(effects).toEqual(["first"]);
+});
+
+it("starts one run if the playground is reloaded, and stores neither its input nor its context", async () => {
+  const start = async () => {
+    await ui.fill({ input: '"private-input"' });
+    await ui.page.click("summary:text('Context, user and residency')");
+    await ui.fill({ context: '{ "apiKey": "private-key" }' });
+    await ui.press("Start run");
+  };
+  await ui.open("playground?graph=charge");
+  await ui.loseResponse("Submit");
+  await start();
+  await ui.see("Not confirmed", ".notice");
+  expect(await ui.page.evaluate("JSON.stringify(sessionStorage)")).not.toContain("private-");
+  await ui.page.reload();
+  await start();
+  await ui.see("The bank is closed");
+  expect(effects).toEqual(["charge"]);
+});
+
 it("starts one run for Run now, also from a dialog that was opened again, and another after that is confirmed", async () => {
   const count = async () => (await app.runs.list({ graph: "report" })).runs.length;
   await ui.open("schedules");
@@ -138,6 +227,28 @@ it.each([
   await app.runs.wait(runId);
   expect(effects).toEqual(["charge", "charge"]);
 });
+
+it.each([["Retry from this task", "Retry from charge", "RetryFrom"]])(
+  "does not repeat a %s after a reload",
+  async (button, confirm, method) => {
+    const runId = `reloaded-${button.replaceAll(" ", "-")}`;
+    const preview = async () => {
+      await ui.press(button);
+      await ui.page.waitForSelector("dialog:has(.repair-plan, [name=confirm])");
+    };
+    await pause("charge", runId, null);
+    await ui.open(`runs?id=${runId}`);
+    await preview();
+    await pressUnconfirmed(confirm, method);
+    await app.runs.wait(runId);
+    await ui.page.reload();
+    await preview();
+    await ui.press(confirm);
+    await closed();
+    await app.runs.wait(runId);
+    expect(effects).toEqual(["charge", "charge"]);
+  },
+);
 
 it("passes one breakpoint, applies one edit, and makes and deletes one fork", async () => {
   await pause("notes", "notes", { lines: [] });

@@ -6,6 +6,7 @@ import {
   Annotation,
   Command,
   MemorySaver,
+  raceWaits,
   type Saver,
   START,
   StateGraph,
@@ -291,4 +292,24 @@ test("aborting an answer that waits for a worker cancels its run, and a retry as
   expect(await ports.settle(runs.get("twice"))).toMatchObject({ status: "cancelled" });
   await ports.settle(runs.retry("twice"));
   expect((await ports.settle(runs.wait("twice"))).interrupts).toMatchObject([{ value: "first" }]);
+});
+
+test.each([undefined, "click"])("two copies of one answer keep their sender's name, with the ID %s", async (runId) => {
+  const { ports, app, asked, questions } = await pause("twice");
+  const request = { threadId: "r", answer: { [asked[0]!.id]: 1 }, context: { user: "boss" }, ...(runId && { runId }) };
+  await ports.settle(Promise.all([request, request].map((copy) => outcomeOf(app.runs.resume(copy)))));
+  expect(await questions()).toMatchObject([{ value: "second" }]);
+  expect((await app.runs.get("r")).answer).toMatchObject({ user: "boss" });
+});
+
+test("a race of signals and a sleep is a wait for a signal, until the sleep's end", async () => {
+  const { ports, start } = createDeployment();
+  const invoice = workflow("invoice", (_: number, ctx) =>
+    raceWaits(ctx, { overdue: { sleep: 60_000 }, paid: { signal: "payment" }, disputed: { signal: "dispute" } }),
+  );
+  const app = await start({ invoice });
+  await app.graphs.invoice.submit(0, { runId: "r" });
+  await ports.advance(500);
+  const { runs } = await app.runs.searchRuns({ waitingFor: ["signal"] });
+  expect(runs).toMatchObject([{ waiting: { signal: "payment", untilMs: expect.any(Number) } }]);
 });

@@ -91,11 +91,16 @@ function putItem(request: Parameters<typeof client.putItem>[0], conflictMessage:
   const { scope, namespace, key, value } = request;
   const isStored = async () =>
     (await client.getItem({ scope, namespace, key })).item?.valueJson === JSON.stringify(value);
-  return sendOnce(["put-item", { ...request, ttlMs: undefined }], () => async (isRepeat) => {
-    await client.putItem(request).catch(async (error: unknown) => {
-      if (!hasCode(error, Code.Aborted)) throw error;
-      // A repeated request conflicts with its own first copy.
-      if (!(isRepeat && (await isStored()))) throw new Error(conflictMessage);
-    });
+  return sendOnce({
+    identity: ["put-item", scope, namespace, key, value],
+    title: "Save a memory item",
+    prepare: () => null,
+    async send(_keys, isRepeat) {
+      await client.putItem(request).catch(async (error: unknown) => {
+        if (!hasCode(error, Code.Aborted)) throw error;
+        // A repeated request conflicts with its own first copy.
+        if (!(isRepeat && (await isStored()))) throw new Error(conflictMessage);
+      });
+    },
   });
 }

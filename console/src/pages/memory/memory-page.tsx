@@ -3,7 +3,7 @@ import type { ReactNode } from "react";
 import { client } from "../../api/client.ts";
 import { toMs } from "../../api/messages.ts";
 import { usePermissions } from "../../api/queries.ts";
-import { parseFilter, withFields } from "../../components/form.tsx";
+import { parseFilter, parseJsonOrText, withFields } from "../../components/form.tsx";
 import { JsonView } from "../../components/json-view.tsx";
 import { Card, Page } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
@@ -100,7 +100,8 @@ function Items({ scope, prefix }: MemoryLocation): ReactNode {
   const request = { scope, prefix, offset: Number(after ?? 0), limit: itemsPerPage + 1 };
   const query = useQuery({
     queryKey: ["items", request, filter],
-    queryFn: ({ signal }) => client.searchItems({ ...request, filter: parseFilter(filter) }, { signal }),
+    queryFn: ({ signal }) =>
+      client.searchItems({ ...request, filter: parseFilter(filter, parseJsonOrText) }, { signal }),
   });
   return (
     <div className="stack">

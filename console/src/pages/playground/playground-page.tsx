@@ -4,7 +4,7 @@ import { chatMessagesOf } from "../../api/chat-messages.ts";
 import { client } from "../../api/client.ts";
 import { type GraphDescription, type Run, revisionOf, runStatusName, toValue } from "../../api/messages.ts";
 import { useGraphs, useLongAction, usePermissions, useRun, useThreadState } from "../../api/queries.ts";
-import { type Answer, sendAnswer } from "../../api/send-answer.ts";
+import type { AnswerRequest } from "../../api/send-answer.ts";
 import { randomId, sendOnce } from "../../api/send-once.ts";
 import { Chat } from "../../components/chat.tsx";
 import { ContextFields, toRunOptions } from "../../components/context-fields.tsx";
@@ -18,6 +18,7 @@ import { Card, Page } from "../../components/page.tsx";
 import { Empty, QueryView } from "../../components/query-view.tsx";
 import { FailureNotice, WaitNotice } from "../../components/run-notices.tsx";
 import { SignalDialog } from "../../components/signal-dialog.tsx";
+import { useFirst } from "../../components/use-first.ts";
 import { navigate, setParams, useRoute } from "../../router.ts";
 import { InputForms } from "./input-forms.tsx";
 import { type StreamedRun, streamOptions, useStreamedRun } from "./use-streamed-run.ts";
@@ -26,7 +27,8 @@ export function PlaygroundPage(): ReactNode {
   const { params } = useRoute();
   const query = useGraphs();
   const graphs = query.data?.filter(({ current }) => current) ?? [];
-  const graph = graphs.find(({ name }) => name === params.graph) ?? graphs[0];
+  const firstName = useFirst(graphs[0]?.name);
+  const graph = graphs.find(({ name }) => name === (params.graph ?? firstName)) ?? graphs[0];
   const actions = graph && (
     <>
       <select
@@ -59,11 +61,26 @@ export function PlaygroundPage(): ReactNode {
 }
 
 /** Reads the questions from the thread's state, because a run's result does not have their schemas. */
-function Questions({ run, send }: { run: Run; send: (answer: Answer) => Promise<void> }): ReactNode {
+function Questions({
+  run,
+  readOptions,
+}: {
+  run: Run;
+  readOptions: () => NonNullable<AnswerRequest["options"]>;
+}): ReactNode {
+  const readRequest = () => ({ threadId: run.threadId, runId: run.runId, options: readOptions() });
+  const follow = ({ runId, after }: Run) => setParams({ run: runId, after });
   const query = useThreadState({ threadId: run.threadId }, `${run.runId} ${revisionOf(run)}`);
   return (
     <QueryView query={query}>
-      {({ interrupts }) => <InterruptCards interrupts={interrupts} send={send} isOutdated={query.isPlaceholderData} />}
+      {({ interrupts }) => (
+        <InterruptCards
+          interrupts={interrupts}
+          readRequest={readRequest}
+          onAnswered={follow}
+          isOutdated={query.isPlaceholderData}
+        />
+      )}
     </QueryView>
   );
 }
@@ -80,20 +97,15 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
   });
   const submit = useLongAction(`Start a run of ${graph.name}`, async (readInput: () => JsonValue) => {
     const [request, input] = [readRequest(), readInput()];
-    const started = await sendOnce(["submit", request, input], () => {
-      const options = { ...request.options, runId: randomId(request.threadId) };
-      return () => client.submit({ ...request, options, input: toValue(input) });
+    const started = await sendOnce({
+      identity: ["submit", request, input],
+      title: `Start a run of ${graph.name}`,
+      prepare: () => randomId(request.threadId),
+      send: (id) => client.submit({ ...request, options: { ...request.options, runId: id }, input: toValue(input) }),
     });
     setParams({ graph: graph.name, after: undefined, run: started.run?.runId });
   });
   const { mayWrite } = usePermissions();
-  const send = async (answer: Answer) => {
-    const resumed = await sendAnswer(
-      { threadId: run!.threadId, runId: run!.runId, options: readRequest().options },
-      answer,
-    );
-    setParams({ run: resumed.runId, after: resumed.after });
-  };
   return (
     <div className="split">
       <GraphCard graph={graph} />
@@ -118,7 +130,9 @@ function Session({ graph, runId }: { graph: GraphDescription; runId: string | un
         />
         <ActionError error={submit.error} />
         <ErrorNotice error={streamed.error} />
-        {run && streamed.result?.interrupts.length ? <Questions run={run} send={send} /> : null}
+        {run && streamed.result?.interrupts.length ? (
+          <Questions run={run} readOptions={() => readRequest().options} />
+        ) : null}
         <InputForms
           inputs={graph.inputs}
           isBusy={!mayWrite || submit.isPending || (runId !== undefined && !streamed.result)}

@@ -52,6 +52,8 @@ export function GraphHistory({
   };
   const childUsage = useChildUsage(run);
   const { threadId } = run;
+  // The first step shows the input of a run that has started.
+  const inputJson = step ? undefined : taskPage?.inputJson;
   const committed = steps.filter(({ ns, nodes }) => ns === "" && nodes.length > 0).length;
   const stepCount = formatCount(committed, "step");
   return (
@@ -91,12 +93,17 @@ export function GraphHistory({
           )}
         </Card>
       </div>
-      {(step || call || residency) && (
+      {(step || call || residency || inputJson) && (
         <TabCard
           panels={{
             "model call": call && <ModelCallView calls={calls} selected={call} />,
             changes: step && <StateDiff threadId={threadId} step={step} />,
             state: step && <CheckpointState threadId={threadId} checkpointId={step.checkpointId} ns={step.ns} />,
+            input: inputJson && (
+              <div className="padded">
+                <JsonView value={JSON.parse(inputJson)} />
+              </div>
+            ),
             residency: residency && <ResidencyRecord {...residency} />,
           }}
         />

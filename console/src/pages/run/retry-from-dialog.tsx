@@ -2,6 +2,7 @@ import { type ReactNode, useState } from "react";
 import type { RetryFrom } from "../../../../src/run/api/retry-api.ts";
 import { client } from "../../api/client.ts";
 import { canRetry, type Run } from "../../api/messages.ts";
+import { sendOnce } from "../../api/send-once.ts";
 import { ActionDialog } from "../../components/action-dialog.tsx";
 import type { Fields } from "../../components/form.tsx";
 import { QueryView } from "../../components/query-view.tsx";
@@ -14,7 +15,14 @@ export function RetryFromDialog({ run, from, tone }: { run: Run; from: RetryFrom
   if (!canRetry(run)) return null;
   const retry = async ({ siblings, confirm }: Fields) => {
     if (!confirm) throw new Error("A retry needs its preview. Wait for it, or choose another task.");
-    await client.retryFrom({ runId, from, siblings, confirm });
+    await sendOnce({
+      identity: ["retry-from", runId, from, siblings],
+      title: `Retry from ${name}`,
+      runId,
+      // The run may have failed again since a lost response, and a new preview would then confirm a second retry.
+      prepare: () => confirm,
+      send: (first) => client.retryFrom({ runId, from, siblings, confirm: first }),
+    });
   };
   return (
     <ActionDialog

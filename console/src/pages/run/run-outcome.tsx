@@ -46,12 +46,11 @@ export function RunOutcome({ run }: { run: Run }): ReactNode {
 
 function Result({ run }: { run: Run }): ReactNode {
   if (run.status === RunStatus.SUCCEEDED) return <Output runId={run.runId} />;
-  if (run.error?.reason === "replaced") return <Replaced />;
   const isWaiting = run.status === RunStatus.INTERRUPTED;
   return (
     <>
       {(isWaiting || isUnfinished(run)) && <OpenWaits run={run} isWaiting={isWaiting} />}
-      {run.error && <Failure run={run} error={run.error} />}
+      {run.error && run.error.reason !== "replaced" && <Failure run={run} error={run.error} />}
       {run.status === RunStatus.CANCELLED && <LastTaskError run={run} />}
       {run.superseded === "replaced" && <Replaced />}
       {!isWaiting && <WaitNotice waiting={run.waiting} />}

@@ -19,7 +19,9 @@ export function TimeAxis({
   const stops = bands.map(({ from, to }) => `transparent 0 ${percent(from)}, var(--skipped) 0 ${percent(to)}`);
   const style = { "--bands": `linear-gradient(to right, ${[...stops, "transparent 0 100%"].join()})` };
   // A tick's label ends at the tick, and must not run into a band's.
-  const ticks = [0.25, 0.5, 0.75, 1].filter((at) => !bands.some(({ from, to }) => at > from && at < to + 0.12));
+  const positions = [0.25, 0.5, 0.75, 1].filter((at) => !bands.some(({ from, to }) => at > from && at < to + 0.12));
+  // After a long wait, several ticks round to the same label. Only the last of them is shown.
+  const ticks = new Map(positions.map((at) => [formatDuration(scale.elapsedAt(at)), at]));
   return (
     <div style={style as CSSProperties}>
       <div className="waterfall-scale">
@@ -28,9 +30,9 @@ export function TimeAxis({
         ))}
         <span className="duration">Duration</span>
         <div className="ticks">
-          {ticks.map((at) => (
+          {[...ticks].map(([label, at]) => (
             <span key={at} className="tick" style={{ right: percent(1 - at) }}>
-              {formatDuration(scale.elapsedAt(at))}
+              {label}
             </span>
           ))}
           {bands.map(({ from, to, durationMs }) => (

@@ -6,6 +6,7 @@ import {
   type GetTimelineResponse,
   isUnfinished,
   type Run,
+  RunStatus,
   type RunTask,
   revisionOf,
   type TimelineStep,
@@ -40,7 +41,11 @@ export function useTimeline(run: Run, enabled: boolean) {
     queryFn: ({ client: cache, queryKey, signal }) => readNextPage(runId, cache.getQueryData(queryKey), signal),
     enabled,
     structuralSharing: false,
-    refetchInterval: ({ state }) => (state.data?.progress === "ended" ? refreshMs : liveRefreshMs),
+    refetchInterval: ({ state: { data } }) => {
+      if (data?.progress !== "ended") return liveRefreshMs;
+      // A run that has succeeded never changes. Any other can be continued or retried.
+      return data.segments.at(-1)?.status !== RunStatus.SUCCEEDED && refreshMs;
+    },
   });
   const { refetch } = query;
   const revision = revisionOf(run);

@@ -88,19 +88,25 @@ function ThreadActions({ thread, checkpointId }: { thread: Thread; checkpointId:
   const base = checkpointId ? "the selected checkpoint" : "the latest checkpoint";
   const edit = async ({ values, asNode }: Fields) => {
     const request = { threadId, checkpointId, asNode, values: toValue(JSON.parse(values!)) };
-    await sendOnce(["edit", threadId, checkpointId, asNode, values], () => {
-      const options = { runId: randomId(threadId) };
-      return () => client.updateState({ ...request, options });
+    await sendOnce({
+      identity: ["edit", request],
+      title: `Edit the state of ${threadId}`,
+      prepare: () => randomId(threadId),
+      send: (runId) => client.updateState({ ...request, options: { runId } }),
     });
     navigate("threads", { id: threadId });
   };
   const fork = async ({ newThreadId }: Fields) => {
-    const created = await sendOnce(["fork", threadId, checkpointId, newThreadId], async () => {
-      // Fork would take an earlier fork of this thread for a repeated request, and copy nothing.
-      if (newThreadId && (await client.getThread({ threadId: newThreadId }).catch(() => undefined)))
-        throw new Error(`Thread ${newThreadId} already exists. Choose another ID.`);
-      const request = { threadId, checkpointId, newThreadId: newThreadId || randomId(threadId) };
-      return () => client.fork(request);
+    const created = await sendOnce({
+      identity: ["fork", threadId, checkpointId, newThreadId],
+      title: `Fork the thread ${threadId}`,
+      async prepare() {
+        // Fork would take an earlier fork of this thread for a repeated request, and copy nothing.
+        if (newThreadId && (await client.getThread({ threadId: newThreadId }).catch(() => undefined)))
+          throw new Error(`Thread ${newThreadId} already exists. Choose another ID.`);
+        return newThreadId || randomId(threadId);
+      },
+      send: (id) => client.fork({ threadId, checkpointId, newThreadId: id }),
     });
     navigate("threads", { id: created.threadId });
   };

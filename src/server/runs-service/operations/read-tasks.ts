@@ -14,6 +14,7 @@ import { checkBoolean, checkCount } from "../../../run/request/field-validators.
 import type { Json } from "../../../run/request/json-types.ts";
 import { isEnding, pastAttempts, type RunRecord } from "../../../run/run-record.ts";
 import { noHead } from "../../../run/store/thread-claim-types.ts";
+import { decodeValue } from "../../../storage/checkpoint/codec/state-codec.ts";
 import { toReaderJson } from "../../../storage/checkpoint/codec/to-lossy-json.ts";
 import { decodeChannel, decodeChannelValues } from "../../../storage/checkpoint/format/decode-channel-values.ts";
 import { logKeyOf } from "../../../storage/checkpoint/format/stored-log-lines.ts";
@@ -65,7 +66,8 @@ export async function readTasks(saver: Saver, snapshot: RunSnapshot, request: Li
   if (search !== undefined && typeof search !== "string") throw invalid("search", "must be a string");
   const cursor = after ? parseCursor(after) : undefined;
   const start = await findStart(saver, snapshot.run);
-  if (!start) return { tasks: [], running: [] };
+  const unapplied = after ? undefined : readUnappliedInput(snapshot.run);
+  if (!start) return { ...(unapplied !== undefined && { input: unapplied }), tasks: [], running: [] };
   const { threadId } = snapshot.run.spec;
   const head = (await saver.head(threadId)) ?? noHead;
   // The first commit has the input and the step of the first round. It can be large, so it is read only once.
@@ -100,7 +102,7 @@ export async function readTasks(saver: Saver, snapshot: RunSnapshot, request: Li
       )
     : await readForward(saver, snapshot, cursor ?? start, limit, collect);
   first ??= await findFirstCommit(saver, snapshot.run, start);
-  const input = after || !first ? undefined : await readInput(saver, threadId, first);
+  const input = after || !first ? unapplied : await readInput(saver, threadId, first);
   const views = entries.map(([entry, commit]) => toView({ ...entry, ...describeRound(commit, first) }));
   return {
     ...(input !== undefined && { input }),
@@ -232,6 +234,12 @@ async function readInput(saver: Saver, threadId: string, { checkpoint }: StoredC
   if (values[START]) return toBoundedJson(decodeChannel(values[START], [], START));
   const stored = await saver.get(threadId, "", checkpointId);
   return stored && toBoundedJson(decodeChannelValues(stored.checkpoint)[START]);
+}
+
+/** A run that has ended without a commit has its input only in its record. A queued run shows it in `waiting`. */
+function readUnappliedInput({ spec, state }: RunRecord): Json | undefined {
+  const hasEndedEarly = isEnding(state.status) && state.status !== "succeeded" && !state.outcome?.checkpointId;
+  return hasEndedEarly && spec.kind === "input" ? toBoundedJson(decodeValue(spec.input)) : undefined;
 }
 
 /** Only the current superstep and its subgraphs can have running tasks. */
