@@ -33,7 +33,9 @@ const approval = workflow("approval", async (_order: string, ctx) => {
 const slow = workflow("slow", async (_input: string, ctx) => {
   await ctx.interrupt("Go on?");
   // The work after the wait takes most of the axis.
-  await ctx.task("work", () => void (clockOffsetMs += 60_000));
+  await ctx.task("work", () => {
+    clockOffsetMs += 60_000;
+  });
 });
 const notes = new StateGraph({ text: Annotation<string>() })
   .addNode("draft", () => ({}))
