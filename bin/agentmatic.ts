@@ -10,6 +10,7 @@ import { AgentmaticError, errorValue } from "../src/errors.ts";
 import { packageVersion } from "../src/util/package-version.ts";
 import { handleClosedPipes } from "./closed-pipes.ts";
 import { makeProgram } from "./commands/program.ts";
+import { patchBeforeUserCode } from "./loader/patch-before-user-code.ts";
 import { explainMissingStore } from "./settings/explain-missing-store.ts";
 
 const { dirname, filename } = import.meta;
@@ -22,6 +23,7 @@ const modules = {
 
 setProcessTitle("agentmatic");
 markCommandProcess();
+patchBeforeUserCode();
 
 // Bundlers merge shared modules into this one, and a chunk that imports them would deadlock on a top-level await.
 void main();

@@ -17,7 +17,7 @@ export function findRecordedStart({ claim, plan, scope }: RuntimeContext): Recor
     plan.channels.get(START)?.schema ||
     scope.wants("checkpoints");
   return {
-    bodyStart: { seed: spec.seed, atMs: spec.createdAtMs },
+    bodyStart: { seed: spec.seed, atMs: spec.createdAtMs, rules: 2 },
     defersCheckpoint: !needsCheckpoint && state.attempt === 1 && scope.journal.durable,
   };
 }

@@ -7,9 +7,21 @@ import { locateInterrupt, resolveInterruptId } from "./identity/interrupt-ids.ts
 
 /** Returns the time of the outcome if every attempt gets the same value at that time. A schema's output may differ from the signal. */
 export function findImpliedTimeMs(attempt: TaskAttempt, call: Call, outcome: Outcome): number | undefined {
-  const { request, repeat } = call;
-  if (!attempt.body || !("value" in outcome) || !(repeat || isSleep(request))) return undefined;
+  const id = findWaitId(attempt, call);
+  if (id === undefined || !("value" in outcome)) return undefined;
   const { waits, resumeValues } = attempt.options.scope;
-  const id = resolveInterruptId(locateInterrupt(request, attempt, slotOf(call)));
-  return !repeat || outcome.value === resumeValues.get(id) ? waits?.find(id)?.impliedAtMs : undefined;
+  return !call.repeat || outcome.value === resumeValues.get(id) ? waits?.find(id)?.impliedAtMs : undefined;
+}
+
+/** Every attempt must find the same salt for such an outcome. A copy of the thread has another run, and so gets another. */
+export function findImpliedSalt(attempt: TaskAttempt, call: Call): string | undefined {
+  const { waits, runId } = attempt.options.scope;
+  const id = findWaitId(attempt, call);
+  const atMs = id === undefined ? undefined : waits?.find(id)?.impliedAtMs;
+  return atMs === undefined ? undefined : `${runId}@${atMs}`;
+}
+
+function findWaitId(attempt: TaskAttempt, call: Call): string | undefined {
+  if (!attempt.body || !(call.repeat || isSleep(call.request))) return undefined;
+  return resolveInterruptId(locateInterrupt(call.request, attempt, slotOf(call)));
 }

@@ -2,7 +2,7 @@
 import nodeCrypto from "node:crypto";
 import { Socket } from "node:net";
 import process from "node:process";
-import { inspect } from "node:util";
+import { format, inspect } from "node:util";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { Annotation, START, StateGraph, workflow } from "../../../src/mod.ts";
 import { runBodyChecks } from "./body-checks.ts";
@@ -28,7 +28,8 @@ const outcomes = await runBodyChecks(
   JSON.parse(process.argv[2]!),
 );
 const date = new Date(0);
-const isDateIntact = Date === before[0] && date.constructor === Date && inspect(date) === date.toISOString();
+const isShownAsBefore = [inspect(date), format("%s", date)].every((text) => text === date.toISOString());
+const isDateIntact = Date === before[0] && date.constructor === Date && isShownAsBefore;
 console.log(JSON.stringify({ isUntouched, isDateIntact, outcomes }));
 console.log(date);
 await app.close();

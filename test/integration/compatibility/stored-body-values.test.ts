@@ -6,21 +6,40 @@ import { expect, test } from "vitest";
 import { createApp } from "../../../adapters/app/mod.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { invite } from "../../fixtures/body-values/graph.ts";
+import { defineInvite } from "../../fixtures/salted-body-values/graph.ts";
 import { root } from "../../support/imports.ts";
 import { createProject } from "../../support/project.ts";
 
-test("a run that version 0.8.0 left waiting gets the same times and random values", async () => {
+async function finishStoredRun(fixture: string, graph: typeof invite): Promise<unknown> {
   const path = join(createProject(), "store.db");
-  writeFileSync(path, gunzipSync(readFileSync(join(root, "test/fixtures/body-values/store.db.gz"))));
+  writeFileSync(path, gunzipSync(readFileSync(join(root, "test/fixtures", fixture, "store.db.gz"))));
   const ports = virtualPorts({ seed: 2, startAt: "2027-02-01T00:00:00.000Z" });
-  const app = createApp({ graphs: { invite }, store: `sqlite://${path}`, ports });
+  const app = createApp({ graphs: { invite: graph }, store: `sqlite://${path}`, ports });
   await app.start();
   const run = app.graphs.invite.run("invite");
   await ports.settle(run.signal("close"));
-  expect(await ports.settle(run.result())).toEqual([
+  return await ports.settle(run.result()).finally(() => ports.settle(app.close()));
+}
+
+test("a run that version 0.8.0 left waiting gets the same times and random values", async () => {
+  expect(await finishStoredRun("body-values", invite)).toEqual([
     ["2027-01-01T01:00:00.250Z", 0.7105105781608656, "216e0399-353a-4fec-8e55-febecbfccc94"],
     ["2027-01-01T01:00:00.500Z", 0.8610609740672698, "1f29b792-632e-49ac-aa57-e07cf78bbc22"],
     ["2027-01-01T02:00:00.000Z", 0.47846492672073815, "872fcf29-3a43-4549-9f1d-5f90350a6d57"],
   ]);
-  await ports.settle(app.close());
+});
+
+const io = () => new Promise<void>((resolve) => setImmediate(resolve));
+
+test("so does a run with salts and a reading of the clock", async () => {
+  expect(await finishStoredRun("salted-body-values", defineInvite(io))).toEqual([
+    ["2027-01-01T00:00:00.000Z", 0.6053415540118589, "4aa1d689-08fa-4a67-8fea-a349e0c816d9"],
+    ["2027-01-01T00:00:00.500Z", 0.909140900430521, "f7fb5963-0252-4544-b61c-23d2459bcdd9"],
+    ["2027-01-01T01:00:00.500Z", 0.34786207850747897, "b9f64202-d205-4e26-adfa-0d28081d6ea6"],
+  ]);
+});
+
+test("its counts of UUIDs halt code that draws more", async () => {
+  const halt = { details: { reason: "replay-uuids-shifted" } };
+  await expect(finishStoredRun("salted-body-values", defineInvite(io, true))).rejects.toMatchObject(halt);
 });

@@ -15,6 +15,7 @@ const timeoutMs = 90_000;
 const staffToken = crypto.randomUUID();
 const binary = (name: "deno" | "bun") => requireTool("runtimes", () => findBinary(name));
 const next = (route: string) => [process.execPath, join(import.meta.dirname, "serve-next-route.ts"), route];
+const denoPreload = "./node_modules/agentmatic/dist/bin/preload.js";
 const readPage = (page: string) => readFileSync(join(root, "docs", `${page}.md`), "utf8");
 
 beforeAll(async () => {
@@ -22,8 +23,16 @@ beforeAll(async () => {
 }, 300_000);
 
 it.for([
-  { page: "backend/hono", runtime: "Bun", command: () => [binary("bun"), "server.ts"] },
-  { page: "backend/hono", runtime: "Deno", command: () => [binary("deno"), "run", "-A", "server.ts"] },
+  {
+    page: "backend/hono",
+    runtime: "Bun",
+    command: () => [binary("bun"), "--preload", "agentmatic/preload", "server.ts"],
+  },
+  {
+    page: "backend/hono",
+    runtime: "Deno",
+    command: () => [binary("deno"), "run", "-A", "--preload", denoPreload, "server.ts"],
+  },
   { page: "backend/nextjs", runtime: "Node", command: () => next("app/api/chat/[[...path]]/route.ts") },
 ])("$page on $runtime responds as the page shows", { timeout: 300_000 }, async ({ page, command }) => {
   const markdown = readPage(page);
@@ -54,7 +63,7 @@ it("the Hono quick start moves to Deno and Bun workers in the EU", { timeout: 30
     onTestFinished(async () => void (await worker.stop(30_000)));
     await worker.line(/listening on/, { timeoutMs });
   }
-  await startServer([binary("bun"), "server.ts"], cwd, port);
+  await startServer([binary("bun"), "--preload", "agentmatic/preload", "server.ts"], cwd, port);
   await expectShownResponses(markdown, port);
   const audit = await run(binary("bun"), ["--bun", "agentmatic", "audit", "--since", "1h"], { cwd, timeoutMs });
   expect(audit).toMatchObject({ code: 0, output: expect.stringContaining("eu-west-1") });

@@ -1,8 +1,8 @@
 import { randomUUID } from "node:crypto";
-import { inspect } from "node:util";
+import { format, inspect } from "node:util";
 import { afterEach, describe, expect, test, vi } from "vitest";
 import { Command, MemorySaver, repeatable, type WorkflowContext, workflow } from "../../../src/mod.ts";
-import { sleep, systemPorts } from "../../../src/ports.ts";
+import { sleep } from "../../../src/ports.ts";
 import { decodeBody } from "../../../src/storage/checkpoint/format/checkpoint-body.ts";
 import { virtualPorts } from "../../../src/testing/mod.ts";
 import { inApp } from "../../support/in-app.ts";
@@ -216,7 +216,6 @@ describe("the real values apply", () => {
   const places: Record<string, (ctx: WorkflowContext<string>, read: () => unknown[]) => unknown> = {
     "in a task": (ctx, read) => ctx.task("read", read),
     "in repeatable": (_, read) => repeatable(read),
-    "after a plain timer": (_, read) => sleep(systemPorts.timers, 1).then(read),
   };
 
   test.each(Object.entries(places))("%s", async (_name, place) => {
@@ -261,6 +260,8 @@ describe("the host does not notice", () => {
       Math.random.name,
       Date.UTC(1971),
       inspect(date),
+      format("%s", date),
+      [`${date}`, Date.prototype.toString.call(date)],
       structuredClone(date),
     ];
   };

@@ -73,6 +73,7 @@ const innerTypes = [
 
 export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasTicks }: Style): Block {
   let labelCount = 0;
+  let hasForgotten = false;
   const below = (limit: number) => Math.floor(random() * limit);
   const pick = <T>(items: readonly T[]) => items[below(items.length)]!;
   const several = <T>(min: number, create: () => T) => Array.from({ length: min + below(2) }, create);
@@ -97,10 +98,20 @@ export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasT
 
   /** A callback that nothing awaits. Only one that starts just before the return may sleep, or go on to a second task. */
   const forgotten = (place: Place, isLast: boolean): Step => {
+    hasForgotten = true;
     const inCallback = { ...place, isConcurrent: true, mayDecline: false, mayHaveOutage: false };
     const sleep = (): Block => (random() < 0.3 ? [{ type: "sleep", ...call(true) }] : []);
     const steps = isLast ? [...sleep(), task(inCallback), ...sleep(), task(inCallback)] : [task(inCallback)];
     return { type: "forgotten", steps };
+  };
+
+  /** Values after plain I/O are the same only if no other branch of the function can get an outcome meanwhile. */
+  const io = (place: Place): Step => {
+    const plain = (): Step => ({ type: "io", latencyMs: below(30) });
+    const isAlone = !place.isConcurrent && place.within !== "task" && !(hasForgotten && place.within === "program");
+    if (!hasTicks || !isAlone || random() < 0.3) return plain();
+    const before = pick([task(place), { type: pick(["question", "signal", "sleep"] as const), ...call(false) }]);
+    return { type: "all", branches: [[before, ...several(1, plain), { ...task(place), reads: true }]] };
   };
 
   const block = (place: Place): Block => several(place.depth === 0 ? 2 : 1, () => step(place));
@@ -118,7 +129,7 @@ export function generateProgram(random: () => number, { hasIds, hasPlainIo, hasT
       case "sleep":
         return { type, ...call(false) };
       case "io":
-        return hasPlainIo ? { type, latencyMs: below(30) } : task(place);
+        return hasPlainIo ? io(place) : task(place);
       case "map": {
         const concurrency = pick([undefined, 1, 2]);
         return { type, tasks: several(2, () => ({ ...task({ ...place, mayDecline: false }), concurrency })) };

@@ -2,14 +2,29 @@
 import type { BodyGlobals } from "../../../run/globals/body/body-globals-interface.ts";
 import { asyncContext, contextStorage, type NodeContext, runInContext } from "./node-context.ts";
 
+/** As in `StoredOrder`, which this floor may not import. */
+type UuidCounts = Readonly<Record<string, readonly [inTick: number, total: number]>>;
+
+/** A call whose outcome a body gets. An answer has only its slot. */
+export interface BodyOutcome {
+  readonly slot: string;
+  readonly seq?: number | undefined;
+  readonly fields: { readonly atMs?: number; readonly bodySalt?: string };
+  readonly promise?: { readonly isObserved: boolean; readonly hasLostRace: boolean };
+}
+
 /** The hooks through which the replay kernel and the SDK report events to the body of a stored workflow. */
 export interface WorkflowBody extends BodyGlobals {
   /** Whether the body has read the clock or a random value since its latest outcome. */
   readonly hasReadValues: boolean;
+  /** The latest time that the body has read since that outcome. The duration of a wait counts from it. */
+  readonly lastReadMs: number | undefined;
   /** Called before each durable call, in its async context. If it returns an error, the function is closed and the call is not made. */
   beforeCall(): Error | undefined;
-  /** Called before the function gets an outcome. `atMs` is when that was stored, and is undefined for an answer. */
-  onOutcome(slot: string, atMs: number | undefined): void;
+  /** Called for each durable call. Returns the counts to store with it, or an error if an earlier execution has stored others. */
+  countUuids(findStored: () => UuidCounts | undefined): UuidCounts | Error | undefined;
+  /** Called before the function gets an outcome. */
+  onOutcome(outcome: BodyOutcome): void;
   /** Records that the body changed another run, so that its next durable call halts it. `effect` completes "The workflow has …". */
   onEffect(effect: string): void;
   /** Called when the body submits a run outside a task. Halts the run and throws, unless the body has already finished. */

@@ -8,13 +8,13 @@ interface Hashing {
 /** Never change these derivations: waiting runs depend on them. UUIDs have their own sequence, so `Math.random()` cannot shift them. */
 export class SeededValues {
   readonly #seed: string;
-  readonly #slot: string;
+  readonly #outcomeKey: string;
   #uuidCount = 0;
   #state: Uint32Array | undefined;
 
-  constructor(seed: string, slot: string) {
+  constructor(seed: string, outcomeKey: string) {
     this.#seed = seed;
-    this.#slot = slot;
+    this.#outcomeKey = outcomeKey;
   }
 
   /** Returns a UUID of version 4. */
@@ -32,7 +32,7 @@ export class SeededValues {
 
   #derive(purpose: string): string {
     const hmac = findBuiltinModule<Hashing>("node:crypto")!.createHmac("sha256", this.#seed);
-    return hmac.update(`${this.#slot}/${purpose}`).digest("hex");
+    return hmac.update(`${this.#outcomeKey}/${purpose}`).digest("hex");
   }
 }
 

@@ -87,6 +87,8 @@ export interface BodyStart {
   readonly seed: string;
   /** When the round's checkpoint was created, in epoch milliseconds. */
   readonly atMs: number;
+  /** Set from release 0.9 on. Without it, the body reads real values after plain I/O. */
+  readonly rules?: 2;
 }
 
 export interface CheckpointBody {

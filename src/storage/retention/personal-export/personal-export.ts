@@ -41,6 +41,8 @@ export interface PersonalRecord {
 
 /** LangGraph's `auth` handlers often return the user's bearer token in this object, which a node may copy into its state. */
 const credentialsKey = "langgraph_auth_user";
+/** Stored with outcomes and answers. A workflow derives its random values from it, and so perhaps its tokens. */
+const saltKey = "bodySalt";
 
 /**
  * Yields all stored data of a tenant or person, unencrypted. To move to another store, use `agentmatic store copy` instead.
@@ -169,7 +171,8 @@ class PersonalExport {
 }
 
 function toRecord(type: string, threadId: string | undefined, isShared: boolean, value: unknown): PersonalRecord {
-  const omitCredentials = (key: string, item: Json) => (key === credentialsKey ? undefined : redactCallOptions(item));
-  const data = JSON.parse(JSON.stringify(toJson(value), omitCredentials));
+  const omitSecrets = (key: string, item: Json) =>
+    key === credentialsKey || key === saltKey ? undefined : redactCallOptions(item);
+  const data = JSON.parse(JSON.stringify(toJson(value), omitSecrets));
   return { type, ...(threadId !== undefined && { threadId }), ...(isShared && { shared: true }), data };
 }

@@ -1,0 +1,25 @@
+/** A workflow that uses what its module has saved on loading, as lodash, uuid 11 and rfdc do. */
+import nodeCrypto from "node:crypto";
+import { readFile } from "node:fs/promises";
+import { format } from "node:util";
+import { workflow } from "../../../src/mod.ts";
+import { pauseBriefly } from "../../support/pause-briefly.ts";
+
+const [SavedDate, { now }, { random }] = [Date, Date, Math];
+const { randomUUID } = nodeCrypto;
+const uuid = crypto.randomUUID.bind(crypto);
+class Stamp extends Date {}
+
+const read = () => [now(), +new SavedDate(), +new Stamp(), random(), uuid(), randomUUID()];
+
+export const saved = workflow("saved", async (_: unknown, ctx) => {
+  const seen = [read(), await readFile(import.meta.filename).then(read)];
+  const first = await ctx.task("keep", () => seen);
+  await pauseBriefly(ctx, 20);
+  const date = new Date(1_234);
+  return {
+    changed: seen.flat().flatMap((value, index) => (value === first.flat()[index] ? [] : index)),
+    isOneClass: Date === SavedDate && date.constructor === SavedDate,
+    logged: format("%s", date),
+  };
+});
